@@ -5,7 +5,8 @@ HARNESS_PRECISION := $(or $(PRECISION),$(HARNESS_PRECISION))
 export PROFILE HARNESS_PRECISION HARNESS_SITE HARNESS_DATA HARNESS_HOME HARNESS_EXPERIMENTS HARNESS_SCRATCH HARNESS_WORKERS HARNESS_THREADS HARNESS_GPU_SHARE HARNESS_ONLINE_CLASSIFIER HARNESS_ONLINE_KNN HARNESS_COMPILE MLFLOW_TRACKING_URI RAY_ADDRESS
 # Keep compiled byte code: Ray starts many Python processes, each of which would otherwise compile every module again.
 unexport PYTHONDONTWRITEBYTECODE
-ROWS = $(if $(ENCODER),$(foreach word,$(ENCODER),--encoder '$(word)') $(if $(LABEL),--label '$(subst ','\'',$(LABEL))'))
+ROWS = $(if $(ENCODER)$(METHOD),$(foreach word,$(ENCODER),--encoder '$(word)') $(foreach word,$(METHOD),--method '$(word)') \
+  $(if $(LABEL),--label '$(subst ','\'',$(LABEL))'))
 SCALE = --profile $(PROFILE) $(if $(SEEDS),--seeds $(SEEDS)) $(ROWS)
 OPTIONS = $(SCALE) $(if $(CELL),--cell '$(CELL)')
 PLANNING = $(if $(GPU),--gpu $(GPU)) $(if $(GPUS),--gpus $(GPUS)) $(if $(GPUS_PER_RUN),--gpus-per-run $(GPUS_PER_RUN)) \
@@ -20,7 +21,7 @@ HARNESS = .venv/bin/harness
 ##@ Begin
 help: ## list these commands
 	@awk -F ':.*## ' '/^##@ / {printf "\n%s:\n", substr($$0, 5)} /^[a-z% -]+:.*## / {printf "  make %-27s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
-	@echo; echo "Variables: PROFILE SEEDS CELL ENCODER LABEL PRECISION SITE RAY_ADDRESS MLFLOW_TRACKING_URI HARNESS_DATA HARNESS_HOME HARNESS_WORKERS"
+	@echo; echo "Variables: PROFILE SEEDS CELL ENCODER METHOD LABEL PRECISION SITE RAY_ADDRESS MLFLOW_TRACKING_URI HARNESS_DATA HARNESS_HOME HARNESS_WORKERS"
 
 .venv/ready: requirements.lock pyproject.toml tools/setup.sh $(wildcard tools/torch/*.txt)
 	@bash tools/setup.sh

@@ -20,11 +20,11 @@ from harness.commands.addresses import (
     suggest_missing_run,
     warn_if_outdated,
 )
-from harness.commands.arguments import EncoderChoice
+from harness.commands.arguments import RowChoice
 from harness.commands.backbones import import_backbones
 from harness.commands.embed import load_embedder
 from harness.commands.output import print_warning
-from harness.commands.own_rows import name_tables_with_encoders
+from harness.commands.own_rows import name_tables_with_rows
 from harness.commands.pretrain import PretrainOptions, run_pretraining
 from harness.commands.rendering import read_layouts
 from harness.commands.run import run
@@ -167,7 +167,11 @@ def _to_builtins(value: Any) -> Any:
 
 
 def results(
-    *names: str, profile: str = "laptop", seeds: int | None = None, encoder: str | Sequence[str] = ()
+    *names: str,
+    profile: str = "laptop",
+    seeds: int | None = None,
+    encoder: str | Sequence[str] = (),
+    method: str | Sequence[str] = (),
 ) -> pd.DataFrame:
     """Return the results and settings of tables, with a row for each seed of each cell.
 
@@ -181,10 +185,12 @@ def results(
         profile: the scale of the experiments.
         seeds: the number of seeds, which may exceed the number that a table declares.
         encoder: one or more encoders as for `harness run --encoder`, whose cells follow those of the paper.
+        method: one or more files as for `harness run --method`, likewise.
 
     """
-    choices = [EncoderChoice(word) for word in ([encoder] if isinstance(encoder, str) else encoder)]
-    tables = name_tables_with_encoders(names, choices, profile)
+    choices = [RowChoice(word) for word in ([encoder] if isinstance(encoder, str) else encoder)]
+    choices += [RowChoice(word, is_method=True) for word in ([method] if isinstance(method, str) else method)]
+    tables = name_tables_with_rows(names, choices, profile)
     expansions = expand_tables(parse_table_names(tables), profile, seeds)
     runs, store = read_site().runs, MemoryStore()
     sync_runs(runs, store, [key for expansion in expansions for key in expansion.runs()], warn=print_warning)

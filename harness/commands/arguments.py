@@ -16,20 +16,21 @@ NAMES_HELP = (
 )
 
 
-class EncoderChoice(NamedTuple):
-    """An encoder as the user has named it, and what tables should call it; None for its usual title."""
+class RowChoice(NamedTuple):
+    """An encoder or a method's file as the user has named it, and what tables should call it; None for its title."""
 
     word: str
     label: str | None = None
+    is_method: bool = False
 
 
-class _LabelLastEncoder(Action):
-    """Gives a label to the encoder that was named just before. `WORD=LABEL` would be ambiguous: `epoch=9.ckpt`."""
+class _LabelLastRow(Action):
+    """Gives a label to the row that was named just before. `WORD=LABEL` would be ambiguous: `epoch=9.ckpt`."""
 
     def __call__(self, _parser: ArgumentParser, options: Namespace, label: object, _option: str | None = None) -> None:
-        if not options.encoder or options.encoder[-1].label is not None:
-            raise ArgumentError(self, "must follow the --encoder whose row it names")
-        options.encoder = [*options.encoder[:-1], options.encoder[-1]._replace(label=str(label))]
+        if not options.rows or options.rows[-1].label is not None:
+            raise ArgumentError(self, "must follow the --encoder or --method whose row it names")
+        options.rows = [*options.rows[:-1], options.rows[-1]._replace(label=str(label))]
 
 
 def add_profile(parser: ArgumentParser) -> None:
@@ -51,16 +52,30 @@ def add_cells(parser: ArgumentParser) -> None:
     )
 
 
-def add_encoders(parser: ArgumentParser) -> None:
+def add_row_choices(parser: ArgumentParser) -> None:
     parser.add_argument(
         "--encoder",
-        type=EncoderChoice,
+        dest="rows",
+        type=RowChoice,
         action="append",
         default=[],
+        metavar="ENCODER",
         help="repeat BYOL's row with this encoder, such as facebook/dinov2-small, in a copy of each table; repeatable",
     )
     parser.add_argument(
-        "--label", dest="encoder", action=_LabelLastEncoder, metavar="TEXT", help="label of the --encoder before it"
+        "--method",
+        dest="rows",
+        type=lambda word: RowChoice(word, is_method=True),
+        action="append",
+        metavar="FILE",
+        help="repeat BYOL's row or column with the method in this Python file, in a copy of each table; repeatable",
+    )
+    parser.add_argument(
+        "--label",
+        dest="rows",
+        action=_LabelLastRow,
+        metavar="TEXT",
+        help="label of the --encoder or --method before it",
     )
 
 
@@ -69,11 +84,11 @@ def add_table_names(parser: ArgumentParser) -> None:
 
 
 def add_selection(parser: ArgumentParser) -> None:
-    """Add the arguments that select runs: the profile, the seeds, the cells, the encoders and the tables."""
+    """Add the arguments that select runs: the profile, the seeds, the cells, the own rows and the tables."""
     add_profile(parser)
     add_seeds(parser)
     add_cells(parser)
-    add_encoders(parser)
+    add_row_choices(parser)
     add_table_names(parser)
 
 

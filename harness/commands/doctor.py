@@ -12,10 +12,10 @@ from itertools import groupby
 from rich.console import Console
 from rich.text import Text
 
-from harness.commands.arguments import EncoderChoice, add_json, add_selection
+from harness.commands.arguments import RowChoice, add_json, add_selection
 from harness.commands.datasets import table10_datasets
 from harness.commands.output import print_json
-from harness.commands.own_rows import name_tables_with_encoders
+from harness.commands.own_rows import name_tables_with_rows
 from harness.commands.planning import plan_runs
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.config.profile import read_profile
@@ -42,10 +42,10 @@ def doctor(
     seeds: int | None,
     cell: Sequence[str],
     json: bool,
-    encoder: Sequence[EncoderChoice] = (),
+    rows: Sequence[RowChoice] = (),
 ) -> int:
     """Print one line for each check; return 1 if a check fails, else 0."""
-    names = name_tables_with_encoders(names, encoder, profile)
+    names = name_tables_with_rows(names, rows, profile)
     pending = (_redact(result) for result in _run_all_checks(names, profile, seeds, cell))
     if json:
         results = list(pending)

@@ -7,11 +7,12 @@ from collections.abc import Mapping, Sequence
 from functools import partial
 
 from harness.commands import report
-from harness.commands.arguments import EncoderChoice
+from harness.commands.arguments import RowChoice
 from harness.commands.output import print_line
 from harness.commands.rendering import ReportDestination, build_tables, compare_tables, without_unmeasured_cells
 from harness.commands.selection import TableSelection
 from harness.config.expanded_table import ExpandedTable
+from harness.config.own_rows import OWN_INFIX
 from harness.core.errors import UserError
 from harness.planning.site import check_tables_writable
 from harness.reporting.claims.claims_yaml import read_claims
@@ -39,10 +40,10 @@ def paper(
     seeds: int | None,
     source: str | None,
     columns: int,
-    encoder: Sequence[EncoderChoice] = (),
+    rows: Sequence[RowChoice] = (),
 ) -> int:
     """Write the report from the same results as `harness report`; start no runs."""
-    return report.report(names, profile, seeds, source, partial(render_paper, two_columns=columns == 2), encoder)
+    return report.report(names, profile, seeds, source, partial(render_paper, two_columns=columns == 2), rows)
 
 
 def render_paper(
@@ -66,8 +67,8 @@ def render_paper(
             f"no run of these tables has finished at the profile {profile}, so there is nothing to report",
             f"make a table first, such as `harness run 5b --profile {profile}`",
         )
-    encoders = f"-with-{own_tables[0].partition('-with-')[2]}" if own_tables else ""  # spares the papers' report
-    folder = destination.folder / f"paper{encoders}{'-two-columns' if two_columns else ''}"
+    row_names = OWN_INFIX + own_tables[0].partition(OWN_INFIX)[2] if own_tables else ""  # spares the papers' report
+    folder = destination.folder / f"paper{row_names}{'-two-columns' if two_columns else ''}"
     check_tables_writable(folder)
     claims = read_claims()
     tables = compare_tables(build_tables(layouts, expansions, profile, results, prepared), claims, destination.origin)

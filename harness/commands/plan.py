@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from harness.commands.arguments import EncoderChoice, add_json, add_selection, non_negative_hours, positive_int
+from harness.commands.arguments import RowChoice, add_json, add_selection, non_negative_hours, positive_int
 from harness.commands.datasets import warn_of_missing_datasets
 from harness.commands.output import print_json
-from harness.commands.own_rows import name_tables_with_encoders, print_own_row_advice
+from harness.commands.own_rows import name_tables_with_rows, print_own_row_advice
 from harness.commands.plan_estimate import Estimate
 from harness.commands.plan_json import describe_estimate
 from harness.commands.plan_text import print_cost, print_estimate
@@ -34,7 +34,7 @@ class PlanOptions:
     profile: str
     seeds: int | None = None
     cell: Sequence[str] = ()
-    encoder: Sequence[EncoderChoice] = ()
+    rows: Sequence[RowChoice] = ()
     gpu: str | None = None
     gpus: int | None = None
     gpus_per_run: int | None = None
@@ -50,7 +50,7 @@ class PlanOptions:
         """
         if self.draft is not None:
             return [self.draft]
-        names = name_tables_with_encoders(self.names, self.encoder, self.profile)
+        names = name_tables_with_rows(self.names, self.rows, self.profile)
         expansions = filter_cells(expand_tables(parse_table_names(names), self.profile, self.seeds), self.cell)
         if not expansions:
             raise ConfigError(f"no runs are declared for {', '.join(self.names)}, so there is nothing to plan")

@@ -8,10 +8,10 @@ from argparse import ArgumentParser
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 
-from harness.commands.arguments import EncoderChoice, add_cells, add_encoders, add_profile, add_table_names
+from harness.commands.arguments import RowChoice, add_cells, add_profile, add_row_choices, add_table_names
 from harness.commands.datasets import ensure_datasets
 from harness.commands.output import pluralize, print_line, print_table, text_table
-from harness.commands.own_rows import name_tables_with_encoders
+from harness.commands.own_rows import name_tables_with_rows
 from harness.commands.plan import PlanOptions, print_cost_summary
 from harness.commands.planning import plan_runs
 from harness.commands.rendering import build_tables, read_layouts, report_folder
@@ -37,11 +37,11 @@ def add_arguments(parser: ArgumentParser) -> None:
     add_profile(parser)
     add_table_names(parser)
     add_cells(parser)
-    add_encoders(parser)
+    add_row_choices(parser)
     parser.set_defaults(command=rehearse)
 
 
-def rehearse(names: Sequence[str], profile: str, cell: Sequence[str], encoder: Sequence[EncoderChoice] = ()) -> int:
+def rehearse(names: Sequence[str], profile: str, cell: Sequence[str], rows: Sequence[RowChoice] = ()) -> int:
     """Execute short versions of the runs, write the tables, and print problems; return 1 if there are problems.
 
     Runs that differ only in numbers such as the learning rate are tested by a single short run.
@@ -49,7 +49,7 @@ def rehearse(names: Sequence[str], profile: str, cell: Sequence[str], encoder: S
     real = read_site()
     check_site_writable(real)
     check_tables_writable(report_folder(f"{profile}-rehearsal"))
-    names = name_tables_with_encoders(names, encoder, profile)
+    names = name_tables_with_rows(names, rows, profile)
     selection = parse_table_names(names)
     whole = filter_cells(expand_tables(selection, profile, seeds=None), cell)
     once = filter_cells(expand_tables(selection, profile, seeds=1), cell)

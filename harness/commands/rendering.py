@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
+from functools import cache, partial
 from pathlib import Path
 
 from harness.commands.datasets import inspect_datasets
@@ -13,7 +14,7 @@ from harness.commands.results import sync_and_read_results
 from harness.commands.selection import TableSelection
 from harness.config.expand import declared_cell_ids
 from harness.config.expanded_table import ExpandedTable
-from harness.config.own_rows import own_table_folder, read_own_rows
+from harness.config.own_rows import OWN_INFIX, own_table_folder, read_own_rows
 from harness.config.sweep_file import read_sweep, sweep_file_path, sweep_folder, sweep_names
 from harness.config.table_file import table_ids
 from harness.core.atomic_write import write_atomically
@@ -27,7 +28,7 @@ from harness.reporting.claims.evidence import collect_evidence
 from harness.reporting.claims.judge import count_table_judgements, judge_claim
 from harness.reporting.figures.learning_curves import CurveReader
 from harness.reporting.figures.write import write_figure
-from harness.reporting.layouts.figure_yaml import read_figure_layout
+from harness.reporting.layouts.figure_yaml import own_figure_ids, read_figure_layout
 from harness.reporting.layouts.own_rows_layout import OwnRowsLayout, add_own_rows
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.layouts.sweep_layout import build_sweep_layout
@@ -118,7 +119,8 @@ def render_report_from_home(
 
 def check_report_folders(selection: TableSelection, folder: Path) -> None:
     """Raise ConfigError if a report cannot be written; `folder` is the one for tables and figures of the papers."""
-    for needed in {_table_folder(table, folder) for table in selection.tables} | {folder for _ in selection.figures}:
+    of_figures = {_figure_folder(figure, folder) for figure in selection.figures}
+    for needed in {_table_folder(table, folder) for table in selection.tables} | of_figures:
         check_tables_writable(needed)
 
 
@@ -127,6 +129,13 @@ def _table_folder(table: str, papers_folder: Path) -> Path:
     if table in sweep_names():
         return sweep_folder(table) / papers_folder.name
     return own_table_folder(table) / papers_folder.name if read_own_rows(table) else papers_folder
+
+
+def _figure_folder(figure: str, papers_folder: Path) -> Path:
+    """Return the folder of a figure's files; a figure with own series lies beside its table."""
+    if OWN_INFIX not in figure:
+        return papers_folder
+    return _table_folder(read_figure_layout(figure)[0].table_ids()[0], papers_folder)
 
 
 def read_layouts(selection: TableSelection, expansions: Sequence[ExpandedTable]) -> dict[str, TableLayout]:
@@ -168,6 +177,8 @@ def render_report(
     built = build_tables(layouts, expansions, profile, results, prepared)
     tables = compare_tables(built, claims, destination.origin)
     expanded = {expansion.table: expansion for expansion in expansions}
+    # a figure is drawn when it is first needed: for the page of its own table, or after all tables are written
+    draw = cache(partial(_draw_figure, tables, CurveReader(results, expansions), destination.folder))
     for table in selection.tables:
         folder = _table_folder(table, destination.folder)
         written = write_table(tables[table], folder)
@@ -180,25 +191,32 @@ def render_report(
             written += write_sweep_figure_and_page(tables[table], expanded[table], results, progress, folder)
         elif isinstance(tables[table].layout, OwnRowsLayout):
             shown = without_unmeasured_cells(expanded[table], results)
-            written.append(_write_page(folder, (tables[table],), [shown], (), results, progress, ()))
+            drawings = _list_drawings(own_figure_ids([table]), draw)
+            written.append(_write_page(folder, (tables[table],), [shown], drawings, results, progress, ()))
         if commands := dict.fromkeys(one for number in tables[table].numbers.values() for one in number.commands):
             print_line(f"to prepare the missing data, run {', '.join(commands)}")
         notes = folder / f"{tables[table].layout.name}.{NOTES_SUFFIX}"
         print_line(f"written: {destination.format_paths([path for path in written if path != notes])}")
         print_line(f"notes: {destination.format_paths([notes])}")
-    curves = CurveReader(results, expansions)
-    figures = {figure: write_figure(figure, tables, curves, destination.folder) for figure in selection.figures}
-    drawn = {figure: written for figure, written in figures.items() if written}
-    for written in drawn.values():
+    for written in filter(None, map(draw, selection.figures)):
         print_line(f"drawn: {destination.format_paths(written)}")
-    if empty := [figure for figure in figures if figure not in drawn]:
+    if empty := [figure for figure in selection.figures if not draw(figure)]:
         print_line(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
     if selection.everything:
         papers = tuple(tables[table] for table in selection.tables)
-        drawings = [(figure, read_figure_layout(figure)[0].caption, paths[0]) for figure, paths in drawn.items()]
+        drawings = _list_drawings(selection.figures, draw)
         agreement = _draw_agreement(papers, destination)
         page = _write_page(destination.folder, papers, expansions, drawings, results, progress, claims, agreement)
         print_line(f"page: {destination.format_paths([page])}")
+
+
+def _draw_figure(tables: Mapping[str, Table], curves: CurveReader, papers_folder: Path, figure: str) -> list[Path]:
+    return write_figure(figure, tables, curves, _figure_folder(figure, papers_folder))
+
+
+def _list_drawings(figures: Sequence[str], draw: Callable[[str], list[Path]]) -> list[tuple[str, str, Path]]:
+    """Return name, caption and SVG file of those figures that have results."""
+    return [(figure, read_figure_layout(figure)[0].caption, draw(figure)[0]) for figure in figures if draw(figure)]
 
 
 def build_tables(

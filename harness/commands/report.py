@@ -6,9 +6,9 @@ from argparse import ArgumentParser
 from collections.abc import Sequence
 from pathlib import Path
 
-from harness.commands.arguments import EncoderChoice, add_encoders, add_profile, add_seeds, add_table_names
+from harness.commands.arguments import RowChoice, add_profile, add_row_choices, add_seeds, add_table_names
 from harness.commands.datasets import inspect_datasets
-from harness.commands.own_rows import name_tables_with_encoders
+from harness.commands.own_rows import name_tables_with_rows
 from harness.commands.planning import plan_runs, warn_of_outdated_runs
 from harness.commands.rendering import (
     ReportDestination,
@@ -30,7 +30,7 @@ from harness.tracking.results_file import ResultsFile
 def add_arguments(parser: ArgumentParser) -> None:
     add_profile(parser)
     add_seeds(parser)
-    add_encoders(parser)
+    add_row_choices(parser)
     add_table_names(parser)
     parser.add_argument(
         "--from",
@@ -47,14 +47,14 @@ def report(
     seeds: int | None,
     source: str | None = None,
     render: ReportRenderer = render_report,
-    encoder: Sequence[EncoderChoice] = (),
+    rows: Sequence[RowChoice] = (),
 ) -> int:
     """Render tables and figures from the finished runs in HARNESS_HOME, or in `source`; start no runs.
 
     `source` is a file written by `harness export-results`, or the address of an MLflow store. `render` writes the
     files.
     """
-    names = name_tables_with_encoders(names, encoder, profile)
+    names = name_tables_with_rows(names, rows, profile)
     if source is not None:
         if "://" in source:
             return _report_from(names, profile, seeds, source, render)

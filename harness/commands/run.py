@@ -7,10 +7,10 @@ from argparse import ArgumentParser
 from collections.abc import Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING
 
-from harness.commands.arguments import NAMES_HELP, EncoderChoice, add_cells, add_encoders, add_profile, add_seeds
+from harness.commands.arguments import NAMES_HELP, RowChoice, add_cells, add_profile, add_row_choices, add_seeds
 from harness.commands.datasets import ensure_datasets, table10_datasets
 from harness.commands.output import print_line, print_warning
-from harness.commands.own_rows import keep_cheapest_cells, name_tables_with_encoders, print_own_row_advice
+from harness.commands.own_rows import keep_cheapest_cells, name_tables_with_rows, print_own_row_advice
 from harness.commands.plan_text import print_work_ahead
 from harness.commands.planning import plan_runs, price_on_machine, warn_of_outdated_runs
 from harness.commands.rendering import (
@@ -43,7 +43,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     add_profile(parser)
     add_seeds(parser)
     add_cells(parser)
-    add_encoders(parser)
+    add_row_choices(parser)
     # `harness run` requires a name, so that nobody starts the runs of all tables by accident
     parser.add_argument("names", nargs="+", metavar="NAME", help=NAMES_HELP)
     parser.add_argument("--redo-changed", action="store_true", help="repeat finished runs if their code has changed")
@@ -56,18 +56,18 @@ def run(
     seeds: int | None,
     cell: Sequence[str],
     redo_changed: bool = False,
-    encoder: Sequence[EncoderChoice] = (),
+    rows: Sequence[RowChoice] = (),
 ) -> int:
     """Execute the missing runs, then write all requested tables and figures.
 
     If the user names cells, only the runs of these cells are executed. With `redo_changed`, finished runs are executed
-    again if the code that computed them has changed since then. With `encoder`, only the rows of these encoders are
-    executed; without a GPU, only their cheapest cells, unless cells are named.
+    again if the code that computed them has changed since then. With `rows`, only the cells of these encoders and
+    methods are executed; without a GPU, only their cheapest cells, unless cells are named.
     """
     started = time.monotonic()
     site = read_site()
     check_site_writable(site)
-    names = name_tables_with_encoders(names, encoder, profile)
+    names = name_tables_with_rows(names, rows, profile)
     selection = parse_table_names(names)
     check_report_folders(selection, report_folder(profile))
     expansions = expand_tables(selection, profile, seeds)

@@ -8,14 +8,14 @@ from dataclasses import dataclass
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
-from harness.config.own_rows import own_table_ids
+from harness.config.own_rows import OWN_INFIX, own_table_ids
 from harness.config.sweep_file import sweep_names
 from harness.config.sweep_table import table_and_sweep_names
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.planning.site import read_site
 from harness.planning.stopped_trainings import drop_outdated_stops
-from harness.reporting.layouts.figure_yaml import figure_ids, read_figure_layout
+from harness.reporting.layouts.figure_yaml import figure_ids, own_figure_ids, read_figure_layout
 from harness.reporting.layouts.table_yaml import table_layout_ids
 
 
@@ -36,7 +36,7 @@ def parse_table_names(names: Sequence[str]) -> TableSelection:
 
     `table5b` and `5b` name the same table, and `table14` names all parts of Table 14. `tables`, or no name at all,
     means all tables and figures of the papers. The name of a sweep stands for the sweep's table.
-    `no-table9` leaves out Table 9, and every figure that draws its cells.
+    `no-table9` leaves out Table 9, and every figure that draws its cells. A table with own rows brings its figures.
     """
     tables: list[str] = []
     figures: list[str] = []
@@ -51,6 +51,9 @@ def parse_table_names(names: Sequence[str]) -> TableSelection:
             tables.append(name)
         elif name.removeprefix("table") in own_tables:
             tables.append(name.removeprefix("table"))
+            figures += own_figure_ids(tables[-1:])
+        elif OWN_INFIX in name and name.removeprefix("figure") in own_figure_ids(own_tables):
+            figures.append(name.removeprefix("figure"))
         elif name.startswith("figure"):
             figures += _matching_ids(name.removeprefix("figure"), figure_ids(), "figure")
         else:

@@ -8,15 +8,15 @@ from dataclasses import asdict
 
 from harness.commands.arguments import (
     NAMES_HELP,
-    EncoderChoice,
+    RowChoice,
     add_cells,
-    add_encoders,
     add_json,
     add_profile,
+    add_row_choices,
     add_seeds,
 )
 from harness.commands.output import print_json, print_line
-from harness.commands.own_rows import name_tables_with_encoders
+from harness.commands.own_rows import name_tables_with_rows
 from harness.commands.planning import plan_runs, warn_of_changed_code, warn_of_outdated_runs
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.commands.status_overview import print_overview
@@ -28,7 +28,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     add_profile(parser)
     add_seeds(parser)
     add_cells(parser)
-    add_encoders(parser)
+    add_row_choices(parser)
     parser.add_argument("names", nargs="*", metavar="NAME", help=f"sweeps, {NAMES_HELP} (default: an overview)")
     add_json(parser)
     parser.set_defaults(command=status)
@@ -40,11 +40,11 @@ def status(
     seeds: int | None,
     cell: Sequence[str],
     json: bool,
-    encoder: Sequence[EncoderChoice] = (),
+    rows: Sequence[RowChoice] = (),
 ) -> int:
     """Print the progress of every requested run, no matter which process executes it; by default, an overview."""
     site = read_site()
-    names = name_tables_with_encoders(names, encoder, profile)
+    names = name_tables_with_rows(names, rows, profile)
     if not (names or cell or json):
         print_overview(site, profile)
         return 0

@@ -201,7 +201,7 @@ def write_sweep(sweep: SweepFile, document: YamlDocument) -> None:
     folder, remedy = sweep_folder(sweep.sweep), "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
 
     def copy_method(path: Path) -> str:
-        name, source = _read_as_copy(path)
+        name, source = read_as_copy(path)
         write_user_file(folder / name, source, remedy)
         return name
 
@@ -210,11 +210,11 @@ def write_sweep(sweep: SweepFile, document: YamlDocument) -> None:
 
 def as_saved(sweep: SweepFile, document: YamlDocument) -> SweepFile:
     """Return the declaration that `write_sweep` would write, in which two methods are equal only if their files are."""
-    return rename_methods(sweep, document, lambda path: _read_as_copy(path)[0])
+    return rename_methods(sweep, document, lambda path: read_as_copy(path)[0])
 
 
-def _read_as_copy(path: Path) -> tuple[str, bytes]:
-    """Return the path that a copy of a method's file has in the folder of a sweep, and the content of the file."""
+def read_as_copy(path: Path) -> tuple[str, bytes]:
+    """Return the path that a copy of a method's file has in the folder of a table, and the content of the file."""
     source = read_method_source(path, display_path(path))
     return f"methods/{hashlib.sha256(source).hexdigest()[:16]}/{path.name}", source
 

@@ -52,8 +52,11 @@ class TableFile:
         seeds_of: whether each seed gives a new pretraining (`subject`) or only a new evaluation (`evaluation`). With
             `seeds_of: subject`, every evaluation has seed 0. With `seeds_of: evaluation`, each cell has a single
             pretraining, which has seed 0.
-        own_cells: the cells of BYOL that `--encoder` repeats, the cheapest first, and the ids that they get. A `*` at
-            the end stands for the rest of an id, and `{own}` for the encoder. Empty if the table compares pretrainings.
+        own_cells: the cells of BYOL that `--encoder` and `--method` repeat, the cheapest first, and the ids that they
+            get. A `*` at the end stands for the rest of an id, and `{own}` for the encoder or method. Empty if the
+            table studies BYOL's own parts.
+        own_needs_method: whether these cells differ in their pretraining, so that a trained encoder does not fit.
+        own_fixed: the settings that a method's recipe cannot change in this table, besides dataset and epochs.
 
     """
 
@@ -67,6 +70,8 @@ class TableFile:
     values: Literal["paper", "profile", "recipe"] = "paper"
     seeds_of: Literal["subject", "evaluation"] = "subject"
     own_cells: dict[str, str] = field(default_factory=dict)
+    own_needs_method: bool = False
+    own_fixed: tuple[str, ...] = ()
 
 
 def table_ids() -> list[str]:

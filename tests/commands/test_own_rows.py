@@ -16,8 +16,8 @@ import pytest
 import harness
 from harness.cli import main, parse_arguments
 from harness.commands import encoders, paper, planning, run
-from harness.commands.arguments import EncoderChoice
-from harness.commands.own_rows import name_tables_with_encoders
+from harness.commands.arguments import RowChoice
+from harness.commands.own_rows import name_tables_with_rows
 from harness.commands.rendering import read_layouts, report_folder
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.config.expand import expand_table
@@ -65,15 +65,15 @@ def install_nvidia_smi(folder: Path, monkeypatch: pytest.MonkeyPatch, gpu: str) 
     monkeypatch.delenv("CUDA_VISIBLE_DEVICES", raising=False)
 
 
-def _add_row(table: str, *choices: EncoderChoice) -> str:
-    (name,) = name_tables_with_encoders([table], choices or [EncoderChoice("mine")], "laptop")
+def _add_row(table: str, *choices: RowChoice) -> str:
+    (name,) = name_tables_with_rows([table], choices or [RowChoice("mine")], "laptop")
     return name.removeprefix("table")
 
 
 @pytest.mark.parametrize("table", OWN_CELLS)
 def test_an_own_row_has_the_protocol_of_byols_row(table: str) -> None:
     """Check that only evaluations of the encoder are executed, each with BYOL's settings and a place in the table."""
-    selection = parse_table_names([_add_row(table, EncoderChoice("byol"))])
+    selection = parse_table_names([_add_row(table, RowChoice("byol"))])
     (whole,) = expand_tables(selection, "imagenet", None)
     (chosen,) = filter_cells([whole], ())
     assert len(chosen.cells) == OWN_CELLS[table]
@@ -98,7 +98,7 @@ def test_the_row_stands_beside_the_papers_in_files_of_its_own(
     finish: Finish, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """Check numbers, labels and formats, and that a number equal to the paper's gets a verdict only in BYOL's row."""
-    table = _add_row("1a", EncoderChoice("mine"), EncoderChoice("byol"))
+    table = _add_row("1a", RowChoice("mine"), RowChoice("byol"))
     scores = {"linear_imagenet.top1": 74.3, "linear_imagenet.top5": 91.6}
     key = finish(table, "imagenet", "own.mine", scores)
     finish("1a", "imagenet", "byol", scores)
@@ -245,4 +245,4 @@ def test_gc_and_export_results_know_the_runs_of_own_rows(finish: Finish, monkeyp
 def test_make_passes_encoders_and_label(target: str) -> None:
     command = ["make", "-sn", "-o", ".venv/ready", target, "ENCODER=a/b epoch=9.ckpt", "LABEL=Jo's net"]
     typed = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout
-    assert parse_arguments(shlex.split(typed)[1:]).encoder == [("a/b", None), ("epoch=9.ckpt", "Jo's net")]
+    assert parse_arguments(shlex.split(typed)[1:]).rows == [RowChoice("a/b"), RowChoice("epoch=9.ckpt", "Jo's net")]

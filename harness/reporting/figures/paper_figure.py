@@ -67,7 +67,7 @@ def draw_paper_figure(data: FigureData, bare_width_in: float | None = None) -> F
     figure = Figure(figsize=(width, 1.0), dpi=DPI)
     FigureCanvasAgg(figure)
     head = [
-        *_wrap_text(f"Figure {data.layout.figure}. {data.layout.caption}", TITLE_FONT_PT, width, weight="bold"),
+        *_wrap_text(f"{data.layout.title}. {data.layout.caption}", TITLE_FONT_PT, width, weight="bold"),
         *_wrap_text(data.subtitle, NOTE_FONT_PT, width),
     ]
     notes = [line for note in data.footnotes for line in _wrap_text(note, NOTE_FONT_PT, width)]

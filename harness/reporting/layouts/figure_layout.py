@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from typing import Literal
 
+from harness.config.own_rows import OWN_INFIX
+
 
 @dataclass(frozen=True, kw_only=True)
 class AxisLayout:
@@ -135,6 +137,7 @@ class FigureLayout:
         epochs: the number of epochs of the paper's pretraining, for panels with learning curves.
         legend: the labels in the order in which the legend shows them; if empty, in the order in which the figure uses
             them.
+        own_series: the label of the series that is repeated for each own row, if the figure shows a single table.
 
     """
 
@@ -146,6 +149,12 @@ class FigureLayout:
     epochs: int = 300
     legend: tuple[str, ...] = ()
     notes: tuple[str, ...] = field(default_factory=tuple)
+    own_series: str = ""
+
+    @property
+    def title(self) -> str:
+        """Return what the paper calls the figure; the caption names the own series."""
+        return f"Figure {self.figure.partition(OWN_INFIX)[0]}"
 
     def table_ids(self) -> tuple[str, ...]:
         """Return the ids of the tables to which the figure refers."""

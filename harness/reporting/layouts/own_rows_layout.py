@@ -1,13 +1,14 @@
-"""Add the rows of the user's encoders to the layout of a table of the paper."""
+"""Add the rows of the user's encoders and methods to the layout of a table of the paper."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, fields, replace
 
-from harness.config.own_rows import OwnCell, OwnRows
+from harness.config.method_cells import RowMethod
+from harness.config.own_rows import OWN_PREFIX, OwnCell, OwnRows
 from harness.core.wording import join_words
-from harness.reporting.layouts.table_layout import Row, TableLayout, cells_by_group
+from harness.reporting.layouts.table_layout import ColumnGroup, Row, TableLayout, cells_by_group
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -17,25 +18,29 @@ class OwnRowsLayout(TableLayout):
     Attributes:
         paper_table: the id of the paper's table.
         own_cells: the cells of the own rows, for which the paper has no numbers.
-        own_labels: the label of each encoder.
+        own_labels: the label of each encoder and method, by its name.
 
     """
 
     paper_table: str
     own_cells: Mapping[str, OwnCell]
-    own_labels: tuple[str, ...]
+    own_labels: Mapping[str, str]
 
     @property
     def title(self) -> str:
-        return f"Table {self.paper_table} with {join_words(self.own_labels)}"
+        return f"Table {self.paper_table} with {join_words(self.own_labels.values())}"
 
     def is_version_of(self, tables: Collection[str]) -> bool:
         return self.paper_table in tables
 
+    def compares_group(self, group: str) -> bool:
+        return not group.startswith(OWN_PREFIX)
+
     def name_encoders(self, cells: Collection[str]) -> list[str]:
         """Name each own encoder once, although it may have several rows."""
         others = [cell for cell in cells if cell not in self.own_cells]
-        return [*super().name_encoders(others), *(self.own_labels if len(others) < len(cells) else ())]
+        rows = dict.fromkeys(self.own_cells[cell].row for cell in cells if cell in self.own_cells)
+        return [*super().name_encoders(others), *(self.own_labels[row] for row in rows)]
 
     def quoting_all_but(self, cells: Collection[str]) -> OwnRowsLayout:
         """Return the layout in which the paper's rows show only the paper's numbers, except in these cells."""
@@ -44,44 +49,86 @@ class OwnRowsLayout(TableLayout):
 
 
 def add_own_rows(layout: TableLayout, table: str, own: OwnRows, own_cells: Mapping[str, OwnCell]) -> OwnRowsLayout:
-    """Return the layout of the table `table`; an own row ends the group of rows in which BYOL's stands."""
-    rows, labels = list(layout.rows), _distinct_labels(layout, own)
+    """Return the layout of the table `table`.
+
+    An own row ends the group of rows in which BYOL's stands, and an own group of columns follows the paper's groups.
+    """
+    rows, groups, notes = list(layout.rows), dict(layout.groups), []
+    titles = [group.title for group in groups.values()]
+    labels = label_distinctly(own_cells, [*titles, *(row.get(layout.own_row.name_in) for row in rows)])
     grouping = [column for column in layout.merged if column != layout.own_row.name_in]
-    for encoder, label in labels.items():
-        new_cells = {cell.repeats: name for name, cell in own_cells.items() if cell.encoder == encoder}
-        for row in _repeat_rows(layout, new_cells, label):
+    methods = {cell.row: cell.method for cell in own_cells.values()}
+    for name, label in labels.items():
+        new_cells, method = map_repeated_cells(own_cells, name), methods[name]
+        notes.append(_describe_row(label, method))
+        if layout.own_row.as_column:
+            groups[OWN_PREFIX + name] = ColumnGroup(title=label)
+            rows = [_add_cell(row, OWN_PREFIX + name, new_cells) for row in rows]
+            continue
+        has_byols_encoder = method is not None and not method.encoder
+        for row in _repeat_rows(layout, new_cells, label, has_byols_encoder):
             alike = (n for n, other in enumerate(rows) if all(other.get(key) == row.get(key) for key in grouping))
             rows.insert(max(alike, default=len(rows)) + 1, row)
-    notes = (
-        f"{label} is evaluated like BYOL's encoder, but may differ from it in size and in the data of its pretraining; "
-        "the paper has no numbers for it."
-        for label in labels.values()
-    )
+    same = "the same for" if own.methods else "the same evaluation of"
     settings = {field.name: getattr(layout, field.name) for field in fields(layout)} | {
         "table": table,
-        "caption": f"{layout.caption.removesuffix('.')}, and the same evaluation of {join_words(labels.values())}",
+        "caption": f"{layout.caption.removesuffix('.')}, and {same} {join_words(labels.values())}",
         "rows": tuple(rows),
+        "groups": groups,
         "notes": (*notes, *layout.notes),
     }
-    return OwnRowsLayout(**settings, paper_table=own.table, own_cells=own_cells, own_labels=tuple(labels.values()))
+    return OwnRowsLayout(**settings, paper_table=own.table, own_cells=own_cells, own_labels=labels)
 
 
-def _distinct_labels(layout: TableLayout, own: OwnRows) -> dict[str, str]:
-    """Return the label of each encoder; one that another row has gets the encoder's name, and so no citation."""
-    taken = [*(row.get(layout.own_row.name_in) for row in layout.rows), *own.encoders.values()]
-    return {
-        name: label if taken.count(label) == 1 else f"{label} ({'imported' if name == label else name})"
-        for name, label in own.encoders.items()
-    }
+def label_distinctly(own_cells: Mapping[str, OwnCell], others: Iterable[object]) -> dict[str, str]:
+    """Return the label of each own row by its name.
+
+    A label that is among `others`, or that two rows have, gets the row's name, and so no citation. A method that brings
+    its own encoder gets the name of this encoder, because the paper's captions name a ResNet.
+    """
+    cells = {cell.row: cell for cell in own_cells.values()}
+    taken, labels = [*others, *(cell.label for cell in cells.values())], {}
+    for name, cell in cells.items():
+        remarks = [cell.method.encoder] if cell.method and cell.method.encoder else []
+        if taken.count(cell.label) > 1:
+            remarks.append(name if name != cell.label else "own" if cell.method else "imported")
+        labels[name] = f"{cell.label} ({', '.join(remarks)})" if remarks else cell.label
+    return labels
 
 
-def _repeat_rows(layout: TableLayout, new_cells: Mapping[str, str], label: str) -> Iterator[Row]:
-    """Yield a row for each row of BYOL; `new_cells` maps the cells of BYOL to those that repeat them."""
+def map_repeated_cells(own_cells: Mapping[str, OwnCell], row: str) -> dict[str, str]:
+    """Map the cells of BYOL to those that repeat them in one own row."""
+    return {cell.repeats: name for name, cell in own_cells.items() if cell.row == row}
+
+
+def _describe_row(label: str, method: RowMethod | None) -> str:
+    if method is None:
+        how = "is evaluated like BYOL's encoder, but may differ from it in size and in the data of its pretraining"
+    else:
+        how = f"is pretrained and evaluated like BYOL{method.describe_recipe()}"
+    return f"{label} {how}; the paper has no numbers for it."
+
+
+def _add_cell(row: Row, group: str, new_cells: Mapping[str, str]) -> Row:
+    """Return a row in which `group` has the cell that repeats BYOL's cell of this row."""
+    cells = cells_by_group(row)
+    (of_byol,) = new_cells.keys() & cells.values()
+    return {**row, "cells": cells | {group: new_cells[of_byol]}}
+
+
+def _repeat_rows(
+    layout: TableLayout, new_cells: Mapping[str, str], label: str, has_byols_encoder: bool
+) -> Iterator[Row]:
+    """Yield a row for each row of BYOL; `new_cells` maps the cells of BYOL to those that repeat them.
+
+    The labels that describe BYOL's encoder and its data also hold for a method that trains the same encoder.
+    """
     name_in = layout.own_row.name_in
+    kept = [column for column in layout.columns if column != "method"] if has_byols_encoder else layout.own_row.keep
     for row in layout.rows:
         cells = {group: new_cells[cell] for group, cell in cells_by_group(row).items() if cell in new_cells}
         if cells:
-            repeated: Row = {column: row.get(column) for column in layout.own_row.keep}
+            repeated: Row = {column: row.get(column) for column in kept}
             repeated[name_in] = f"{label}, {row[name_in]}" if name_in in repeated else label
             if layout.groups:
                 repeated["cells"] = cells

@@ -53,16 +53,18 @@ class BoldRule:
 
 @dataclass(frozen=True, kw_only=True)
 class OwnRowLabels:
-    """The labels of a row that repeats one of BYOL's with a user's encoder.
+    """The labels of a row that repeats one of BYOL's with a user's encoder or method.
 
     Attributes:
-        name_in: the label column that names the encoder.
+        name_in: the label column that names the encoder or method.
         keep: the label columns that describe the evaluation, and are therefore the same as in BYOL's row.
+        as_column: whether BYOL is a group of columns, so that another group is added instead of a row.
 
     """
 
     name_in: str = "method"
     keep: tuple[str, ...] = ()
+    as_column: bool = False
 
 
 @dataclass(frozen=True)
@@ -130,6 +132,10 @@ class TableLayout:
     def is_version_of(self, tables: Collection[str]) -> bool:
         """Return whether this is one of these tables, with or without own rows."""
         return self.table in tables
+
+    def compares_group(self, group: str) -> bool:
+        """Return whether the columns of a group are the paper's, and so have a place for its numbers."""
+        return self.has_paper
 
     def with_sorted_rows(self, scores: Callable[[str], Mapping[str, float | None]]) -> Self:
         """Return the layout with the rows in their final order, which may depend on the results.

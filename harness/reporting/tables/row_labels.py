@@ -60,7 +60,7 @@ def _label(table: Table, row: Row, column: str) -> str:
     used = [
         _format_value(table.used_values.get((cell, column), value))
         for cell in cells_by_group(row).values()
-        if cell in table.cells
+        if cell in table.cells and cell not in table.layout.quoted
     ]
     return (
         format_label(value)

@@ -143,11 +143,11 @@ def visible_rows(table: Table) -> list[Row]:
 
 
 def column_sides(table: Table, column: NumberColumn) -> tuple[Side, ...]:
-    """Return whose numbers a column shows: ours and the paper's, or only the paper's if the column has none of ours."""
+    """Return whose numbers a column shows: ours and the paper's, or only those of the side that can have any."""
     cells = [cells_by_group(row).get(column.group, "") for row in visible_rows(table)]
     numbers = [table.numbers[cell, column.metric] for cell in cells if (cell, column.metric) in table.numbers]
     if not numbers:
         return ()
-    if not (table.layout.has_paper or any(number.paper for number in numbers)):
+    if not (table.layout.compares_group(column.group) or any(number.paper for number in numbers)):
         return ("ours",)
     return ("paper",) if all(number.status == "quoted" for number in numbers) else ("ours", "paper")

@@ -1,0 +1,101 @@
+"""Train a cell of a table of the paper with a user's method instead of BYOL.
+
+The method's recipe changes BYOL's recipe. What the table fixes or varies comes last, so its captions and labels hold.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+from harness.config.cells import DeclaredCell, SettingChange
+from harness.config.method_file import read_method_settings
+from harness.config.table_file import TableFile
+from harness.config.views import read_views
+from harness.core.errors import ConfigError
+from harness.core.paths import display_path
+from harness.core.redaction import escape_controls
+from harness.specs.own_method import METHOD_RECIPE_KEY
+from harness.specs.run_key import flatten_settings
+
+_FIXED_BY_EVERY_TABLE = ("data.split", "schedule.epochs")  # no method may name a dataset
+_VIEWS = "data.views"
+_UNCHANGED_VIEWS = "byol"  # the augmentations from which the rows of Table 17 remove something
+
+
+@dataclass(frozen=True)
+class RowMethod:
+    """A user's method in one table of the paper.
+
+    Attributes:
+        file: what messages call the method's file.
+        changes: the changes of a cell that follow from the file.
+        overruled: the settings of the method's recipe for which the table keeps its own values.
+
+    """
+
+    file: str
+    changes: Mapping[str, Any]
+    overruled: tuple[str, ...]
+
+    @property
+    def recipe(self) -> Mapping[str, Any]:
+        """Return the new values that the method's recipe gives to settings of BYOL's recipe in this table."""
+        recipe: Mapping[str, Any] = self.changes[METHOD_RECIPE_KEY]["set"]
+        return recipe
+
+    @property
+    def encoder(self) -> str:
+        """Return the encoder that the method's recipe names; empty if it trains the table's."""
+        return escape_controls(str(self.recipe.get("model.weights") or self.recipe.get("model.encoder", "")))
+
+    def describe_recipe(self) -> str:
+        """Return the end of a sentence, which lists how the training differs from BYOL's besides the objective."""
+        own = [f"{name} {value}" for name, value in self.recipe.items() if value is not None]
+        differences = f", but with these settings, which profiles convert: {', '.join(own)}" if own else ""
+        kept = f" (the table decides {', '.join(self.overruled)}, not the method's recipe)" if self.overruled else ""
+        return escape_controls(differences + kept)
+
+
+def read_row_method(path: Path, table: TableFile) -> RowMethod:
+    """Read what a method changes in a table; raise ConfigError if the file is no method."""
+    file = display_path(path)
+    changes = read_method_settings(path, file)
+    recipe = changes[METHOD_RECIPE_KEY]
+    overruled = tuple(name for name in recipe["set"] if name in (*_FIXED_BY_EVERY_TABLE, *table.own_fixed))
+    kept = {name: value for name, value in recipe["set"].items() if name not in overruled}
+    return RowMethod(file, changes | {METHOD_RECIPE_KEY: recipe | {"set": kept}}, overruled)
+
+
+def train_with_method(cell: DeclaredCell, method: RowMethod) -> DeclaredCell:
+    """Return one of BYOL's cells with the method in BYOL's place."""
+    of_cell = dict(cell.recipe_changes)
+    if method.encoder:  # depths and widths describe the paper's ResNets
+        of_cell = {name: change for name, change in of_cell.items() if not name.startswith("model.")}
+    if views := of_cell.pop(_VIEWS, None):
+        of_cell |= {name: SettingChange(value, views.where) for name, value in _ablate_views(views, method)}
+    of_method = {name: SettingChange(new, method.file) for name, new in method.changes.items()}
+    return replace(cell, recipe_changes=of_method | of_cell)
+
+
+def _ablate_views(ablation: SettingChange, method: RowMethod) -> Iterator[tuple[str, Any]]:
+    """Yield the settings that change the method's own views as the file that `ablation` names changes BYOL's.
+
+    The views of the file would also replace the method's crops, and a row would differ from the baseline in more than
+    its label says. A change of both views applies to all further views too; a change of the second only to this one.
+    """
+    named = method.recipe.get(_VIEWS, _UNCHANGED_VIEWS)
+    own = {_VIEWS: read_views(named, method.file).data if isinstance(named, str) else named}
+    own |= {name: value for name, value in method.recipe.items() if name.startswith(f"{_VIEWS}.")}
+    settings = dict(flatten_settings(own))
+    if any(value for name, value in settings.items() if name.endswith(".operations")):
+        raise ConfigError("its views use RandAugment, from which no single augmentation can be removed")
+    further = dict.fromkeys(name.rpartition(".")[0] for name in settings if name.startswith(f"{_VIEWS}.further."))
+    before, after = read_views(_UNCHANGED_VIEWS).data, read_views(ablation.value, ablation.where).data
+    views = ["second"] if before["first"] == after["first"] else ["first", "second"]
+    for setting in before["second"]:
+        if any(before[view][setting] != after[view][setting] for view in views):
+            yield from ((f"{_VIEWS}.{view}.{setting}", after[view][setting]) for view in views)
+            yield from ((f"{group}.{setting}", after["first"][setting]) for group in further if "first" in views)

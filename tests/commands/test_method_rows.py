@@ -1,0 +1,216 @@
+"""Test `--method`, which repeats BYOL's row or column in a copy of a table of the paper."""
+
+from __future__ import annotations
+
+import json
+import shlex
+import subprocess
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pandas as pd
+import pytest
+
+import harness
+from harness.cli import main, parse_arguments
+from harness.commands.arguments import RowChoice
+from harness.commands.own_rows import name_tables_with_rows
+from harness.commands.rendering import read_layouts, report_folder
+from harness.commands.selection import expand_tables, filter_cells, parse_table_names
+from harness.config.expand import expand_table
+from harness.config.own_rows import ROWS_FILE_NAME, own_table_folder, own_table_ids
+from harness.planning.site import read_site
+from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS
+from harness.reporting.layouts.figure_yaml import read_figure_layout
+from harness.reporting.layouts.table_layout import cells_by_group
+from harness.specs.pretraining import PretrainSpec
+from harness.tracking.record import Record
+from tests.support import CHECKOUT
+
+pytestmark = pytest.mark.usefixtures("own_checkout")
+EXAMPLES = CHECKOUT / "examples" / "methods"
+TOP1 = "linear_imagenet.top1"
+
+
+def _write_method(path: Path, recipe: dict[str, object] | None = None) -> str:
+    arguments = f", recipe={recipe!r}" if recipe else ""
+    path.write_text(
+        f'from harness.methods import method\n\n@method(predictor=False, target="online"{arguments})\n'
+        "def loss(first, second):\n    return (first - second).square().mean()\n"
+    )
+    return str(path)
+
+
+@pytest.fixture
+def mine(tmp_path: Path) -> str:
+    return _write_method(tmp_path / "mine.py")
+
+
+def _add_method(table: str, *paths: str) -> str:
+    (name,) = name_tables_with_rows([table], [RowChoice(path, is_method=True) for path in paths], "laptop")
+    return name.removeprefix("table")
+
+
+def _pretrainings(table: str, profile: str = "imagenet") -> dict[str, PretrainSpec]:
+    return {one.cell: one.pretraining for one in expand_table(table, profile, seeds=1).replicates if one.pretraining}
+
+
+@pytest.mark.parametrize(("table", "cells"), [("1b", 1), ("3", 24), ("4a", 2), ("7", 4), ("16", 7), ("17", 14)])
+def test_a_method_differs_from_byol_only_in_its_objective(table: str, cells: int, mine: str) -> None:
+    """Check training, evaluation and seeds against BYOL's cell, and that each cell has one place in the table."""
+    selection = parse_table_names([_add_method(table, mine)])
+    (whole,) = expand_tables(selection, "imagenet", None)
+    (chosen,) = filter_cells([whole], ())
+    assert len(chosen.cells) == cells
+    of_byol = {(replicate.cell, replicate.seed): replicate for replicate in whole.replicates}
+    for replicate in chosen.replicates:
+        byol = of_byol[whole.own_cells[replicate.cell].repeats, replicate.seed]
+        assert replicate.pretraining.objective.name == "own"
+        model = replace(replicate.pretraining.model, predictor=byol.pretraining.model.predictor)
+        assert replace(replicate.pretraining, objective=byol.pretraining.objective, model=model) == byol.pretraining
+        assert replicate.evaluation_config == byol.evaluation_config
+    (layout,) = read_layouts(selection, [whole]).values()
+    shown = [cell for row in layout.rows for cell in cells_by_group(row).values()]
+    assert [shown.count(cell) for cell in chosen.cells] == [1] * cells
+
+
+def test_a_row_names_the_encoder_that_was_trained(mine: str, tmp_path: Path) -> None:
+    small = _write_method(tmp_path / "small.py", {"model.encoder": "resnet18"})
+    selection = parse_table_names([_add_method("1b", mine, small)])
+    (layout,) = read_layouts(selection, expand_tables(selection, "imagenet", None)).values()
+    rows = {row["cell"]: (row["method"], row.get("architecture"), row.get("width")) for row in layout.rows}
+    assert rows["own.mine"] == ("mine", "ResNet-50", "2\N{MULTIPLICATION SIGN}")
+    assert rows["own.small"] == ("small (resnet18)", None, None)
+    models = {cell: (spec.model.encoder, spec.model.width) for cell, spec in _pretrainings(layout.table).items()}
+    assert (models["own.mine"], models["own.small"]) == (("resnet50", 2), ("resnet18", 1))
+
+
+def test_the_table_decides_what_it_fixes_and_the_recipe_the_rest(tmp_path: Path) -> None:
+    batch = {"schedule.update_batch": 256, "schedule.statistics_batch": 256}
+    path = _write_method(tmp_path / "mine.py", {"schedule.epochs": 200, "optimizer.base_lr": 0.03, **batch})
+    row = _pretrainings(_add_method("1a", path))["own.mine"]
+    assert (row.schedule.epochs, row.schedule.update_batch, row.optimizer.base_lr) == (1000, 256, 0.03)
+    selection = parse_table_names([_add_method("16", path)])
+    column = _pretrainings(selection.tables[0])["own.mine_512"].schedule
+    assert (column.epochs, column.update_batch, column.statistics_batch) == (300, 4096, 512)
+    (layout,) = read_layouts(selection, expand_tables(selection, "imagenet", 1)).values()
+    assert "optimizer.base_lr 0.03" in layout.notes[0]
+    assert "the table decides schedule.epochs, schedule.update_batch, schedule.statistics_batch" in layout.notes[0]
+
+
+def test_an_augmentation_is_removed_from_the_methods_own_views(tmp_path: Path) -> None:
+    """Check that a row differs from the method's baseline only in what its label says, also in the small crops."""
+    path = tmp_path / "dino.py"
+    path.write_text(
+        '@method(recipe={"data.views": "dino"})\nclass Crops:\n    def __init__(self, spec, encoder): ...\n'
+    )
+    specs = _pretrainings(_add_method("17", str(path)))
+    views = {cell.removeprefix("own.dino_"): spec.data.views for cell, spec in specs.items()}
+    baseline = views["baseline"]
+    assert baseline.first.crop_area != views["byol_baseline"].first.crop_area
+    assert views["remove_flip"] == replace(
+        baseline,
+        first=replace(baseline.first, flip=0.0),
+        second=replace(baseline.second, flip=0.0),
+        further={"local": replace(baseline.further["local"], flip=0.0)},
+    )
+    assert views["remove_solarize_in_t_prime"] == replace(baseline, second=replace(baseline.second, solarize=0.0))
+
+
+@pytest.mark.parametrize("example", sorted(path.name for path in EXAMPLES.glob("*.py")))
+def test_every_example_fits_the_smallest_and_the_largest_batch(example: str) -> None:
+    specs = _pretrainings(_add_method("16", str(EXAMPLES / example)), "laptop")
+    batches = {spec.schedule.statistics_batch for spec in specs.values() if spec.objective.method}
+    assert batches == {4, 8, 16, 32, 64, 128}
+
+
+def test_the_column_and_its_figure_show_the_methods_results(
+    mine: str, write: Callable[..., Record], capfd: pytest.CaptureFixture[str]
+) -> None:
+    table = _add_method("16", mine)
+    for cell, top1 in (("own.mine_4096", 60.0), ("own.mine_256", 57.5)):
+        (replicate,) = expand_table(table, "imagenet", seeds=1, cell=cell).replicates
+        read_site().runs.write(write(replicate.evaluation, "done", results={TOP1: top1}))
+    assert main(["report", "16", "--method", mine, "--label", "Mine", "--profile", "imagenet", "--seeds", "1"]) == 0
+    lines = capfd.readouterr().out.splitlines()
+    heading = next(line for line in lines if line.startswith("| Batch"))
+    assert heading.index("BYOL") < heading.index("SimCLR") < heading.index("Mine")
+    assert "Mine, paper" not in heading
+    row = next(line for line in lines if line.startswith("| 256"))
+    assert row.index("71.8") < row.index("64.3") < row.index("57.5")
+    folder = own_table_folder(table) / "imagenet"
+    points = pd.read_csv(folder / "figure3a-with-mine.csv").dropna(subset="y").set_index(["series", "of", "x"])["y"]
+    assert points["Mine"].to_dict() == {("ours", 4096): 0.0, ("ours", 256): -2.5}
+    assert points["BYOL", "paper", 256] == pytest.approx(71.8 - 72.5)
+    assert "figure3a-with-mine.svg" in (folder / "index.html").read_text()
+    assert not list(report_folder("imagenet").glob("*"))
+    frame = harness.results("figure3a", profile="imagenet", seeds=1, method=mine).set_index("cell")
+    assert frame[TOP1].dropna().to_dict() == {"own.mine_4096": 60.0, "own.mine_256": 57.5}
+
+
+def test_a_label_names_only_the_batch_of_our_runs(mine: str, capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(["report", "16", "--method", mine, "--seeds", "1"]) == 0
+    assert "| 4096 (here 128) " in capfd.readouterr().out
+
+
+def test_a_figure_never_needs_more_colours_and_markers_than_there_are(tmp_path: Path) -> None:
+    paths = [_write_method(tmp_path / f"method{number}.py") for number in range(MAX_MARKERS - 1)]
+    (figure,) = parse_table_names([_add_method("16", *paths)]).figures
+    layout = read_figure_layout(figure)[0]
+    styles = layout.series_styles().values()
+    assert (len(styles), len({style.colour for style in styles})) == (MAX_MARKERS, MAX_COLOURS)
+    assert layout.notes == (f"Only in the table: method{MAX_MARKERS - 2}.",)
+
+
+def test_tables_share_the_methods_pretraining_and_price_it(mine: str, capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(["plan", "1a", "2a", "figure3b", "--method", mine, "--profile", "imagenet", "--json"]) == 0
+    runs = [run for run in json.loads(capfd.readouterr().out)["runs"] if run["kind"] == "pretrain"]
+    assert len(runs) == 1 + 5 * 3
+    assert all(run["gpu_hours"] > 0 for run in runs)
+
+
+def test_an_edit_of_the_file_makes_a_new_table_and_keeps_the_old_one(mine: str) -> None:
+    table = _add_method("1a", mine)
+    keys = list(expand_table(table, "laptop").runs())
+    assert _add_method("1a", mine) == table
+    Path(mine).write_text(f"{Path(mine).read_text()}# edited\n")
+    assert _add_method("1a", mine) == f"{table}-2"
+    Path(mine).unlink()
+    assert list(expand_table(table, "laptop").runs()) == keys != list(expand_table(f"{table}-2", "laptop").runs())
+
+
+def test_what_does_not_apply_gets_one_sentence(mine: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "other").mkdir()
+    (tmp_path / "empty.py").write_text("")
+    randaugment = _write_method(tmp_path / "rand.py", {"data.views": "randaugment"})
+    refusals = {
+        "--method does not apply to tables 5b, 14a, 14b, figure 7": ["5b", "14", "figure7", "--method", mine],
+        "rand.py does not fit table 17: its views use RandAugment": ["17", "--method", randaugment],
+        "--encoder adds no row to table 16": ["16", "--encoder", "unknown"],
+        "must be the path of a Python file": ["1a", "--method", "simclr"],
+        "absent.py: cannot be read": ["1a", "--method", "absent.py"],
+        "empty.py:1: has 0": ["1a", "16", "--method", str(tmp_path / "empty.py")],
+        "two rows would be named": ["1a", "--method", mine, "--method", _write_method(tmp_path / "other" / "mine.py")],
+    }
+    for sentence, words in refusals.items():
+        assert main(["run", *words]) == 2
+        (line,) = capfd.readouterr().err.splitlines()
+        assert sentence in line
+    assert own_table_ids() == []
+    assert main(["status", "5b", "17", "1a", "--method", randaugment]) == 0
+    assert len(capfd.readouterr().err.splitlines()) == 2
+    assert own_table_ids() == ["1a-with-rand"]
+
+
+def test_a_saved_table_reads_no_file_outside_its_folder(mine: str, capfd: pytest.CaptureFixture[str]) -> None:
+    table = _add_method("1a", mine)
+    (own_table_folder(table) / ROWS_FILE_NAME).write_text(f"table: 1a\nmethods: {{{mine}: mine}}\n")
+    assert main(["plan", table]) == 2
+    assert "must name only copies" in capfd.readouterr().err
+
+
+def test_make_passes_methods_and_label() -> None:
+    command = ["make", "-sn", "-o", ".venv/ready", "table3", "METHOD=a.py b.py", "LABEL=B"]
+    typed = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout
+    assert parse_arguments(shlex.split(typed)[1:]).rows == [("a.py", None, True), ("b.py", "B", True)]
