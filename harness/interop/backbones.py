@@ -6,6 +6,7 @@ import hashlib
 import json
 from dataclasses import replace
 from pathlib import Path
+from typing import Protocol
 
 import torch
 
@@ -21,12 +22,18 @@ from harness.models.tensor_files import load_tensors
 from harness.specs.backbone import TIMM_PREFIX, Backbone
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.run_key import run_key
-from harness.tracking.runs_folder import RunsFolder
 
 IMPORT_AGAIN = "import it again with `harness import`"
 
 
-def build_initial_backbone(backbone: Backbone, runs: RunsFolder | None) -> Encoder:
+class ImportFolders(Protocol):
+    """What a training needs to know of the folder of all runs: where an import keeps its files."""
+
+    def attempt_folder(self, key: str, /) -> Path:
+        """Return the folder with the definition and the weights of the import `key`."""
+
+
+def build_initial_backbone(backbone: Backbone, runs: ImportFolders | None) -> Encoder:
     """Return a backbone as its pretraining begins: with its first weights, and with our batch norms."""
     encoder = build_backbone(backbone, runs)
     if backbone.continues:
@@ -39,7 +46,7 @@ def build_initial_backbone(backbone: Backbone, runs: RunsFolder | None) -> Encod
     return encoder
 
 
-def build_backbone(backbone: Backbone, runs: RunsFolder | None) -> Encoder:
+def build_backbone(backbone: Backbone, runs: ImportFolders | None) -> Encoder:
     """Build a backbone with random weights, also on the meta device; only an import needs `runs`."""
     spec, definition = define_backbone(backbone, runs)
     if spec.has_feature_maps:
@@ -48,7 +55,7 @@ def build_backbone(backbone: Backbone, runs: RunsFolder | None) -> Encoder:
     return build_library_encoder(spec, definition, folder / spec.definition_file)
 
 
-def define_backbone(backbone: Backbone, runs: RunsFolder | None) -> tuple[ImportedEncoderSpec, bytes]:
+def define_backbone(backbone: Backbone, runs: ImportFolders | None) -> tuple[ImportedEncoderSpec, bytes]:
     """Return the spec that an import of a backbone has, except for its tensors, and the definition of its network."""
     spec = backbone.imported
     if spec is None:
@@ -79,7 +86,7 @@ def define_backbone(backbone: Backbone, runs: RunsFolder | None) -> tuple[Import
     return replace(spec, features=features, definition_sha256=hashlib.sha256(definition).hexdigest()), definition
 
 
-def check_arguments(backbone: Backbone, encoder: Encoder, runs: RunsFolder, size: int) -> None:
+def check_arguments(backbone: Backbone, encoder: Encoder, runs: ImportFolders, size: int) -> None:
     """Raise ConfigError if the arguments of a built backbone do not fit its weights, or keep it from pooling."""
     if backbone.continues:
         original = build_backbone(replace(backbone, arguments={}), runs)
@@ -95,6 +102,6 @@ def check_arguments(backbone: Backbone, encoder: Encoder, runs: RunsFolder, size
         raise ConfigError(problem, "check model.arguments")
 
 
-def _import_folder(spec: ImportedEncoderSpec, runs: RunsFolder | None) -> Path:
+def _import_folder(spec: ImportedEncoderSpec, runs: ImportFolders | None) -> Path:
     assert runs is not None, "an import is read from the folder of its run"
     return runs.attempt_folder(run_key(spec))

@@ -12,13 +12,12 @@ import torch
 from torch import Tensor
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.interop.backbones import build_initial_backbone
+from harness.interop.backbones import ImportFolders, build_initial_backbone
 from harness.methods.base import Outputs
 from harness.methods.catalogue import build_method
 from harness.models.encoder import Encoder
 from harness.specs.diagnosis import LAST_REPORTS, is_collapsed
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.runs_folder import RunsFolder
 from harness.training import collapse_diagnostics, invariants
 from harness.training.batches import TrainingBatch, ViewFeed, noise_groups
 from harness.training.checkpoint import save_encoder
@@ -52,7 +51,7 @@ def build_pretraining_state(
     classes: int,
     ranks: Ranks,
     method_file: Path | None = None,
-    runs: RunsFolder | None = None,
+    runs: ImportFolders | None = None,
 ) -> TrainingState:
     """Create the initial state for a dataset of this size, which for a given seed is equal in all processes.
 
@@ -96,7 +95,7 @@ class Pretraining:
         online_classifier: bool = False,
         online_knn: OnlineKnn | None = None,
         method_file: Path | None = None,
-        runs: RunsFolder | None = None,
+        runs: ImportFolders | None = None,
     ) -> None:
         self.spec, self.ranks = spec, ranks
         images = len(dataset.image_numbers(spec.training_split))
