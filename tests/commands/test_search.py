@@ -16,6 +16,7 @@ from harness.config.search_state import stopped_trainings_path
 from harness.config.sweep_file import read_sweep, sweep_file_path
 from harness.core.atomic_write import write_json
 from harness.tracking.record import Record
+from tests.support.runs.own_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare
 
 pytestmark = pytest.mark.usefixtures("elsewhere")
@@ -55,6 +56,18 @@ def test_the_best_combination_gets_seeds_of_its_own(executed: list[tuple[str, in
         if m.pretraining
     ]
     assert best == [(1, max(rates)), (2, max(rates))]
+
+
+def test_a_search_reaches_the_settings_of_a_module(executed: list[tuple[str, int]]) -> None:
+    """Check that a search varies a parameter of a method's class, and that its best run keeps the method's recipe."""
+    options = ["--method", str(EXAMPLE_METHODS["moco"]), "--over", "objective.settings.temperature=log:0.3:0.9"]
+    assert main(["search", "byol_r50_300ep", *options, "--trials", "3", "--seeds", "1", "--name", "mine"]) == 0
+    assert executed == [("mine", 3), ("mine-best", 1)]
+    specs = [m.pretraining for name, _ in executed for m in expand_table(name, "laptop").replicates if m.pretraining]
+    temperatures = {spec.objective.settings["temperature"] for spec in specs}
+    assert len(temperatures) == 3
+    assert min(temperatures) >= 0.3
+    assert {spec.optimizer.name for spec in specs} == {"sgd"}
 
 
 def test_a_search_continues(executed: list[tuple[str, int]]) -> None:
