@@ -105,8 +105,6 @@ class LossFunction(Ablation):
 
     def __init__(self, spec: PretrainSpec, encoder: Encoder, function: Any, path: Path) -> None:
         super().__init__(spec, encoder)
-        if spec.data.views.further:
-            raise ConfigError(f"{path}: a function gets only two views", "for `data.views.further`, write a class")
         self._function, self._path = function, path
         self._terms: Outputs = {}  # on their way from `compare` to `loss`
 

@@ -13,7 +13,6 @@ from scipy.special import log_softmax, softmax
 from torch import Tensor
 from torch.nn import functional as F
 
-from harness.core.errors import ConfigError
 from harness.specs.views import FurtherViews
 from harness.training.batches import noise_groups
 from harness.training.state import TrainingState
@@ -79,12 +78,6 @@ def test_lejepa_is_its_algorithm_2() -> None:
     assert float(lejepa.loss(*views)[0].detach()) == pytest.approx(expected, rel=1e-10)
     lejepa.step += 1
     assert not np.allclose(lejepa.draw_directions(projections), directions)
-
-
-def test_a_function_refuses_further_views() -> None:
-    """Check that the short form of a method says what to do, before its first update."""
-    with pytest.raises(ConfigError, match=r"vicreg.py: a function gets only two views.*write a class"):
-        start("vicreg")
 
 
 @pytest.mark.slow
