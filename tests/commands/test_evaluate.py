@@ -76,7 +76,7 @@ def test_released_encoders_stand_beside_their_published_results(
     assert "stand-in data, not comparable with the published numbers" in said
     rows = pd.read_csv(sweep_folder("released") / "laptop" / "released.csv").set_index(["metric", "cell"])
     tested = rows.loc["linear_imagenet.top1"]
-    assert replicate.cell.startswith("pretrain_res50x1-")
+    assert replicate.cell == "pretrain_res50x1"
     assert tested["paper"].dropna().to_dict() == {replicate.cell: 74.3}
     assert tested["ours"][replicate.cell] == pytest.approx(ours)
 
