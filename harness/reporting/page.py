@@ -35,7 +35,7 @@ from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
 
 TEMPLATE_FOLDER = Path(__file__).parent / "templates"
-MAX_PICTURES = 8  # a picture adds about 100 kB to the page
+MAX_PICTURES = 8  # a picture adds about 200 kB to the page
 IMAGE_TYPES = {".svg": "image/svg+xml", ".jpg": "image/jpeg"}
 
 
