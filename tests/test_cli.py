@@ -359,4 +359,4 @@ def test_the_help_groups_the_verbs_and_every_example_can_be_typed(capsys: pytest
     examples = [shlex.split(line)[2:] for line in told.splitlines() if line.lstrip().startswith("$ harness ")]
     assert [words[0] for words in examples] == list(VERBS)
     assert all(callable(parse_arguments(words).command) for words in examples)
-    assert "\n\nYour own experiments:\n  settings " in told
+    assert "\n\nYour own experiments:\n  pretrain " in told

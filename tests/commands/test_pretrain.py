@@ -4,15 +4,17 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 import harness
 from harness.cli import main
-from harness.config.expand import expand_table
-from harness.config.one_gpu_recipe import choose_image_size
+from harness.config.expand import expand_table, expand_table_file
+from harness.config.one_gpu_recipe import choose_image_size, choose_optimizer
 from harness.config.sweep_file import sweep_names
+from harness.config.table_file import read_table_file
 from harness.data.raw_files.synthetic import write_file
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
@@ -179,3 +181,19 @@ def test_a_sweep_on_images_without_labels() -> None:
     other, (alone,) = expand_table("other", "laptop").replicates[0], expand_table("alone", "laptop").replicates
     assert (other.evaluation.data.dataset, alone.evaluation.data.dataset) == ("digits", "photos")
     assert alone.keys == (other.subject_key,)
+
+
+def test_other_encoders_than_resnets_get_adamw() -> None:
+    """Check the documented optimizer of a transformer, and that the settings of its recipe are accepted together."""
+    table, document = read_table_file("5b")
+    changes: dict[str, object] = {"model.encoder": "timm/vit_small_patch16_224"}
+
+    def build() -> PretrainSpec | None:
+        return expand_table_file(replace(table, set=changes), document, "imagenet", 1, "byol").replicates[0].pretraining
+
+    before = build()
+    assert before is not None
+    changes |= choose_optimizer(before, 256, is_the_methods=False)
+    spec = build()
+    assert spec is not None
+    assert (spec.optimizer.name, spec.optimizer.base_lr, spec.optimizer.clip_norm) == ("adamw", 5e-4, 3.0)
