@@ -4,13 +4,13 @@ import torch
 from torch import nn
 from torch.nn import functional as F
 
-from harness.methods import Method, MovingAverage, cosine_tau, method
+from harness.methods import Method, MovingAverage, build_norm, cosine_tau, method
 
 
 @method(
     target="ema",
     extra_values=33_554_432,  # the prototypes of student and teacher
-    bounds={"prototypes": (2, None), "temperature": (0.001, None), "teacher_temperature": (0.001, None)},
+    bounds={"prototypes": (2, None), "teacher_temperature": (0.001, None)},
     loss_range=(0, None),
     recipe={
         "data.views": "dino",
@@ -28,22 +28,23 @@ class DINO(Method):
     """A student predicts, from every crop, which prototypes a teacher chooses for the two large crops."""
 
     def __init__(
-        self, spec, encoder, prototypes: int = 65536, temperature: float = 0.1, teacher_temperature: float = 0.07
+        self, spec, encoder, prototypes: int = 65536, teacher_temperature: float = 0.07, head_norm: bool = True
     ):
         super().__init__()
         layers, inputs = [], encoder.features
         for width in spec.model.projector:
-            layers, inputs = [*layers, nn.Linear(inputs, width), nn.GELU()], width
-            nn.init.normal_(layers[-2].weight, std=0.02)
-            nn.init.zeros_(layers[-2].bias)
+            linear, inputs = nn.Linear(inputs, width), width
+            nn.init.kaiming_normal_(linear.weight, nonlinearity="linear")  # about the paper's 0.02 for 2048 inputs
+            nn.init.zeros_(linear.bias)
+            # the paper's head has norms for ResNets, and none for ViTs
+            layers += [linear, build_norm(width, spec.model.norm) if head_norm else nn.Identity(), nn.GELU()]
         prototypes = min(prototypes, spec.images // 2)  # a small dataset cannot fill more
         self.student = nn.Sequential()
-        self.student.encoder, self.student.projector = encoder, nn.Sequential(*layers[:-1])
+        self.student.encoder, self.student.projector = encoder, nn.Sequential(*layers[:-2])
         self.student.prototypes = nn.Parameter(torch.randn(prototypes, inputs) / (3 * inputs) ** 0.5)
         self.teacher = MovingAverage(self.student)
         self.register_buffer("centre", torch.zeros(prototypes))
-        self.temperature, self.teacher_temperature = temperature, teacher_temperature
-        self.tau_base = spec.objective.tau_base
+        self.teacher_temperature, self.tau_base = teacher_temperature, spec.objective.tau_base
 
     @property
     def encoder(self):
@@ -55,7 +56,7 @@ class DINO(Method):
         progress, prototypes = self.step / self.total, self.student.prototypes
         prototypes = prototypes.detach().lerp(prototypes, float(progress >= 0.01))  # their gradient is 0 at first
         projections = torch.stack(self.run_network(self.student, *views))
-        guesses = (self.score(projections, prototypes) / self.temperature).log_softmax(-1)
+        guesses = (self.score(projections, prototypes) / 0.1).log_softmax(-1)
         with torch.no_grad():
             keys = torch.stack(self.run_network(self.teacher, *views[:2]))
             temperature = 0.04 + (self.teacher_temperature - 0.04) * min(progress / 0.1, 1)
