@@ -46,6 +46,8 @@ def resolve_pretraining_views(config: LayeredConfig) -> LayeredConfig:
     """Replace the name of a file, as in `views: byol`, by the settings in the file, so that the spec contains them."""
     if config.has("data.views") and isinstance(name := config.get("data.views"), str):
         config.include("data.views", read_views(name, config.where("data.views")))
+        if not config.has("data.views.further"):  # so that a later change can set it
+            config.add("data.views.further", {})
     return config
 
 
