@@ -309,7 +309,7 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
             per_image += 3 * (costs.encoder_cost(further)[1] - encoder.parameters + online)
         images = self.schedule.epochs * DATASETS[self.data.dataset].images(self.data.split)
         # a checkpoint contains the weights and momentum of the online network, and the weights of the target network
-        checkpoint = 2 * online + target + self._extra_values
+        checkpoint = self._values_per_parameter * online + target + self._extra_values
         temporary, kept = PARAMETER_BYTES * 2 * checkpoint, PARAMETER_BYTES * encoder.parameters
         return Workload(shape, 2.0 * per_image * images, temporary, kept)
 
@@ -325,7 +325,7 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         images = min(statistics, self.schedule.update_batch // workers)
         online, target = self._parameters(costs)
         similarities = 4 * (2 * images) * (2 * statistics) if self.objective.beta else 0
-        state = PARAMETER_BYTES * (2 * online + target + similarities + self._extra_values)
+        state = PARAMETER_BYTES * (self._values_per_parameter * online + target + similarities + self._extra_values)
         shapes = self._view_count * [shape] + self._further_shapes()
         activations = sum(map(costs.activation_bytes, shapes)) * ACTIVATION_FRACTIONS[self.precision]
         activations *= costs.encoder(shape).recomputed if recomputes else 1
@@ -344,6 +344,11 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         """Return the views that the method gets, each with its size in pixels; `image_size` replaces the run's."""
         views = self.data.views.with_sizes(image_size or self.data.image_size)
         return views[:1] if self.objective.name == "supervised" else views
+
+    @property
+    def _values_per_parameter(self) -> int:
+        """The numbers that are stored for a trained parameter: its value, its momentum, and AdamW's second moment."""
+        return 3 if self.optimizer.name == "adamw" else 2
 
     @property
     def _view_count(self) -> int:

@@ -12,6 +12,7 @@ from torch import Tensor, nn
 
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError
+from harness.planning.cost_model import read_network_costs
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.pretraining_checks import check_pretrain
 from harness.training.optimizers import build_optimizer
@@ -121,3 +122,13 @@ def test_clipped_adamw_neither_waits_nor_keeps_an_overflow(accelerator: ModuleTy
         train_step(state, [tuple(1e6 * view for view in views)])
     assert not waits
     assert all(torch.equal(a.cpu(), b) for a, b in zip(state.trained_parameters(), before, strict=True))
+
+
+def test_plans_count_the_second_moment() -> None:
+    """Check the memory that a plan adds for AdamW against the tensors that the optimizer really holds."""
+    costs, spec = read_network_costs(), spec_with(**ADAMW)
+    state = initial_state(spec)
+    train_step(state, [noise_views(8)])
+    held = sum(moments["exp_avg_sq"].nbytes for moments in state.optimizer.state.values())
+    # plans leave out the biases and norm parameters of the heads
+    assert spec.gpu_bytes(costs, {}, 1) - spec_with().gpu_bytes(costs, {}, 1) == pytest.approx(held, rel=0.01)
