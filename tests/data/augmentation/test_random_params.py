@@ -128,7 +128,7 @@ def named_views(name: str) -> ViewPair:
 def test_every_file_of_views_is_a_row_of_table_17() -> None:
     """Check that each file in experiments/views defines a row of Table 17, except those of other methods."""
     files = {path.stem for path in (project_root() / "experiments" / "views").glob("*.yaml")}
-    assert files == {*TABLE_17, "randaugment", "dino", "lejepa"}
+    assert files == {*TABLE_17, "randaugment", "dino", "lejepa", "moco"}
 
 
 @pytest.mark.parametrize("row", TABLE_17)
