@@ -10,6 +10,7 @@ from contextlib import contextmanager
 
 from harness.commands.arguments import RowChoice, add_cells, add_profile, add_row_choices, add_table_names
 from harness.commands.datasets import ensure_datasets
+from harness.commands.examination import examine_own_methods
 from harness.commands.output import pluralize, print_line, print_table, text_table
 from harness.commands.own_rows import name_tables_with_rows
 from harness.commands.plan import PlanOptions, print_cost_summary
@@ -59,6 +60,7 @@ def rehearse(names: Sequence[str], profile: str, cell: Sequence[str], rows: Sequ
     site = real.rehearsal
     with _rehearsal_lock(site):
         plan = _reset_and_plan(short, profile, site, real.runs)
+        examine_own_methods(plan, site)
         print_line(
             f"rehearsing {pluralize(len(plan.runs), 'form')} of run for a few updates each; records in {site.home}"
         )

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 from harness.commands.arguments import NAMES_HELP, RowChoice, add_cells, add_profile, add_row_choices, add_seeds
 from harness.commands.datasets import ensure_datasets, table10_datasets
+from harness.commands.examination import examine_own_methods
 from harness.commands.output import print_line, print_warning
 from harness.commands.own_rows import keep_cheapest_cells, name_tables_with_rows, print_own_row_advice
 from harness.commands.plan_text import print_work_ahead
@@ -78,12 +79,9 @@ def run(
     local = find_local_machine() if site.is_local and plan.speeds.machine.memory_gb else None
     if local and not local.memory_gb and not cell and (cheapest := keep_cheapest_cells(chosen)) != chosen:
         chosen, plan = cheapest, plan_runs(cheapest, profile, site)
+    examine_own_methods(plan, site)
     with announce_request(site.home, Request(tuple(names), profile, seeds, tuple(cell), time.time()), print_warning):
-        if redo_changed and (changed := [run for run in plan.runs if run.other_code]):
-            for run in changed:
-                # `retire_run` marks the run and its evaluations as invalid, so that the next plan contains them again
-                retire_run(site.runs, run.key, "its code has changed since then")
-            print_line(f"to be repeated: {', '.join(run_title(run) for run in changed)}")
+        if redo_changed and _retire_changed_runs(plan, site):
             plan = plan_runs(chosen, profile, site)
         if lost := retire_lost_candidates(plan, site.runs):
             titles = ", ".join(run_title(run) for run in plan.runs if run.key in lost)
@@ -118,6 +116,17 @@ def run(
     asked = {(expansion.table, cell) for expansion in chosen for cell in expansion.cells}
     lacks_data = any(where in asked or where[0] == IMAGE_COUNT_TABLE for where in prepared.commands)
     return 1 if failed or has_failed_run or lacks_data else 0
+
+
+def _retire_changed_runs(plan: Plan, site: Site) -> bool:
+    """Retire the finished runs whose code has changed, and name them; return whether there are any."""
+    changed = [run for run in plan.runs if run.other_code]
+    for run in changed:
+        # `retire_run` marks the run and its evaluations as invalid, so that the next plan contains them again
+        retire_run(site.runs, run.key, "its code has changed since then")
+    if changed:
+        print_line(f"to be repeated: {', '.join(run_title(run) for run in changed)}")
+    return bool(changed)
 
 
 def _execute_missing(plan: Plan, site: Site, command_started: float) -> DriverOutcome:

@@ -12,6 +12,7 @@ from typing import Any
 from harness.commands.arguments import add_profile, comma_separated, positive_int
 from harness.commands.backbones import import_backbones
 from harness.commands.encoders import resolve_encoder
+from harness.commands.examination import examine_own_methods
 from harness.commands.output import print_line, print_table, text_table
 from harness.commands.plan import PlanOptions, estimate_plan, plan
 from harness.commands.planning import print_size_differences
@@ -25,6 +26,7 @@ from harness.config.sweep_table import varied_settings
 from harness.core.atomic_write import write_user_file
 from harness.core.errors import ConfigError
 from harness.core.paths import display_path
+from harness.planning.site import read_site
 from harness.specs.backbone import find_import_key
 
 
@@ -129,8 +131,12 @@ def _relabel(draft: SweepDraft, options: SweepOptions) -> SweepDraft:
 
 
 def plan_and_save(draft: SweepDraft, profile: str) -> str:
-    """Print whether a sweep is new or continues one, and return its name; it is saved only if it can be planned."""
+    """Print whether a sweep is new or continues one, and return its name.
+
+    The sweep is saved only if it can be planned, and if its methods pass their examination.
+    """
     estimate = estimate_plan(PlanOptions(names=[], profile=profile, draft=draft.expand(profile)))
+    examine_own_methods(estimate.plan, read_site())
     print_line(draft.describe())
     print_size_differences(estimate.expansions)
     save_sweep(draft, profile)

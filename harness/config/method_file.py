@@ -26,6 +26,7 @@ MAX_METHOD_BYTES = 1_000_000  # the largest allowed file size in bytes
 
 # the content of the method files that this process has read, by SHA-256
 METHOD_SOURCES: dict[str, bytes] = {}
+METHOD_PATHS: dict[str, Path] = {}  # where it has last read their settings
 
 _PIN = re.compile(r"\w[\w.-]*==\w[\w.+!]*")
 _IMPORT_RULE = (
@@ -95,7 +96,7 @@ def read_method_settings(path: Path, display_name: str) -> dict[str, Any]:
     except (ValueError, RecursionError) as error:  # the file is not text, or nests too deeply
         raise ConfigError(f"{display_name}: {error}") from None
     sha256 = hashlib.sha256(source).hexdigest()
-    METHOD_SOURCES[sha256] = source
+    METHOD_SOURCES[sha256], METHOD_PATHS[sha256] = source, path
     ranges = {"bounds": declared.bounds or {}, "loss_range": declared.loss_range}
     identity = {"interface": METHOD_INTERFACE_VERSION, "name": function.name, "sha256": sha256}
     form = {"is_class": isinstance(function, ast.ClassDef)}

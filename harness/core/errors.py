@@ -29,5 +29,9 @@ class ConfigError(UserError):
     """Raised if a command, a file in experiments/ or tables/, or a setting is invalid."""
 
 
+class MethodRefusedError(ConfigError):
+    """Raised if a user's method fails its examination, as it would in every further attempt."""
+
+
 class DataError(UserError):
     """Raised if a dataset is missing, damaged, or different from what the run expects."""

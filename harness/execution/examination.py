@@ -14,39 +14,44 @@ import pickle
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 
 import torch
 from torch import Tensor, nn
 
 from harness.core.atomic_write import write_json
-from harness.core.errors import ConfigError, first_line
+from harness.core.errors import ConfigError, MethodRefusedError, first_line
 from harness.models.resnet import find_foreign_encoders
+from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
+from harness.tracking.runs_folder import METHOD_CHECKS_FOLDER, RunsFolder
 from harness.training.batch_plan import BatchPlan
 from harness.training.batches import noise_groups
 from harness.training.distributed import CPU, Ranks, broadcast_from_rank0
 from harness.training.hidden_state import digest_tensor, summarize_hidden_state
 from harness.training.precision import parameter_dtype
+from harness.training.pretraining import build_pretraining_state
 from harness.training.random_layers import seed_random_layers
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 
 EXAMINED_IMAGES = 4  # in each update
 UPDATES_BEFORE_CHECKPOINT = 2  # one more update follows it
-LARGEST_RESNET_IMAGE = 64  # our ResNets take any size; other encoders are examined at the size of the run
+LEAST_UPDATES_IN_EPOCH = 8  # so that the updates from the middle of a training lie before its end
+SMALL_IMAGE_SIZE = 64  # in pixels; at 224 px, the updates of a ViT would take a minute
 NAMED_AT_MOST = 3  # values or parameters in a message
 STATE_REMEDY = "keep it in a buffer of a `Method` class (`register_buffer`), and change it in `after_update`"
 
-# creates the initial state of a training, and executes the method's file anew for it, as a resumed run does
-BuildState = Callable[[PretrainSpec, Ranks], TrainingState]
 
+def examine_at_first_use(
+    spec: PretrainSpec, file: Path, runs: RunsFolder, announce: Callable[[], None] = lambda: None
+) -> None:
+    """Examine a method unless the home says that it has passed; raise ConfigError in all processes if it fails.
 
-def examine_at_first_use(spec: PretrainSpec, build: BuildState, file: Path, passed: Path) -> None:
-    """Examine a method unless the folder `passed` says that it has passed; raise ConfigError in all processes if not.
-
-    The verdict is shared by runs that differ only in their seed, schedule, dataset or learning rate.
+    The verdict is shared by runs that differ only in their seed, schedule, dataset or learning rate. `announce` is
+    called before an examination begins.
     """
     facts = {
         "model": to_json_value(spec.model),
@@ -54,13 +59,16 @@ def examine_at_first_use(spec: PretrainSpec, build: BuildState, file: Path, pass
         "views": len(spec.sized_views()),
         "torch": torch.__version__,
     }
-    verdict = passed / f"{hashlib.sha256(json.dumps(facts, sort_keys=True).encode()).hexdigest()[:16]}.json"
+    digest = hashlib.sha256(json.dumps(facts, sort_keys=True).encode()).hexdigest()[:16]
+    verdict = runs.path.parent / METHOD_CHECKS_FOLDER / f"{digest}.json"
 
     def find_refusal() -> ConfigError | None:
         if verdict.exists():
             return None
+        announce()
         try:
-            examine_method(spec, build, file)
+            with torch.random.fork_rng(devices=[]):  # the process may be a user's notebook
+                examine_method(spec, file, runs)
         except ConfigError as refusal:
             return refusal
         write_json(verdict, facts)
@@ -70,11 +78,28 @@ def examine_at_first_use(spec: PretrainSpec, build: BuildState, file: Path, pass
         raise refusal
 
 
-def examine_method(spec: PretrainSpec, build: BuildState, file: Path) -> None:
-    """Raise ConfigError if an interruption changes the training, or if a trained parameter gets no gradient."""
-    spec, ranks = _shrink(spec), Ranks(BatchPlan(EXAMINED_IMAGES, EXAMINED_IMAGES))
+def examine_method(spec: PretrainSpec, file: Path, runs: RunsFolder | None = None) -> None:
+    """Examine a method on small images, or at the size of the run if its backbone cannot take small ones."""
+    size = spec.data.image_size
+    try:
+        _examine_at_size(spec, min(size, SMALL_IMAGE_SIZE), file, runs)
+    except MethodRefusedError:
+        raise
+    except Exception:  # foreign code may reject a size in any way; any other fault is raised again
+        if size <= SMALL_IMAGE_SIZE or spec.describe_backbone() is None:
+            raise
+        _examine_at_size(spec, size, file, runs)
+
+
+def _examine_at_size(spec: PretrainSpec, size: int, file: Path, runs: RunsFolder | None) -> None:
+    """Raise MethodRefusedError if an interruption changes the training, or if a trained parameter gets no gradient."""
+    # the schedules keep the run's number of updates, although each update has fewer images
+    images = EXAMINED_IMAGES * max(spec.images // spec.update_batch, LEAST_UPDATES_IN_EPOCH)
+    spec, ranks = _shrink(spec, size), Ranks(BatchPlan(EXAMINED_IMAGES, EXAMINED_IMAGES))
+    # each call executes the method's file anew, as a resumed run does
+    build = partial(build_pretraining_state, spec, images, DATASETS[spec.data.dataset].classes, ranks, file, runs)
     with _deterministic_algorithms():
-        whole = build(spec, ranks)
+        whole = build()
         name, reached = whole.method.name, _watch_gradients(whole)
         whole.step = whole.total // 2  # a schedule may freeze layers at the start, and has its initial value there
         for _ in range(UPDATES_BEFORE_CHECKPOINT):
@@ -85,7 +110,7 @@ def examine_method(spec: PretrainSpec, build: BuildState, file: Path) -> None:
         expected = _update(whole, spec)
         _check_gradients(whole, reached)
 
-        resumed = build(spec, ranks)
+        resumed = build()
         _load_checkpoint(resumed, checkpoint)
         lost = _list_differences(kept, summarize_hidden_state(resumed.method, file))
         differs = _summarize_result(resumed, _update(resumed, spec)) != _summarize_result(whole, expected)
@@ -95,20 +120,18 @@ def examine_method(spec: PretrainSpec, build: BuildState, file: Path) -> None:
     if causes := lasting or (lost if differs else []):
         effect = "gives other numbers" if differs else "may give other numbers"
         problem = f"{name} {effect} after an interruption, because no checkpoint holds {_join(causes)}"
-        raise ConfigError(problem, STATE_REMEDY)
+        raise MethodRefusedError(problem, STATE_REMEDY)
     if differs:
         problem = f"{name} gives other numbers when an update is repeated from a checkpoint"
-        raise ConfigError(problem, "use no clock, no file and no other random numbers than those of torch")
+        raise MethodRefusedError(problem, "use no clock, no file and no other random numbers than those of torch")
     _check_loss_changes_no_buffer(whole, spec)
 
 
-def _shrink(spec: PretrainSpec) -> PretrainSpec:
-    """Return the training with few images in an update, in a precision that a CPU computes quickly."""
-    size = spec.data.image_size
-    is_ours = spec.describe_backbone() is None
+def _shrink(spec: PretrainSpec, size: int) -> PretrainSpec:
+    """Return the training with few images of this size in an update, in a precision that a CPU computes quickly."""
     return replace(
         spec,
-        data=replace(spec.data, image_size=min(size, LARGEST_RESNET_IMAGE) if is_ours else size),
+        data=replace(spec.data, image_size=size),
         schedule=replace(spec.schedule, update_batch=EXAMINED_IMAGES, statistics_batch=EXAMINED_IMAGES),
         precision="float64" if spec.precision == "float64" else "float32",
     )
@@ -148,14 +171,14 @@ def _say_where() -> Iterator[None]:
 
 
 def _check_loss_changes_no_buffer(state: TrainingState, spec: PretrainSpec) -> None:
-    """Raise ConfigError if `loss` changes a buffer, because each process calls it for other images."""
+    """Raise MethodRefusedError if `loss` changes a buffer, because each process calls it for other images."""
     before = {name: digest_tensor(buffer) for name, buffer in state.own_buffers().items()}
     with _say_where():
         state.method.loss(*_draw_views(state, spec))
     changed = [name for name, buffer in state.own_buffers().items() if digest_tensor(buffer) != before.get(name)]
     if changed:
         names = _join([f"`self.{name}`" for name in changed])
-        raise ConfigError(
+        raise MethodRefusedError(
             f"the `loss` of {state.method.name} changes {names}, so its results would depend on the number of GPUs",
             "return what is needed beside the loss, and change buffers in `after_update`, from `self.collect(name)`",
         )
@@ -170,27 +193,27 @@ def _watch_gradients(state: TrainingState) -> set[nn.Parameter]:
 
 
 def _check_gradients(state: TrainingState, reached: set[nn.Parameter]) -> None:
-    """Raise ConfigError for trained parameters that no gradient has reached."""
+    """Raise MethodRefusedError for trained parameters that no gradient has reached."""
     excused = set(reached)
     for encoder in find_foreign_encoders(state.method):  # it may have parts for other tasks, such as a mask token
         if not reached.isdisjoint(encoder.parameters()):
             excused.update(encoder.parameters())
     missed = [name for name, one in state.method.named_parameters() if one.requires_grad and one not in excused]
     if missed:
-        raise ConfigError(
+        raise MethodRefusedError(
             f"no gradient of the loss of {state.method.name} reaches {_join([f'`self.{name}`' for name in missed])}",
             "look for a `detach` or an unused layer, or call `requires_grad_(False)` for what is not to be trained",
         )
 
 
 def _load_checkpoint(state: TrainingState, checkpoint: io.BytesIO) -> None:
-    """Resume a training; raise ConfigError if the method cannot load what it has saved."""
+    """Resume a training; raise MethodRefusedError if the method cannot load what it has saved."""
     checkpoint.seek(0)
     try:
         state.load_state_dict(torch.load(checkpoint, weights_only=True))
     except (RuntimeError, ValueError, pickle.UnpicklingError) as error:
         reasons = [line.strip() for line in str(error).splitlines() if line.startswith("\t")] or [first_line(error)]
-        raise ConfigError(
+        raise MethodRefusedError(
             f"{state.method.name} cannot load its own checkpoint ({reasons[0].rstrip('.')})",
             "create every parameter and buffer in `__init__`, with its final shape",
         ) from error

@@ -38,12 +38,12 @@ from harness.specs.datasets import register_own_datasets
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.attempt import Attempt, RunBusyError, TakenOverError
 from harness.tracking.record import Record
-from harness.tracking.runs_folder import METHOD_CHECKS_FOLDER, RunsFolder
+from harness.tracking.runs_folder import RunsFolder
 from harness.training import loop
 from harness.training.distributed import world_and_rank
 from harness.training.loop import Diverged, Stopped
 from harness.training.precision import prepare_device, run_precision
-from harness.training.pretraining import Pretraining, build_pretraining_state
+from harness.training.pretraining import Pretraining
 
 DISK_FULL_ERRNOS = (errno.ENOSPC, errno.EDQUOT)
 
@@ -153,7 +153,7 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     watcher = Watcher(run, spec)
     method_file = run.runs.run_folder(run.record.key) / METHOD_COPY_NAME
     if spec.objective.method is not None:
-        _examine_own_method(run, spec, method_file)
+        examine_at_first_use(spec, method_file, run.runs)
     task = Pretraining(spec, run.dataset, run.ranks, run.context.online_classifier, watcher.knn, method_file, run.runs)
     watcher.keep_initial_weights(task.state.method.encoder)
     if run.context.recomputes:
@@ -172,17 +172,6 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
         flags |= flag_trivial_scores(accuracy, spec, run.dataset, run.context.threads)
     record = replace(run.record, output=output, environment=run.record.environment | {"compiled": compiled})
     return replace(record, state="done", results=results, flags=flags, cost=cost, directions=task.directions.results())
-
-
-def _examine_own_method(run: ActiveRun, spec: PretrainSpec, method_file: Path) -> None:
-    """Raise ConfigError if the results of a user's method could not be trusted."""
-    images, classes = len(run.dataset.image_numbers(spec.training_split)), run.dataset.classes
-    examine_at_first_use(
-        spec,
-        lambda small, ranks: build_pretraining_state(small, images, classes, ranks, method_file, run.runs),
-        method_file,
-        run.runs.path.parent / METHOD_CHECKS_FOLDER,
-    )
 
 
 def _record_failure(attempt: Attempt, error: Exception, trace: str) -> None:

@@ -17,6 +17,7 @@ from ray.train.v2._internal.exceptions import WorkerGroupStartupTimeoutError
 from ray.train.v2.api.exceptions import TrainingFailedError
 
 from harness.core.devices import require_gpu
+from harness.core.errors import MethodRefusedError
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.scheduling.demand import ResourceDemand
@@ -134,7 +135,7 @@ def _interpret_train_failure(error: TrainingFailedError, key: str, context: RunC
             return STOPPED
         if isinstance(failure, RunBusyError):
             return RUNNING_ELSEWHERE
-        if isinstance(failure, PlacementError):
+        if isinstance(failure, PlacementError | MethodRefusedError):
             raise failure
         if isinstance(failure, WorkerGroupStartupTimeoutError):
             raise PlacementError("there are not enough free CPUs and GPUs for its workers") from None

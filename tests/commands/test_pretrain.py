@@ -50,6 +50,7 @@ def photos(elsewhere: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 def declared(monkeypatch: pytest.MonkeyPatch) -> Declare:
     """Return a function that saves the sweep `mine` by `harness pretrain`, and returns its pretraining."""
     monkeypatch.setattr("harness.commands.sweep.run", lambda *_: 1)
+    monkeypatch.setattr("harness.commands.sweep.examine_own_methods", lambda *_: None)
 
     def save(*arguments: str) -> PretrainSpec:
         assert main(["pretrain", *arguments, "--name", "mine"]) == 1

@@ -3,38 +3,28 @@
 from __future__ import annotations
 
 import shutil
+from dataclasses import replace
 from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
 
-from harness.core.errors import ConfigError
+from harness.core.errors import ConfigError, MethodRefusedError
 from harness.execution import examination
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
-from harness.training.distributed import Ranks
-from harness.training.pretraining import build_pretraining_state
-from harness.training.state import TrainingState
 from tests.support.ranks import run_on_two_ranks
-from tests.support.runs.own_methods import EXAMPLE_METHODS, example_spec, own_method_spec, write_module_method
-from tests.support.runs.small_pretrainings import IMAGES
+from tests.support.runs.own_methods import (
+    EXAMPLE_METHODS,
+    GLOBAL_QUEUE,
+    example_spec,
+    own_method_spec,
+    write_module_method,
+)
 
-GLOBAL_QUEUE = """import torch
-from torch.nn import functional as F
-from harness.methods import method
-
-QUEUE = []
-
-@method(predictor=False, target="ema")
-def moco(q1, q2, k1, k2):
-    query, keys = F.normalize(q1, dim=1), F.normalize(k2, dim=1)
-    logits = query @ torch.cat([keys, *QUEUE]).T / 0.2
-    QUEUE[:] = [keys.detach(), *QUEUE[:7]]
-    return F.cross_entropy(logits, torch.arange(len(query)))
-"""
 NOT_HELD = "Mine {} other numbers after an interruption, because no checkpoint holds {}; keep it in a buffer"
 # for each fault: the lines of `write_module_method`, and the message
 FAULTS = {
@@ -90,16 +80,12 @@ FAULTS = {
 }
 
 
-def examine(path: Path, spec: PretrainSpec | None = None, passed: Path | None = None) -> None:
-    """Examine the method in a file; with `passed`, as a run does."""
-
-    def build(small: PretrainSpec, ranks: Ranks) -> TrainingState:
-        return build_pretraining_state(small, IMAGES, 10, ranks, path)
-
-    if passed is None:
-        examination.examine_method(spec or own_method_spec(path), build, path)
+def examine(path: Path, spec: PretrainSpec | None = None, home: Path | None = None) -> None:
+    """Examine the method in a file; with `home`, as a run does."""
+    if home is None:
+        examination.examine_method(spec or own_method_spec(path), path)
     else:
-        examination.examine_at_first_use(spec or own_method_spec(path), build, path, passed)
+        examination.examine_at_first_use(spec or own_method_spec(path), path, RunsFolder(home / "runs"))
 
 
 @pytest.mark.parametrize("fault", FAULTS)
@@ -124,12 +110,20 @@ def test_the_examples_pass(name: str) -> None:
     examine(EXAMPLE_METHODS[name], example_spec(name))
 
 
+def test_schedules_are_as_long_as_those_of_the_run(tmp_path: Path) -> None:
+    """Check that ImageNet is not cut into 96 million updates, among which the highest rate would be looked for."""
+    path = write_module_method(tmp_path, loss="assert self.total == 300 * 312, self.total")
+    spec = own_method_spec(path, epochs=300)
+    schedule = replace(spec.schedule, update_batch=4096)
+    examine(path, replace(spec, data=replace(spec.data, dataset="imagenet", split="train+valid"), schedule=schedule))
+
+
 def test_a_run_refuses_a_queue_in_a_global(runs: RunsFolder, place: RunContext, tmp_path: Path) -> None:
     """Check that MoCo with a global queue, whose accuracy would depend on a Ctrl-C, fails before its first update."""
     path = tmp_path / "moco.py"
     path.write_text(GLOBAL_QUEUE)
     key, after_update = write_spec(runs, own_method_spec(path)), Mock(return_value=True)
-    with pytest.raises(ConfigError, match=r"^moco gives other numbers .* no checkpoint holds the global `QUEUE`; keep"):
+    with pytest.raises(MethodRefusedError, match=r"^moco gives other numbers .* holds the global `QUEUE`; keep"):
         execute_run(key, place, stop_requested=after_update)
     after_update.assert_not_called()
     record = runs.read(key)
@@ -140,21 +134,21 @@ def test_a_run_refuses_a_queue_in_a_global(runs: RunsFolder, place: RunContext, 
 def test_a_method_is_examined_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that other schedules share a verdict, but that an edited or a refused method is examined again."""
     monkeypatch.setattr(examination, "examine_method", examined := Mock())
-    path, passed = tmp_path / "mine.py", tmp_path / "passed"
+    path = tmp_path / "mine.py"
     shutil.copy(EXAMPLE_METHODS["vicreg"], path)
     for epochs in (1, 2):
-        examine(path, own_method_spec(path, epochs=epochs), passed)
+        examine(path, own_method_spec(path, epochs=epochs), tmp_path)
     assert examined.call_count == 1
     path.write_text(f"{path.read_text()}# edited\n")
     examined.side_effect = ConfigError("refused")
     for _ in range(2):
         with pytest.raises(ConfigError, match="refused"):
-            examine(path, passed=passed)
+            examine(path, home=tmp_path)
 
 
 def _refusal_of_a_rank(_rank: int, path: Path) -> str:
     with pytest.raises(ConfigError) as refusal:
-        examine(path, passed=path.parent / "passed")
+        examine(path, home=path.parent)
     return str(refusal.value)
 
 

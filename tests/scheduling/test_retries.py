@@ -14,6 +14,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from harness.core.errors import MethodRefusedError
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.attempt import Attempt
@@ -52,6 +53,13 @@ def test_own_errors_and_losses_are_counted_separately(runs: RunsFolder, begun: s
     tried.record_failure(begun, raised(OWN))
     assert tried.is_exhausted(begun)
     assert "ValueError: a batch of 3 (attempt 13;" in tried.failure_reason(begun)
+
+
+def test_a_refused_method_is_not_retried(runs: RunsFolder, begun: str) -> None:
+    """Check that a refusal, which every attempt would repeat, ends the run at once."""
+    tried = RetryCounter(runs)
+    tried.record_failure(begun, cloudpickle.loads(cloudpickle.dumps(raised(MethodRefusedError("a global", "move it")))))
+    assert tried.is_exhausted(begun)
 
 
 def test_a_run_that_always_loses_its_worker_fails(runs: RunsFolder, begun: str) -> None:

@@ -16,7 +16,7 @@ from ray.exceptions import ActorDiedError
 from ray.train.v2._internal.exceptions import WorkerGroupStartupTimeoutError, WorkerHealthCheckFailedError
 from ray.train.v2.api.exceptions import ControllerError, TrainingFailedError, WorkerGroupError
 
-from harness.core.errors import ConfigError
+from harness.core.errors import ConfigError, MethodRefusedError
 from harness.execution.context import RunContext
 from harness.scheduling import trial
 from harness.scheduling.demand import ResourceDemand
@@ -159,6 +159,7 @@ DEAD = WorkerHealthCheckFailedError("gone", ActorDiedError())
         (WorkerGroupError("", {0: GLOO, 1: DEAD}), WorkerLostError),
         (ControllerError(WorkerGroupStartupTimeoutError(8)), PlacementError),
         (WorkerGroupError("", {0: GLOO, 1: ValueError("a batch of 3")}), TrainingFailedError),
+        (WorkerGroupError("", {0: GLOO, 1: MethodRefusedError("hidden state")}), MethodRefusedError),
     ],
 )
 def test_how_errors_of_ranks_are_interpreted(

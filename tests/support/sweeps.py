@@ -15,6 +15,7 @@ def declare(arguments: list[str]) -> None:
     """Execute a command that plans and saves a sweep, and end it before its first run."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("harness.commands.sweep.run", lambda *_: 0)
+        patch.setattr("harness.commands.sweep.examine_own_methods", lambda *_: None)
         patch.setattr("harness.commands.search.run_search", lambda *_: 0)
         assert main(arguments) == 0
 

@@ -37,6 +37,19 @@ class Mine(Method):
         {after}
         return
 """
+GLOBAL_QUEUE = """import torch
+from torch.nn import functional as F
+from harness.methods import method
+
+QUEUE = []
+
+@method(predictor=False, target="ema")
+def moco(q1, q2, k1, k2):
+    query, keys = F.normalize(q1, dim=1), F.normalize(k2, dim=1)
+    logits = query @ torch.cat([keys, *QUEUE]).T / 0.2
+    QUEUE[:] = [keys.detach(), *QUEUE[:7]]
+    return F.cross_entropy(logits, torch.arange(len(query)))
+"""
 
 
 def own_method_spec(path: Path, **how: Any) -> PretrainSpec:

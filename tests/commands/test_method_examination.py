@@ -1,0 +1,76 @@
+"""Check that a command examines an own method once, before it saves a sweep, prepares data or starts Ray."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+import torch
+
+from harness.cli import main
+from harness.commands import encoders, sweep
+from harness.config.sweep_file import sweep_names
+from harness.execution import examination
+from harness.planning.site import read_site
+from tests.support.foreign_encoders import PYTHON_ENCODER, write_python_encoder
+from tests.support.runs.own_methods import GLOBAL_QUEUE, write_module_method
+
+SWEEP = "sweep byol_r50_300ep --method mine.py"
+EXAMINING = "examining mine.py with a few updates on noise\n"
+
+
+@pytest.fixture(autouse=True)
+def _start_nothing(elsewhere: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sweep, "run", lambda *_: 0)
+    monkeypatch.setattr(encoders, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments))
+    for command in ("run", "rehearse"):
+        monkeypatch.setattr(f"harness.commands.{command}.ensure_datasets", lambda *_: pytest.fail("it went on"))
+
+
+@pytest.mark.parametrize("command", [f"{SWEEP} --seeds 3", "run 16 --method mine.py", "rehearse 1a --method mine.py"])
+def test_a_global_queue_is_refused_in_one_sentence(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that all cells and seeds together get one refusal, and that no sweep is left behind."""
+    Path("mine.py").write_text(GLOBAL_QUEUE)
+    assert main(command.split()) == 2
+    said = capsys.readouterr()
+    assert said.out.endswith(EXAMINING)
+    assert (said.err.count("\n"), "no checkpoint holds the global `QUEUE`" in said.err) == (1, True)
+    assert not sweep_names()
+
+
+def test_a_mistake_is_located_in_the_users_file(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that the error names the file that the user edits, and not a copy."""
+    write_module_method(Path(), loss="z = zz")
+    assert main(SWEEP.split()) == 2
+    assert " mine.py: line 15 (z = zz): NameError" in capsys.readouterr().err
+
+
+def test_a_grid_is_examined_once(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that neither more cells nor a repeated command examine again, and that the caller's generator is kept."""
+    write_module_method(Path())
+    generator = torch.get_rng_state()
+    for _ in range(2):
+        assert main([*SWEEP.split(), "--grid", "model.width=1,2"]) == 0
+    assert capsys.readouterr().out.count(EXAMINING) == 1
+    assert torch.equal(torch.get_rng_state(), generator)
+
+
+def test_a_package_may_be_installed_only_on_the_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a missing package ends the command only if this machine executes the runs."""
+    Path("mine.py").write_text(GLOBAL_QUEUE.replace("@method(", "@method(requires=('absent==1.0',), "))
+    assert main(SWEEP.split()) == 2
+    monkeypatch.setattr(sweep, "read_site", lambda: replace(read_site(), ray_address="head:6379"))
+    assert main(SWEEP.split()) == 0
+
+
+@pytest.mark.parametrize(("layer", "sizes"), [("nn.Identity()", {64}), ("nn.Linear(96, 96)", {64, 96})])
+def test_a_backbone_gets_small_images_if_it_can(layer: str, sizes: set[int], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that the examination stays short, and that a network for a single size is examined at that size."""
+    source = PYTHON_ENCODER.replace("Sequential(", f"Sequential({layer}, ").replace("= 32", "= 96")
+    write_python_encoder(Path("net.py"), source)
+    write_module_method(Path())
+    seen, draw = set(), examination.noise_groups
+    monkeypatch.setattr(examination, "noise_groups", lambda sides, *rest: seen.update(sides) or draw(sides, *rest))
+    assert main([*SWEEP.split(), "--set", "model.encoder=net.py", "--set", "data.image_size=96"]) == 0
+    assert seen == sizes
