@@ -13,7 +13,7 @@ from harness.config.encoder_descriptions import read_description
 from harness.config.expand import expand_table_file, needs_feature_maps
 from harness.config.expanded_table import ExpandedTable
 from harness.config.method_cells import read_row_method
-from harness.config.own_rows import OWN_INFIX, OwnRows, name_method, save_own_rows
+from harness.config.own_rows import OwnRows, name_method, save_own_rows
 from harness.config.sweep_file import is_method_file, is_plain_line
 from harness.config.table_file import read_table_file, table_ids
 from harness.core.errors import ConfigError
@@ -87,8 +87,9 @@ def _select_suited_tables(selection: TableSelection, refusals: list[ConfigError]
     left_out += [f"figure {figure}" for figure, table in of_figures.items() if table not in suited]
     if left_out and not selection.everything:
         if is_method:
-            problem = f"--method does not apply to {', '.join(left_out)}"
-            reason = "ablations of BYOL's own parts and settings have no place for a method, unlike the tables"
+            subject = "the papers study the parts and settings of their own methods"
+            problem = f"--method does not apply to {', '.join(left_out)}, where {subject}"
+            reason = "choose among the tables"
         else:
             problem = f"--encoder adds no row to {', '.join(left_out)}"
             reason = "a trained encoder fits only into the paper's tables of evaluations:"
@@ -153,14 +154,9 @@ def keep_cheapest_cells(expansions: Sequence[ExpandedTable]) -> list[ExpandedTab
 
 
 def print_own_row_advice(expansions: Sequence[ExpandedTable]) -> None:
-    """Print which commands give the numbers to compare a method with, and an encoder's numbers on real data."""
-    with_methods = [one for one in expansions if any(cell.method for cell in one.own_cells.values())]
-    if scaled := [one for one in with_methods if not all(replicate.at_paper_scale for replicate in one.replicates)]:
-        papers = " ".join(one.table.partition(OWN_INFIX)[0] for one in scaled)
-        print_line(
-            f"the paper's numbers are not at the scale of the profile {scaled[0].profile}; after "
-            f"`harness run {papers} --profile {scaled[0].profile}`, this command also shows BYOL's at this scale"
-        )
+    """Print which command gives the numbers of own rows on real data."""
+    has_methods = any(cell.method for expansion in expansions for cell in expansion.own_cells.values())
+    subject, verb = ("a method", "plan") if has_methods else ("an encoder", "run")
     names = [
         expansion.name
         for expansion in expansions
@@ -169,6 +165,6 @@ def print_own_row_advice(expansions: Sequence[ExpandedTable]) -> None:
     if names:
         print_line(
             f"stand-in data: the profile {expansions[0].profile} uses small generated stand-ins, whose numbers say "
-            "nothing about an encoder. On the real datasets that you have prepared: "
-            f"`harness {'plan' if with_methods else 'run'} {' '.join(names)} --profile {PAPER_PROFILE}`"
+            f"nothing about {subject}. On the real datasets that you have prepared: "
+            f"`harness {verb} {' '.join(names)} --profile {PAPER_PROFILE}`"
         )

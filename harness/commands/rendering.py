@@ -37,7 +37,7 @@ from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.markdown import render_markdown
-from harness.reporting.tables.own_numbers import describe_own_numbers
+from harness.reporting.tables.own_numbers import advise_on_comparison, describe_own_numbers
 from harness.reporting.tables.rung_scores import add_rung_scores
 from harness.reporting.tables.table import Table
 from harness.reporting.tables.write import NOTES_SUFFIX, write_table
@@ -154,7 +154,7 @@ def _read_layout(table: str, expansion: ExpandedTable | None) -> TableLayout:
     if expansion and expansion.is_sweep:
         return build_sweep_layout(*read_sweep(sweep_file_path(table)), expansion)
     if own := read_own_rows(table):
-        return add_own_rows(_read_layout(own.table, None), table, own, expansion.own_cells if expansion else {})
+        return add_own_rows(_read_layout(own.table, None), table, own, expansion)
     return read_table_layout(table, declared_cell_ids(table) if table in table_ids() else ())
 
 
@@ -198,10 +198,9 @@ def render_report(
         notes = folder / f"{tables[table].layout.name}.{NOTES_SUFFIX}"
         print_line(f"written: {destination.format_paths([path for path in written if path != notes])}")
         print_line(f"notes: {destination.format_paths([notes])}")
-    for written in filter(None, map(draw, selection.figures)):
-        print_line(f"drawn: {destination.format_paths(written)}")
-    if empty := [figure for figure in selection.figures if not draw(figure)]:
-        print_line(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
+    _print_drawings(selection.figures, draw, destination)
+    if advice := advise_on_comparison([tables[table] for table in selection.tables]):
+        print_line(advice)
     if selection.everything:
         papers = tuple(tables[table] for table in selection.tables)
         drawings = _list_drawings(selection.figures, draw)
@@ -212,6 +211,13 @@ def render_report(
 
 def _draw_figure(tables: Mapping[str, Table], curves: CurveReader, papers_folder: Path, figure: str) -> list[Path]:
     return write_figure(figure, tables, curves, _figure_folder(figure, papers_folder))
+
+
+def _print_drawings(figures: Sequence[str], draw: Callable[[str], list[Path]], destination: ReportDestination) -> None:
+    for written in filter(None, map(draw, figures)):
+        print_line(f"drawn: {destination.format_paths(written)}")
+    if empty := [figure for figure in figures if not draw(figure)]:
+        print_line(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
 
 
 def _list_drawings(figures: Sequence[str], draw: Callable[[str], list[Path]]) -> list[tuple[str, str, Path]]:

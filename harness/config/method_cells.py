@@ -51,12 +51,10 @@ class RowMethod:
         """Return the encoder that the method's recipe names; empty if it trains the table's."""
         return escape_controls(str(self.recipe.get("model.weights") or self.recipe.get("model.encoder", "")))
 
-    def describe_recipe(self) -> str:
-        """Return the end of a sentence, which lists how the training differs from BYOL's besides the objective."""
-        own = [f"{name} {value}" for name, value in self.recipe.items() if value is not None]
-        differences = f", but with these settings, which profiles convert: {', '.join(own)}" if own else ""
-        kept = f" (the table decides {', '.join(self.overruled)}, not the method's recipe)" if self.overruled else ""
-        return escape_controls(differences + kept)
+    @property
+    def has_recipe(self) -> bool:
+        """Return whether the training differs from BYOL's in more than the objective and the networks that it needs."""
+        return any(value is not None for value in self.recipe.values())
 
 
 def read_row_method(path: Path, table: TableFile) -> RowMethod:

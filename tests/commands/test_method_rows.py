@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import shlex
 import subprocess
@@ -95,8 +96,35 @@ def test_the_table_decides_what_it_fixes_and_the_recipe_the_rest(tmp_path: Path)
     column = _pretrainings(selection.tables[0])["own.mine_512"].schedule
     assert (column.epochs, column.update_batch, column.statistics_batch) == (300, 4096, 512)
     (layout,) = read_layouts(selection, expand_tables(selection, "imagenet", 1)).values()
-    assert "optimizer.base_lr 0.03" in layout.notes[0]
-    assert "the table decides schedule.epochs, schedule.update_batch, schedule.statistics_batch" in layout.notes[0]
+    assert layout.notes[1].endswith("its own recipe: optimizer.base_lr 0.03.")
+    assert "decides schedule.epochs, schedule.update_batch and schedule.statistics_batch" in layout.notes[2]
+    assert "not tuned again" in layout.notes[3]
+
+
+def test_caption_and_notes_name_the_code_and_the_values_that_ran(mine: str) -> None:
+    moco = EXAMPLES / "moco.py"
+    selection = parse_table_names([_add_method("1a", str(moco), mine)])
+    (layout,) = read_layouts(selection, expand_tables(selection, "laptop", 1)).values()
+    assert layout.caption.endswith("the same for moco with its own recipe and mine")
+    digest = hashlib.sha256(moco.read_bytes()).hexdigest()[:16]
+    assert f"MoCo in moco.py (SHA-256 {digest}), with temperature 0.2, queue 65536" in layout.notes[0]
+    for words in ("moco (here with other crop_area and flip)", "update_batch 256 (here 128)", "base_lr 0.03, "):
+        assert words in layout.notes[1]
+    assert "mine is pretrained and evaluated like BYOL." in layout.notes
+
+
+def test_the_advice_to_train_byol_ends_when_byol_has_a_number(
+    mine: str, write: Callable[..., Record], capfd: pytest.CaptureFixture[str]
+) -> None:
+    words = ["report", "1a", "16", "--method", mine, "--seeds", "1"]
+    assert main(words) == 0
+    assert "`harness run 1a 16 --profile laptop --seeds 1`" in capfd.readouterr().out
+    (replicate,) = expand_table("1a", "laptop", seeds=1, cell="byol").replicates
+    read_site().runs.write(write(replicate.evaluation, "done", results={TOP1: 90.0}))
+    assert main(words) == 0
+    assert "`harness run 16 --profile laptop --seeds 1`" in capfd.readouterr().out
+    assert main([*words, "--profile", "imagenet"]) == 0
+    assert "not at the scale" not in capfd.readouterr().out
 
 
 def test_an_augmentation_is_removed_from_the_methods_own_views(tmp_path: Path) -> None:

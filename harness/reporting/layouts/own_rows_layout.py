@@ -4,11 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, fields, replace
+from pathlib import Path
 
+from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.config.method_cells import RowMethod
 from harness.config.own_rows import OWN_PREFIX, OwnCell, OwnRows
+from harness.core.redaction import escape_controls
 from harness.core.wording import join_words
 from harness.reporting.layouts.table_layout import ColumnGroup, Row, TableLayout, cells_by_group
+from harness.specs.own_method import METHOD_SETTINGS_KEY
+
+_HASH_DIGITS = 16  # as in the name of the folder that holds the copy of a method's file
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -48,11 +54,13 @@ class OwnRowsLayout(TableLayout):
         return replace(self, quoted=tuple(cell for cell in shown if cell not in cells and cell not in self.own_cells))
 
 
-def add_own_rows(layout: TableLayout, table: str, own: OwnRows, own_cells: Mapping[str, OwnCell]) -> OwnRowsLayout:
+def add_own_rows(layout: TableLayout, table: str, own: OwnRows, expansion: ExpandedTable | None) -> OwnRowsLayout:
     """Return the layout of the table `table`.
 
     An own row ends the group of rows in which BYOL's stands, and an own group of columns follows the paper's groups.
     """
+    own_cells = expansion.own_cells if expansion else {}
+    replicates = [one for one in expansion.replicates if one.cell in own_cells] if expansion else []
     rows, groups, notes = list(layout.rows), dict(layout.groups), []
     titles = [group.title for group in groups.values()]
     labels = label_distinctly(own_cells, [*titles, *(row.get(layout.own_row.name_in) for row in rows)])
@@ -60,7 +68,8 @@ def add_own_rows(layout: TableLayout, table: str, own: OwnRows, own_cells: Mappi
     methods = {cell.row: cell.method for cell in own_cells.values()}
     for name, label in labels.items():
         new_cells, method = map_repeated_cells(own_cells, name), methods[name]
-        notes.append(_describe_row(label, method))
+        first = next((one for one in replicates if own_cells[one.cell].row == name), None)
+        notes += map(escape_controls, _describe_method(label, method, first)) if method else [_describe_encoder(label)]
         if layout.own_row.as_column:
             groups[OWN_PREFIX + name] = ColumnGroup(title=label)
             rows = [_add_cell(row, OWN_PREFIX + name, new_cells) for row in rows]
@@ -69,10 +78,13 @@ def add_own_rows(layout: TableLayout, table: str, own: OwnRows, own_cells: Mappi
         for row in _repeat_rows(layout, new_cells, label, has_byols_encoder):
             alike = (n for n, other in enumerate(rows) if all(other.get(key) == row.get(key) for key in grouping))
             rows.insert(max(alike, default=len(rows)) + 1, row)
+    with_recipe = [name for name, method in methods.items() if method and method.has_recipe]
+    notes += [layout.own_row.method_note] if with_recipe and layout.own_row.method_note else []
+    subjects = (f"{label} with its own recipe" if name in with_recipe else label for name, label in labels.items())
     same = "the same for" if own.methods else "the same evaluation of"
     settings = {field.name: getattr(layout, field.name) for field in fields(layout)} | {
         "table": table,
-        "caption": f"{layout.caption.removesuffix('.')}, and {same} {join_words(labels.values())}",
+        "caption": f"{layout.caption.removesuffix('.')}, and {same} {join_words(subjects)}",
         "rows": tuple(rows),
         "groups": groups,
         "notes": (*notes, *layout.notes),
@@ -101,12 +113,36 @@ def map_repeated_cells(own_cells: Mapping[str, OwnCell], row: str) -> dict[str, 
     return {cell.repeats: name for name, cell in own_cells.items() if cell.row == row}
 
 
-def _describe_row(label: str, method: RowMethod | None) -> str:
-    if method is None:
-        how = "is evaluated like BYOL's encoder, but may differ from it in size and in the data of its pretraining"
+def _describe_encoder(label: str) -> str:
+    return (
+        f"{label} is evaluated like BYOL's encoder, but may differ from it in size and in the data of its pretraining; "
+        "the paper has no numbers for it."
+    )
+
+
+def _describe_method(label: str, method: RowMethod, replicate: CellReplicate | None) -> Iterator[str]:
+    """Yield which code has run, and how its training differs from BYOL's, in its file and at this profile."""
+    code, settings = method.changes["objective.method"], method.changes[METHOD_SETTINGS_KEY]
+    values = f", with {', '.join(f'{name} {value}' for name, value in settings.items())}" if settings else ""
+    origin = f"{code['name']} in {Path(method.file).name} (SHA-256 {code['sha256'][:_HASH_DIGITS]})"
+    yield f"{label} is {origin}{values}; the paper has no numbers for it."
+    if method.has_recipe:
+        here = {one.setting: one.here for one in replicate.replaced} if replicate else {}
+        recipe = (_describe_setting(name, value, here) for name, value in method.recipe.items() if value is not None)
+        yield f"{label} is evaluated like BYOL, but pretrained with its own recipe: {', '.join(recipe)}."
     else:
-        how = f"is pretrained and evaluated like BYOL{method.describe_recipe()}"
-    return f"{label} {how}; the paper has no numbers for it."
+        yield f"{label} is pretrained and evaluated like BYOL."
+    if method.overruled:
+        yield f"The table decides {join_words(method.overruled)}, not the recipe of {label}."
+
+
+def _describe_setting(name: str, value: object, here: Mapping[str, object]) -> str:
+    """Return a setting of a recipe with what a profile has made of it: `schedule.update_batch 256 (here 128)`."""
+    if name in here:
+        used = here[name]
+        return f"{name} {value} (here {f'{used:g}' if isinstance(used, float) else used})"
+    parts = dict.fromkeys(setting.rpartition(".")[2] for setting in here if setting.startswith(f"{name}."))
+    return f"{name} {value} (here with other {join_words(parts)})" if parts else f"{name} {value}"
 
 
 def _add_cell(row: Row, group: str, new_cells: Mapping[str, str]) -> Row:

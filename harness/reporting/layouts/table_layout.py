@@ -59,12 +59,14 @@ class OwnRowLabels:
         name_in: the label column that names the encoder or method.
         keep: the label columns that describe the evaluation, and are therefore the same as in BYOL's row.
         as_column: whether BYOL is a group of columns, so that another group is added instead of a row.
+        method_note: what the notes say about the table's changes to a method that has a recipe of its own.
 
     """
 
     name_in: str = "method"
     keep: tuple[str, ...] = ()
     as_column: bool = False
+    method_note: str = ""
 
 
 @dataclass(frozen=True)
