@@ -190,6 +190,11 @@ def compare_compiled_updates(
     float16, an update that overflows in either variant says nothing, and is repeated with half the loss scale.
     """
     plain = state.copy()
+    if isinstance(plain.optimizer, torch.optim.Adam | torch.optim.AdamW):
+        # Adam's first steps are the signs of the gradient, which rounding flips for small entries. With a large
+        # epsilon, the steps are proportional to the gradient, and the target networks differ no more than it does.
+        for group in plain.optimizer.param_groups:
+            group["eps"] = 1.0
     rows: list[tuple[float, ...]] = []
     while (number := len(rows)) < (updates or TRIAL_UPDATES):
         damp_residuals(plain.networks)

@@ -247,8 +247,9 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
             objective = replace(objective, temperature=None, scaled=True)
         if not objective.predictor or objective.predictor_fit == "least_squares":
             model = replace(model, predictor=None)
-        views = self.data.views.canonical()
-        return replace(self, objective=objective, model=model, data=replace(self.data, views=views))
+        optimizer = replace(self.optimizer, no_decay=tuple(sorted(set(self.optimizer.no_decay))))
+        data = replace(self.data, views=self.data.views.canonical())
+        return replace(self, objective=objective, model=model, optimizer=optimizer, data=data)
 
     def effective_settings(self) -> Spec:
         views = self.data.views.without_no_ops(self.data.image_size, DATASETS[self.data.dataset].grey)

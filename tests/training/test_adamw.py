@@ -12,6 +12,7 @@ from torch import Tensor, nn
 
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError
+from harness.execution import compile_check
 from harness.planning.cost_model import read_network_costs
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.pretraining_checks import check_pretrain
@@ -132,3 +133,27 @@ def test_plans_count_the_second_moment() -> None:
     held = sum(moments["exp_avg_sq"].nbytes for moments in state.optimizer.state.values())
     # plans leave out the biases and norm parameters of the heads
     assert spec.gpu_bytes(costs, {}, 1) - spec_with().gpu_bytes(costs, {}, 1) == pytest.approx(held, rel=0.01)
+
+
+def test_the_trial_of_compiled_updates_does_not_magnify_rounding(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that gradients that agree give targets that agree, although AdamW's first step is the gradient's sign."""
+    spec = pretrain_spec(BYOL)
+    state = initial_state(replace(spec, optimizer=replace(spec.optimizer, name="adamw", base_lr=0.1, trust=None)))
+    monkeypatch.setattr(compile_check, "compile_networks", lambda fast, _backend: fast.join_views())
+
+    def update(one: TrainingState, _number: int) -> torch.Tensor:
+        rounding = 1e-3 * one.method.joins_views
+        views = [view + rounding * noise for view, noise in zip(noise_views(8), noise_views(8, 1), strict=True)]
+        one.step = one.total // 2
+        return train_step(one, [tuple(views)])[0]
+
+    check = compile_check.compare_compiled_updates(state, update, updates=1)
+    assert 0 < check.target_difference < 2 * check.gradient_difference
+
+
+def test_the_order_of_exclusions_is_not_in_the_key() -> None:
+    """Check that the same exclusions give one run, however they are listed."""
+    spec = pretrain_spec(BYOL)
+    lists = (("usual", "*.projector.*"), ("*.projector.*", "usual", "usual"))
+    one, other = (replace(spec, optimizer=replace(spec.optimizer, no_decay=names)).canonical() for names in lists)
+    assert one == other != spec
