@@ -22,6 +22,8 @@ from harness.models.foreign_norm import adopt_batch_norms
 from harness.specs.own_method import TERM_PREFIX, range_limits
 from harness.specs.pretraining import PretrainSpec
 
+_SET_BY_THE_TRAINING = ("step", "total", "offset", "outputs")  # attributes of every `Method`
+
 
 def build_own_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Method:
     """Execute the copy of a method's file in the folder of a run, and create the method that it defines."""
@@ -42,6 +44,10 @@ def build_own_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Method
             raise ConfigError(f"{path}: {identity.name} must be a subclass of harness.methods.Method")
     if not any(isinstance(part, Encoder) for part in method.modules()):
         raise ConfigError(f"{path}: {identity.name} holds no encoder", "keep it with `self.encoder = encoder`")
+    for name in _SET_BY_THE_TRAINING:  # a setting that is kept under such a name would be lost without an error
+        if repr(getattr(method, name)) != repr(getattr(Method(), name)):
+            problem = f"{path}: {identity.name} sets `self.{name}`, which the training overwrites"
+            raise ConfigError(problem, "choose another name")
     adopt_batch_norms(method, identity.name)  # those in its heads, too, must share their statistics between processes
     method.name, method.declared_range = identity.name, range_limits(identity.loss_range)
     return method

@@ -95,7 +95,11 @@ def _find_target_mistake(state: TrainingState, spec: PretrainSpec) -> str | None
     """Return a message if the target network is missing, surplus, trained by gradients, or not updated every time."""
     kind = spec.objective.target
     target = next((network for network in state.networks if isinstance(network, MovingAverage)), None)
-    if (kind in ("ema", "constant")) != (target is not None):
+    is_declared = kind in ("ema", "constant")
+    if spec.objective.is_own_class and is_declared != (target is not None):
+        # a class may move its teacher by code of its own, which cannot be checked here
+        return None if is_declared else f'{state.method.name} has a MovingAverage; say so with target="ema" in @method'
+    if is_declared != (target is not None):
         return f"the target {kind} {'needs a' if target is None else 'must not have a'} network of its own"
     if target is None:
         return None

@@ -62,10 +62,11 @@ def build_pretraining_state(
     if total < 1:
         length = f"{schedule.epochs} epochs of {images} images with an update batch of {schedule.update_batch}"
         raise ValueError(f"{length} are less than one update")
+    warmup = total_updates(schedule.warmup_epochs, images, schedule.update_batch)
     learning_rate = partial(
         warmup_and_decay,
         total=total,
-        warmup=total_updates(schedule.warmup_epochs, images, schedule.update_batch),
+        warmup=warmup,
         peak=peak_learning_rate(optimizer.base_lr, schedule.update_batch, optimizer.name),
         decay=schedule.decay,
     )
@@ -74,7 +75,9 @@ def build_pretraining_state(
     encoder = None if backbone is None else build_initial_backbone(backbone, runs)
     method = build_method(spec, classes, method_file, encoder).to(ranks.device, parameter_dtype(spec.precision))
     method.views = len(spec.sized_views())
-    return TrainingState(method, optimizer, learning_rate, total, spec.precision, ranks)
+    state = TrainingState(method, optimizer, learning_rate, total, spec.precision, ranks)
+    state.peak_step = min(warmup, total - 1)
+    return state
 
 
 class Pretraining:

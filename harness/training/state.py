@@ -51,6 +51,7 @@ class TrainingState:
         self.learning_rate, self.total, self.ranks = learning_rate, total, ranks
         self.clip_norm = optimizer.clip_norm
         self.step = 0  # the number of finished updates
+        self.peak_step = 0  # the update with the highest learning rate, which groups with a constant rate keep
         # a foreign network may leave parameters unused, and not the same ones in every process or update
         self.may_skip_layers = bool(find_foreign_encoders(method))
         self.loss_scaler = LossScaler(ranks.device) if precision == "float16" else None
@@ -68,11 +69,6 @@ class TrainingState:
         return list(self.method.children())
 
     @cached_property
-    def peak_rate(self) -> float:
-        """The highest learning rate of the schedule, which parameter groups with a constant rate keep."""
-        return max(map(self.learning_rate, range(self.total)))
-
-    @cached_property
     def batch_norms(self) -> list[norm.BatchNorm]:
         """The batch norms of all networks; they are found only once, because the search takes the host's time."""
         return norm.find_batch_norms(self.method)
@@ -85,7 +81,7 @@ class TrainingState:
         return {
             f"{name}." if name else "": module
             for name, module in self.method.named_modules()
-            if module._buffers and module not in layers and not type(module).__module__.startswith("torch.")
+            if module._buffers and module not in layers and not _is_layer_of_torch(module)
         }
 
     def own_buffers(self) -> dict[str, Tensor]:
@@ -147,3 +143,9 @@ class TrainingState:
         if self.loss_scaler:
             self.loss_scaler.load_state_dict(state["loss_scaler"])
         torch.set_rng_state(state["rng"])
+
+
+def _is_layer_of_torch(module: nn.Module) -> bool:
+    """Return whether torch manages the buffers of a module; those of a container were put there by the method."""
+    is_container = type(module) in (nn.Module, nn.Sequential, nn.ModuleList, nn.ModuleDict)
+    return type(module).__module__.startswith("torch.") and not is_container

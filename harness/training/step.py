@@ -34,7 +34,7 @@ def train_step(state: TrainingState, groups: Sequence[tuple[Any, ...]]) -> tuple
         outputs.append({name: tensor.detach() for name, tensor in output.items()})
 
     for part in optimizer.param_groups:  # the multiplier is 1, except for the heads in Tables 21 and 22
-        rate = state.peak_rate if "constant_rate" in part else state.learning_rate(state.step)
+        rate = state.learning_rate(state.peak_step if "constant_rate" in part else state.step)
         part["lr"] = rate * part["multiplier"]
     with scaler.undo_on_overflow(optimizer, state.batch_norms) if scaler else nullcontext():
         if state.clip_norm is not None:  # the gradient is now that of the whole update, without float16's scale

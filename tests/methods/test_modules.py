@@ -92,6 +92,8 @@ def test_parameter_groups(group: str, rate: float, decay: float, tmp_path: Path)
         ("1 / 0", "distance", r"mine.py: line 8 \(1 / 0\): ZeroDivisionError"),
         ("del self.encoder", "distance", r"mine.py: Mine holds no encoder; keep it"),
         ("self.parameter_groups = {'haed': ParameterGroup()}", "distance", r"Mine: parameter_groups: 'haed' names no"),
+        ("self.offset = 0.5", "distance", r"mine.py: Mine sets `self.offset`, which the training overwrites; choose"),
+        ("self.step = torch.nn.Parameter(torch.zeros(()))", "distance", r"mine.py: Mine sets `self.step`"),
         ("", "distance + c", r"mine.py: line 12 \(return distance \+ c\): NameError"),
         ("", "distance, {'term': 1.0}", r"mine.py: beside the loss, return only tensors by name"),
         ("", "distance, {'projections': a[:2]}", r"mine.py: 'projections' must have a row for each of the 8 images"),
@@ -203,3 +205,15 @@ def test_the_examples_equal_the_losses_of_lightly(monkeypatch: pytest.MonkeyPatc
         "vicreg": losses.VICRegLoss(mu_param=50.0)(*z["vicreg"]),
     }
     assert ours == pytest.approx({name: loss.item() for name, loss in theirs.items()}, rel=1e-10)
+
+
+def test_a_constant_rate_needs_no_search_through_the_schedule(tmp_path: Path) -> None:
+    """Check that an update asks for few rates; examined on ImageNet, a schedule has a hundred million updates."""
+    path = write(tmp_path, "self.parameter_groups = {'head': ParameterGroup(constant_rate=True)}")
+    spec = own_method_spec(path)
+    state = initial_state(replace(spec, schedule=replace(spec.schedule, warmup_epochs=1)), method_file=path)
+    schedule, asked = state.learning_rate, []
+    state.learning_rate = lambda step: asked.append(step) or schedule(step)
+    train_step(state, [noise_views(8)])
+    assert len(asked) <= len(state.optimizer.param_groups) < state.total
+    assert {group["lr"] for group in state.optimizer.param_groups} == {0, max(map(schedule, range(state.total)))}

@@ -198,3 +198,23 @@ def test_random_numbers_of_a_method_follow_from_the_update(tmp_path: Path, digit
         losses.append(task.last_metrics()["loss"])
         task.close()
     assert losses[0] == losses[1]
+
+
+def test_a_buffer_in_a_container_of_torch_is_the_methods_own(tmp_path: Path) -> None:
+    """Check that a queue is guarded wherever it is kept, but not the buffers that a layer of torch changes itself."""
+    init = (
+        "self.parts = torch.nn.Sequential(torch.nn.InstanceNorm1d(4, track_running_stats=True)); "
+        "self.parts.register_buffer('queue', torch.zeros(4))"
+    )
+    path = write_module_method(tmp_path, init)
+    assert set(initial_state(own_method_spec(path), method_file=path).own_buffers()) == {"centre", "parts.queue"}
+
+
+def test_a_module_may_move_its_teacher_itself(tmp_path: Path) -> None:
+    """Check that a declared teacher need not be a MovingAverage, and that an undeclared one gets its remedy."""
+    path = write_module_method(tmp_path, "import copy; self.teacher = copy.deepcopy(encoder).requires_grad_(False)")
+    path.write_text(path.read_text().replace("@method()", "@method(target='ema')"))
+    train(own_method_spec(path), path)
+    write_module_method(tmp_path, "from harness.methods import MovingAverage; self.teacher = MovingAverage(encoder)")
+    with pytest.raises(invariants.InvariantError, match='Mine has a MovingAverage; say so with target="ema"'):
+        train(own_method_spec(path), path)
