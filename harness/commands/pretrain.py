@@ -114,10 +114,10 @@ def run_pretraining(options: PretrainOptions) -> str | None:
     expansion = draft.expand(options.profile)
     spec = expansion.replicates[0].pretraining
     assert spec is not None, "the first cell is the one that is trained"
-    if images.count < spec.update_batch:
-        remedy = f"add images, or give --batch {images.count} or less" if images.count > 1 else "add images"
+    if images.total < spec.update_batch:
+        remedy = f"add images, or give --batch {images.total} or less" if images.total > 1 else "add images"
         raise ConfigError(
-            f"{options.images} has {images.count} images, fewer than a batch of {spec.update_batch}", remedy
+            f"{options.images} has {images.total} images, fewer than a batch of {spec.update_batch}", remedy
         )
     _print_training(options, images, spec)
     plan = plan_runs([expansion], options.profile, site)
@@ -196,7 +196,7 @@ def _print_training(options: PretrainOptions, images: PretrainImages, spec: Pret
         start = f"{spec.model.encoder}, continued from {options.encoder or 'given weights'} (unless --from-scratch)"
     print_line(f"training: {start}, by {options.method} at {spec.data.image_size} px")
     print_line(
-        f"recipe: {spec.schedule.epochs} epochs of {images.count} images in batches of {spec.update_batch}, "
+        f"recipe: {spec.schedule.epochs} epochs of {images.total} images in batches of {spec.update_batch}, "
         f"{spec.optimizer.name} with the base learning rate {spec.optimizer.base_lr:g}, in {spec.precision}"
     )
     if images.labelled:

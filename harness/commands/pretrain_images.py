@@ -31,7 +31,7 @@ class PretrainImages(NamedTuple):
 
     dataset: str
     labelled: str | None
-    count: int
+    total: int
     shorter_side: float
 
 
