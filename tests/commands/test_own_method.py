@@ -119,10 +119,12 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("profile", ["laptop", "imagenet"])
 def test_the_sweep_of_the_examples(profile: str) -> None:
-    """Check that the short examples get rows beside BYOL and SimCLR, and that BYOL's run is that of Table 5b."""
-    declare(["sweep", str(EXAMPLE_METHODS["vicreg"].with_name("four_methods.yaml")), "--profile", profile])
-    rows = {m.cell: m.pretraining for m in expand_table("four-methods", profile).replicates if m.pretraining}
-    assert list(rows) == ["byol_r50_300ep", "simclr_r50_300ep", "barlow_twins", "vicreg"]
+    """Check that all examples get rows beside BYOL and SimCLR, and that BYOL's run is that of Table 5b."""
+    declare(["sweep", str(EXAMPLE_METHODS["vicreg"].with_name("all_methods.yaml")), "--profile", profile])
+    replicates = expand_table("all-methods", profile).replicates
+    rows = {m.cell: m.pretraining for m in replicates if m.pretraining and m.seed == 0}
+    assert list(rows)[:2] == ["byol_r50_300ep", "simclr_r50_300ep"]
+    assert sorted(list(rows)[2:]) == sorted(path.stem for path in EXAMPLE_METHODS["vicreg"].parent.glob("*.py"))
     assert run_key(rows["byol_r50_300ep"]) in expand_table("5b", profile, cell="byol").runs()
     for name in ("barlow_twins", "vicreg"):
         assert rows[name].objective.method.name == name
