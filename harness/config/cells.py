@@ -11,6 +11,7 @@ from typing import Any
 from harness.config.table_file import EVALUATION_PREFIX, CellEntry, TableFile
 from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
+from harness.specs.own_method import METHOD_RECIPE_KEY
 
 # the id of the cell that evaluates the untrained encoder; a table must not declare a cell with this id
 UNTRAINED_CELL = "untrained"
@@ -51,10 +52,14 @@ class DeclaredCell:
 
 
 def untrained_cell(table: TableFile, document: YamlDocument) -> DeclaredCell:
-    """Return a cell that evaluates the encoder of the table's recipe with its initial weights, before any training."""
+    """Return a cell that evaluates the encoder of the table's recipe with its initial weights, before any training.
+
+    If the first cell has an own method, the recipe is that method's, for which the common settings were chosen.
+    """
     changes, evaluation = _split_changes(table.set, "set", document)
-    # only the recipe of a method has further views, and an untrained encoder sees none
-    changes = {name: change for name, change in changes.items() if not name.startswith("data.views.further.")}
+    if METHOD_RECIPE_KEY in (method := table.cells[0].set):
+        method = {**method, "model.weights": None}  # only the table's own weights make this the row `Before`
+        changes = _split_changes(method, "cells[0].set", document)[0] | changes
     return DeclaredCell(
         UNTRAINED_CELL,
         table.recipe,

@@ -69,6 +69,15 @@ def test_a_persons_values_win_and_stay_out_of_other_rows() -> None:
     assert byol.optimizer.name == "lars"
 
 
+def test_the_untrained_row_follows_the_recipe() -> None:
+    """Check that it has the method's encoder, and that BYOL's predictor does not forbid another projector."""
+    source = EXAMPLE_METHODS["dino"].read_text().replace("recipe={", 'recipe={"model.width": 2,')
+    Path("wide.py").write_text(source)
+    declare(["sweep", "byol_r50_300ep", "--method", "wide.py", "--set", "model.projector=8,8", "--name", "wide"])
+    trained, untrained = expand_table("wide", "laptop").replicates
+    assert trained.subject.architecture == untrained.subject.architecture == ("resnet_tiny", 2, "batch")
+
+
 def test_a_class_keeps_a_decay_rate_of_one() -> None:
     """Check that a sweep up to a constant teacher leaves the number that the class reads."""
     assert pretrainings("moco", "laptop", "--set", "objective.tau_base=1")[0].objective.tau_base == 1
