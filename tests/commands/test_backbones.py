@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import importlib
 import json
+from collections.abc import Callable
 from contextlib import closing
+from dataclasses import replace
 from pathlib import Path
+from types import ModuleType
 
 import pytest
 import torch
@@ -25,9 +28,18 @@ from harness.planning.site import read_site
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.spec_file import write_spec
-from harness.training.distributed import Ranks
-from harness.training.pretraining import Pretraining
-from tests.support.foreign_encoders import PYTHON_ENCODER, TINY_VIT, write_python_encoder, write_timm_folder
+from harness.training.batches import noise_groups
+from harness.training.distributed import CPU, Ranks
+from harness.training.pretraining import Pretraining, build_pretraining_state
+from harness.training.step import train_step
+from tests.support.foreign_encoders import (
+    PYTHON_ENCODER,
+    TINY_VIT,
+    write_python_encoder,
+    write_timm_folder,
+    write_transformers_folder,
+)
+from tests.support.runs.own_methods import EXAMPLE_METHODS
 from tests.support.runs.task_checks import bitwise_equal
 from tests.support.sweeps import declare
 
@@ -190,3 +202,29 @@ def test_a_wrong_backbone_is_refused_before_anything_trains(
         write_timm_folder(Path("vit"), "vit")
     assert main([*sweep_command(*settings), "--plan"]) == 2
     assert message in capsys.readouterr().err.splitlines()[-1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("write", "family"),
+    [(write_timm_folder, "vit"), (write_timm_folder, "convnext"), (write_transformers_folder, "dinov2")],
+)
+def test_dino_continues_a_foreign_model_on_the_accelerator(
+    write: Callable[[Path, str], object], family: str, accelerator: ModuleType
+) -> None:
+    """Check crops that are no multiple of a patch, in float16, against the CPU's loss; the host must not wait."""
+    write(Path("model"), family)
+    settings = ("model.weights=model", "data.image_size=48", "data.views.further.local.count=1")
+    settings += ("data.views.further.local.size=0.75", "objective.settings.head_norm=false")
+    spec = expand(*settings, options=("--method", str(EXAMPLE_METHODS["dino"]))).replicates[0].pretraining
+    assert spec is not None
+    (views,), losses = noise_groups([48, 48, 36], 1, 4, 0, CPU, torch.float32), []
+    for device, precision in ((CPU, "float32"), (accelerator.DEVICE, "float16")):
+        rounded, ranks = replace(spec, precision=precision), Ranks.join(4, 4, device)
+        state = build_pretraining_state(rounded, spec.images, 10, ranks, EXAMPLE_METHODS["dino"], read_site().runs)
+        groups = [tuple(view.to(device) for view in views)]
+        losses.append(float(train_step(state, groups)[0]))  # the first update also copies constants to the device
+        with accelerator.count_host_waits() as waits:
+            train_step(state, groups)
+        assert not waits
+    assert losses[1] == pytest.approx(losses[0], rel=5e-3)
