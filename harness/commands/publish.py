@@ -22,7 +22,7 @@ from harness.commands.rendering import (
 )
 from harness.commands.results import read_results_without_sync, sync_and_read_results
 from harness.commands.selection import expand_tables, parse_table_names
-from harness.config.cells import UNTRAINED_CELL
+from harness.config.cells import is_before_training
 from harness.config.expanded_table import ExpandedTable
 from harness.config.sweep_file import sweep_names
 from harness.core.atomic_write import write_atomically
@@ -128,7 +128,7 @@ def _find_sweeps_with_results(profile: str, site: Site) -> list[ExpandedTable]:
         except ConfigError as error:
             print_warning(f"the sweep '{name}' is left out: {error}")
             continue
-        evaluations = {replicate.evaluation_key for replicate in sweep.replicates if replicate.cell != UNTRAINED_CELL}
+        evaluations = {one.evaluation_key for one in sweep.replicates if not is_before_training(one.cell)}
         runs = plan_runs([sweep], profile, site, measured=False).runs
         if any(run.finished and run.key in evaluations for run in runs):
             sweeps.append(sweep)

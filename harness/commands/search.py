@@ -25,7 +25,7 @@ from harness.commands.sweep_declaration import (
     save_sweep,
 )
 from harness.commands.sweep_options import SweepOptions, add_settings, add_training_options, parse_setting_values
-from harness.config.cells import UNTRAINED_CELL
+from harness.config.cells import UNTRAINED_CELL, is_before_training
 from harness.config.expand import expand_table_file
 from harness.config.expanded_table import ExpandedTable
 from harness.config.search_space import SearchConfig
@@ -214,7 +214,7 @@ def _with_next_trials(draft: SweepDraft, profile: str) -> SweepDraft:
 def _read_scores(draft: SweepDraft, profile: str) -> list[ScoredCombination]:
     """Return the combinations that a search has tried, each with the last accuracy of its training."""
     runs, search = read_site().runs, _search_settings(draft.declared)
-    trials = [replicate for replicate in draft.expand(profile).replicates if replicate.cell != UNTRAINED_CELL]
+    trials = [replicate for replicate in draft.expand(profile).replicates if not is_before_training(replicate.cell)]
     scores = [read_accuracies(runs, trial.pretraining, search) if trial.pretraining else [] for trial in trials]
     tried = sweep_combinations(draft.declared, draft.document)
     return list(zip(tried, (score[-1][1] if score else None for score in scores), strict=True))

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import replace
 
-from harness.config.cells import DeclaredCell, SettingChange
+from harness.config.cells import BEFORE_PREFIX, DeclaredCell, SettingChange
 from harness.config.encoder_descriptions import read_description
 from harness.config.experiment_files import experiment_file_names
 from harness.config.layered_config import LayeredConfig
@@ -53,6 +54,17 @@ def varies_backbone(table: TableFile, cells: Iterable[DeclaredCell]) -> bool:
         return any(word is not None and word not in ENCODER_NAMES for word in own)
 
     return all(has_own_backbone(cell.recipe_changes) for cell in cells)
+
+
+def list_varied_weights(table: TableFile, cells: Sequence[DeclaredCell], untrained: DeclaredCell) -> list[DeclaredCell]:
+    """Return a copy of the cell `untrained` for each of the weights that only some cells continue from."""
+    before: dict[str, DeclaredCell] = {}
+    for cell in cells:
+        weights = cell.recipe_changes.get(WEIGHTS)
+        if weights is not None and weights.value not in (None, table.set.get(WEIGHTS)):
+            name, changes = f"{BEFORE_PREFIX}{weights.value}", {**untrained.recipe_changes, WEIGHTS: weights}
+            before.setdefault(name, replace(untrained, name=name, recipe_changes=changes))
+    return list(before.values())
 
 
 def _imply_architecture(

@@ -15,6 +15,8 @@ from harness.specs.own_method import METHOD_RECIPE_KEY
 
 # the id of the cell that evaluates the untrained encoder; a table must not declare a cell with this id
 UNTRAINED_CELL = "untrained"
+# begins the id of such a cell for one of several weights from which trainings continue; their name follows
+BEFORE_PREFIX = f"{UNTRAINED_CELL}."
 # cell ids appear in file names, in MLflow tags and in addresses such as `table5b:byol`
 _CELL_ID = re.compile(r"[A-Za-z0-9_.+-]+")
 
@@ -49,6 +51,11 @@ class DeclaredCell:
     imported: str | None = None
     seeds: int | None = None
     shortcut: str = ""  # the name of the profile's shortcut that has changed the cell, if any
+
+
+def is_before_training(cell: object) -> bool:
+    """Return whether a cell with this id evaluates an encoder from which trainings start, and so is no candidate."""
+    return cell == UNTRAINED_CELL or str(cell).startswith(BEFORE_PREFIX)
 
 
 def untrained_cell(table: TableFile, document: YamlDocument) -> DeclaredCell:
@@ -91,7 +98,7 @@ def list_cells(table: TableFile, document: YamlDocument) -> Iterator[DeclaredCel
         for name, combination in _expand_grid(entry, where):
             if not _CELL_ID.fullmatch(name):
                 raise ConfigError(f"{where}: cell id '{name}' may contain only letters, digits and _ . + -")
-            if name in first_use or name == UNTRAINED_CELL:
+            if name in first_use or is_before_training(name):
                 first = f"is already used at {first_use[name]}" if name in first_use else "is reserved"
                 raise ConfigError(f"{where}: cell id '{name}' {first}; give each cell its own id")
             first_use[name] = where

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
-from harness.config.backbone_settings import WEIGHTS, varies_backbone
+from harness.config.backbone_settings import WEIGHTS, list_varied_weights, varies_backbone
 from harness.config.cell_specs import ExpansionContext, build_encoder, build_evaluation
-from harness.config.cells import UNTRAINED_CELL, DeclaredCell, list_cells, untrained_cell
+from harness.config.cells import DeclaredCell, list_cells, untrained_cell
 from harness.config.expanded_table import CellReplicate, ExpandedTable, list_shortcuts
 from harness.config.experiment_files import read_experiment_file
 from harness.config.own_rows import OwnRows, list_own_cells, read_own_rows, repeat_cell
@@ -87,16 +87,9 @@ def expand_table_file(
         if shortened.shortcut:
             forgone += _expand_cell(whole, selected_seeds, context)
     ignores_profile = table.values == "recipe"
-    needs_baseline = not any(declared_cell.untrained for declared_cell in cells) and not all(
-        declared_cell.imported for declared_cell in cells
-    )
-    continues = table.set.get(WEIGHTS) is not None
-    needs_baseline = needs_baseline and not varies_backbone(table, cells)
-    wants_baseline = (continues or ignores_profile or profile_file.untrained) and table.evaluate != NO_EVALUATION
-    if cell is None and needs_baseline and wants_baseline:
-        untrained = list(_expand_cell(untrained_cell(context.table, context.document), selected_seeds, context))
-        if continues or ignores_profile or untrained[0].evaluation.has_untrained_baseline:
-            names, replicates = [*names, UNTRAINED_CELL], replicates + untrained
+    if cell is None and table.evaluate != NO_EVALUATION:
+        baselines = list(_expand_baselines(cells, selected_seeds, context))
+        names, replicates = [*names, *dict.fromkeys(one.cell for one in baselines)], replicates + baselines
     seeds_declared = max(declared_cell.seeds or len(context.table.seeds) for declared_cell in cells)
     is_sweep = isinstance(document, SweepDocument)
     note = (
@@ -132,6 +125,24 @@ def needs_feature_maps(table: str) -> bool:
     names = {cell.evaluation_name for cell in list_cells(*read_table_file(table))} - {NO_EVALUATION}
     kinds = (read_experiment_file("evaluations", name).data.get("kind") for name in names)
     return any(EVALUATION_CONFIGS[kind].needs_feature_maps for kind in kinds if kind in EVALUATION_CONFIGS)
+
+
+def _expand_baselines(
+    cells: Sequence[DeclaredCell], seeds: Sequence[int], context: ExpansionContext
+) -> Iterator[CellReplicate]:
+    """Yield the evaluations of the encoders from which the trainings start: given weights, or random ones."""
+    table, profile_file = context.table, context.profiles[0][0]
+    if any(cell.untrained for cell in cells) or all(cell.imported for cell in cells):
+        return
+    untrained = untrained_cell(table, context.document)
+    if isinstance(context.document, SweepDocument):
+        for before in list_varied_weights(table, cells, untrained):
+            yield from _expand_cell(before, seeds, context)
+    is_required = table.set.get(WEIGHTS) is not None or table.values == "recipe"
+    if (is_required or profile_file.untrained) and not varies_backbone(table, cells):
+        replicates = list(_expand_cell(untrained, seeds, context))
+        if is_required or replicates[0].evaluation.has_untrained_baseline:
+            yield from replicates
 
 
 def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionContext) -> Iterator[CellReplicate]:

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.config.backbone_settings import DEFINITION, ENCODER, WEIGHTS
-from harness.config.cells import UNTRAINED_CELL
+from harness.config.cells import BEFORE_PREFIX, UNTRAINED_CELL, is_before_training
 from harness.config.encoder_descriptions import read_description
 from harness.config.expanded_table import CellReplicate
 from harness.config.sweep_file import SweepFile, is_method_file
@@ -73,7 +73,7 @@ def read_row_values(
     declared = {cell.id: cell for cell in sweep_to_table(sweep, document)[0].cells}
     used = {cell: replicate.settings for cell, replicate in {one.cell: one for one in replicates}.items()}
     beside, main = list_beside_cells(sweep), method_title(sweep)
-    sources = {cell: cell if cell in beside else main for cell in used if cell != UNTRAINED_CELL}
+    sources = {cell: cell if cell in beside else main for cell in used if not is_before_training(cell)}
     trained = {name: used[cell] for cell, name in sources.items() if not declared[cell].imported}
     methods = _tell_methods_apart(sweep, trained)
     rows: dict[str, dict[str, SettingLabel]] = {}
@@ -87,6 +87,8 @@ def read_row_values(
         values = {name: value_to_label(used[cell].get(name, typed.get(name))) for name in varied_settings(sweep)}
         if ENCODER in typed and f"{DEFINITION}.kind" in used[cell]:  # two files may build networks of one class
             values[ENCODER] = typed[ENCODER]
+        if typed.get(WEIGHTS):
+            values[WEIGHTS] = sweep.labels.get(typed[WEIGHTS], read_description(str(typed[WEIGHTS])).title)
         rows[cell] = {
             METHOD_COLUMN: method if cell == source else sweep.labels.get(cell, method),
             **{
@@ -122,9 +124,12 @@ def name_rows(sweep: SweepFile, rows: Mapping[str, Mapping[str, SettingLabel]]) 
     `rows` is the result of `read_row_values`.
     """
     titles, beside = title_settings(sweep, varied_settings(sweep)), list_beside_cells(sweep)
-    weights = sweep.set.get(WEIGHTS)
-    before = "Untrained encoder" if weights is None else f"Before: {read_description(str(weights)).title}"
-    names = {UNTRAINED_CELL: sweep.labels.get(UNTRAINED_CELL, before)}
+    varied = [word for section in (sweep.grid, sweep.paired) for word in section.get(WEIGHTS, ()) if word]
+    starts = {UNTRAINED_CELL: sweep.set.get(WEIGHTS), **{f"{BEFORE_PREFIX}{word}": word for word in varied}}
+    names = {
+        cell: sweep.labels.get(cell, f"Before: {read_description(str(word)).title}" if word else "Untrained encoder")
+        for cell, word in starts.items()
+    }
     for cell, row in rows.items():
         is_named = cell in beside or cell in sweep.labels
         values = "" if is_named else describe_values({title: row[setting] for setting, title in titles.items()})

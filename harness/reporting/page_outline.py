@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from harness.config.cells import UNTRAINED_CELL
+from harness.config.cells import is_before_training
 from harness.reporting.layouts.sweep_layout import SweepLayout
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.table import Table
@@ -98,7 +98,7 @@ def find_best_number(table: Table) -> CellNumber | None:
         number
         for number in table.numbers.values()
         if number.metric == table.layout.held_out_metric and number.status == "complete"
-        if number.cell != UNTRAINED_CELL  # it is no candidate
+        if not is_before_training(number.cell)  # it is no candidate
     ]
     return max(scores, key=lambda number: number.ours or 0.0) if scores else None
 

@@ -19,12 +19,14 @@ from harness.cli import main
 from harness.commands import encoders
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
+from harness.config.sweep_file import read_sweep, sweep_file_path
 from harness.data.storage.prepared_dataset import Dataset
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
 from harness.execution.run import execute_run
 from harness.models.resnet import ResNet
 from harness.planning.site import read_site
+from harness.reporting.layouts.sweep_layout import build_sweep_layout
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.spec_file import write_spec
@@ -89,6 +91,29 @@ def test_a_continued_training_starts_with_the_weights_and_shows_them_as_a_row(di
     assert bitwise_equal(dict(load_encoder(read_site().runs, before.subject_key).state_dict()), tensors)
     assert before.evaluation_config == after.evaluation_config
     assert expansion.row_names[before.cell] == "Before: start.pth"
+
+
+@pytest.mark.parametrize(
+    ("options", "before"),
+    [
+        (("--grid", "model.weights=one.pth,two.pth"), ["Before: one.pth", "Before: two.pth"]),
+        (("--set", "model.weights=one.pth", "--grid", "optimizer.base_lr=0.1,0.2"), ["Before: one.pth"]),
+    ],
+)
+def test_given_weights_show_their_test_result_beside_the_best_row(options: tuple[str, ...], before: list[str]) -> None:
+    """Check that each start has a row, which is never chosen, and that its test result waits for the choice."""
+    save_resnet("one.pth")
+    save_resnet("two.pth")
+    expansion = expand(*SHORT, options=options)
+    worse, best, *given = expansion.cells
+    assert [expansion.row_names[cell] for cell in given] == before
+    starts = {run_key(one.pretraining.model.weights) for one in expansion.replicates if one.pretraining}
+    assert {one.subject_key for one in expansion.replicates if one.cell in given} == starts
+    layout = build_sweep_layout(*read_sweep(sweep_file_path("mine")), expansion)
+    scores = {worse: 50.0, best: 60.0, **dict.fromkeys(given, 70.0)}
+    finished = layout.with_sorted_rows(lambda _: scores)
+    assert (finished.best_cell, finished.tested_cells) == (best, (best, *given))
+    assert layout.with_sorted_rows(lambda _: {**scores, worse: None}).tested_cells == ()
 
 
 def test_weights_are_identified_by_their_content() -> None:

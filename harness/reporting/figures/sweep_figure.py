@@ -12,7 +12,7 @@ from matplotlib.axes import Axes
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 
-from harness.config.cells import UNTRAINED_CELL
+from harness.config.cells import is_before_training
 from harness.reporting.figures.point_marks import draw_mark_notes, draw_marks
 from harness.reporting.figures.search_figure import render_search_figure
 from harness.reporting.figures.style import (
@@ -122,7 +122,7 @@ def _draw_ranking(axes: Axes, layout: SweepLayout, numbers: list[CellNumber]) ->
     names, places = layout.cell_names(), range(len(numbers))
     for place, number in enumerate(numbers):
         assert number.ours is not None, "the caller has left out cells without a result"
-        colour = GREY if number.cell == UNTRAINED_CELL else PALETTE[0]
+        colour = GREY if is_before_training(number.cell) else PALETTE[0]
         axes.plot([number.ours], [place], "o", color=colour, markersize=4)
         axes.hlines(place, min(number.values.values()), max(number.values.values()), colour, linewidth=0.8)
     axes.set_yticks(places, [plain_text(textwrap.fill(names[number.cell], RANKING_NAME_LETTERS)) for number in numbers])

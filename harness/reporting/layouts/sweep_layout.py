@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import ClassVar, Self
 
-from harness.config.cells import UNTRAINED_CELL
+from harness.config.cells import UNTRAINED_CELL, is_before_training
 from harness.config.encoder_descriptions import read_description
 from harness.config.expand import declared_cell_ids
 from harness.config.expanded_table import ExpandedTable, describe_training
@@ -58,7 +58,9 @@ class SweepLayout(TableLayout):
 
     Attributes:
         axes: the settings that vary independently of each other. Settings that vary together count as one.
-        baseline_cells: the cells with which the varied ones are compared, and the untrained encoder.
+        baseline_cells: the cells with which the varied ones are compared, and the encoders before their training.
+        given_cells: the cells of the given weights from which trainings continue. Nothing is chosen among them, so they
+            show their test results together with the best cell.
         held_out_metric: the metric by which rows are sorted; empty if the evaluation has no score on a held-out split.
         tested_cells: the cells whose test results are shown; None for all cells. A sweep whose test results are hidden
             shows those of the best cell as soon as every cell has its held-out score.
@@ -74,6 +76,7 @@ class SweepLayout(TableLayout):
     has_paper: ClassVar[bool] = False
     axes: tuple[str, ...]
     baseline_cells: tuple[str, ...] = ()
+    given_cells: tuple[str, ...] = ()
     held_out_metric: str
     tested_cells: tuple[str, ...] | None
     best_cell: str = ""
@@ -118,11 +121,11 @@ class SweepLayout(TableLayout):
             return score(row), len(at_rungs), at_rungs, row.get(STOPPED_COLUMN) or 0
 
         # the untrained encoder is no candidate, so it is last whatever its score
-        untrained = [row for row in self.rows if row["cell"] == UNTRAINED_CELL]
+        untrained = [row for row in self.rows if is_before_training(row["cell"])]
         rows = sorted((row for row in self.rows if row not in untrained), key=rank, reverse=True)
         done = all(score(row) > worst for row in rows)
         best = str(rows[0]["cell"]) if done and self.search is None else ""
-        tested = None if self.tested_cells is None else (best,) if best else ()
+        tested = None if self.tested_cells is None else (best, *self.given_cells) if best else ()
         return replace(self, rows=(*rows, *untrained), tested_cells=tested, best_cell=best)
 
     def expects_result(self, cell: str) -> bool:
@@ -159,7 +162,8 @@ def build_sweep_layout(sweep: SweepFile, document: YamlDocument, expansion: Expa
         stopped = {one.cell: expansion.stopped_trainings.get(one.subject_key) for one in expansion.replicates}
         rows = [{**row, TRIAL_COLUMN: n, STOPPED_COLUMN: stopped[str(row["cell"])]} for n, row in enumerate(rows, 1)]
         titles = {TRIAL_COLUMN: "Trial", **titles, **rungs, STOPPED_COLUMN: "Stopped at update"}
-    untrained = (UNTRAINED_CELL,) if UNTRAINED_CELL in expansion.cells else ()
+    untrained = tuple(filter(is_before_training, expansion.cells))
+    given = {one.cell for one in expansion.replicates if one.subject.is_imported}
     rows += [{"cell": cell, next(iter(titles)): names[cell]} for cell in untrained]
     shown = tuple(metric for metric in ((held_out,) if sweep.search else (held_out, tested)) if metric in METRICS)
     if not is_evaluated:
@@ -178,6 +182,7 @@ def build_sweep_layout(sweep: SweepFile, document: YamlDocument, expansion: Expa
         source=source,
         axes=(METHOD_COLUMN, *axes) if axes and len(sweep.encoders) > 1 else axes,
         baseline_cells=(*beside, *untrained),
+        given_cells=tuple(cell for cell in untrained if cell in given),
         held_out_metric=held_out if held_out in METRICS else "",
         tested_cells=None if sweep.test == "all" or not is_evaluated else (),
         search=sweep.search,
@@ -237,7 +242,7 @@ def _describe_encoders(sweep: SweepFile, pretrainings: Sequence[PretrainSpec]) -
 
 def _write_caption(sweep: SweepFile, expansion: ExpandedTable, evaluation_name: str) -> str:
     """Return what a sweep compares, followed by its training and evaluation, which a user's caption cannot hide."""
-    replicates = [one for one in expansion.replicates if one.cell != UNTRAINED_CELL]
+    replicates = [one for one in expansion.replicates if not is_before_training(one.cell)]
     evaluation = _EVALUATION_TITLES.get(evaluation_name.partition("_")[0], sweep.evaluate.replace("_", " "))
     pretrainings = [replicate.pretraining for replicate in replicates if replicate.pretraining]
     if pretrainings:

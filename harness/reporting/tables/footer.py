@@ -94,7 +94,8 @@ def _absence_lines(table: Table, ours: list[CellNumber], of_paper: list[CellNumb
         yield "Blank: not measured by us."
     tested = [table.layout.shows_result(cell, metric) for cell in table.cells for metric in table.layout.metrics]
     if any(tested) and not all(tested) and len({number.metric for number in ours}) > 1:
-        yield "Blank: only the best held-out score shows its test result."
+        given = isinstance(table.layout, SweepLayout) and table.layout.given_cells
+        yield f"Blank: {'of the trained rows, ' if given else ''}only the best held-out score shows its test result."
     if isinstance(table.layout, SweepLayout) and table.layout.search is not None:
         yield f"The test result of the best combination is in the table {table.layout.best_table}."
 
