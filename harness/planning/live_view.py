@@ -51,7 +51,7 @@ def summarize_progress(snapshots: list[RunSnapshot], elapsed_s: float, remaining
     """Return the progress as one line for a log, with the first runs that are running and their losses, if known."""
     running = [
         f"{run_title(snapshot.run)} at {snapshot.fraction_done:.0%}"
-        + ("" if snapshot.phase is None else f", {_describe_phase(snapshot)}")
+        + (f", {phase}" if (phase := _describe_phase(snapshot)) else "")
         + ("" if snapshot.loss is None else f", loss {snapshot.loss:.4g}")
         + ("" if snapshot.diagnosis is None else f", {snapshot.diagnosis.describe()}")
         for snapshot in snapshots
@@ -62,8 +62,10 @@ def summarize_progress(snapshots: list[RunSnapshot], elapsed_s: float, remaining
 
 def _describe_phase(snapshot: RunSnapshot) -> str:
     """Return at which images a run is, with its speed if that is known; empty while the run makes updates."""
-    phase = snapshot.progress.phase if snapshot.progress else None
-    speed = f", {phase.images_per_s:,.1f} a second" if phase and phase.images_per_s else ""
+    if snapshot.progress is None:  # compiling the loader takes up to a minute of a core when it is first used
+        return "preparing the first batch"
+    phase = snapshot.progress.phase
+    speed = f", {phase.images_per_s:,.1f} a second" if phase and phase.done and phase.images_per_s else ""
     return f"{snapshot.phase}{speed}" if snapshot.phase else ""
 
 

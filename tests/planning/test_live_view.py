@@ -55,7 +55,8 @@ def test_an_evaluation_shows_its_images(planned: Planning, two_cells: ExpandedTa
     assert live_view.summarize_progress([snapshot], 10, None).endswith(f"at 50%, {images}, 8.4 a second")
     assert snapshot.describe().endswith(f"{images}, about 9 minutes left"), "this is the line of `harness status`"
     assert RemainingTime([snapshot]).predict_s([snapshot], 10) == 540
-    starting = replace(snapshot, progress=replace(snapshot.progress, phase=PhaseProgress("features of test", 0, 6084)))
+    starting = replace(snapshot, progress=replace(snapshot.progress, phase=replace(phase, done=0)))
+    assert live_view.summarize_progress([starting], 10, None).endswith("6,084 images"), "it has no speed yet"
     assert starting.phase == "features of test: preparing the first batch of 6,084 images"
 
 
@@ -107,7 +108,8 @@ def test_the_view_continues_after_a_storage_error(
 def test_a_run_is_named_before_its_first_update(planned: Planning, two_cells: ExpandedTable) -> None:
     """Check that a log shows which runs have begun while they load and compile."""
     begun = [RunSnapshot(planned(two_cells).runs[0], "running", None)]
-    assert live_view.summarize_progress(begun, 10, None).endswith("; pretrain table5b:byol seed 0 at 0%")
+    line = live_view.summarize_progress(begun, 10, None)
+    assert line.endswith("; pretrain table5b:byol seed 0 at 0%, preparing the first batch")
 
 
 def test_the_elapsed_time_counts_from_the_start_of_the_command(
