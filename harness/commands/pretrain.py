@@ -11,7 +11,7 @@ from typing import Any
 from harness.commands.arguments import positive_int
 from harness.commands.backbones import import_backbones
 from harness.commands.encoders import resolve_encoder
-from harness.commands.output import print_line, print_warning
+from harness.commands.output import pluralize, print_line, print_warning
 from harness.commands.plan_text import print_work_ahead
 from harness.commands.planning import find_real_machine, plan_runs
 from harness.commands.pretrain_cost import check_feasible_on_cpu, print_memory_needed
@@ -31,6 +31,7 @@ from harness.core.paths import display_path
 from harness.planning.site import check_site_writable, read_site
 from harness.reporting.learning import summarize_learning
 from harness.specs.backbone import TIMM_PREFIX
+from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.specs.run_key import run_key
@@ -114,11 +115,6 @@ def run_pretraining(options: PretrainOptions) -> str | None:
     expansion = draft.expand(options.profile)
     spec = expansion.replicates[0].pretraining
     assert spec is not None, "the first cell is the one that is trained"
-    if images.total < spec.update_batch:
-        remedy = f"add images, or give --batch {images.total} or less" if images.total > 1 else "add images"
-        raise ConfigError(
-            f"{options.images} has {images.total} images, fewer than a batch of {spec.update_batch}", remedy
-        )
     _print_training(options, images, spec)
     plan = plan_runs([expansion], options.profile, site)
     print_memory_needed(plan, spec)
@@ -193,14 +189,16 @@ def _draft_pretraining(
 def _print_training(options: PretrainOptions, images: PretrainImages, spec: PretrainSpec) -> None:
     start = f"{spec.model.encoder} from random weights"
     if spec.model.weights is not None:
-        start = f"{spec.model.encoder}, continued from {options.encoder or 'given weights'} (unless --from-scratch)"
-    print_line(f"training: {start}, by {options.method} at {spec.data.image_size} px")
+        start = f"{spec.model.encoder}, continued from {options.encoder or 'given weights'}"
+    hint = "; --from-scratch ignores these weights" if spec.model.weights and options.encoder else ""
+    print_line(f"training: {start}, with {options.method} at {spec.data.image_size} px{hint}")
     print_line(
-        f"recipe: {spec.schedule.epochs} epochs of {images.total} images in batches of {spec.update_batch}, "
+        f"recipe: {spec.schedule.epochs} epochs of {spec.images} images in batches of {spec.update_batch}, "
         f"{spec.optimizer.name} with the base learning rate {spec.optimizer.base_lr:g}, in {spec.precision}"
     )
     if images.labelled:
-        print_line(f"evaluation: logistic regression on {images.labelled}, before and after the training")
+        tested = pluralize(DATASETS[images.labelled].images("test"), "test image")
+        print_line(f"evaluation: logistic regression on {images.labelled} ({tested}), before and after the training")
 
 
 def _print_outcome(name: str, key: str, options: PretrainOptions) -> str | None:

@@ -20,7 +20,8 @@ SMALLER_SIZES, FEWEST_EPOCHS, SMALLEST_BATCH = (160, 128, 96, 64, 32), 5, 16
 def print_memory_needed(plan: Plan, spec: PretrainSpec) -> None:
     machine = plan.speeds.machine
     if machine.memory_gb is None:
-        print_line(f"needs: about {format_bytes(_cpu_bytes(plan, spec))} of memory; this machine has no GPU")
+        needed = format_bytes(_cpu_bytes(plan, spec))
+        print_line(f"needs: about {needed} of memory, and 3 GB for Python and Ray; this machine has no GPU")
     else:
         needed = format_bytes(peak_gpu_bytes(spec, plan.specs, workers=1))
         print_line(f"needs: about {needed} on one GPU (a {machine.device} has {machine.memory_gb:g} GB)")

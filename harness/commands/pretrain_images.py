@@ -27,11 +27,10 @@ STORED_SIDE = 500
 
 
 class PretrainImages(NamedTuple):
-    """The datasets for pretraining and for evaluation, with the number and the median shorter side of the former."""
+    """The datasets for pretraining and for evaluation, with the median shorter side of the former."""
 
     dataset: str
     labelled: str | None
-    total: int
     shorter_side: float
 
 
@@ -55,9 +54,7 @@ def prepare_images(images: str, labelled: str | None, view_size: int | None, dir
         problem = f"{seen} test images of {labelled} are also in {images}, so the encoder sees them, without labels"
         print_warning(f"{problem}; name the same folder twice to leave them out")
     shorter_side = float(np.median(np.minimum(training.heights, training.widths)))
-    return PretrainImages(
-        trained.manifest.dataset, tested.manifest.dataset if tested else None, len(training), shorter_side
-    )
+    return PretrainImages(trained.manifest.dataset, tested.manifest.dataset if tested else None, shorter_side)
 
 
 def _open_images(word: str, side: int, directory: Path, no_labels: bool) -> Dataset:

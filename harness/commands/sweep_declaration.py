@@ -9,6 +9,7 @@ from typing import Any
 
 import yaml
 
+from harness.commands.output import pluralize
 from harness.config.expand import expand_table_file
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment_files import experiment_file_names
@@ -34,6 +35,7 @@ from harness.core.errors import ConfigError
 from harness.planning.site import read_site
 from harness.planning.stopped_trainings import drop_outdated_stops
 from harness.reporting.layouts.sweep_layout import build_sweep_layout, check_sweep_labels
+from harness.specs.datasets import DATASETS
 
 # the settings that say how long a search goes on; all others say what it looks for, and how
 SEARCH_LENGTH_SETTINGS = ("trials", "budget_gpu_hours", "budget_hours", "seeds")
@@ -83,10 +85,22 @@ class SweepDraft:
         if len({Path(name).name for name in methods}) < len(methods):  # rows are named after the files
             raise document.error("beside", "names two files with the same name, or a file twice; rename one of them")
         expansion = expand_table_file(*sweep_to_table(declared, document), profile)
+        _check_enough_images(expansion)
         check_sweep_labels(declared, document, build_sweep_layout(declared, document, expansion))
         row_names = name_rows(declared, read_row_values(declared, document, expansion.replicates))
         expansion = replace(expansion, stopped_trainings=self.stopped_trainings(profile), row_names=row_names)
         return drop_outdated_stops(expansion, read_site().runs)
+
+
+def _check_enough_images(expansion: ExpandedTable) -> None:
+    """Raise ConfigError if a user has so few images that every batch would hold some of them twice."""
+    for spec in (replicate.pretraining for replicate in expansion.replicates):
+        if spec is not None and DATASETS[spec.data.dataset].is_own and spec.images < spec.update_batch:
+            problem = f"{spec.data.dataset} has {pluralize(spec.images, 'image')} to train on"
+            smaller = f", or use a batch of at most {spec.images} (--batch, or schedule.update_batch in a sweep)"
+            raise ConfigError(
+                f"{problem}, fewer than a batch of {spec.update_batch}", f"add images{smaller * (spec.images > 1)}"
+            )
 
 
 def compose_sweep(fields: Mapping[str, Any], name: str | None) -> tuple[SweepFile, SweepDocument]:

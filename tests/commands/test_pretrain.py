@@ -130,7 +130,9 @@ def test_test_images_are_left_out_or_named(declared: Declare, capsys: pytest.Cap
     """Check the evaluation on other images, before and after, and what becomes of test images in the pretraining."""
     assert declared("photos", *TINY, "--evaluate-on", "garden").data.dataset == "photos"
     tested = sum(by_hash(name) == "test" for name in FILES)
-    assert f"{tested} test images of garden are also in photos" in capsys.readouterr().err
+    said = capsys.readouterr()
+    assert f"{tested} test images of garden are also in photos" in said.err
+    assert f"logistic regression on garden ({tested} test images)" in said.out
     evaluations = {one.cell: one.evaluation.data.dataset for one in expand_table("mine", "imagenet").replicates}
     assert evaluations == {"byol_r50_300ep": "garden", "untrained": "garden"}
     assert declared("garden", *TINY, "--evaluate-on", "./garden").data.dataset == "garden"
@@ -153,7 +155,11 @@ def test_a_cpu_is_told_what_is_feasible(declared: Declare, capsys: pytest.Captur
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        ("pretrain photos", "photos has 60 images, fewer than a batch of 256; add images, or give --batch 60 or less"),
+        (
+            "pretrain photos",
+            "60 images to train on, fewer than a batch of 256; add images, or use a batch of at most 60",
+        ),
+        ("sweep byol_r50_300ep --data bare --evaluate none", "bare has 60 images to train on, fewer than a batch"),
         ("pretrain fotos", "there is no folder and no dataset fotos"),
         ("pretrain photos --method moco", "there is no method moco; name byol, simclr, or a .py file"),
         ("pretrain garden --evaluate-on photos", "--evaluate-on photos: these images have no labels"),
@@ -177,8 +183,9 @@ def test_bad_input(arguments: str, words: str, capsys: pytest.CaptureFixture[str
 def test_a_sweep_on_images_without_labels() -> None:
     """Check that a sweep pretrains on one dataset and evaluates on another, or on none, with the same pretraining."""
     assert main(["prepare", "photos", "--imagefolder", "photos"]) == 0
-    declare(["sweep", "byol_r50_300ep", "--data", "photos", "--evaluate-on", "digits", "--name", "other"])
-    declare(["sweep", "byol_r50_300ep", "--data", "photos", "--evaluate", "none", "--name", "alone"])
+    sweep = "sweep byol_r50_300ep --data photos --set schedule.update_batch=30 --set schedule.statistics_batch=30"
+    declare([*sweep.split(), "--evaluate-on", "digits", "--name", "other"])
+    declare([*sweep.split(), "--evaluate", "none", "--name", "alone"])
     other, (alone,) = expand_table("other", "laptop").replicates[0], expand_table("alone", "laptop").replicates
     assert (other.evaluation.data.dataset, alone.evaluation.data.dataset) == ("digits", "photos")
     assert alone.keys == (other.subject_key,)
