@@ -38,6 +38,13 @@ def is_collapsed(spreads: Sequence[float], ranks: Sequence[float]) -> bool:
     )
 
 
+def _is_unfolding(spreads: Sequence[float]) -> bool:
+    """Return whether the spread is still too low, but has just risen above all of its earlier values."""
+    return (
+        len(spreads) > 1 and spreads[-1] > max(spreads[:-1]) and fmean(spreads[-LAST_REPORTS:]) < COLLAPSED_BELOW_SPREAD
+    )
+
+
 def list_values(reports: Sequence[Mapping[str, float]], metric: str) -> list[float]:
     """Return the finite values that a pretraining has reported for a metric such as `loss`."""
     return [value for report in reports if math.isfinite(value := report.get(f"pretrain.{metric}", math.nan))]
@@ -47,7 +54,7 @@ def diagnose_pretraining(reports: Sequence[Mapping[str, float]], run_state: str)
     """Return the diagnosis of a run in a state such as `running`; None if it has reported nothing of a pretraining.
 
     A run is `starting` until it has enough reports for the rule of a collapse, because the projections of an untrained
-    network often look collapsed.
+    network often look collapsed. For the same reason, it stays so while a low spread is higher than ever before.
     """
     losses, spreads, ranks, accuracies = (
         list_values(reports, metric) for metric in ("loss", "spread", "effective_rank", "knn_valid")
@@ -57,7 +64,7 @@ def diagnose_pretraining(reports: Sequence[Mapping[str, float]], run_state: str)
         state = "diverged"
     elif not losses:
         return None
-    elif len(losses) < LAST_REPORTS and run_state != "done":
+    elif run_state != "done" and (len(losses) < LAST_REPORTS or _is_unfolding(spreads)):
         state = "starting"
     else:
         state = "collapsed" if spreads and ranks and is_collapsed(spreads, ranks) else "learning"

@@ -8,6 +8,7 @@ from harness.specs.diagnosis import Diagnosis, diagnose_pretraining
 
 HEALTHY = {"pretrain.loss": 1.0, "pretrain.spread": 0.8, "pretrain.effective_rank": 20.0}
 POINT, LINE = HEALTHY | {"pretrain.spread": 0.01}, HEALTHY | {"pretrain.effective_rank": 1.1}
+MOCO = [HEALTHY | {"pretrain.spread": spread} for spread in (0.103, 0.087, 0.094, 0.117, 0.143, 0.193)]  # at laptop
 
 
 @pytest.mark.parametrize(
@@ -17,6 +18,10 @@ POINT, LINE = HEALTHY | {"pretrain.spread": 0.01}, HEALTHY | {"pretrain.effectiv
         ([POINT] * 4, "done", "collapsed"),
         ([POINT] * 20 + [HEALTHY] * 5, "running", "learning"),
         ([HEALTHY] * 20 + [POINT] * 5, "running", "collapsed"),
+        (MOCO, "running", "starting"),
+        (MOCO, "done", "collapsed"),
+        ([HEALTHY, *MOCO], "running", "collapsed"),
+        ([POINT] * 5, "running", "collapsed"),
         ([LINE] * 5, "running", "collapsed"),
         ([HEALTHY] * 5, "diverged", "diverged"),
         ([], "diverged", "diverged"),
