@@ -25,6 +25,8 @@ from harness.planning.site import read_site
 from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS
 from harness.reporting.layouts.figure_yaml import read_figure_layout
 from harness.reporting.layouts.table_layout import cells_by_group
+from harness.reporting.paper.runs import choose_baseline
+from harness.reporting.tables.build import build_table
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.record import Record
 from tests.support import CHECKOUT
@@ -111,6 +113,17 @@ def test_caption_and_notes_name_the_code_and_the_values_that_ran(mine: str) -> N
     for words in ("moco (here with other crop_area and flip)", "update_batch 256 (here 128)", "base_lr 0.03, "):
         assert words in layout.notes[1]
     assert "mine is pretrained and evaluated like BYOL." in layout.notes
+
+
+@pytest.mark.parametrize("table", ["1a", "16"])
+def test_a_recipe_puts_no_marks_on_the_papers_rows(table: str) -> None:
+    """Check a recipe whose crops and batches differ from BYOL's at the paper's scale, but not at the profile's."""
+    selection = parse_table_names([table, _add_method(table, str(EXAMPLES / "moco.py"))])
+    papers, own = expand_tables(selection, "laptop", 1)
+    layouts = read_layouts(selection, [papers, own])
+    before, after = (build_table(layouts[one.table], one, {}) for one in (papers, own))
+    assert {cell: changed for cell, changed in after.replaced.items() if cell not in own.own_cells} == before.replaced
+    assert choose_baseline([own], own.runs()).cell in own.own_cells, "the PDF report lists the method's settings"
 
 
 def test_the_advice_to_train_byol_ends_when_byol_has_a_number(

@@ -88,7 +88,7 @@ def summarise_runs(expansions: Sequence[ExpandedTable], results: Results) -> Run
 
 
 def choose_baseline(expansions: Sequence[ExpandedTable], finished: Collection[str]) -> CellReplicate | None:
-    """Return the finished pretraining whose settings the report lists: BYOL of Table 5b, or else the first one.
+    """Return the finished pretraining whose settings the report lists: BYOL of Table 5b, an own method, or the first.
 
     Sweeps are left out, because their settings have no counterpart at the paper's scale.
     """
@@ -98,7 +98,10 @@ def choose_baseline(expansions: Sequence[ExpandedTable], finished: Collection[st
         for replicate in expansion.replicates
         if not expansion.is_sweep and replicate.pretraining and replicate.subject_key in finished
     ]
-    return min(trained, key=lambda replicate: (replicate.table, replicate.cell) != BASELINE_CELL, default=None)
+    own_cells = {cell for expansion in expansions for cell in expansion.own_cells}
+    return min(
+        trained, key=lambda one: ((one.table, one.cell) != BASELINE_CELL, one.cell not in own_cells), default=None
+    )
 
 
 def list_settings(replicate: CellReplicate) -> list[tuple[str, str, str]]:

@@ -19,7 +19,7 @@ from harness.reporting.tables.replacements import (
     describe_evaluation_scale,
     describe_scale,
     group_equal_cells,
-    notable_replacements,
+    notable_replacements_by_method,
 )
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
@@ -87,7 +87,7 @@ def build_table(
         ),
         used_values=_used_values(layout, replicates),
         scale_note=describe_scale(replicates) or (describe_evaluation_scale(replicates) if layout.has_paper else ""),
-        replaced=notable_replacements(replicates),
+        replaced=notable_replacements_by_method(replicates, expansion.own_cells if expansion else {}),
         same_run_cells=group_equal_cells(
             {cell: tuple(result.evaluation_key for result in seed_results) for cell, seed_results in collected.items()}
         ),
