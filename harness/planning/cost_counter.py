@@ -32,6 +32,7 @@ from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec
 
 VOC_CLASSES = 20  # without the background; other numbers of classes hardly change the cost
+SETTINGS_START = ' {"'  # in the name of a backbone that is followed by its settings in JSON
 
 
 def count_encoder(runs: RunsFolder, name: str, size: int) -> EncoderCost:
@@ -47,10 +48,13 @@ def count_encoder(runs: RunsFolder, name: str, size: int) -> EncoderCost:
         raise
     except Exception as error:
         reason = escape_controls(first_line(error))
-        problem = f"the encoder {name} cannot be computed for images of {size} px ({reason})"
-        raise ConfigError(
-            problem, "choose another size with `--set evaluate.data.image_size=N`, or data.image_size for a pretraining"
-        ) from error
+        shown = name.partition(SETTINGS_START)[0]
+        problem = f"the encoder {shown} cannot be computed for images of {size} px ({reason})"
+        remedy = (
+            "choose another size with `--set evaluate.data.image_size=N`, or data.image_size for a pretraining, "
+            "or data.views.further.NAME.size for its small views"
+        )
+        raise ConfigError(problem, remedy) from error
 
 
 def _count_on_device(runs: RunsFolder, name: str, size: int, device: str) -> EncoderCost:
@@ -93,7 +97,7 @@ def count_dense_network(runs: RunsFolder, name: str, task: str, height: int, wid
 
 def _build_named_encoder(runs: RunsFolder, name: str, size: int) -> Encoder:
     """Build a ResNet from its name and width, a backbone from the JSON in its name, or an import from its key."""
-    _, has_settings, rest = name.partition(' {"')
+    _, has_settings, rest = name.partition(SETTINGS_START)
     if has_settings:
         settings = json.loads(has_settings + rest)
         if imported := settings.get("imported"):

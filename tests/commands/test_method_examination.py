@@ -13,8 +13,10 @@ from harness.commands import encoders, sweep
 from harness.config.sweep_file import sweep_names
 from harness.execution import examination
 from harness.planning.site import read_site
+from harness.tracking.runs_folder import METHOD_CHECKS_FOLDER
 from tests.support.foreign_encoders import PYTHON_ENCODER, write_python_encoder
-from tests.support.runs.own_methods import GLOBAL_QUEUE, write_module_method
+from tests.support.runs.own_methods import EXAMPLE_METHODS, GLOBAL_QUEUE, write_module_method
+from tests.support.sweeps import declare
 
 SWEEP = "sweep byol_r50_300ep --method mine.py"
 EXAMINING = "examining mine.py with a few updates on noise\n"
@@ -74,3 +76,22 @@ def test_a_backbone_gets_small_images_if_it_can(layer: str, sizes: set[int], mon
     monkeypatch.setattr(examination, "noise_groups", lambda sides, *rest: seen.update(sides) or draw(sides, *rest))
     assert main([*SWEEP.split(), "--set", "model.encoder=net.py", "--set", "data.image_size=96"]) == 0
     assert seen == sizes
+
+
+def test_views_that_are_too_small_are_refused(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that the sentence names the model as it was typed, and the setting of the small crops."""
+    settings = ["--set", "model.encoder=timm/convnext_atto", "--set", "data.image_size=32"]
+    assert main(["sweep", "byol_r50_300ep", "--method", str(EXAMPLE_METHODS["dino"]), *settings]) == 2
+    said = capsys.readouterr().err
+    assert "the encoder timm/convnext_atto cannot be computed for images of 12 px" in said
+    assert "data.views.further.NAME.size" in said
+
+
+def test_a_rehearsal_finds_the_given_weights() -> None:
+    """Check that the examination, which builds the encoder as a run does, finds the import in the rehearsal's home."""
+    write_python_encoder(Path("net.py"))
+    write_module_method(Path())
+    declare([*SWEEP.split(), "--set", "model.weights=net.py", "--name", "further"])
+    with pytest.raises(pytest.fail.Exception, match="it went on"):
+        main(["rehearse", "further"])
+    assert len(list((read_site().rehearsal.home / METHOD_CHECKS_FOLDER).iterdir())) == 1
