@@ -98,7 +98,7 @@ def find_best_number(table: Table) -> CellNumber | None:
         number
         for number in table.numbers.values()
         if number.metric == table.layout.held_out_metric and number.status == "complete"
-        if not is_before_training(number.cell)  # it is no candidate
+        if not is_before_training(number.cell) or number.cell in table.layout.given_cells  # these may stay the best
     ]
     return max(scores, key=lambda number: number.ours or 0.0) if scores else None
 

@@ -38,8 +38,9 @@ from harness.specs.pretraining import PretrainSpec
 TRIAL_COLUMN, STOPPED_COLUMN = "trial", "stopped"  # the columns that only the table of a search has
 # the files of the encoders that BYOL's authors have released, with the table and cell of their published results
 RELEASED_ENCODER_CELLS = {"pretrain_res50x1.pkl": ("1a", "byol"), "pretrain_res200x2.pkl": ("1b", "byol_200x2")}
-# what captions call the evaluations, by the first part of the names of their metrics
+# what captions call the evaluations, by their names or by the first part of the names of their metrics
 _EVALUATION_TITLES = {
+    "transfer_linear": "logistic regression",
     "linear": "linear evaluation",
     "knn": "nearest neighbours",
     "semi": "semi-supervised fine-tuning",
@@ -50,6 +51,8 @@ _EVALUATION_TITLES = {
 TRAINING_METRICS = ("pretrain.effective_rank", "pretrain.spread", "pretrain.loss")
 # the settings of which every caption states the values, in words of its own
 _STATED_SETTINGS = ("model.encoder", "model.weights", "data.image_size", "schedule.epochs")
+# the settings that a caption leaves out if they are set to the value of another one
+_USUALLY_EQUAL = {"schedule.statistics_batch": "schedule.update_batch", "evaluate.data.image_size": "data.image_size"}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -243,14 +246,16 @@ def _describe_encoders(sweep: SweepFile, pretrainings: Sequence[PretrainSpec]) -
 def _write_caption(sweep: SweepFile, expansion: ExpandedTable, evaluation_name: str) -> str:
     """Return what a sweep compares, followed by its training and evaluation, which a user's caption cannot hide."""
     replicates = [one for one in expansion.replicates if not is_before_training(one.cell)]
-    evaluation = _EVALUATION_TITLES.get(evaluation_name.partition("_")[0], sweep.evaluate.replace("_", " "))
+    family = sweep.evaluate if sweep.evaluate in _EVALUATION_TITLES else evaluation_name.partition("_")[0]
+    evaluation = _EVALUATION_TITLES.get(family, sweep.evaluate.replace("_", " "))
     pretrainings = [replicate.pretraining for replicate in replicates if replicate.pretraining]
     if pretrainings:
         setup = [_describe_encoders(sweep, pretrainings), describe_training(pretrainings, replicates), evaluation]
     else:
         setup = [f"{evaluation} on {replicates[0].evaluation.data.dataset}"]
     used = replicates[0].settings
-    changed = title_settings(sweep, (name for name in sweep.set if name not in _STATED_SETTINGS))
+    repeated = [name for name, other in _USUALLY_EQUAL.items() if sweep.set.get(name) == sweep.set.get(other)]
+    changed = title_settings(sweep, (name for name in sweep.set if name not in (*_STATED_SETTINGS, *repeated)))
     set_values = {title: value_to_label(used.get(name, sweep.set[name])) for name, title in changed.items()}
     setup.append(describe_values(set_values))
     subject = "imported encoders" if sweep.encoders else title_method(sweep, method_title(sweep))

@@ -6,6 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, get_args
 
+from harness.config.cells import is_before_training
 from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE, IMAGE_COUNT_TABLE
 from harness.reporting.layouts.sweep_layout import SweepLayout
 from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
@@ -84,7 +85,7 @@ def _data_and_settings_notes(table: Table) -> Iterator[str]:
     ):
         yield f"{REPLACED_MARK} this profile uses other settings than the paper: {replaced}."
     yield from equal_cell_notes(table, table.cells)
-    names = table.layout.name_encoders(table.imported_cells)
+    names = table.layout.name_encoders([cell for cell in table.imported_cells if not is_before_training(cell)])
     yield from (f"{name} is an imported encoder, not trained by this harness." for name in names)
 
 
