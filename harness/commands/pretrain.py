@@ -22,6 +22,7 @@ from harness.commands.sweep_options import add_settings, parse_fixed_values
 from harness.config import one_gpu_recipe as recipe
 from harness.config.backbone_settings import ENCODER, WEIGHTS
 from harness.config.expand import expand_table_file
+from harness.config.expanded_table import ExpandedTable
 from harness.config.profile import PRECISION_VARIABLE
 from harness.config.sweep_file import is_method_file, sweep_folder
 from harness.config.sweep_table import sweep_to_table
@@ -29,12 +30,13 @@ from harness.config.table_file import NO_EVALUATION
 from harness.core.errors import ConfigError
 from harness.core.paths import display_path
 from harness.planning.site import check_site_writable, read_site
+from harness.reporting.layouts.sweep_layout import build_sweep_layout
 from harness.reporting.learning import summarize_learning
+from harness.reporting.tables.collect import collect_results
 from harness.specs.backbone import TIMM_PREFIX
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.pretraining_checks import ENCODER_NAMES
-from harness.specs.run_key import run_key
 from harness.tracking.memory_store import MemoryStore
 from harness.tracking.results import LiveResults
 from harness.tracking.sync import sync_runs
@@ -124,10 +126,9 @@ def run_pretraining(options: PretrainOptions) -> str | None:
         return None
     if not options.anyway:
         check_feasible_on_cpu(plan, spec)
-    name = plan_and_save(draft, options.profile)
-    if run_sweep(name, options.profile):
+    if run_sweep(plan_and_save(draft, options.profile), options.profile):
         return None
-    return _print_outcome(name, run_key(spec), options)
+    return _print_outcome(draft, expansion, options.profile)
 
 
 def _name_backbone(options: PretrainOptions) -> tuple[dict[str, str], int | None]:
@@ -201,18 +202,29 @@ def _print_training(options: PretrainOptions, images: PretrainImages, spec: Pret
         print_line(f"evaluation: logistic regression on {images.labelled} ({tested}), before and after the training")
 
 
-def _print_outcome(name: str, key: str, options: PretrainOptions) -> str | None:
+def _describe_change(before: float, after: float) -> str:
+    """Return the held-out accuracies; the verdict `learning` does not say that the features have become better."""
+    warning = "" if after > before else "; the training has not improved the encoder for these labels"
+    return f"held-out accuracy: {before:.1f} % before, {after:.1f} % after{warning}"
+
+
+def _print_outcome(draft: SweepDraft, expansion: ExpandedTable, profile: str) -> str | None:
     """Say whether the encoder has learned, where it is and how to use it; return its key, or None if it diverged."""
-    runs = read_site().runs
+    name, key, runs = draft.declared.sweep, expansion.replicates[0].subject_key, read_site().runs
     record, folder = runs.read(key), runs.attempt_folder(key)
     store = MemoryStore()
-    sync_runs(runs, store, [key], warn=print_warning)
+    sync_runs(runs, store, list(expansion.runs()), warn=print_warning)
+    results = LiveResults(store, runs)
     print_line("")
-    if summary := summarize_learning(key, LiveResults(store, runs)):
+    if summary := summarize_learning(key, results):
         print_line(f"verdict: {summary.diagnosis.describe()}")
-        if summary.picture:
-            print_line(f"picture: {display_path(summary.picture)}")
-    print_line(f"curves: {display_path(sweep_folder(name) / options.profile / 'index.html')}")
+    if metric := build_sweep_layout(draft.declared, draft.document, expansion).held_out_metric:
+        after, before = (seeds[0].value(metric) for seeds in collect_results(expansion, results).values())
+        if after is not None and before is not None:
+            print_line(_describe_change(before, after))
+    if summary and summary.picture:
+        print_line(f"picture: {display_path(summary.picture)}")
+    print_line(f"curves: {display_path(sweep_folder(name) / profile / 'index.html')}")
     if record is None or record.state != "done":
         print_line("no encoder: the training has diverged; try a lower --set optimizer.base_lr=RATE")
         return None

@@ -95,6 +95,22 @@ def test_from_a_flat_folder_to_an_encoder(capsys: pytest.CaptureFixture[str]) ->
     assert encoder.embed(image).equal(harness.load_encoder("pretrain-photos").embed(image))
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("without_ray")
+def test_the_end_compares_before_and_after(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check the last lines and the head of the page against the table, in which given weights may stay the best."""
+    checkpoint = str(CHECKOUT / "tests/golden/checkpoints/byol_tiny_checkpoint.pkl")
+    assert main(["pretrain", "garden", *TINY[2:], "--encoder", checkpoint, "--evaluate-on", "garden"]) == 0
+    said = capsys.readouterr().out
+    assert "on garden, logistic regression, base learning rate 0.2, warm-up epochs 0, batch size 30, precision" in said
+    after, before = (re.findall(rf"^\| {row}[^|]*\|[ *]+([\d.]+)", said, re.MULTILINE)[0] for row in ("BYOL", "Before"))
+    assert f"held-out accuracy: {before} % before, {after} % after" in said
+    assert ("has not improved the encoder" in said) == (float(after) <= float(before))
+    page = Path(re.findall(r"^curves: (\S+)$", said, re.MULTILINE)[0]).read_text()
+    assert f"Best on held-out images</dt><dd><strong>{max(after, before, key=float)}</strong>" in page
+    assert "is an imported encoder" not in page
+
+
 def test_no_profile_shrinks_the_recipe(declared: Declare, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check the documented recipe on a GPU without bfloat16, and that it is the same run at every profile."""
     monkeypatch.setattr("harness.commands.planning.find_local_machine", lambda: find_machine("t4", "here"))
