@@ -99,12 +99,15 @@ def _has_form_of_own_run(word: str) -> bool:
 
 def find_own_run(word: str, profile: str) -> str:
     """Return the key of the run that a cell, a sweep of one cell, or the beginning of a key names."""
-    if word in sweep_names():
-        first, *others = declared_cell_ids(word)
-        if others:
-            raise ConfigError(f"the sweep {word} has {1 + len(others)} cells", f"name one, such as {word}:{first}")
-        word = f"{word}:{first}"
-    return resolve_run_key(word, profile, read_site().runs)
+    return resolve_run_key(address_only_cell(word) if word in sweep_names() else word, profile, read_site().runs)
+
+
+def address_only_cell(sweep: str) -> str:
+    """Return the address of a sweep's cell; raise ConfigError if it has several."""
+    first, *others = declared_cell_ids(sweep)
+    if others:
+        raise ConfigError(f"the sweep {sweep} has {1 + len(others)} cells", f"name one, such as {sweep}:{first}")
+    return f"{sweep}:{first}"
 
 
 def import_word(word: str, name: str | None, profile: str, options: ImportOptions, say: Callable[[str], None]) -> str:

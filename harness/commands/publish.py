@@ -10,6 +10,7 @@ from tempfile import TemporaryDirectory
 from harness.commands.addresses import is_run_outdated, resolve_cell
 from harness.commands.arguments import add_profile
 from harness.commands.datasets import inspect_datasets
+from harness.commands.encoders import address_only_cell
 from harness.commands.output import print_line, print_warning
 from harness.commands.planning import plan_runs
 from harness.commands.publication_folder import CARD_FILE, stage_publication
@@ -62,6 +63,8 @@ def publish(what: str, profile: str, licence: str, out: Path) -> int:
         _publish_results(profile, licence, out)
     elif ":" in what:
         _publish_encoder(what, profile, licence, out)
+    elif what in sweep_names():
+        _publish_encoder(address_only_cell(what), profile, licence, out)
     else:
         raise ConfigError(f"'{what}': name a cell, such as table5b:byol, or publish all `{ALL_RESULTS}`")
     return 0
