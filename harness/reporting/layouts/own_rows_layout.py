@@ -61,7 +61,8 @@ def add_own_rows(layout: TableLayout, table: str, own: OwnRows, expansion: Expan
     """
     own_cells = expansion.own_cells if expansion else {}
     replicates = [one for one in expansion.replicates if one.cell in own_cells] if expansion else []
-    rows, groups, notes = list(layout.rows), dict(layout.groups), []
+    rows, groups = list(layout.rows), dict(layout.groups)
+    notes: list[str] = []
     titles = [group.title for group in groups.values()]
     labels = label_distinctly(own_cells, [*titles, *(row.get(layout.own_row.name_in) for row in rows)])
     grouping = [column for column in layout.merged if column != layout.own_row.name_in]
