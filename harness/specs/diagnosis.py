@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from statistics import fmean
 from typing import Literal
@@ -11,24 +11,53 @@ from typing import Literal
 COLLAPSED_BELOW_SPREAD = 0.2
 COLLAPSED_BELOW_RANK = 1.5
 LAST_REPORTS = 5  # number of measurements that are averaged to decide whether a run has collapsed
+NEAR_COLLAPSE = 2  # a spread or an effective rank below so many times its limit is worth a warning
 
 LearningState = Literal["starting", "learning", "collapsed", "diverged"]
 
 
 @dataclass(frozen=True)
 class Diagnosis:
-    """How a pretraining is doing, with the last values that it has reported; `knn` is an accuracy in percent."""
+    """How a pretraining is doing, with the last values that it has reported.
+
+    Attributes:
+        knn: an accuracy in percent.
+        initial_knn: this accuracy before the first update, if it was measured.
+        highest_spread: the highest of all spreads so far.
+
+    """
 
     state: LearningState
     spread: float | None = None
     effective_rank: float | None = None
     knn: float | None = None
+    initial_knn: float | None = None
+    highest_spread: float | None = None
+
+    @property
+    def verdict(self) -> str:
+        """Return the state; `learning` only rules out a collapse and a divergence, so add what speaks against it."""
+        doubts = " and ".join(self._describe_doubts()) if self.state == "learning" else ""
+        return f"{self.state}, but {doubts}" if doubts else self.state
+
+    def _describe_doubts(self) -> Iterator[str]:
+        if (
+            self.knn is not None
+            and self.initial_knn is not None
+            and (lost := round(self.initial_knn - self.knn, 1)) > 0
+        ):
+            yield f"kNN is {lost:.1f} below its start"
+        spread, highest = self.spread, self.highest_spread
+        if spread is not None and highest and spread < min(NEAR_COLLAPSE * COLLAPSED_BELOW_SPREAD, highest / 2):
+            yield f"spread has fallen from {highest:.2f} towards a collapse"
+        if self.effective_rank is not None and self.effective_rank < NEAR_COLLAPSE * COLLAPSED_BELOW_RANK:
+            yield "rank is near a collapse"
 
     def describe(self) -> str:
         """Return a text such as `learning: spread 0.81, rank 23.4, kNN 61.2 %`."""
         forms = (("spread {:.2f}", self.spread), ("rank {:.1f}", self.effective_rank), ("kNN {:.1f} %", self.knn))
         numbers = ", ".join(form.format(value) for form, value in forms if value is not None)
-        return f"{self.state}: {numbers}" if numbers else self.state
+        return f"{self.verdict}: {numbers}" if numbers else self.verdict
 
 
 def is_collapsed(spreads: Sequence[float], ranks: Sequence[float]) -> bool:
@@ -69,4 +98,6 @@ def diagnose_pretraining(reports: Sequence[Mapping[str, float]], run_state: str)
     else:
         state = "collapsed" if spreads and ranks and is_collapsed(spreads, ranks) else "learning"
     spread, rank, knn = (values[-1] if values else None for values in (spreads, ranks, accuracies))
-    return Diagnosis(state, spread, rank, knn)
+    # the report before the first update is the only one without a loss
+    initial_knn = reports[0].get("pretrain.knn_valid") if reports and "pretrain.loss" not in reports[0] else None
+    return Diagnosis(state, spread, rank, knn, initial_knn, max(spreads, default=None))

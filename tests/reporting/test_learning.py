@@ -37,7 +37,8 @@ def test_own_pretrainings_get_a_diagnosis_and_a_picture(tmp_path: Path, monkeypa
     numbers = ["2 → 0.2", "0.50 → 0.05", "9.0 → 9.0"]
     # seed 0 of the four cells is done without the flag of a collapse, failed, diverged and running
     assert [row[1:] for row in rows if row[0] == "0"] == [
-        [state, *numbers] for state in ("learning", "diverged", "collapsed")
+        [state, *numbers]
+        for state in ("learning, but spread has fallen from 0.50 towards a collapse", "diverged", "collapsed")
     ]
     assert {image.attributes["src"] for image in section.all("img")} == {picture}
     assert picture not in render_page(replace(sweep, results=ResultsWithoutFiles(sweep.results)))

@@ -39,3 +39,25 @@ def test_the_last_accuracy_is_kept() -> None:
     assert diagnose_pretraining(reports, "running").describe() == "learning: spread 0.80, rank 20.0, kNN 61.2 %"
     assert Diagnosis("diverged").describe() == "diverged"
     assert diagnose_pretraining([{"linear.loss": 1.0}] * 5, "running") is None
+
+
+def vary(metric: str, *values: float) -> list[dict[str, float]]:
+    return [HEALTHY | {f"pretrain.{metric}": value} for value in values]
+
+
+@pytest.mark.parametrize(
+    ("reports", "expected"),
+    [
+        ([{"pretrain.knn_valid": 97.4}, *vary("knn_valid", 99, 92.1)], "learning, but kNN is 5.3 below its start"),
+        ([{"pretrain.knn_valid": 90.0}, *vary("knn_valid", 80, 90)], "learning"),
+        (vary("knn_valid", 97.4, 92.1), "learning"),  # the start was not measured
+        (vary("spread", 0.88, 0.5, 0.26), "learning, but spread has fallen from 0.88 towards a collapse"),
+        (vary("spread", 0.95, 0.45), "learning"),
+        (vary("spread", 0.3, 0.26), "learning"),
+        (vary("effective_rank", 2.0), "learning, but rank is near a collapse"),
+        ([HEALTHY, *[POINT] * 5], "collapsed"),
+    ],
+)
+def test_learning_is_qualified_by_what_speaks_against_it(reports: list[dict[str, float]], expected: str) -> None:
+    """Check the warnings, with the numbers of a continued encoder that got worse and of a DINO that was collapsing."""
+    assert diagnose_pretraining(reports, "done").describe().startswith(f"{expected}: spread")
