@@ -60,7 +60,9 @@ def print_work_ahead(plan: Plan, is_search: bool, expansions: Sequence[ExpandedT
     )
     duration = format_rough_duration(3600 * total_device_hours(todo))
     stops = "; less if trainings are stopped early" if is_search else ""
-    print_line(f"time: about {duration} on one {plan.speeds.machine.device}{_speed_basis(plan)}{stops}")
+    is_on_cpu = ignores_profile and plan.speeds.machine.memory_gb is None
+    start = ", plus a few minutes to start Ray and compile the loader" if is_on_cpu else ""
+    print_line(f"time: about {duration} on one {plan.speeds.machine.device}{_speed_basis(plan)}{start}{stops}")
     if (peak := peak_disk_bytes(todo, SINGLE_DEVICE)) >= NOTABLE_DISK_BYTES:
         print_line(f"disk: {format_bytes(peak)}, of which {format_bytes(kept_disk_bytes(todo))} are kept")
 
