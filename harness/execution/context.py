@@ -15,6 +15,7 @@ class RunContext:
     """The settings for executing a run, as simple values that can be sent to other processes.
 
     gpu_share: the fraction of a GPU that each worker has, if the device is a GPU.
+    evaluated_on: for pretrainings, by key, the dataset with classes on which their encoder will be evaluated.
     compiles: True to compile networks without a trial, False to compile nothing, and None to let a trial decide.
     stop: path of a file that requests a stop as soon as it exists; empty if there is no such file. A file with the same
         path, followed by `-` and the id of a node, requests a stop only from the runs on this node.
@@ -40,6 +41,7 @@ class RunContext:
     checkpoint_seconds: float = 5.0
     online_classifier: bool = False
     online_knn: bool = False
+    evaluated_on: dict[str, str] = field(default_factory=dict)
     compiles: bool | None = None
     stop: str = ""
     rung_update: int | None = None

@@ -156,6 +156,8 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
         examine_at_first_use(spec, method_file, run.runs)
     task = Pretraining(spec, run.dataset, run.ranks, run.context.online_classifier, watcher.knn, method_file, run.runs)
     watcher.keep_initial_weights(task.state.method.encoder)
+    if not task.state.method.uses_labels:
+        watcher.report_initial_knn(task.state.method.encoder)
     if run.context.recomputes:
         enable_recomputation(task.state.networks)
     compiled = compile_if_verified(task, run.record.key, run.runs, run.ranks.device, run.compile_options)

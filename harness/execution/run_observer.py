@@ -81,6 +81,10 @@ class RunObserver:
         self._progress_written_at = 0.0
         print_notice(line)
 
+    def has_reported(self) -> bool:
+        """Return whether the run has reported any metrics, also before an interruption."""
+        return bool(self._spool.read())
+
     def resumed(self, step: int) -> None:
         self.guard()
         self._spool.drop_after(step)

@@ -2,21 +2,28 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from pathlib import Path
+
 from torch import Tensor
 
 from harness.core.atomic_write import write_atomically
-from harness.core.errors import first_line
+from harness.core.errors import DataError, first_line
+from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.evaluation.neighbour_picture import draw_neighbour_picture
 from harness.evaluation.online_knn import build_online_knn, can_measure_knn
 from harness.execution.active_run import ActiveRun
 from harness.models.encoder import Encoder
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.runs_folder import PICTURE_FILE
+from harness.training.distributed import broadcast_from_rank0, gather_objects
 from harness.training.pretraining import KNN_MEASUREMENTS, OnlineKnn
 
 # Measurements that nobody has asked for are so many epochs apart, but there are at least two. An epoch costs at least
 # six forward passes of each image, and a measurement about one.
 EPOCHS_PER_KNN = 4
+# Of each split of another dataset, a measurement reads as many images as an epoch has, or this many if that is more.
+OTHER_IMAGES = 2000
 
 
 class Watcher:
@@ -34,10 +41,41 @@ class Watcher:
         self._draws = is_watched and run.ranks.plan.rank == 0
         self._initial_weights: dict[str, Tensor] = {}
         self.knn: OnlineKnn | None = None
-        if run.context.online_knn or (is_watched and can_measure_knn(run.dataset)):
+        self._measures_start = is_watched
+        labelled = run.dataset
+        if is_watched and not can_measure_knn(labelled):
+            labelled = self._open_evaluated_dataset() or labelled
+        if run.context.online_knn or (is_watched and can_measure_knn(labelled)):
             unasked = min(KNN_MEASUREMENTS, max(2, spec.schedule.epochs // EPOCHS_PER_KNN))
-            if measure := build_online_knn(spec, run.dataset, run.ranks, run.observer.note):
+            if measure := build_online_knn(spec, labelled, run.ranks, run.observer.note):
                 self.knn = OnlineKnn(measure, KNN_MEASUREMENTS if run.context.online_knn else unasked)
+
+    def _open_evaluated_dataset(self) -> Dataset | None:
+        """Return the dataset on which the encoder will be evaluated; None if there is none, or a node lacks it."""
+        run = self._run
+        if (name := run.context.evaluated_on.get(run.record.key)) is None:
+            return None
+        dataset, problem = None, ""
+        try:
+            most = max(OTHER_IMAGES, self._spec.images)
+            dataset = replace(open_dataset(name, Path(run.context.data)), rehearsal_images=most)
+        except (DataError, OSError) as error:
+            problem = first_line(error)
+        # the processes measure together, so all of them must do without it if one has to
+        if problems := [text for text in gather_objects(problem) if text]:
+            run.observer.note(f"the training goes on without kNN accuracy on {name}: {problems[0]}")
+            return None
+        return dataset
+
+    def report_initial_knn(self, encoder: Encoder) -> None:
+        """Report the accuracy of the newly built encoder at update 0, unless the run has reported before."""
+        observer = self._run.observer
+        if self.knn is None or not self._measures_start or broadcast_from_rank0(observer.has_reported):
+            return
+        metrics = self.knn.measure_metrics(encoder)
+        if self._run.ranks.plan.rank == 0:
+            observer.resumed(0)  # a crash may have left an incomplete line
+            observer.report(0, {f"pretrain.{name}": value for name, value in metrics.items()})
 
     def keep_initial_weights(self, encoder: Encoder) -> None:
         """Remember the encoder as it is built, before an update or a checkpoint changes it."""

@@ -30,6 +30,7 @@ from harness.scheduling.rehearsal import assign_images, describe_duration
 from harness.scheduling.versions import package_versions
 from harness.specs.backbone import find_import_key
 from harness.specs.base import subject_key
+from harness.specs.datasets import DATASETS
 from harness.tracking.attempt import end_dead_attempt
 from harness.tracking.git_commit import current_commit
 from harness.tracking.lease import Heartbeat, write_lease
@@ -118,6 +119,7 @@ def execute_plan(
             stack.enter_context(HeadMonitor(head_liveness_check(), partial(_exit_without_head, stack)))
             shutdown.let_runs_finish(stop_file, scheduler.close, say)
             context = replace(_make_run_context(site), stop=str(stop_file), rehearsal=rehearsed is not None)
+            context = replace(context, evaluated_on=find_labelled_datasets(plan))
             if early_stoppers:  # their trainings are compared by this accuracy
                 context = replace(context, online_knn=True)
             if rehearsed:
@@ -140,6 +142,17 @@ def execute_plan(
         ended - execution_started,
         gpus,
     )
+
+
+def find_labelled_datasets(plan: Plan) -> dict[str, str]:
+    """Return for each missing pretraining, by key, the first dataset with classes on which the plan evaluates it."""
+    pretrainings = {run.key for run in plan.missing if run.spec.is_pretraining}
+    return {
+        key: run.dataset
+        for run in reversed(plan.runs)
+        for key in pretrainings.intersection(run.spec.needs)
+        if DATASETS[run.dataset].record == "class"
+    }
 
 
 def _choose_demands(

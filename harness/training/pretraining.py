@@ -44,6 +44,11 @@ class OnlineKnn(NamedTuple):
     measure: Callable[[Encoder], dict[str, float]]
     times: int = KNN_MEASUREMENTS
 
+    def measure_metrics(self, encoder: Encoder) -> dict[str, float]:
+        """Return the accuracies under the names that they have in a pretraining's reports."""
+        accuracies = self.measure(encoder)
+        return {"knn_valid": accuracies["top1"], "knn_valid_top5": accuracies["top5"]}
+
 
 def build_pretraining_state(
     spec: PretrainSpec,
@@ -175,8 +180,7 @@ class Pretraining:
         reported = self.history[-1]["updates"] if self.history else 0
         knn = self._online_knn
         if knn and knn.times * state.step // self.total > knn.times * reported // self.total:
-            accuracies = knn.measure(state.method.encoder)
-            metrics |= {"knn_valid": accuracies["top1"], "knn_valid_top5": accuracies["top5"]}
+            metrics |= knn.measure_metrics(state.method.encoder)
         self.history = [*self.history, metrics][-LAST_REPORTS:]
         return metrics
 

@@ -16,15 +16,19 @@ from harness.config.one_gpu_recipe import choose_image_size, choose_optimizer
 from harness.config.sweep_file import sweep_names
 from harness.config.table_file import read_table_file
 from harness.data.raw_files.synthetic import write_file
+from harness.data.storage.prepared_dataset import Dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.planning.gpus import ClusterGpus
 from harness.planning.machines import find_machine
 from harness.planning.plan import Plan
 from harness.planning.site import Site
-from harness.scheduling.driver import DriverOutcome
+from harness.scheduling.driver import DriverOutcome, find_labelled_datasets
 from harness.specs.pretraining import PretrainSpec
+from harness.tracking.metric_log import MetricLog
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
+from harness.training.loop import Stopped
 from tests.data.test_own_images import FILES, by_hash
 from tests.support import CHECKOUT
 from tests.support.sweeps import declare
@@ -86,7 +90,8 @@ def test_from_a_flat_folder_to_an_encoder(capsys: pytest.CaptureFixture[str]) ->
     assert "BYOL (resnet_tiny at 16 px, 2 epochs on photos, no evaluation" in said
     assert re.search(r"\| BYOL +(\|[ *]+[\d.]+[^|]*){3}\|", said), "effective rank, spread and loss"
     assert "at the profile" not in said
-    assert re.search(r"^verdict: (learning|collapsed): spread", said, re.MULTILINE)
+    assert ", plus a few minutes to start Ray and compile the loader" in said
+    assert re.search(r"^verdict: (learning(, but .+)?|collapsed): spread", said, re.MULTILINE)
     for word in ("curves", "encoder"):
         assert Path(re.findall(rf"^{word}: (\S+)$", said, re.MULTILINE)[0]).is_file()
     encoder = harness.pretrain(Path("photos"), encoder="resnet_tiny", image_size=16, batch=30, epochs=2)
@@ -109,6 +114,43 @@ def test_the_end_compares_before_and_after(capsys: pytest.CaptureFixture[str]) -
     page = Path(re.findall(r"^curves: (\S+)$", said, re.MULTILINE)[0]).read_text()
     assert f"Best on held-out images</dt><dd><strong>{max(after, before, key=float)}</strong>" in page
     assert "is an imported encoder" not in page
+
+
+@pytest.mark.slow
+def test_knn_follows_a_training_without_labels(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check kNN on the images of `--evaluate-on`: from update 0, once despite a resume, and without any effect."""
+    planned, splits, positions = list[tuple[Plan, Site]](), set[tuple[str, str]](), Dataset.positions
+
+    def interrupt(plan: Plan, site: Site, _started: float) -> DriverOutcome:
+        planned.append((plan, site))
+        raise Stopped(0)
+
+    def note_split(dataset: Dataset, split: str) -> object:
+        splits.add((dataset.manifest.dataset, split))
+        return positions(dataset, split)
+
+    monkeypatch.setattr("harness.commands.run._execute_missing", interrupt)
+    with pytest.raises(Stopped):
+        harness.pretrain("photos", encoder="resnet_tiny", image_size=16, batch=30, epochs=2, evaluate_on="garden")
+    ((plan, site),) = planned
+    ((key, labelled),) = find_labelled_datasets(plan).items()
+    assert labelled == "garden"
+    monkeypatch.setattr(Dataset, "positions", note_split)
+    watched, lacking = RunsFolder(tmp_path / "watched"), RunsFolder(tmp_path / "lacking")
+    for runs in (watched, lacking):
+        write_spec(runs, plan.specs[key])
+    context = RunContext(runs=str(watched.path), data=str(site.data), commit="test", evaluated_on={key: labelled})
+    with pytest.raises(Stopped):
+        execute_run(key, context, stop_requested=lambda: True)
+    record = execute_run(key, context)
+    points = MetricLog(watched.attempt_folder(key) / "spool.jsonl").read()
+    assert [point.step for point in points if "pretrain.knn_valid" in point.metrics] == [0, 2, 4]
+    assert {split for name, split in splits if name == labelled} == {"train", "valid"}
+
+    (site.data / labelled / "train.beton").unlink()
+    alone = execute_run(key, replace(context, runs=str(lacking.path)))
+    assert (alone.state, alone.output, alone.results) == ("done", record.output, record.results)
+    assert [note.partition(":")[0] for note in alone.notes] == ["the training goes on without kNN accuracy on garden"]
 
 
 def test_no_profile_shrinks_the_recipe(declared: Declare, monkeypatch: pytest.MonkeyPatch) -> None:

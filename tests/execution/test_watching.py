@@ -62,7 +62,7 @@ def test_only_own_pretrainings_are_watched(place: RunContext, tmp_path: Path, mo
     monkeypatch.setattr(neighbour_picture, "lay_out_sections", lay_out)
     watched, folder = train(place, tmp_path / "watched")
     assert (watched.output, watched.results, watched.notes) == (plain.output, plain.results, ())
-    assert list_measured_steps(folder) == [3, 5]
+    assert list_measured_steps(folder) == [0, 3, 5]
     assert Image.open(folder / PICTURE_FILE).format == "JPEG"
     _, _, before, after = lay_out.call_args.args[0].values()
     assert not torch.equal(before, after)
