@@ -81,7 +81,7 @@ class SearchRange:
 
 def list_rung_updates(updates: int, search: SearchConfig) -> list[int]:
     """Return the updates from which on a training with this many updates is compared with the others."""
-    return [int(fraction * updates) for fraction in RUNG_FRACTIONS[search.scheduler]]
+    return [max(1, int(fraction * updates)) for fraction in RUNG_FRACTIONS[search.scheduler]]
 
 
 def find_rung_accuracies(

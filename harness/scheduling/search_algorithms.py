@@ -34,7 +34,8 @@ def read_accuracies(runs: RunsFolder, spec: PretrainSpec, search: SearchConfig) 
     if record is not None and inputs_differ(record.inputs, read_inputs(runs, spec)):
         return []
     name, points = RUNG_METRICS[search.metric], MetricLog(runs.attempt_folder(key) / "spool.jsonl").read()
-    return [(point.step, point.metrics[name]) for point in points if name in point.metrics]
+    # the accuracy before the first update says nothing about the settings that are compared
+    return [(point.step, point.metrics[name]) for point in points if name in point.metrics and point.step > 0]
 
 
 def next_combinations(search: SearchConfig, tried: Sequence[ScoredCombination], count: int) -> list[dict[str, Any]]:

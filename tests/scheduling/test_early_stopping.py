@@ -21,6 +21,7 @@ from harness.cli import main
 from harness.commands.selection import expand_tables, parse_table_names
 from harness.commands.sweep_declaration import open_sweep
 from harness.config.expand import expand_table
+from harness.config.search_space import SearchConfig, list_rung_updates
 from harness.config.search_state import stopped_trainings_path
 from harness.execution.run_observer import RunObserver
 from harness.planning.plan import Plan
@@ -28,14 +29,17 @@ from harness.scheduling.demand import ResourceDemand
 from harness.scheduling.early_stopping import make_early_stoppers
 from harness.scheduling.retries import RetryCounter
 from harness.scheduling.scheduler import STOPPED, Scheduler
+from harness.scheduling.search_algorithms import read_accuracies
 from harness.specs.base import RunSpec
 from harness.specs.datasets import MANIFEST
+from harness.specs.run_key import run_key
 from harness.tracking.attempt import must_start_again
 from harness.tracking.inputs import read_inputs
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import STOPPED_EARLY_FILE, RunsFolder
 from tests.support import CHECKOUT
+from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
 from tests.support.sweeps import declare
 
 TRIALS = 12
@@ -265,3 +269,11 @@ def test_other_schedulers(scheduler: str, driver: Driver) -> None:
         worse = [trial >= 3 and SCORES[trial, 1] < np.median(SCORES[:trial, 1]) for trial in range(TRIALS)]
         assert any(worse)
         assert [end == 2 for end in driver.tenths()] == worse
+
+
+def test_the_accuracy_before_the_training_is_no_score(runs: RunsFolder) -> None:
+    """Check that a training that diverges at once does not get the score of its initial weights, at any rung."""
+    spec, search = pretrain_spec(BYOL), SearchConfig(over={"optimizer.base_lr": "log:0.01:1"}, trials=4)
+    MetricLog(runs.attempt_folder(run_key(spec)) / "spool.jsonl").append(0, {"pretrain.knn_valid": 97.0})
+    assert read_accuracies(runs, spec, search) == []
+    assert min(list_rung_updates(2, search)) == 1
