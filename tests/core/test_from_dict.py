@@ -17,6 +17,7 @@ from harness.specs.base import Spec
 from harness.specs.kinds import parse_spec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
+from harness.specs.views import FurtherViews, ViewPair
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -119,6 +120,9 @@ def _redrawn(draw: st.DrawFn, value: Any) -> Any:
         hints = get_type_hints(type(value)).items()
         named = {name for name, hint in hints if Literal in (get_origin(hint), *map(get_origin, get_args(hint)))}
         drawn = {f.name: _redrawn(draw, getattr(value, f.name)) for f in fields(value) if f.name not in named}
+        if isinstance(value, ViewPair):  # the only dictionary that holds more than plain values
+            views = FurtherViews(**vars(value.first), count=1, size=1.0)
+            drawn["further"] = {name: _redrawn(draw, views) for name in drawn["further"]}
         return replace(value, **drawn)
     if isinstance(value, tuple):
         return tuple(_redrawn(draw, item) for item in value)
