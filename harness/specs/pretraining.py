@@ -308,7 +308,7 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         per_image = self._view_count * (3 * (passed + online) + (passed + target) * bool(target))
         for further in self._further_shapes():
             per_image += 3 * (costs.encoder_cost(further)[1] - encoder.parameters + online)
-        images = self.schedule.epochs * DATASETS[self.data.dataset].images(self.data.split)
+        images = self.schedule.epochs * self.images
         # a checkpoint contains the weights and momentum of the online network, and the weights of the target network
         checkpoint = self._values_per_parameter * online + target + self._extra_values
         temporary, kept = PARAMETER_BYTES * 2 * checkpoint, PARAMETER_BYTES * encoder.parameters
