@@ -27,7 +27,7 @@ IMPORT_AGAIN = "import it again with `harness import`"
 
 
 class ImportFolders(Protocol):
-    """What a training needs to know of the folder of all runs: where an import keeps its files."""
+    """Tells a training where an import keeps its files, which is all that it needs of the folder of all runs."""
 
     def attempt_folder(self, key: str, /) -> Path:
         """Return the folder with the definition and the weights of the import `key`."""
