@@ -14,7 +14,7 @@ from harness.execution import examination
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.runs_folder import METHOD_CHECKS_FOLDER, RunsFolder
 from harness.tracking.spec_file import write_spec
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.own_methods import (
@@ -101,13 +101,16 @@ def test_harmless_habits_pass(tmp_path: Path) -> None:
     """Check that constants, frozen layers, torch's random numbers and values that each update overwrites pass."""
     init = "self.weights = [1.0, torch.rand(())]; self.spare = torch.nn.Linear(2, 2).requires_grad_(False)"
     loss = "self.last = z.detach(); z = torch.nn.functional.dropout(z) * self.weights[1]"
-    examine(write_module_method(tmp_path, init=init, loss=loss))
+    examine(write_module_method(tmp_path, init=init, loss=loss), home=tmp_path)
+    assert len(list((tmp_path / METHOD_CHECKS_FOLDER).glob("*.json"))) == 1
 
 
 @pytest.mark.parametrize("name", EXAMPLE_METHODS)
-def test_the_examples_pass(name: str) -> None:
-    """Check that no example is refused."""
-    examine(EXAMPLE_METHODS[name], example_spec(name))
+def test_the_examples_pass(name: str, tmp_path: Path) -> None:
+    """Check that no example is refused, and that the home notes its pass."""
+    examine(EXAMPLE_METHODS[name], example_spec(name), home=tmp_path)
+    (verdict,) = (tmp_path / METHOD_CHECKS_FOLDER).glob("*.json")
+    assert example_spec(name).objective.method.sha256 in verdict.read_text()
 
 
 def test_schedules_are_as_long_as_those_of_the_run(tmp_path: Path) -> None:
