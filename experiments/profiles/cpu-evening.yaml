@@ -10,8 +10,9 @@ pretrain:
   precision: {value: float32}   # CPUs only emulate bfloat16
   model.encoder:
     table: {resnet50: resnet_tiny, resnet101: resnet_tiny, resnet152: resnet_tiny, resnet200: resnet_tiny, resnet18: resnet_tiny}
-  model.projector: {factor: 0.125, floor: 1}
-  model.predictor: {factor: 0.125, floor: 1}
+  # only the hidden layers shrink: with 16 outputs, SimCLR diverged (docs/notes/log.md)
+  model.projector: {table: {4096: 512, 2048: 256, 512: 512, 256: 256, 128: 128, 64: 64, 32: 32, 16: 16}}
+  model.predictor: {table: {4096: 512, 2048: 256, 512: 512, 256: 256, 128: 128, 64: 64, 32: 32, 16: 16}}
   objective.tau_base: {complement: 3.0}
   optimizer.trust: {factor: 1.0}
   schedule.epochs: {table: {300: 10, 1000: 20, 200: 10, 10: 1}}   # so that two rows take at most 40 minutes on slow cores
@@ -20,7 +21,9 @@ pretrain:
   schedule.statistics_batch: {factor: 0.03125, floor: 2}
 linear:
   precision: {value: float32}
+  learning_rates: {value: [100.0, 30.0, 10.0, 3.0, 1.0, 0.3, 0.1]}
   epochs: {value: 10}
+  batch: {value: 128}
 knn:
   precision: {value: float32}
 finetune:
@@ -34,3 +37,8 @@ depth:
 own:
   raft_r18_300ep:   # trains with Adam, for which no horizon was measured
     objective.tau_base: {complement: 1.0}
+  byol_r50_300ep_optimal_predictor:   # with more outputs than images in a batch, least squares would fit any target
+    model.projector: {factor: 0.125, floor: 1}
+  linear_raft:   # Adam, with the RAFT paper's rate and batch
+    learning_rates: {factor: 1.0}
+    batch: {factor: 1.0, floor: 1}
