@@ -47,7 +47,7 @@ def print_cost(estimate: Estimate) -> None:
     print_line(_totals_line(estimate.plan))
 
 
-def print_work_ahead(plan: Plan, is_search: bool, expansions: Sequence[ExpandedTable] = ()) -> None:
+def print_work_ahead(plan: Plan, stops_early: bool, expansions: Sequence[ExpandedTable] = ()) -> None:
     """Print in a few words which runs a command is going to execute, and how long this takes."""
     todo = plan.missing
     pretrainings = sum(run.spec.is_pretraining for run in todo)
@@ -61,7 +61,7 @@ def print_work_ahead(plan: Plan, is_search: bool, expansions: Sequence[ExpandedT
     if not todo:
         return
     duration = format_rough_duration(3600 * total_device_hours(todo))
-    stops = "; less if trainings are stopped early" if is_search else ""
+    stops = "; less if trainings are stopped early" if stops_early else ""
     is_on_cpu = ignores_profile and plan.speeds.machine.memory_gb is None
     start = ", plus a few minutes to start Ray and compile the loader" if is_on_cpu else ""
     print_line(f"time: about {duration} on one {plan.speeds.machine.device}{_speed_basis(plan)}{start}{stops}")

@@ -119,7 +119,7 @@ def run_pretraining(options: PretrainOptions) -> str | None:
     plan = plan_runs([expansion], options.profile, site)
     print_memory_needed(plan, spec)
     if options.plan:
-        print_work_ahead(plan, is_search=False, expansions=[expansion])
+        print_work_ahead(plan, stops_early=False, expansions=[expansion])
         print_line(f"nothing was trained; without --plan, {draft.describe()}")
         return None
     if not options.anyway:

@@ -88,8 +88,8 @@ def run(
         outcome, records, ready_s = None, {}, time.monotonic() - started
         if ready.missing:
             shown = (layouts.get(expansion.table) for expansion in chosen)
-            is_search = any(isinstance(layout, SweepLayout) and layout.search for layout in shown)
-            print_work_ahead(price_on_machine(ready, local, site) if local else ready, is_search, chosen)
+            stops_early = any(isinstance(layout, SweepLayout) and layout.rung_columns for layout in shown)
+            print_work_ahead(price_on_machine(ready, local, site) if local else ready, stops_early, chosen)
             print_own_row_advice(chosen)
             outcome = _execute_missing(ready, site, started)
             records = _read_records(ready, site)

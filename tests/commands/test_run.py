@@ -145,6 +145,12 @@ MINE = ("byol_r50_300ep", "--name", "mine")
             "20 pretrainings and 21",
             "; less if trainings are stopped early",
         ),
+        (
+            ("search", *MINE, "--over=optimizer.base_lr=log:0.1:1", "--scheduler=none"),
+            "mine",
+            "20 pretrainings and 21",
+            "",
+        ),
     ],
 )
 def test_tables_and_sweeps_open_with_their_runs_and_time(

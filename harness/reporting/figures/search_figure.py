@@ -157,7 +157,8 @@ def _draw_parallel_coordinates(axes: Axes, layout: SweepLayout, scored_rows: lis
             axes.annotate(text, (place, height), xytext=(3, 0), textcoords="offset points", fontsize=6, va="center")
     axes.set_xticks(range(len(heights)), [plain_text(layout.columns[axis]) for axis in heights])
     axes.set_yticks([])
-    axes.set_title("A line for each trial (dark: good score; grey: stopped early)", loc="left")
+    grey = "; grey: stopped early" if len(scores) < len(scored_rows) else ""
+    axes.set_title(f"A line for each trial (dark: good score{grey})", loc="left")
     axes.spines["left"].set_visible(False)
 
 
