@@ -13,8 +13,9 @@ pretrain:
   # only the hidden layers shrink: with 16 outputs, SimCLR diverged (docs/notes/log.md)
   model.projector: {table: {4096: 512, 2048: 256, 512: 512, 256: 256, 128: 128, 64: 64, 32: 32, 16: 16}}
   model.predictor: {table: {4096: 512, 2048: 256, 512: 512, 256: 256, 128: 128, 64: 64, 32: 32, 16: 16}}
-  objective.tau_base: {complement: 3.0}
-  optimizer.trust: {factor: 1.0}
+  # the best trial of a search for BYOL and SimCLR together; its weight decay, 1.03e-6, is as good as the paper's
+  objective.tau_base: {horizon: 0.143}
+  optimizer.trust: {travel: 0.262}
   schedule.epochs: {table: {300: 10, 1000: 20, 200: 10, 10: 1}}   # so that two rows take at most 40 minutes on slow cores
   schedule.warmup_epochs: {table: {10: 1, 5: 1, 0: 0}}
   schedule.update_batch: {factor: 0.03125, floor: 16}
