@@ -84,6 +84,7 @@ def test_one_combination_for_two_recipes(
     assert main(["report", "a"]) == 0
     printed = capsys.readouterr().out
     assert "Search for the best base learning rate of BYOL and SimCLR" in printed
+    assert "Stopped at update" not in printed, "nothing was stopped, and there is no scheduler that could"
     rows = [[cell.strip(" *") for cell in line.split("|")[2:-1]] for line in printed.splitlines() if line[:1] == "|"]
     assert [(row[0], row[1], float(row[-2])) for row in rows[2:4]] == [("BYOL", "0.2", 61.0), ("SimCLR", "0.2", 61.0)]
     page = (sweep_file_path("a").parent / "laptop" / "index.html").read_text()

@@ -179,7 +179,9 @@ def build_sweep_layout(sweep: SweepFile, document: YamlDocument, expansion: Expa
             for trial, cells in enumerate(group_cells(sweep, document), 1)
             for cell in cells
         ]
-        titles = {TRIAL_COLUMN: "Trial", **titles, **rungs, STOPPED_COLUMN: "Stopped at update"}
+        titles = {TRIAL_COLUMN: "Trial", **titles, **rungs}
+        # without rungs, only the end of the budget stops a training
+        titles |= {STOPPED_COLUMN: "Stopped at update"} if rungs or expansion.stopped_trainings else {}
         titles |= {MEAN_COLUMN: "Mean of the trial"} if sweep.also else {}
     elif axes and (sweep.also or len(sweep.encoders) > 1):
         axes = (METHOD_COLUMN, *axes)
