@@ -7,7 +7,7 @@ import hashlib
 import os
 import re
 import tempfile
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -80,6 +80,16 @@ def resolve_encoder(word: str, profile: str) -> NamedEncoder:
     return NamedEncoder(name, run_key(described.spec), described.image_size, described.title)
 
 
+def resolve_encoders(words: Sequence[str], profile: str) -> dict[str, NamedEncoder]:
+    """Return the encoder of each word; a mistake in a word that needs no download is reported before any download."""
+    resolved = {word: resolve_encoder(word, profile) for word in sorted(words, key=_has_form_of_hub_name)}
+    return {word: resolved[word] for word in words}
+
+
+def _has_form_of_hub_name(word: str) -> bool:
+    return bool(HUB_NAME.fullmatch(word)) and not FILE_ENDINGS.search(word)
+
+
 def names_own_run(word: str) -> bool:
     """Return whether a word has the form of a cell, a sweep or a run key, and is no file and no imported encoder."""
     return not _names_import(word) and not os.path.exists(word) and _has_form_of_own_run(word)
@@ -117,7 +127,7 @@ def import_word(word: str, name: str | None, profile: str, options: ImportOption
         return _import_own_run(word, name, profile, options, say)
     if os.path.exists(path) or os.path.exists(f"{path}.index"):
         return _import_path(path, name, options, say, word)
-    if not HUB_NAME.fullmatch(word) or FILE_ENDINGS.search(word):
+    if not _has_form_of_hub_name(word):
         raise _unknown_word(word)
     unnamed_encoders_folder().mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory(prefix="fetching-", dir=unnamed_encoders_folder()) as folder:

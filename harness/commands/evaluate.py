@@ -8,7 +8,7 @@ from dataclasses import replace
 from typing import Any
 
 from harness.commands.arguments import add_profile, positive_int
-from harness.commands.encoders import ENCODER_HELP, resolve_encoder
+from harness.commands.encoders import ENCODER_HELP, resolve_encoders
 from harness.commands.sweep import plan_or_run, run_sweep
 from harness.commands.sweep_declaration import compose_sweep, draft_sweep
 from harness.commands.sweep_options import SweepOptions, add_settings, add_sweep_options
@@ -29,7 +29,7 @@ def evaluate(encoders: Sequence[str], **arguments: Any) -> int:
     options = SweepOptions(what=None, test="all", **arguments)
     # without values of the user, the evaluation is the paper's, and the table says what the profile has changed
     options = replace(options, paper_scale=not (options.grid or options.set or options.data))
-    names = {word: resolve_encoder(word, options.profile).name for word in encoders}
+    names = {word: encoder.name for word, encoder in resolve_encoders(encoders, options.profile).items()}
     options = replace(options, label=[(names.get(name, name), text) for name, text in options.label])
     declared, document = compose_sweep(
         {**options.declaration(), "encoders": [*dict.fromkeys(names.values())]}, options.name

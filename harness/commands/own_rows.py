@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from harness.commands.arguments import RowChoice
-from harness.commands.encoders import resolve_encoder
+from harness.commands.encoders import resolve_encoders
 from harness.commands.output import print_line, print_warning
 from harness.commands.selection import TableSelection, parse_table_names
 from harness.config.encoder_descriptions import read_description
@@ -39,7 +39,8 @@ def name_tables_with_rows(names: Sequence[str], choices: Sequence[RowChoice], pr
     refusals: list[ConfigError] = []
     for_methods = _select_suited_tables(selection, refusals, is_method=True) if files else []
     for_encoders = _select_suited_tables(selection, refusals, is_method=False) if words else []
-    encoders = [(resolve_encoder(choice.word, profile), choice.label) for choice in words if for_encoders]
+    resolved = resolve_encoders([choice.word for choice in words if for_encoders], profile)
+    encoders = [(resolved[choice.word], choice.label) for choice in words if for_encoders]
     titles = {encoder.name: encoder.title for encoder, _ in encoders}
     row_names = [*titles, *map(name_method, files)]
     if repeated := [name for name in row_names if row_names.count(name) > 1]:

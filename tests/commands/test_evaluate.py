@@ -107,6 +107,15 @@ def test_mistakes(own_checkout: Path, capsys: pytest.CaptureFixture[str]) -> Non
     assert "theirs" in line
 
 
+def test_a_missing_file_is_reported_before_any_download(
+    own_checkout: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that nobody waits for a model of the hub only to hear of a typing mistake in the next word."""
+    monkeypatch.setattr(encoders, "fetch_model", lambda *_: pytest.fail("a model was fetched"))
+    assert main(["evaluate", "timm/resnet50.tv_in1k", "runs/mine.ckpt"]) == 2
+    assert "there is no file and no encoder 'runs/mine.ckpt'" in capsys.readouterr().err
+
+
 def test_names_and_lists_of_files_stay_short() -> None:
     """Check that three encoders do not all get into the name, and that a name with a dot is printed only once."""
     names = ["resnet50.tv_in1k", "resnet18.a1_in1k", "dinov2-small"]
