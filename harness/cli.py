@@ -131,7 +131,12 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
         subparser = subparsers.add_parser(verb, description=summary, epilog=f"example: harness {verb} {example}")
         if verb == typed_verb:
             add_verb_arguments(verb, subparser)
-    return parser.parse_args(arguments)
+    parsed, unknown = parser.parse_known_args(arguments)
+    if unknown:  # argparse would report them for `harness` as a whole, whose help does not list the verb's options
+        subparser = subparsers.choices[typed_verb]
+        near = difflib.get_close_matches(unknown[0], re.findall(r"--[\w-]+", subparser.format_usage()), n=1)
+        subparser.error(f"unrecognized arguments: {' '.join(unknown)}" + (f"; did you mean {near[0]}?" if near else ""))
+    return parsed
 
 
 @hide_working_folder()
