@@ -68,8 +68,12 @@ def _run_facts(stored: TrackedRun | None, record: Record | None) -> dict[str, An
 
 
 def format_explanation(explained: dict[str, Any]) -> Iterator[str]:
-    """Yield the result of `explain_cell` as lines of text: first the common specs, then the runs of each seed."""
+    """Yield the result of `explain_cell` as lines of text: the results, the common specs, and each seed's runs."""
     yield f"{explained['cell']} at profile {explained['profile']}"
+    for seed in explained["seeds"]:
+        *_, last = seed["runs"].values()
+        numbers = [f"{name} {value:g}" for name, value in last.get("results", {}).items()]
+        yield f"  seed {seed['seed']}, run {last['key']}: {', '.join(numbers) or seed['state']}"
     yield f"MLflow: {explained['mlflow']}"
     for part in ("subject", "evaluation"):
         if part in explained:

@@ -59,6 +59,10 @@ def test_a_partly_finished_cell(tmp_path: Path) -> None:
     for part in ("table5b:byol at profile laptop", done.subject_key, "linear_imagenet.top1: 90", "tau_base: 0.9515"):
         assert part in text
     assert "seed 1: pending" in text
+    assert text.splitlines()[1:3] == [
+        f"  seed 0, run {done.evaluation_key}: linear_imagenet.top1 90",
+        f"  seed 1, run {expansion.replicates[1].evaluation_key}: pending",
+    ], "the number comes first"
 
 
 def test_results_come_from_mlflow_if_the_records_are_elsewhere(tmp_path: Path) -> None:
