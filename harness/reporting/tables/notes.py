@@ -155,7 +155,8 @@ def _join_names(names: Sequence[str], separator: str, most_names: int | None) ->
 
 
 def _untrained_notes(table: Table) -> Iterator[str]:
-    untrained = [f"{METRICS[metric].title} {format_our_number(number)}" for metric, number in table.untrained.items()]
+    known = {metric: number for metric, number in table.untrained.items() if number.ours is not None}
+    untrained = [f"{METRICS[metric].title} {format_our_number(number)}" for metric, number in known.items()]
     if untrained:
         yield f"The untrained encoder has {', '.join(untrained)}."
 
