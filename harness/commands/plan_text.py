@@ -62,7 +62,7 @@ def print_work_ahead(plan: Plan, stops_early: bool, expansions: Sequence[Expande
         return
     duration = format_rough_duration(3600 * total_device_hours(todo))
     stops = "; less if trainings are stopped early" if stops_early else ""
-    is_on_cpu = ignores_profile and plan.speeds.machine.memory_gb is None
+    is_on_cpu = plan.speeds.machine.memory_gb is None
     start = ", plus a few minutes to start Ray and compile the loader" if is_on_cpu else ""
     print_line(f"time: about {duration} on one {plan.speeds.machine.device}{_speed_basis(plan)}{start}{stops}")
     if (peak := peak_disk_bytes(todo, SINGLE_DEVICE)) >= NOTABLE_DISK_BYTES:
@@ -90,7 +90,7 @@ def _print_runs(plan: Plan) -> None:
 
 def _print_tables(estimate: Estimate) -> None:
     device = estimate.plan.speeds.machine.device
-    numbers = ["cells", "runs", "done", "to run", f"{device} hours", "not in tables above", "GB kept"]
+    numbers = ["cells", "runs", "done", "to run", f"{device} hours", "hours not counted above", "GB kept"]
     table = text_table(["table"], numbers)
     for expansion, completion in zip(estimate.expansions, estimate.tables, strict=True):
         counts = (len(expansion.cells), len(completion.runs), count_finished(completion.runs), len(completion.missing))
@@ -126,7 +126,7 @@ def _print_gpus_per_run(estimate: Estimate, cluster: GpuAllocation) -> None:
     )
     table = text_table(["runs"], ["fewest GPUs", "GPUs each", "reason"])
     for (kind, assigned, fewest), runs in alike.items():
-        chosen = "shorter sweep" if assigned > fewest else "memory" if assigned > 1 else "one is enough"
+        chosen = "to finish sooner" if assigned > fewest else "memory" if assigned > 1 else "one is enough"
         why = "requested" if cluster.gpus_per_run > 1 else chosen
         table.add_row(f"{runs} {kind}", str(fewest), str(assigned), why)
     print_table(table)
@@ -219,8 +219,9 @@ def _disk_line(estimate: Estimate) -> str:
 
 def _declared_line(expansions: Sequence[ExpandedTable]) -> str:
     cells = sum(len(expansion.cells) for expansion in expansions)
-    most = max(len(expansion.seeds) for expansion in expansions)
-    return f"{pluralize(len(expansions), 'table')}, {pluralize(cells, 'cell')}, {pluralize(most, 'seed')}"
+    counts = {len(expansion.seeds) for expansion in expansions}
+    seeds = "up to " * (len(counts) > 1) + pluralize(max(counts), "seed")
+    return f"{pluralize(len(expansions), 'table')}, {pluralize(cells, 'cell')}, {seeds}"
 
 
 def _totals_line(plan: Plan) -> str:

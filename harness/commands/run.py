@@ -186,8 +186,8 @@ def _print_times(records: Iterable[Record], outcome: DriverOutcome, ours_s: dict
         spent["pretraining" if record.kind == "pretrain" else "evaluation"] += record.cost.get("wall_s", 0.0)
         first_s += record.cost.get("first_update_s", 0.0)
     print_line(
-        f"{ours_s['data']:.0f} s data, {outcome.start_s:.0f} s start, {outcome.execution_s:.0f} s sweep, "
+        f"{ours_s['data']:.0f} s data, {outcome.start_s:.0f} s start, {outcome.execution_s:.0f} s runs, "
         f"{ours_s['report']:.0f} s report. "
         f"Worker time: {spent['pretraining']:.0f} s pretraining and {spent['evaluation']:.0f} s evaluation, "
-        f"of which {first_s:.0f} s until the first updates (JIT)"
+        f"of which {first_s:.0f} s until the first updates (compiling)"
     )

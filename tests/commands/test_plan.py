@@ -90,7 +90,7 @@ def test_the_json_has_every_printed_number(capsys: pytest.CaptureFixture[str]) -
     arguments += ("--gpus", "64", "--gpus-per-run", "8", "--budget-gpu-hours", "2000")
     data, lines = told(capsys, *arguments), printed(capsys, *arguments)
     assert lines[0].startswith("2000 H100 hours complete "), "the answer must come first"
-    tables = next(number for number, line in enumerate(lines) if "not in tables above" in line) + 1
+    tables = next(number for number, line in enumerate(lines) if "hours not counted above" in line) + 1
     for one, line in zip(data["tables"], lines[tables : tables + 3], strict=True):
         counts = [one[name] for name in ("table", "cells", "runs", "done", "to_run")]
         costs = f"{one['gpu_hours']:.2f} {one['beyond_gpu_hours']:.2f} {one['kept_bytes'] / 1e9:.2f}"

@@ -172,6 +172,7 @@ def test_tables_and_sweeps_open_with_their_runs_and_time(
     minutes = 60 * json.loads(capsys.readouterr().out)["gpu_hours"]
     assert opening == [
         f"to do: {runs} evaluations at the profile laptop",
-        f"time: about {minutes:.0f} minutes on one CPU core (assumed speed; a slow core takes twice as long){remark}",
+        f"time: about {minutes:.0f} minutes on one CPU core (assumed speed; a slow core takes twice as long), "
+        f"plus a few minutes to start Ray and compile the loader{remark}",
     ]
     assert starting.startswith("starting Ray and the workers")
