@@ -262,8 +262,9 @@ def load_encoder(
     """Return an encoder that computes the features of images.
 
     Args:
-        encoder: a cell such as `table5b:byol`, the first characters of a run key, or an encoder from elsewhere, such
-            as `timm/resnet50.tv_in1k` or a file. The key of an evaluation stands for the encoder that it evaluates.
+        encoder: a cell such as `table5b:byol`, the name of a `harness pretrain`, the first characters of a run key, or
+            an encoder from elsewhere, such as `timm/resnet50.tv_in1k` or a file. The key of an evaluation stands for
+            the encoder that it evaluates.
         seed: the seed of the cell; by default, its first seed.
         profile: the scale of the experiments.
         image_size: the height and width in pixels to which images are resized; by default, the encoder's own size.
