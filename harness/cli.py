@@ -126,7 +126,7 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     subparsers = parser.add_subparsers(
         required=True, metavar="VERB", help="see below; `harness VERB --help` lists its options"
     )
-    typed_verb = next((word for word in arguments if not word.startswith("-")), None)
+    typed_verb = next((word for word in arguments if not word.startswith("-")), "")
     for verb, (summary, example) in VERBS.items():
         subparser = subparsers.add_parser(verb, description=summary, epilog=f"example: harness {verb} {example}")
         if verb == typed_verb:
