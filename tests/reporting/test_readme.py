@@ -1,4 +1,4 @@
-"""Check documents against the runs of Table 5b in docs/results/."""
+"""Check documents against the runs in docs/results/."""
 
 from __future__ import annotations
 
@@ -75,3 +75,46 @@ def test_the_results_on_photographs(own_checkout: Path) -> None:
         assert path.read_bytes() == (kept / path.name).read_bytes(), f"{path.name} is out of date; run `make docs`"
     rows = [line for line in (built / "table5b.md").read_text().splitlines() if line.startswith("|")]
     assert "\n".join(rows) in (kept / "README.md").read_text()
+
+
+def test_the_findings_on_photographs(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that the page's findings and its search have the numbers of cpu-evening.json.gz, and of the paper."""
+    kept = CHECKOUT / "docs" / "results"
+    monkeypatch.setenv("HARNESS_EXPERIMENTS", str(shutil.copytree(kept / "sweeps", own_checkout / "sweeps")))
+    names = ["5b", "16", "17", *(folder.name for folder in (kept / "sweeps").iterdir())]
+    scale = ["--profile", "cpu-evening", "--seeds", "1"]
+    assert main(["report", *names, *scale, "--from", str(kept / "cpu-evening.json.gz")]) == 0
+    page = (kept / "README.md").read_text()
+
+    def read_column(table: str, column: str, metric: str = "linear_imagenet.top1") -> dict[str, float]:
+        (path,) = own_checkout.glob(f"**/cpu-evening-from-cpu-evening/{table}.csv")
+        rows = csv.DictReader(path.read_text().splitlines())
+        return {row["cell"]: round(float(row[column]), 1) for row in rows if row["metric"] == metric and row[column]}
+
+    def compute_findings(column: str) -> list[str]:
+        variants, batches, views = (read_column(f"table{name}", column) for name in ("5b", "16", "17"))
+        methods = ("byol", "simclr")
+        return [
+            str(max(top1 for cell, top1 in variants.items() if cell.endswith("beta0"))),
+            " against ".join(f"{views[f'{name}_crop_only'] - views[f'{name}_baseline']:+.1f}" for name in methods),
+            " against ".join(f"{batches[f'{name}_512'] - batches[f'{name}_4096']:+.1f}" for name in methods),
+            " against ".join(str(variants[name]) for name in methods),
+            f"{variants['pred_ema_beta1'] - variants['byol']:+.1f}",
+            f"{variants['nopred_ema_beta1'] - variants['simclr']:+.1f}",
+        ]
+
+    for paper, ours in zip(compute_findings("paper"), compute_findings("ours"), strict=True):
+        assert f"| {paper} | {ours} |" in page
+
+    def list_trials(table: str) -> list[tuple[str, str, str, float, float]]:
+        top1 = read_column(table, "ours", "linear_imagenet.valid.top1")
+        trials = filter(None, (re.fullmatch("trust(.+)-tau_base(.+)-weight_decay(.+)", cell) for cell in top1))
+        return [
+            (trial[1], trial[2], trial[3], top1[trial[0]], top1[f"simclr_r50_300ep-{trial[0]}"]) for trial in trials
+        ]
+
+    trials = list_trials("evening-search")
+    assert len(trials) == 8
+    assert "\n".join(f"| {' | '.join(map(str, trial))} |" for trial in trials) in page
+    ((*_, byol, simclr),) = list_trials("evening-search-best")
+    assert f"gave {byol} for BYOL and {simclr} for SimCLR" in page
