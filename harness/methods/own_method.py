@@ -140,7 +140,7 @@ def _split_result(result: object, device: torch.device, path: Path) -> tuple[Ten
         if isinstance(loss, Tensor):
             gradient = "a" if loss.requires_grad else "no"
             returned = f"a tensor of shape {tuple(loss.shape)} on {loss.device} with {gradient} gradient"
-        raise ConfigError(f"{path}: must return a scalar on {device} with a gradient, not {returned}")
+        raise ConfigError(f"{path}: the loss must be a scalar on {device} with a gradient, not {returned}")
     if not isinstance(named, dict) or not all(
         isinstance(name, str) and name.isidentifier() and isinstance(tensor, Tensor) for name, tensor in named.items()
     ):

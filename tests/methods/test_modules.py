@@ -97,7 +97,7 @@ def test_parameter_groups(group: str, rate: float, decay: float, tmp_path: Path)
         ("", "distance + c", r"mine.py: line 12 \(return distance \+ c\): NameError"),
         ("", "distance, {'term': 1.0}", r"mine.py: beside the loss, return only tensors by name"),
         ("", "distance, {'projections': a[:2]}", r"mine.py: 'projections' must have a row for each of the 8 images"),
-        ("", "a", r"mine.py: must return a scalar"),
+        ("", "a", r"mine.py: the loss must be a scalar"),
     ],
 )
 def test_mistakes_of_a_module(setup: str, result: str, problem: str, tmp_path: Path) -> None:

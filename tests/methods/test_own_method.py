@@ -96,14 +96,15 @@ def test_byol_as_an_own_method_makes_the_same_updates(tmp_path: Path) -> None:
     [
         (
             "first",
-            r"mine.py: must return a scalar on cpu with a gradient, not a tensor of shape \(4, 3\) on cpu with a g",
+            r"mine.py: the loss must be a scalar on cpu with a gradient, not a tensor of shape \(4, 3\) on cpu "
+            "with a gradient",
         ),
         ("first.detach().sum()", r"not a tensor of shape \(\) on cpu with no gradient$"),
         (
             "first.sum().to('meta')",
-            r"must return a scalar on cpu .* not a tensor of shape \(\) on meta with a gradient$",
+            r"the loss must be a scalar on cpu .* not a tensor of shape \(\) on meta with a gradient$",
         ),
-        ("1.0", r"mine.py: must return a scalar on cpu with a gradient, not float$"),
+        ("1.0", r"mine.py: the loss must be a scalar on cpu with a gradient, not float$"),
         (
             "helper(first)",
             r"mine.py: line 5 \(return helper\(first\)\), line 7 \(.*\): RuntimeError: (mm: )?mat1 and mat2",
