@@ -312,5 +312,5 @@ def _print_summary(name: str, manifest: Manifest, folder: Path, say: PrintLine) 
     if images["grey"]:
         say(f"{name}: {images['grey']} grey images")
     if images["small"] and manifest.encoding != "rgb":
-        say(f"{name}: {images['small']} images have a side below 224 pixels, so crops of 224 pixels enlarge them")
+        say(f"{name}: {images['small']} images have a side below 224 pixels, so the paper's crops enlarge them")
     say(f"{name}: ready in {folder} ({counts}; {format_bytes(size)})")
