@@ -57,7 +57,7 @@ def export_encoder(
         torch.save(tensors, content := io.BytesIO())
         write_user_file(path, content.getvalue(), OUT_REMEDY)
         write_user_file(path.with_name(f"{path.name}.json"), json.dumps(metadata, indent=1).encode(), OUT_REMEDY)
-    say(f"{shown}, of run {key}: {path}")
+    say(f"written: {path} ({shown}, of run {key})")
     return 0
 
 
