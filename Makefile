@@ -145,6 +145,9 @@ docs: .venv/docs/ready ## update the generated parts of docs/, and build the sit
 	@.venv/bin/python -m tools.deviation_docs
 	@$(HARNESS) report 5b figurecollapse --profile cpu-evening --seeds 1 --from docs/results/cpu-evening.json.gz
 	@cp $(addprefix tables/built/cpu-evening-from-cpu-evening/,table5b.* figurecollapse.svg figurecollapse.csv) docs/results
+	@mkdir -p build && cp -r docs/results/sweeps build
+	@HARNESS_EXPERIMENTS=build/sweeps $(HARNESS) report length --profile cpu-evening --from docs/results/cpu-evening.json.gz
+	@cp build/sweeps/length/cpu-evening-from-cpu-evening/length.svg docs/results
 	@PROFILE= .venv/bin/python -m tools.site build/site-sources
 	@rm -rf build/site
 	@PYTHONPATH=.venv/docs .venv/bin/python -m sphinx --quiet --fail-on-warning --conf-dir docs \

@@ -78,7 +78,7 @@ def test_the_results_on_photographs(own_checkout: Path) -> None:
 
 
 def test_the_findings_on_photographs(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that the page's findings and its search have the numbers of cpu-evening.json.gz, and of the paper."""
+    """Check that the page's findings, lengths and search have the numbers of cpu-evening.json.gz, and of the paper."""
     kept = CHECKOUT / "docs" / "results"
     monkeypatch.setenv("HARNESS_EXPERIMENTS", str(shutil.copytree(kept / "sweeps", own_checkout / "sweeps")))
     names = ["5b", "16", "17", *(folder.name for folder in (kept / "sweeps").iterdir())]
@@ -105,6 +105,11 @@ def test_the_findings_on_photographs(own_checkout: Path, monkeypatch: pytest.Mon
 
     for paper, ours in zip(compute_findings("paper"), compute_findings("ours"), strict=True):
         assert f"| {paper} | {ours} |" in page
+
+    lengths = read_column("length", "ours")
+    for epochs in (10, 20, 40):
+        byol, simclr = lengths[f"epochs{epochs}"], lengths[f"simclr_r50_300ep-epochs{epochs}"]
+        assert f"| {epochs} | {byol} | {simclr} | {byol - simclr:+.1f} |" in page
 
     def list_trials(table: str) -> list[tuple[str, str, str, float, float]]:
         top1 = read_column(table, "ours", "linear_imagenet.valid.top1")
