@@ -11,6 +11,7 @@ import stat
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 from typing import IO, Any
@@ -158,21 +159,30 @@ class LocalCopies:
 
 
 def _private_folder(scratch: Path) -> Path:
-    """Return the oldest folder for copies that only this user can enter; if there is none, create one.
+    """Return the folder for copies, which only this user can enter; if there is none, create one.
 
-    The name ends in random letters, so that no other user can take it first. The time in the name lets processes that
-    start together agree on one folder; at worst, a dataset is copied twice.
+    The name ends in random letters, so that no other user can take it first. Processes that start together may thus
+    create one folder each. All of them see the folder that was created first, so they take turns by locking all that
+    they see, and the first process marks one folder as chosen. Other users cannot hold these locks.
     """
-    prefix = f"harness-{os.getuid()}"
-    if not any(map(_is_private, scratch.glob(f"{prefix}*"))):
-        created = Path(tempfile.mkdtemp(prefix=f"{prefix}-{time.time_ns()}-", dir=scratch))
+    prefix = f"harness-{os.getuid()}-"
+
+    def list_folders() -> list[Path]:
+        return sorted(filter(_is_private, scratch.glob(f"{prefix}*")))
+
+    if not list_folders():
+        created = Path(tempfile.mkdtemp(prefix=prefix, dir=scratch))
         if not _is_private(created):
             created.rmdir()
             raise NoCopyError("new folders there are open to other users")
-    folder = min(filter(_is_private, scratch.glob(f"{prefix}*")), default=None)
-    if folder is None:
+    if not (folders := list_folders()):
         raise NoCopyError("its folders cannot be listed")
-    return folder
+    with ExitStack() as locks:
+        for folder in folders:
+            fcntl.flock(locks.enter_context((folder / ".lock").open("w")), fcntl.LOCK_EX)
+        chosen = next((folder for folder in list_folders() if (folder / ".chosen").exists()), folders[0])
+        (chosen / ".chosen").mkdir(exist_ok=True)
+    return chosen
 
 
 def _is_private(folder: Path) -> bool:

@@ -9,6 +9,7 @@ import re
 import shutil
 import subprocess
 import sys
+import tempfile
 import threading
 from collections.abc import Callable
 from dataclasses import replace
@@ -136,6 +137,25 @@ def test_the_name_of_the_folder_cannot_be_guessed(opened: Callable[..., Dataset]
     assert opened().beton_path("train") == first
     shutil.rmtree(first.parents[2])
     assert opened().beton_path("train") != first
+
+
+@pytest.mark.parametrize("ending", ["0", "z"])
+def test_a_process_that_is_overtaken_uses_the_folder_of_the_other(
+    ending: str, opened: Callable[..., Dataset], scratch: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that two processes that both found no folder agree on one, whichever of their names sorts first."""
+    copies_of_the_other = []
+
+    def create_after_the_other(**_: Any) -> str:
+        monkeypatch.undo()
+        copies_of_the_other.append(opened().beton_path("train"))
+        late = scratch / f"harness-{os.getuid()}-{ending * 9}"
+        late.mkdir(mode=0o700)
+        return str(late)
+
+    monkeypatch.setattr(tempfile, "mkdtemp", create_after_the_other)
+    assert [opened().beton_path("train")] == copies_of_the_other
+    assert copies(scratch) == ["train.beton"]
 
 
 def test_two_processes_share_one_copy(shared: Path, scratch: Path, tmp_path: Path) -> None:
