@@ -199,7 +199,9 @@ def describe_size_differences(expansion: ExpandedTable) -> list[str]:
     for cell, replicate in pretrained.items():
         trained, evaluated = replicate.pretraining_size, getattr(replicate.evaluation.data, "image_size", None)
         if trained and evaluated and trained != evaluated:
-            difference = f"Pretrained at {trained} px, but evaluated at {evaluated} px"
+            # a checkpoint often does not state its size, which is then assumed at the import
+            origin = "Imported for" if replicate.subject.is_imported else "Pretrained at"
+            difference = f"{origin} {trained} px, but evaluated at {evaluated} px"
             names_by_difference.setdefault(difference, []).append(names[cell])
         if replicate.protocol_size not in (None, evaluated):
             difference = f"Evaluated at {evaluated} px, not at the protocol's {replicate.protocol_size} px"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -45,7 +46,7 @@ def size_notes(capsys: pytest.CaptureFixture[str]) -> list[str]:
     planned = capsys.readouterr().out
     assert main(["report", "mine"]) == 0
     lines = (planned + (sweep_folder("mine") / "laptop" / "mine.notes.md").read_text()).splitlines()
-    return [line.partition("Pretrained at ")[2].strip() for line in lines if "Pretrained at " in line]
+    return [found[0] for line in lines if (found := re.search(r"\w+ \w+ \d+ px, but evaluated .*\.", line))]
 
 
 @pytest.mark.parametrize("profile", ["laptop", "gpu-day", "imagenet"])
@@ -77,7 +78,8 @@ def test_another_size_is_said(
     """Check that a size which the user or a protocol sets is kept, and that plan and table name only a difference."""
     write_sweep(recipe="byol_r50_300ep", evaluate=evaluation, set=AT_24 | settings, test="all")
     assert set(evaluated_sizes()) == {size}
-    assert size_notes(capsys) == [f"24 px, but evaluated at {size} px: byol_r50_300ep."] * 2 * (size != 24)
+    said = f"Pretrained at 24 px, but evaluated at {size} px: byol_r50_300ep."
+    assert size_notes(capsys) == [said] * 2 * (size != 24)
 
 
 def test_the_size_of_an_imported_encoder_is_said_if_known(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
@@ -93,7 +95,10 @@ def test_the_size_of_an_imported_encoder_is_said_if_known(tmp_path: Path, capsys
     write_sweep(encoders=list(files))
     assert evaluated_sizes() == evaluated_sizes("imagenet") == [224, 16, 224]
     write_sweep(encoders=list(files), set={"evaluate.data.image_size": 32})
-    said = ["224 px, but evaluated at 32 px: released and plain.", "16 px, but evaluated at 32 px: ours."]
+    said = [
+        "Imported for 224 px, but evaluated at 32 px: released and plain.",
+        "Imported for 16 px, but evaluated at 32 px: ours.",
+    ]
     assert size_notes(capsys) == said * 2
 
 
@@ -118,7 +123,7 @@ def test_an_imported_encoder_brings_its_size(evaluation: str, profile: str, valu
     write_sweep(encoders=["theirs"], evaluate=evaluation, values=values, set={"evaluate.data.image_size": 224})
     assert evaluated_sizes(profile) == [224]
     said = describe_size_differences(expand_table("mine", profile))
-    assert said == ["Pretrained at 160 px, but evaluated at 224 px: theirs."]
+    assert said == ["Imported for 160 px, but evaluated at 224 px: theirs."]
 
 
 def test_an_unknown_encoder_gets_the_nearest_name(capsys: pytest.CaptureFixture[str]) -> None:
