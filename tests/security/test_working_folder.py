@@ -168,8 +168,10 @@ def test_the_functions_for_notebooks(tmp_path: Path, monkeypatch: pytest.MonkeyP
     monkeypatch.setattr("harness.api.run", start_child)
     with pytest.raises(ConfigError, match="exit code 0"):
         harness.sweep("byol_r50_300ep", {"objective.tau_base": [0.9]})
+    assert evidence.read_text() == ""
     subprocess.call(child)
-    assert evidence.read_text().startswith("multiprocessing ")
+    # since Python 3.13, `-c` imports linecache before it executes the command
+    assert evidence.read_text() in (f"multiprocessing {child}\n", f"linecache {child}\n")
 
 
 @pytest.mark.parametrize("earlier", ["", "import numba"], ids=["command", "notebook"])
