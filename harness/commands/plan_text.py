@@ -10,10 +10,10 @@ from harness.commands.plan_estimate import Estimate, count_finished, count_kinds
 from harness.commands.planning import print_size_differences
 from harness.config.expanded_table import ExpandedTable
 from harness.core.units import format_bytes, format_rough_duration
+from harness.monitoring.progress import run_title
 from harness.planning.budget import BudgetSelection
 from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
 from harness.planning.plan import Plan, PlannedRun, total_device_hours
-from harness.planning.progress import run_title
 from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, utilisation, wall_hours
 from harness.planning.workers import fewest_gpus
 

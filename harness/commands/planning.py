@@ -14,12 +14,12 @@ from harness.config.own_rows import own_table_folder, own_table_ids
 from harness.config.profile import read_profile
 from harness.config.sweep_file import list_started_sweeps
 from harness.config.table_file import table_ids
+from harness.monitoring.progress import name_runs
 from harness.planning.cost_model import DEFAULT_CORES_A_GPU, MachineSpeeds, estimate_cost
 from harness.planning.gpu_sharing import with_gpu_sharing
 from harness.planning.gpus import find_local_machine
 from harness.planning.machines import Machine, find_machine
 from harness.planning.plan import Plan, make_plan, total_device_hours
-from harness.planning.progress import name_runs
 from harness.planning.site import Site
 from harness.planning.throughput import measured_speeds
 from harness.planning.unlisted_gpus import find_gpu

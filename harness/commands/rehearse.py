@@ -23,9 +23,9 @@ from harness.config.expanded_table import ExpandedTable
 from harness.config.rehearsal import map_short_to_full_keys, shorten_for_rehearsal
 from harness.core.errors import ConfigError
 from harness.execution.context import KILLED_FILE
+from harness.monitoring.progress import describe_notes, run_title
 from harness.planning.gpus import ClusterGpus
 from harness.planning.plan import Plan, PlannedRun
-from harness.planning.progress import describe_notes, run_title
 from harness.planning.site import Site, check_site_writable, check_tables_writable, read_site
 from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.reporting.tables.write import write_table

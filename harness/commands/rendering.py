@@ -22,8 +22,8 @@ from harness.commands.selection import TableSelection
 from harness.commands.tables import build_tables, compare_tables, without_unmeasured_cells
 from harness.config.expanded_table import ExpandedTable
 from harness.core.atomic_write import write_atomically
+from harness.monitoring.progress import read_snapshots
 from harness.planning.plan import Plan
-from harness.planning.progress import read_snapshots
 from harness.planning.site import Site
 from harness.reporting.claims.claim import Claim
 from harness.reporting.claims.claims_yaml import read_claims

@@ -19,11 +19,11 @@ from harness.commands.report_folders import check_report_folders, report_folder
 from harness.commands.results import open_store
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.commands.tables import read_layouts
+from harness.monitoring.progress import describe_notes, run_title
+from harness.monitoring.requests import Request, announce_request
 from harness.planning.gpus import find_local_machine
 from harness.planning.lost_networks import retire_lost_candidates
 from harness.planning.plan import Plan, PlannedRun, read_status
-from harness.planning.progress import describe_notes, run_title
-from harness.planning.requests import Request, announce_request
 from harness.planning.site import Site, check_site_writable, read_site
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
 from harness.reporting.layouts.sweep_layout import SweepLayout

@@ -20,7 +20,7 @@ from harness.commands.own_rows import name_tables_with_rows
 from harness.commands.planning import plan_runs, warn_of_changed_code, warn_of_outdated_runs
 from harness.commands.selection import expand_tables, filter_cells, parse_table_names
 from harness.commands.status_overview import print_overview
-from harness.planning.progress import describe_run_counts, read_snapshots, run_title
+from harness.monitoring.progress import describe_run_counts, read_snapshots, run_title
 from harness.planning.site import read_site
 
 

@@ -12,9 +12,9 @@ from harness.commands.selection import expand_tables, filter_cells, parse_table_
 from harness.config.sweep_file import list_started_sweeps
 from harness.core.errors import UserError
 from harness.core.units import format_rough_duration
+from harness.monitoring.progress import read_snapshot
+from harness.monitoring.requests import Request, count_working_commands, read_requests
 from harness.planning.plan import PlannedRun
-from harness.planning.progress import read_snapshot
-from harness.planning.requests import Request, count_working_commands, read_requests
 from harness.planning.site import Site
 from harness.tracking.attempt import attempt_seems_over
 

@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any
 from harness.core.driver_shutdown import RESUME_HINT, DriverShutdown
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
+from harness.monitoring.live_view import LiveView
 from harness.planning.gpus import ClusterGpus, summarize_gpus
-from harness.planning.live_view import LiveView
 from harness.planning.plan import Plan, PlannedRun, RunStatus, read_status
 from harness.planning.site import Site
 from harness.scheduling.capacity import check_demands_fit, describe_idle_gpus

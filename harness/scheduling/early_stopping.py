@@ -27,8 +27,8 @@ from harness.config.search_state import (
 from harness.config.sweep_file import read_sweep, sweep_file_path, sweep_names
 from harness.config.sweep_table import group_cells
 from harness.core.atomic_write import write_json
+from harness.monitoring.progress import run_title
 from harness.planning.plan import Plan, PlannedRun
-from harness.planning.progress import run_title
 from harness.planning.stopped_trainings import drop_outdated_stops, read_training_inputs
 from harness.scheduling.search_algorithms import read_accuracies
 from harness.specs.pretraining import PretrainSpec

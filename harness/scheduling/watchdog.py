@@ -14,7 +14,7 @@ from ray.tune import Callback
 
 from harness.core.units import format_duration
 from harness.execution.progress_file import read_progress
-from harness.planning.progress import stall_timeout_s
+from harness.monitoring.progress import stall_timeout_s
 from harness.scheduling.nodes import pin_to_node
 from harness.tracking.lease import LeaseOwner, last_heartbeat_ns, read_lease
 from harness.tracking.runs_folder import RunsFolder

@@ -14,7 +14,7 @@ from harness.config.expand import expand_table
 from harness.config.search_state import stopped_trainings_path
 from harness.config.sweep_file import sweep_file_path, sweep_names
 from harness.core.atomic_write import write_json
-from harness.planning.progress import run_title
+from harness.monitoring.progress import run_title
 from harness.planning.site import read_site
 from harness.reporting.figures import search_figure, sweep_figure
 from harness.tracking.metric_log import MetricLog

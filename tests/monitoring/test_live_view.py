@@ -19,14 +19,14 @@ from rich.console import Console
 from harness.config.expanded_table import ExpandedTable
 from harness.execution.progress_file import PhaseProgress, read_progress
 from harness.execution.run_observer import RunObserver
-from harness.planning import live_view, progress
-from harness.planning.live_view import LiveView, render_progress
+from harness.monitoring import live_view, progress
+from harness.monitoring.live_view import LiveView, render_progress
+from harness.monitoring.progress import RunSnapshot, run_title
+from harness.monitoring.remaining_time import RemainingTime
 from harness.planning.plan import read_status
-from harness.planning.progress import RunSnapshot, run_title
-from harness.planning.remaining_time import RemainingTime
 from harness.tracking.runs_folder import RunsFolder
 from harness.training.loop import TrainingProgress
-from tests.planning.test_progress import Planning, seen
+from tests.monitoring.test_progress import Planning, seen
 
 
 def test_the_view_shows_running_runs(planned: Planning, two_cells: ExpandedTable) -> None:

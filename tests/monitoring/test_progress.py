@@ -14,9 +14,9 @@ from harness.config.expanded_table import ExpandedTable
 from harness.core.units import format_duration
 from harness.execution.progress_file import RunProgress, read_progress
 from harness.execution.run_observer import RunObserver
-from harness.planning import progress as progress_module
+from harness.monitoring import progress as progress_module
+from harness.monitoring.progress import ProgressPoller, RunSnapshot, describe_progress, read_snapshots, run_title
 from harness.planning.plan import Plan, RunStatus
-from harness.planning.progress import ProgressPoller, RunSnapshot, describe_progress, read_snapshots, run_title
 from harness.tracking.runs_folder import RunsFolder
 from harness.training.loop import TrainingProgress
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 
-from harness.planning.progress import RunSnapshot
+from harness.monitoring.progress import RunSnapshot
 from harness.tracking.record import FINISHED_STATES
 
 # The speed counts as known MIN_WATCHED_S after the first progress, if MIN_FRACTION of the work has been done since. A

@@ -13,9 +13,9 @@ from rich.table import Table
 from rich.text import Text
 
 from harness.core.units import format_duration
+from harness.monitoring.progress import ProgressPoller, RunSnapshot, describe_progress, name_runs, run_title
+from harness.monitoring.remaining_time import RemainingTime
 from harness.planning.plan import Plan
-from harness.planning.progress import ProgressPoller, RunSnapshot, describe_progress, name_runs, run_title
-from harness.planning.remaining_time import RemainingTime
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.runs_folder import RunsFolder
 

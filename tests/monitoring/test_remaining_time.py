@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 
 from harness.config.expanded_table import ExpandedTable
-from harness.planning.progress import RunSnapshot
-from harness.planning.remaining_time import RemainingTime
-from tests.planning.test_progress import Planning, seen
+from harness.monitoring.progress import RunSnapshot
+from harness.monitoring.remaining_time import RemainingTime
+from tests.monitoring.test_progress import Planning, seen
 
 
 @pytest.mark.parametrize(("start_s", "end_s", "known_by_s"), [(18, 69, 40), (25, 240, 50), (600, 100_000, 1600)])
