@@ -44,8 +44,7 @@ from torch.utils.flop_counter import flop_registry
 
 from harness.config.expand import expand_table
 from harness.models.resnet import ResNet
-from harness.planning.cost_model import read_network_costs
-from harness.planning.host_time import host_update_s
+from harness.planning.cost_model import host_update_s, read_network_costs
 from harness.planning.machines import Machine, find_machine
 from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks

@@ -21,8 +21,7 @@ from harness.planning.gpus import find_local_machine
 from harness.planning.machines import Machine, find_machine
 from harness.planning.plan import Plan, make_plan, total_device_hours
 from harness.planning.site import Site
-from harness.planning.throughput import measured_speeds
-from harness.planning.unlisted_gpus import find_gpu
+from harness.planning.throughput import find_gpu, measured_speeds
 from harness.tracking.record import RecordError
 from harness.tracking.runs_folder import RunsFolder
 

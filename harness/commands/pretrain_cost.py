@@ -7,8 +7,7 @@ import os
 from harness.commands.output import print_line
 from harness.core.errors import ConfigError
 from harness.core.units import format_bytes, format_rough_duration
-from harness.planning.cost_model import read_network_costs
-from harness.planning.memory_model import peak_gpu_bytes
+from harness.planning.cost_model import peak_gpu_bytes, read_network_costs
 from harness.planning.plan import Plan, total_device_hours
 from harness.specs.pretraining import PretrainSpec
 

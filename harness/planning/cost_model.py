@@ -1,4 +1,4 @@
-"""Predict the operations, disk space and device time of a run."""
+"""Predict the operations, disk space, GPU memory and time of a run, on its device and on its host."""
 
 from __future__ import annotations
 
@@ -9,12 +9,17 @@ from functools import cache
 from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.paths import project_root
 from harness.planning.cost_cache import CountingCostTable
-from harness.planning.host_time import count_passes, host_update_s
 from harness.planning.machines import Machine
-from harness.specs.base import RunSpec, Spec
+from harness.specs.base import EndToEndSpec, RunSpec, Spec
 from harness.specs.costs import CostTable, WorkloadShape
 
 DEFAULT_CORES_A_GPU = 12  # ASSUMED if the site does not say how many CPU cores each GPU has
+# MEASURED by `python -m bench.step_host` on one idle core of a Xeon with 2.0 GHz: seconds of Python in an update of
+# BYOL with shared batch statistics, if the compiled graphs cost nothing (docs/notes/speed.md).
+RESNET18_HOST_S, RESNET50_HOST_S = 0.0225, 0.0432
+# ASSUMED: the time for launching the kernels of these graphs; bench/step_cost.py counts 1,216 of 4 microseconds each.
+LAUNCH_S = 0.005
+CUDA_OVERHEAD_BYTES = 2e9  # ASSUMED: bytes of GPU memory for CUDA itself and for cuDNN, and bytes that torch cannot use
 
 
 @dataclass(frozen=True)
@@ -112,3 +117,29 @@ def estimate_cost(spec: RunSpec, others: Mapping[str, Spec], speeds: MachineSpee
         loader_hours=loader_hours,
         host_hours=host_hours,
     )
+
+
+def count_passes(spec: RunSpec) -> int:
+    """Return into how many groups with their own batch statistics an update is split; each takes the host's time."""
+    return spec.update_batch // (spec.statistics_batch or spec.update_batch) if spec.is_pretraining else 1
+
+
+def host_update_s(spec: RunSpec, depth: int) -> float:
+    """Return the seconds that each process of a run needs to issue one update with a single group of images.
+
+    The time is taken to be linear in the encoder's depth (see `EncoderCost`), and at least that of a ResNet-18.
+    A fine-tuning counts as three quarters of an update of BYOL, and a linear evaluation as one quarter.
+    """
+    python_s = RESNET18_HOST_S + (RESNET50_HOST_S - RESNET18_HOST_S) * max(0, depth - 18) / (50 - 18)
+    quarters = 4 if spec.is_pretraining else 3 if isinstance(spec, EndToEndSpec) else 1
+    return (python_s + LAUNCH_S) * quarters / 4
+
+
+def peak_gpu_bytes(spec: RunSpec, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
+    """Return the largest amount of memory in bytes that a run needs on each of its GPUs.
+
+    `others` must contain the same specs as for `estimate_cost`. The prediction is for updates that are not compiled.
+    Compiled updates need up to 10 % more or less memory; a run tests whether they fit into memory before it uses them.
+    With `recomputes`, a pretraining computes the activations inside blocks again in the backward pass.
+    """
+    return CUDA_OVERHEAD_BYTES + spec.training_spec(others).gpu_bytes(read_network_costs(), others, workers, recomputes)

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 
-from harness.planning.cost_model import read_network_costs
-from harness.planning.memory_model import peak_gpu_bytes
+from harness.planning.cost_model import peak_gpu_bytes, read_network_costs
 from harness.planning.plan import Plan, PlannedRun
 from harness.specs.base import INFERENCE_BATCH
 

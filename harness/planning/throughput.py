@@ -1,21 +1,25 @@
-"""Measure the speed of a machine from the records of earlier runs."""
+"""Measure the speed of a machine from the records of earlier runs, also of a GPU that machines.yaml does not list."""
 
 from __future__ import annotations
 
 import json
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import replace
 
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError
-from harness.planning.cost_model import Speed, read_network_costs
-from harness.planning.machines import Machine
+from harness.planning.cost_model import MachineSpeeds, Speed, read_network_costs
+from harness.planning.machines import Machine, find_machine, find_machine_name, read_machines
 from harness.specs.base import RunSpec, subject_key
 from harness.specs.costs import Workload, WorkloadShape
 from harness.specs.kinds import parse_spec
 from harness.tracking.record import Record, RecordError
 from harness.tracking.runs_folder import UPDATE_CHECKS_FOLDER, RunsFolder
 from harness.tracking.spec_file import read_spec
+
+REFERENCE_MACHINE = "a100"  # gives an unlisted GPU the ratios between the speeds of networks and of precisions
 
 
 def measured_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, Speed]:
@@ -128,3 +132,35 @@ def _recorded_work(record: Record, runs: RunsFolder) -> Workload:
         read_network_costs(),
         {key: read_spec(runs, key) for key in (subject, *spec.retrain_candidates) if key is not None},
     )
+
+
+def find_gpu(name: str, runs: RunsFolder) -> Machine:
+    """Return the machine that `--gpu` names: by its entry in machines.yaml, or as torch reports it.
+
+    An unlisted GPU is the reference machine, made as much faster or slower as the measurements say. The measurement
+    with the best ratio counts, because the others may have waited for the loader or the host.
+    """
+    listed = name if name in read_machines() else find_machine_name(name)
+    recorded = {} if listed else _list_unlisted_gpus(runs)
+    if name not in recorded:
+        return find_machine(listed or name, "--gpu", unlisted=recorded)
+    reference = find_machine(REFERENCE_MACHINE, "--gpu")
+    gpu = replace(reference, device=name, reported=(name,), memory_gb=recorded[name] or reference.memory_gb)
+    predicted, measured = MachineSpeeds(gpu), measured_speeds(runs, gpu)
+    ratio = max((speed.tflops / predicted.speed(shape).tflops for shape, speed in measured.items()), default=1.0)
+    peaks = {precision: ratio * peak for precision, peak in gpu.peak_tflops.items()}
+    return replace(gpu, peak_tflops=peaks, memory_tb_s=ratio * gpu.memory_tb_s)
+
+
+def _list_unlisted_gpus(runs: RunsFolder) -> dict[str, float]:
+    """Return the memory in GB of each unlisted GPU that a run or a rehearsal has used; 0 if no record has it."""
+    listed = {device for machine in read_machines().values() for device in machine.reported}
+    memory_gb: dict[str, float] = {}
+    for folder in (runs, runs.rehearsed):
+        keys = folder.keys()
+        for key in keys:
+            with suppress(RecordError):  # the plan reports damaged records elsewhere
+                environment = record.environment if (record := folder.read(key)) else {}
+                if isinstance(device := environment.get("device"), str) and device not in listed:
+                    memory_gb[device] = float(environment.get("gpu_memory_gb", memory_gb.get(device, 0)))
+    return memory_gb

@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from harness.core.errors import ConfigError
-from harness.planning.host_time import count_passes
+from harness.planning.cost_model import count_passes
 from harness.planning.plan import PlannedRun, total_device_hours
 
 # In each update, a device waits for the other devices as long as it takes to process SYNC_OVERHEAD_IMAGES images.

@@ -10,9 +10,9 @@ from functools import cache
 from itertools import product
 
 from harness.core.errors import ConfigError
+from harness.planning.cost_model import peak_gpu_bytes
 from harness.planning.gpu_sharing import is_small_run
 from harness.planning.gpus import ClusterGpus
-from harness.planning.memory_model import peak_gpu_bytes
 from harness.planning.plan import Plan, PlannedRun, total_device_hours
 from harness.planning.wall_time import GpuAllocation, wall_hours
 from harness.specs.base import FLOAT16_REMEDY, INFERENCE_BATCH, Spec

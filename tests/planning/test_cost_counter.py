@@ -15,9 +15,14 @@ from harness.core.errors import ConfigError
 from harness.models.encoder import Encoder
 from harness.planning import cost_counter
 from harness.planning.cost_cache import COSTS_FOLDER
-from harness.planning.cost_model import MachineSpeeds, estimate_cost, read_network_costs
-from harness.planning.memory_model import CUDA_OVERHEAD_BYTES, peak_gpu_bytes
-from harness.planning.unlisted_gpus import find_gpu
+from harness.planning.cost_model import (
+    CUDA_OVERHEAD_BYTES,
+    MachineSpeeds,
+    estimate_cost,
+    peak_gpu_bytes,
+    read_network_costs,
+)
+from harness.planning.throughput import find_gpu
 from harness.specs.costs import WorkloadShape
 from harness.specs.imported import ImportedEncoderSpec
 from harness.tracking.runs_folder import RunsFolder

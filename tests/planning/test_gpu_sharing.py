@@ -7,9 +7,8 @@ from dataclasses import replace
 import pytest
 
 from harness.config.expand import expand_table
-from harness.planning.cost_model import MachineSpeeds, Speed
+from harness.planning.cost_model import LAUNCH_S, RESNET18_HOST_S, MachineSpeeds, Speed
 from harness.planning.gpu_sharing import with_gpu_sharing
-from harness.planning.host_time import LAUNCH_S, RESNET18_HOST_S
 from harness.planning.machines import find_machine
 from harness.planning.plan import make_plan
 from harness.tracking.runs_folder import RunsFolder

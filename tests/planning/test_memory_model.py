@@ -15,8 +15,7 @@ from harness.config.expand import expand_table
 from harness.evaluation.logistic_regression import pca
 from harness.evaluation.logistic_regression.solver import fit_regularisation_path
 from harness.models.resnet import Convolution, ResNet, enable_recomputation
-from harness.planning.cost_model import read_network_costs
-from harness.planning.memory_model import CUDA_OVERHEAD_BYTES, peak_gpu_bytes
+from harness.planning.cost_model import CUDA_OVERHEAD_BYTES, peak_gpu_bytes, read_network_costs
 from harness.specs.datasets import DATASETS
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec

@@ -12,9 +12,9 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
+from harness.planning.cost_model import peak_gpu_bytes
 from harness.planning.gpu_sharing import is_small_run
 from harness.planning.gpus import ClusterGpus
-from harness.planning.memory_model import peak_gpu_bytes
 from harness.planning.plan import Plan
 from harness.planning.wall_time import GpuAllocation, wall_hours
 from harness.planning.workers import choose_worker_counts, runs_needing_recomputation
