@@ -30,11 +30,11 @@ def examine_own_methods(plan: Plan, site: Site) -> None:
                 waiting.add(sha256)
     for sha256, spec in first.items():
         if sha256 in waiting and (site.is_local or _has_packages(sha256)):
-            from harness.execution.examination import examine_at_first_use  # noqa: PLC0415  # imports torch
+            from harness.execution.method_check import check_at_first_use  # noqa: PLC0415  # imports torch
 
             file = Path(display_path(METHOD_PATHS[sha256]))
             announce = partial(print_line, f"examining {file.name} with a few updates on noise")
-            examine_at_first_use(spec, file, site.runs, announce)
+            check_at_first_use(spec, file, site.runs, announce)
 
 
 def _has_packages(sha256: str) -> bool:

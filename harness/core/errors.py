@@ -37,7 +37,7 @@ class ConfigError(UserError):
 
 
 class MethodRefusedError(ConfigError):
-    """Raised if a user's method fails its examination, as it would in every further attempt."""
+    """Raised if a user's method fails the method check, as it would in every further attempt."""
 
 
 class DataError(UserError):

@@ -9,7 +9,7 @@ from harness.evaluation.scorer import Scorer
 from harness.evaluation.trivial_baseline import flag_trivial_scores
 from harness.execution.active_run import ActiveRun
 from harness.execution.compile_check import compile_if_verified
-from harness.execution.examination import examine_at_first_use
+from harness.execution.method_check import check_at_first_use
 from harness.execution.watching import Watcher
 from harness.models.resnet import enable_recomputation
 from harness.models.tensor_files import tensors_sha256
@@ -24,7 +24,7 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     watcher = Watcher(run, spec)
     method_file = run.runs.run_folder(run.record.key) / METHOD_COPY_NAME
     if spec.objective.method is not None:
-        examine_at_first_use(spec, method_file, run.runs)
+        check_at_first_use(spec, method_file, run.runs)
     task = Pretraining(spec, run.dataset, run.ranks, run.context.online_classifier, watcher.knn, method_file, run.runs)
     method = task.state.method
     watcher.observe_start(method)

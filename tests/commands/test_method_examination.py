@@ -11,7 +11,7 @@ import torch
 from harness.cli import main
 from harness.commands import encoders, sweep
 from harness.config.sweep_file import sweep_names
-from harness.execution import examination
+from harness.execution import method_check
 from harness.planning.site import read_site
 from harness.tracking.runs_folder import METHOD_CHECKS_FOLDER
 from tests.support.foreign_encoders import PYTHON_ENCODER, write_python_encoder
@@ -72,8 +72,8 @@ def test_a_backbone_gets_small_images_if_it_can(layer: str, sizes: set[int], mon
     source = PYTHON_ENCODER.replace("Sequential(", f"Sequential({layer}, ").replace("= 32", "= 96")
     write_python_encoder(Path("net.py"), source)
     write_module_method(Path())
-    seen, draw = set(), examination.noise_groups
-    monkeypatch.setattr(examination, "noise_groups", lambda sides, *rest: seen.update(sides) or draw(sides, *rest))
+    seen, draw = set(), method_check.noise_groups
+    monkeypatch.setattr(method_check, "noise_groups", lambda sides, *rest: seen.update(sides) or draw(sides, *rest))
     assert main([*SWEEP.split(), "--set", "model.encoder=net.py", "--set", "data.image_size=96"]) == 0
     assert seen == sizes
 

@@ -1,4 +1,4 @@
-"""Check that the examination refuses methods whose results would depend on an interruption, and names the cause."""
+"""Check that the method check refuses methods whose results would depend on an interruption, and names the cause."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pytest
 
 from harness.core.errors import ConfigError, MethodRefusedError
-from harness.execution import examination
+from harness.execution import method_check
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.specs.pretraining import PretrainSpec
@@ -76,16 +76,16 @@ FAULTS = {
         {"loss": "z = self.head(y.detach())"},
         r"no gradient of the loss of Mine reaches `self.backbone.conv1.weight`, .* and \d+ more; look",
     ),
-    "too few images": ({"loss": "z.topk(5, dim=0)"}, r"out of range \(in a trial with 4 images\)"),
+    "too few images": ({"loss": "z.topk(5, dim=0)"}, r"out of range \(in a method check on 4 images\)"),
 }
 
 
-def examine(path: Path, spec: PretrainSpec | None = None, home: Path | None = None) -> None:
-    """Examine the method in a file; with `home`, as a run does."""
+def check(path: Path, spec: PretrainSpec | None = None, home: Path | None = None) -> None:
+    """Check the method in a file; with `home`, as a run does."""
     if home is None:
-        examination.examine_method(spec or own_method_spec(path), path)
+        method_check.check_method(spec or own_method_spec(path), path)
     else:
-        examination.examine_at_first_use(spec or own_method_spec(path), path, RunsFolder(home / "runs"))
+        method_check.check_at_first_use(spec or own_method_spec(path), path, RunsFolder(home / "runs"))
 
 
 @pytest.mark.parametrize("fault", FAULTS)
@@ -93,7 +93,7 @@ def test_faults_are_refused_with_their_cause(fault: str, tmp_path: Path) -> None
     """Check that each way to hide state or to lose a gradient is refused in one sentence that names the culprit."""
     lines, message = FAULTS[fault]
     with pytest.raises(ConfigError, match=message) as refusal:
-        examine(write_module_method(tmp_path, **lines))
+        check(write_module_method(tmp_path, **lines))
     assert "\n" not in str(refusal.value)
 
 
@@ -101,14 +101,14 @@ def test_harmless_habits_pass(tmp_path: Path) -> None:
     """Check that constants, frozen layers, torch's random numbers and values that each update overwrites pass."""
     init = "self.weights = [1.0, torch.rand(())]; self.spare = torch.nn.Linear(2, 2).requires_grad_(False)"
     loss = "self.last = z.detach(); z = torch.nn.functional.dropout(z) * self.weights[1]"
-    examine(write_module_method(tmp_path, init=init, loss=loss), home=tmp_path)
+    check(write_module_method(tmp_path, init=init, loss=loss), home=tmp_path)
     assert len(list((tmp_path / METHOD_CHECKS_FOLDER).glob("*.json"))) == 1
 
 
 @pytest.mark.parametrize("name", EXAMPLE_METHODS)
 def test_the_examples_pass(name: str, tmp_path: Path) -> None:
     """Check that no example is refused, and that the home notes its pass."""
-    examine(EXAMPLE_METHODS[name], example_spec(name), home=tmp_path)
+    check(EXAMPLE_METHODS[name], example_spec(name), home=tmp_path)
     (verdict,) = (tmp_path / METHOD_CHECKS_FOLDER).glob("*.json")
     assert example_spec(name).objective.method.sha256 in verdict.read_text()
 
@@ -118,7 +118,7 @@ def test_schedules_are_as_long_as_those_of_the_run(tmp_path: Path) -> None:
     path = write_module_method(tmp_path, loss="assert self.total == 300 * 312, self.total")
     spec = own_method_spec(path, epochs=300)
     schedule = replace(spec.schedule, update_batch=4096)
-    examine(path, replace(spec, data=replace(spec.data, dataset="imagenet", split="train+valid"), schedule=schedule))
+    check(path, replace(spec, data=replace(spec.data, dataset="imagenet", split="train+valid"), schedule=schedule))
 
 
 def test_a_run_refuses_a_queue_in_a_global(runs: RunsFolder, place: RunContext, tmp_path: Path) -> None:
@@ -134,30 +134,30 @@ def test_a_run_refuses_a_queue_in_a_global(runs: RunsFolder, place: RunContext, 
     assert (record.state, "the global `QUEUE`" in str(record.error)) == ("failed", True)
 
 
-def test_a_method_is_examined_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that other schedules share a verdict, but that an edited or a refused method is examined again."""
-    monkeypatch.setattr(examination, "examine_method", examined := Mock())
+def test_a_method_is_checked_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that other schedules share a verdict, but that an edited or a refused method is checked again."""
+    monkeypatch.setattr(method_check, "check_method", checked := Mock())
     path = tmp_path / "mine.py"
     shutil.copy(EXAMPLE_METHODS["vicreg"], path)
     for epochs in (1, 2):
-        examine(path, own_method_spec(path, epochs=epochs), tmp_path)
-    assert examined.call_count == 1
+        check(path, own_method_spec(path, epochs=epochs), tmp_path)
+    assert checked.call_count == 1
     path.write_text(f"{path.read_text()}# edited\n")
-    examined.side_effect = ConfigError("refused")
+    checked.side_effect = ConfigError("refused")
     for _ in range(2):
         with pytest.raises(ConfigError, match="refused"):
-            examine(path, home=tmp_path)
+            check(path, home=tmp_path)
 
 
 def _refusal_of_a_rank(_rank: int, path: Path) -> str:
     with pytest.raises(ConfigError) as refusal:
-        examine(path, home=path.parent)
+        check(path, home=path.parent)
     return str(refusal.value)
 
 
 @pytest.mark.slow
 def test_all_processes_learn_of_a_refusal(tmp_path: Path) -> None:
-    """Check that the first of two processes examines alone, and that the other does not wait for it for ever."""
+    """Check that the first of two processes checks alone, and that the other does not wait for it for ever."""
     path = tmp_path / "moco.py"
     path.write_text(GLOBAL_QUEUE)
     assert ["the global `QUEUE`" in said for said in run_on_two_ranks(_refusal_of_a_rank, path)] == [True, True]

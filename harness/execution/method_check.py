@@ -1,4 +1,4 @@
-"""Examine a user's method before its first training, in a few updates on noise.
+"""The method check: try a custom method before its first training, in a few updates on noise.
 
 A run key promises one result, however often the run is interrupted and however many processes work on it. A method
 breaks this promise without any error if it keeps something that no checkpoint holds, or if its `loss` changes a
@@ -28,14 +28,14 @@ from harness.tracking.runs_folder import METHOD_CHECKS_FOLDER, RunsFolder
 from harness.training.batch_plan import BatchPlan
 from harness.training.batches import noise_groups
 from harness.training.distributed import CPU, Ranks, broadcast_from_rank0
-from harness.training.hidden_state import digest_tensor, summarize_hidden_state
 from harness.training.precision import parameter_dtype
 from harness.training.pretraining import build_pretraining_state
 from harness.training.random_layers import seed_random_layers
 from harness.training.state import TrainingState
 from harness.training.step import train_step
+from harness.training.unsaved_values import digest_tensor, summarize_unsaved_values
 
-EXAMINED_IMAGES = 4  # in each update
+CHECKED_IMAGES = 4  # in each update
 UPDATES_BEFORE_CHECKPOINT = 2  # one more update follows it
 LEAST_UPDATES_IN_EPOCH = 8  # so that the updates from the middle of a training lie before its end
 SMALL_IMAGE_SIZE = 64  # in pixels; at 224 px, the updates of a ViT would take a minute
@@ -43,13 +43,13 @@ NAMED_AT_MOST = 3  # values or parameters in a message
 STATE_REMEDY = "keep it in a buffer of a `Method` class (`register_buffer`), and change it in `after_update`"
 
 
-def examine_at_first_use(
+def check_at_first_use(
     spec: PretrainSpec, file: Path, runs: RunsFolder, announce: Callable[[], None] = lambda: None
 ) -> None:
-    """Examine a method unless the home says that it has passed; raise ConfigError in all processes if it fails.
+    """Check a method unless the home says that it has passed; raise ConfigError in all processes if it fails.
 
     The verdict is shared by runs that differ only in their seed, schedule, dataset or learning rate. `announce` is
-    called before an examination begins.
+    called before the method check begins.
     """
     facts = {
         "model": to_json_value(spec.model),
@@ -65,7 +65,7 @@ def examine_at_first_use(
         announce()
         try:
             with torch.random.fork_rng(devices=[]):  # the process may be a user's notebook
-                examine_method(spec, file, runs)
+                check_method(spec, file, runs)
         except ConfigError as refusal:
             return refusal
         write_json(verdict, facts)
@@ -75,24 +75,24 @@ def examine_at_first_use(
         raise refusal
 
 
-def examine_method(spec: PretrainSpec, file: Path, runs: RunsFolder | None = None) -> None:
-    """Examine a method on small images, or at the size of the run if its backbone cannot take small ones."""
+def check_method(spec: PretrainSpec, file: Path, runs: RunsFolder | None = None) -> None:
+    """Check a method on small images, or at the size of the run if its backbone cannot take small ones."""
     size = spec.data.image_size
     try:
-        _examine_at_size(spec, min(size, SMALL_IMAGE_SIZE), file, runs)
+        _check_at_size(spec, min(size, SMALL_IMAGE_SIZE), file, runs)
     except MethodRefusedError:
         raise
     except Exception:  # foreign code may reject a size in any way; any other fault is raised again
         if size <= SMALL_IMAGE_SIZE or spec.describe_backbone() is None:
             raise
-        _examine_at_size(spec, size, file, runs)
+        _check_at_size(spec, size, file, runs)
 
 
-def _examine_at_size(spec: PretrainSpec, size: int, file: Path, runs: RunsFolder | None) -> None:
+def _check_at_size(spec: PretrainSpec, size: int, file: Path, runs: RunsFolder | None) -> None:
     """Raise MethodRefusedError if an interruption changes the training, or if a trained parameter gets no gradient."""
     # the schedules keep the run's number of updates, although each update has fewer images
-    images = EXAMINED_IMAGES * max(spec.images // spec.update_batch, LEAST_UPDATES_IN_EPOCH)
-    spec, ranks = _shrink(spec, size), Ranks(BatchPlan(EXAMINED_IMAGES, EXAMINED_IMAGES))
+    images = CHECKED_IMAGES * max(spec.images // spec.update_batch, LEAST_UPDATES_IN_EPOCH)
+    spec, ranks = _shrink(spec, size), Ranks(BatchPlan(CHECKED_IMAGES, CHECKED_IMAGES))
     # each call executes the method's file anew, as a resumed run does
     build = partial(build_pretraining_state, spec, images, DATASETS[spec.data.dataset].classes, ranks, file, runs)
     with _deterministic_algorithms():
@@ -103,17 +103,17 @@ def _examine_at_size(spec: PretrainSpec, size: int, file: Path, runs: RunsFolder
             _update(whole, spec)
         checkpoint = io.BytesIO()
         torch.save(whole.state_dict(), checkpoint)
-        kept = summarize_hidden_state(whole.method, file)
+        kept = summarize_unsaved_values(whole.method, file)
         expected = _update(whole, spec)
         _check_gradients(whole, reached)
 
         resumed = build()
         _load_checkpoint(resumed, checkpoint)
-        lost = _list_differences(kept, summarize_hidden_state(resumed.method, file))
+        lost = _list_differences(kept, summarize_unsaved_values(resumed.method, file))
         differs = _summarize_result(resumed, _update(resumed, spec)) != _summarize_result(whole, expected)
 
     # What each update overwrites is equal again by now. What is not, such as a counter, may take effect much later.
-    lasting = _list_differences(*(summarize_hidden_state(state.method, file) for state in (whole, resumed)))
+    lasting = _list_differences(*(summarize_unsaved_values(state.method, file) for state in (whole, resumed)))
     if causes := lasting or (lost if differs else []):
         effect = "gives other numbers" if differs else "may give other numbers"
         problem = f"{name} {effect} after an interruption, because no checkpoint holds {_join(causes)}"
@@ -129,7 +129,7 @@ def _shrink(spec: PretrainSpec, size: int) -> PretrainSpec:
     return replace(
         spec,
         data=replace(spec.data, image_size=size),
-        schedule=replace(spec.schedule, update_batch=EXAMINED_IMAGES, statistics_batch=EXAMINED_IMAGES),
+        schedule=replace(spec.schedule, update_batch=CHECKED_IMAGES, statistics_batch=CHECKED_IMAGES),
         precision="float64" if spec.precision == "float64" else "float32",
     )
 
@@ -148,7 +148,7 @@ def _deterministic_algorithms() -> Iterator[None]:
 def _draw_views(state: TrainingState, spec: PretrainSpec) -> tuple[Tensor, ...]:
     """Return noise in place of the views of the next update."""
     sizes = [size for _, size in spec.sized_views()]
-    return noise_groups(sizes, 1, EXAMINED_IMAGES, state.step, CPU, parameter_dtype(spec.precision))[0]
+    return noise_groups(sizes, 1, CHECKED_IMAGES, state.step, CPU, parameter_dtype(spec.precision))[0]
 
 
 def _update(state: TrainingState, spec: PretrainSpec) -> Tensor:
@@ -164,7 +164,9 @@ def _say_where() -> Iterator[None]:
     try:
         yield
     except ConfigError as error:
-        raise ConfigError(f"{error.problem} (in a trial with {EXAMINED_IMAGES} images)", error.remedy) from error
+        raise ConfigError(
+            f"{error.problem} (in a method check on {CHECKED_IMAGES} images)", error.remedy
+        ) from error
 
 
 def _check_loss_changes_no_buffer(state: TrainingState, spec: PretrainSpec) -> None:

@@ -20,7 +20,7 @@ from harness.methods.base import Method
 _PRINTED_TYPES = (bool, int, float, complex, str, bytes, itertools.count)  # their `repr` is their whole state
 
 
-def summarize_hidden_state(method: Method, file: Path) -> dict[str, object]:
+def summarize_unsaved_values(method: Method, file: Path) -> dict[str, object]:
     """Return a comparable summary of each value outside the checkpoint, by the words that name it in a message.
 
     The values are the globals of the method's `file`, and the attributes and unsaved buffers of the method's modules.
