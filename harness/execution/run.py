@@ -5,6 +5,7 @@ This module does not import Ray or MLflow, so that it also works on a machine th
 
 from __future__ import annotations
 
+import socket
 import time
 import traceback
 from collections.abc import Callable, Iterator, Sequence
@@ -24,6 +25,7 @@ from harness.execution.evaluate import RUNNERS, run_linear_group
 from harness.execution.local_copies import copy_on_every_node, discard_copy
 from harness.execution.pretrain import pretrain
 from harness.execution.progress_file import read_progress
+from harness.execution.run_log import RunLog, log_path
 from harness.execution.run_observer import never_stop
 from harness.specs.datasets import register_own_datasets
 from harness.specs.pretraining import PretrainSpec
@@ -45,13 +47,27 @@ def execute_run(
 ) -> Record:
     """Execute the run `key` to its end, starting from its last checkpoint if there is one, and return its record.
 
-    Every process that works on the run calls this function, but only the first process writes files. `companions` are
-    the keys of linear evaluations that use the same image features as this run, and are trained together with it if
-    possible.
+    Every process that works on the run calls this function, but only the first process writes files other than the
+    log. `companions` are the keys of linear evaluations that use the same image features as this run, and are trained
+    together with it if possible.
 
     Raises RunBusyError if another process works on the run. Raises Stopped if a stop is requested by `stop_requested`
     or by the file context.stop. A stop does not change the run's record, and the run can be resumed.
     """
+    log = RunLog(log_path(RunsFolder(Path(context.runs)), key), world_and_rank()[1])
+    with log.copy_output():
+        try:
+            return _start_and_execute(key, context, companions, stop_requested, log)
+        except (RunBusyError, Stopped):
+            raise
+        except Exception:
+            log.write(traceback.format_exc())
+            raise
+
+
+def _start_and_execute(
+    key: str, context: RunContext, companions: Sequence[str], stop_requested: Callable[[], bool], log: RunLog
+) -> Record:
     torch.set_num_threads(context.threads)
     reset_checksum_cache()
     compiled_colours.cache_clear()
@@ -69,6 +85,8 @@ def execute_run(
             started = start_companion(first, companion, stop_requested)
             if started is not None:
                 group.append(started)
+                log.paths.append(log_path(runs, companion))
+        log.write(f"--- attempt begun at {time.strftime('%Y-%m-%d %H:%M:%S %Z')} on {socket.gethostname()}\n")
         return _execute_group(group, context)
     except DamagedDatasetError as error:
         discard_copy(error.path, context)
@@ -97,7 +115,7 @@ def _execute_group(group: Sequence[ActiveRun], context: RunContext) -> Record:
         full = is_disk_full(error)
         for run in group:
             if run.attempt is not None and run.record.key not in ended:
-                _record_failure(run.attempt, _disk_full_error(run.runs) if full else error, traceback.format_exc())
+                _record_failure(run.attempt, _disk_full_error(run.runs) if full else error)
         raise
     return ended[group[0].record.key]
 
@@ -136,7 +154,6 @@ def _final_records(group: Sequence[ActiveRun], context: RunContext) -> Iterator[
         yield first, first.diverged_record(divergence)
 
 
-def _record_failure(attempt: Attempt, error: Exception, trace: str) -> None:
+def _record_failure(attempt: Attempt, error: Exception) -> None:
     with suppress(OSError):  # if the disk is full, the record cannot be written, but the caller still gets the error
-        (attempt.folder / "traceback.txt").write_text(trace, encoding="utf-8")
         attempt.end(attempt.record.with_end("failed", time.time(), error=f"{type(error).__name__}: {error}"))

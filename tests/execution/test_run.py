@@ -25,6 +25,7 @@ from harness.evaluation.selection import selection_metric
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
 from harness.execution.run import execute_run
+from harness.execution.run_log import log_path
 from harness.models.heads import build_classifier, build_resnet
 from harness.specs.choice import ChoiceSpec
 from harness.specs.finetune import FinetuneSpec
@@ -213,9 +214,7 @@ def test_an_error_is_recorded_and_raised(runs: RunsFolder, place: RunContext, ti
     assert record.state == "failed"
     assert str(record.error).startswith("DataError: digits has not been prepared")
     assert record.ended_unix_s is not None
-    assert "in open_dataset" in (runs.attempt_folder(key) / "traceback.txt").read_text(), (
-        "the traceback must name the place of the error"
-    )
+    assert "in open_dataset" in log_path(runs, key).read_text(), "the traceback must name the place of the error"
 
 
 def test_a_batch_that_the_ranks_cannot_share(

@@ -22,6 +22,7 @@ from harness.evaluation.seal import Seal, Selection
 from harness.execution import active_run, evaluate, run_observer
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
+from harness.execution.run_log import log_path
 from harness.models.resnet import ResNet
 from harness.planning.machines import find_machine
 from harness.planning.throughput import device_seconds
@@ -356,7 +357,7 @@ def test_an_error_in_the_shared_pass_is_recorded_for_all(
         record = runs.read(key)
         assert record is not None
         assert (record.state, record.error) == ("failed", "FileNotFoundError: no encoder")
-        assert "load_encoder" in (runs.attempt_folder(key) / "traceback.txt").read_text()
+        assert "load_encoder" in log_path(runs, key).read_text()
     execute_run(keys[0], place, keys[1:])
     assert [getattr(runs.read(key), "state", None) for key in keys] == ["done", "done"]
 

@@ -17,6 +17,7 @@ import torch.multiprocessing
 from harness.evaluation.linear import LinearEvaluation
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
+from harness.execution.run_log import log_path
 from harness.execution.standalone import train_spec_file
 from harness.planning.plan import read_status
 from harness.specs.linear import LinearSpec
@@ -88,7 +89,7 @@ def test_a_stop_file_ends_a_run(runs: RunsFolder, place: RunContext, tiny: Tiny,
     assert end.value.step == 1
     assert checkpoints(runs.attempt_folder(key)) == ["checkpoint-000000001.pt"]
     assert read_status(runs, key, tiny[0]) == "interrupted"
-    assert not (runs.attempt_folder(key) / "traceback.txt").exists()
+    assert "Traceback" not in log_path(runs, key).read_text()
     stop.unlink()
     record = execute_run(key, replace(place, stop=str(stop)))
     other = RunsFolder(tmp_path / "undisturbed")
