@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import errno
 
+GLOO_ERROR_MARKER = "gloo/transport/"  # text by which gloo's errors about broken connections are recognised
+
 
 class UserError(Exception):
     """An error that the user can fix. The command line prints the error as one sentence and exits with code 2.
@@ -36,8 +38,19 @@ class ConfigError(UserError):
     """Raised if a command, a file in experiments/ or tables/, or a setting is invalid."""
 
 
-class MethodRefusedError(ConfigError):
-    """Raised if a user's method fails the method check, as it would in every further attempt."""
+class CustomCodeError(ConfigError):
+    """Raised for a mistake in a user's code. Every attempt would repeat it, so the run is not retried."""
+
+
+def classify_custom_error(error: BaseException) -> type[ConfigError]:
+    """Return the type for an error that passed through a user's code; disk, GPU or network may be the real cause."""
+    markers = (GLOO_ERROR_MARKER, "CUDA error", "cuDNN error", "NCCL", "can't allocate memory")
+    may_pass = isinstance(error, OSError | MemoryError) or any(marker in str(error) for marker in markers)
+    return ConfigError if may_pass else CustomCodeError
+
+
+class MethodRefusedError(CustomCodeError):
+    """Raised if a user's method fails the method check."""
 
 
 class DataError(UserError):

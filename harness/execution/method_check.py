@@ -164,7 +164,7 @@ def _say_where() -> Iterator[None]:
     try:
         yield
     except ConfigError as error:
-        raise ConfigError(f"{error.problem} (in a method check on {CHECKED_IMAGES} images)", error.remedy) from error
+        raise type(error)(f"{error.problem} (in a method check on {CHECKED_IMAGES} images)", error.remedy) from error
 
 
 def _check_loss_changes_no_buffer(state: TrainingState, spec: PretrainSpec) -> None:

@@ -21,7 +21,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
-from harness.core.errors import ConfigError, UserError, first_line
+from harness.core.errors import ConfigError, UserError, classify_custom_error, first_line
 from harness.interop.conventions import Renormalisation
 from harness.interop.model_folders import require_transformers
 from harness.models.encoder import Encoder
@@ -145,4 +145,5 @@ def errors_of_network(path: object, remedy: str | None = None) -> Iterator[None]
     except (Exception, SystemExit) as error:  # a library may raise any type of error, and a script may end itself
         lines = [frame.lineno for frame in traceback.extract_tb(error.__traceback__) if frame.filename == str(path)]
         where = f"{path}:{lines[-1]}" if lines else path
-        raise ConfigError(f"{where}: {type(error).__name__}: {first_line(error)[:300]}", remedy) from error
+        problem = f"{where}: {type(error).__name__}: {first_line(error)[:300]}"
+        raise classify_custom_error(error)(problem, remedy) from error

@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 
 from harness.config.method_file import check_required_packages, read_method_copy
-from harness.core.errors import ConfigError, UserError, first_line
+from harness.core.errors import CustomCodeError, UserError, classify_custom_error, first_line
 from harness.methods.ablations import Ablation
 from harness.methods.base import Method, Outputs
 from harness.models.encoder import Encoder
@@ -41,13 +41,13 @@ def build_own_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Method
         elif issubclass(defined, Method):
             method = _with_checks(defined, path)(spec, encoder, **spec.objective.settings)
         else:
-            raise ConfigError(f"{path}: {identity.name} must be a subclass of harness.methods.Method")
+            raise CustomCodeError(f"{path}: {identity.name} must be a subclass of harness.methods.Method")
     if not any(isinstance(part, Encoder) for part in method.modules()):
-        raise ConfigError(f"{path}: {identity.name} holds no encoder", "keep it with `self.encoder = encoder`")
+        raise CustomCodeError(f"{path}: {identity.name} holds no encoder", "keep it with `self.encoder = encoder`")
     for name in _SET_BY_THE_TRAINING:  # a setting that is kept under such a name would be lost without an error
         if repr(getattr(method, name)) != repr(getattr(Method(), name)):
             problem = f"{path}: {identity.name} sets `self.{name}`, which the training overwrites"
-            raise ConfigError(problem, "choose another name")
+            raise CustomCodeError(problem, "choose another name")
     adopt_batch_norms(method, identity.name)  # those in its heads, too, must share their statistics between processes
     method.name, method.declared_range = identity.name, range_limits(identity.loss_range)
     return method
@@ -83,13 +83,13 @@ class CheckedMethod(Method):
         if "representations" not in outputs:
             if not encoded:
                 remedy = "return its features for the first view beside the loss, as {'representations': features}"
-                raise ConfigError(f"{self.method_file}: the loss does not call the encoder", remedy)
+                raise CustomCodeError(f"{self.method_file}: the loss does not call the encoder", remedy)
             outputs["representations"] = encoded[0][:images].to(views[0].dtype)
         outputs.setdefault("projections", outputs["representations"])
         for name in ("representations", "projections"):
             if outputs[name].ndim != 2 or len(outputs[name]) != images:
                 problem = f"must have a row for each of the {images} images, not the shape {tuple(outputs[name].shape)}"
-                raise ConfigError(f"{self.method_file}: '{name}' {problem}")
+                raise CustomCodeError(f"{self.method_file}: '{name}' {problem}")
         return loss, outputs
 
     def after_update(self, step: int, total: int) -> None:
@@ -107,7 +107,7 @@ class CheckedMethod(Method):
 
 
 class LossFunction(Ablation):
-    """The short form of an own method: BYOL's networks with a user's function as their loss."""
+    """The short form of a custom method: BYOL's networks with a user's function as their loss."""
 
     def __init__(self, spec: PretrainSpec, encoder: Encoder, function: Any, path: Path) -> None:
         super().__init__(spec, encoder)
@@ -133,18 +133,18 @@ class LossFunction(Ablation):
 
 
 def _split_result(result: object, device: torch.device, path: Path) -> tuple[Tensor, Outputs]:
-    """Return the loss and the named tensors that a user's code has returned; raise ConfigError for anything else."""
+    """Return the loss and the named tensors that a user's code returned; raise CustomCodeError for anything else."""
     loss, named = result if isinstance(result, tuple) and len(result) == 2 else (result, {})
     if not (isinstance(loss, Tensor) and loss.ndim == 0 and loss.device == device and loss.requires_grad):
         returned = type(loss).__name__
         if isinstance(loss, Tensor):
             gradient = "a" if loss.requires_grad else "no"
             returned = f"a tensor of shape {tuple(loss.shape)} on {loss.device} with {gradient} gradient"
-        raise ConfigError(f"{path}: the loss must be a scalar on {device} with a gradient, not {returned}")
+        raise CustomCodeError(f"{path}: the loss must be a scalar on {device} with a gradient, not {returned}")
     if not isinstance(named, dict) or not all(
         isinstance(name, str) and name.isidentifier() and isinstance(tensor, Tensor) for name, tensor in named.items()
     ):
-        raise ConfigError(f"{path}: beside the loss, return only tensors by name, such as {{'my_term': term}}")
+        raise CustomCodeError(f"{path}: beside the loss, return only tensors by name, such as {{'my_term': term}}")
     return loss, named
 
 
@@ -161,4 +161,4 @@ def _own_errors(path: Path) -> Iterator[None]:
             raise
         lines = ", ".join(f"line {frame.lineno} ({frame.line})" for frame in frames)
         parts = (str(path), lines, type(error).__name__, first_line(error))
-        raise ConfigError(": ".join(filter(None, parts))) from error
+        raise classify_custom_error(error)(": ".join(filter(None, parts))) from error

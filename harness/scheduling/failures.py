@@ -7,8 +7,9 @@ from collections.abc import Mapping
 from ray.exceptions import RayError, RayTaskError
 from ray.train.v2._internal.exceptions import RayTrainError
 
+from harness.core.errors import GLOO_ERROR_MARKER
+
 PROCESS_DIED_MESSAGE = "its process died: killed, crashed, or out of memory"
-GLOO_ERROR_MARKER = "gloo/transport/"  # text by which gloo's errors about broken connections are recognised
 
 
 class WorkerLostError(RuntimeError):

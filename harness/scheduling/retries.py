@@ -14,7 +14,7 @@ from typing import Any
 from ray import cloudpickle
 from ray.tune import Callback
 
-from harness.core.errors import MethodRefusedError
+from harness.core.errors import CustomCodeError
 from harness.scheduling.failures import (
     PlacementError,
     UnsuitableNodeError,
@@ -59,7 +59,7 @@ class RetryCounter:
         self._failed_attempts: Counter[str] = Counter()
         self._checkpoints: dict[str, str] = {}
         self._reasons: dict[str, str] = {}
-        self._refused: set[str] = set()
+        self._mistaken: set[str] = set()
 
     def record_failure(self, key: str, error: BaseException) -> None:
         """Record that an attempt to execute the run `key` has ended with this error."""
@@ -74,8 +74,8 @@ class RetryCounter:
         self._checkpoints[key] = checkpoint
         (self._lost_workers if lost else self._errors)[key] += 1
         self._failed_attempts[key] += 1
-        if isinstance(cause, MethodRefusedError):
-            self._refused.add(key)
+        if isinstance(cause, CustomCodeError):
+            self._mistaken.add(key)
         self._reasons[key] = reason = (
             str(cause) if isinstance(cause, WorkerLostError) else self._describe_failure(key, cause, lost)
         )
@@ -90,8 +90,8 @@ class RetryCounter:
             file.write(json.dumps(line) + "\n")
 
     def is_exhausted(self, key: str) -> bool:
-        """Return whether the run has used up its retries; a run whose method was refused has none."""
-        if key in self._refused:
+        """Return whether the run has used up its retries; a run with a mistake in a user's code has none."""
+        if key in self._mistaken:
             return True
         error_retries, lost_retries = (0, 1) if self._rehearsal else (ERROR_RETRIES, LOST_WORKER_RETRIES)
         return self._errors[key] > error_retries or self._lost_workers[key] > lost_retries

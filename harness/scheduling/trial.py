@@ -16,8 +16,9 @@ from ray import tune
 from ray.train.v2._internal.exceptions import WorkerGroupStartupTimeoutError
 from ray.train.v2.api.exceptions import TrainingFailedError
 
+from harness.core.breakpoints import refuse_breakpoints
 from harness.core.devices import require_gpu
-from harness.core.errors import MethodRefusedError
+from harness.core.errors import CustomCodeError
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.scheduling.demand import ResourceDemand
@@ -92,7 +93,8 @@ def _run_single_worker(config: dict[str, Any], context: RunContext, demand: Reso
 def _attempt_run(config: dict[str, Any], context: RunContext) -> str:
     """Execute the run and return its final state, STOPPED, or RUNNING_ELSEWHERE if another process has it."""
     try:
-        return execute_run(config["key"], context, config["companions"]).state
+        with refuse_breakpoints():
+            return execute_run(config["key"], context, config["companions"]).state
     except RunBusyError:
         return RUNNING_ELSEWHERE
     except Stopped:
@@ -135,7 +137,7 @@ def _interpret_train_failure(error: TrainingFailedError, key: str, context: RunC
             return STOPPED
         if isinstance(failure, RunBusyError):
             return RUNNING_ELSEWHERE
-        if isinstance(failure, PlacementError | MethodRefusedError):
+        if isinstance(failure, PlacementError | CustomCodeError):
             raise failure
         if isinstance(failure, WorkerGroupStartupTimeoutError):
             raise PlacementError("there are not enough free CPUs and GPUs for its workers") from None
@@ -155,4 +157,5 @@ def _train_worker(config: dict[str, Any]) -> str:
     if config["demand"]["gpu"]:
         require_gpu("cuda")  # Ray Train names the CPU as the device if torch cannot use the GPU
     context = replace(RunContext(**config["context"]), device=str(ray.train.torch.get_device()))
-    return execute_run(config["key"], _bind_to_node(context), config["companions"]).state
+    with refuse_breakpoints():
+        return execute_run(config["key"], _bind_to_node(context), config["companions"]).state

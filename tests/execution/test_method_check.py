@@ -9,7 +9,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.core.errors import ConfigError, MethodRefusedError
+from harness.core.errors import ConfigError, CustomCodeError, MethodRefusedError
 from harness.execution import method_check
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
@@ -161,3 +161,19 @@ def test_all_processes_learn_of_a_refusal(tmp_path: Path) -> None:
     path = tmp_path / "moco.py"
     path.write_text(GLOBAL_QUEUE)
     assert ["the global `QUEUE`" in said for said in run_on_two_ranks(_refusal_of_a_rank, path)] == [True, True]
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("z @ torch.ones(5)", CustomCodeError),
+        ("return z", CustomCodeError),
+        ("raise OSError(116, 'Stale file handle')", ConfigError),
+        ("raise RuntimeError('[gloo/transport/tcp/pair.cc:534] Connection closed by peer')", ConfigError),
+        ("raise RuntimeError('CUDA error: uncorrectable ECC error encountered')", ConfigError),
+    ],
+)
+def test_a_method_is_not_blamed_for_its_machine(line: str, expected: type[ConfigError], tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match="in a method check on 4 images") as error:
+        check(write_module_method(tmp_path, loss=line))
+    assert error.type is expected

@@ -14,7 +14,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.core.errors import MethodRefusedError
+from harness.core.errors import CustomCodeError, MethodRefusedError
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.attempt import Attempt
@@ -55,10 +55,11 @@ def test_own_errors_and_losses_are_counted_separately(runs: RunsFolder, begun: s
     assert "ValueError: a batch of 3 (attempt 13;" in tried.failure_reason(begun)
 
 
-def test_a_refused_method_is_not_retried(runs: RunsFolder, begun: str) -> None:
-    """Check that a refusal, which every attempt would repeat, ends the run at once."""
+@pytest.mark.parametrize("mistake", [CustomCodeError, MethodRefusedError])
+def test_a_mistake_in_a_method_is_not_retried(runs: RunsFolder, begun: str, mistake: type[CustomCodeError]) -> None:
+    """Check that a mistake, which every attempt would repeat, ends the run at once."""
     tried = RetryCounter(runs)
-    tried.record_failure(begun, cloudpickle.loads(cloudpickle.dumps(raised(MethodRefusedError("a global", "move it")))))
+    tried.record_failure(begun, cloudpickle.loads(cloudpickle.dumps(raised(mistake("a global", "move it")))))
     assert tried.is_exhausted(begun)
 
 

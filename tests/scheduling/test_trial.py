@@ -16,7 +16,7 @@ from ray.exceptions import ActorDiedError
 from ray.train.v2._internal.exceptions import WorkerGroupStartupTimeoutError, WorkerHealthCheckFailedError
 from ray.train.v2.api.exceptions import ControllerError, TrainingFailedError, WorkerGroupError
 
-from harness.core.errors import ConfigError, MethodRefusedError
+from harness.core.errors import ConfigError, CustomCodeError, MethodRefusedError
 from harness.execution.context import RunContext
 from harness.scheduling import trial
 from harness.scheduling.demand import ResourceDemand
@@ -159,7 +159,8 @@ DEAD = WorkerHealthCheckFailedError("gone", ActorDiedError())
         (WorkerGroupError("", {0: GLOO, 1: DEAD}), WorkerLostError),
         (ControllerError(WorkerGroupStartupTimeoutError(8)), PlacementError),
         (WorkerGroupError("", {0: GLOO, 1: ValueError("a batch of 3")}), TrainingFailedError),
-        (WorkerGroupError("", {0: GLOO, 1: MethodRefusedError("hidden state")}), MethodRefusedError),
+        (WorkerGroupError("", {0: GLOO, 1: MethodRefusedError("a global")}), MethodRefusedError),
+        (WorkerGroupError("", {0: GLOO, 1: CustomCodeError("a wrong shape")}), CustomCodeError),
     ],
 )
 def test_how_errors_of_ranks_are_interpreted(
@@ -208,3 +209,14 @@ def test_a_trial_leaves_an_unsuitable_node(monkeypatch: pytest.MonkeyPatch, tmp_
     (tmp_path / "stop-a1").touch()
     with pytest.raises(PlacementError, match="will soon be shut down"):
         trial.run_trial(config(ResourceDemand(workers=1, cpus=1, gpu=0.0)), place, "scratch")
+
+
+@pytest.mark.parametrize("line", ["breakpoint()", "import pdb; pdb.set_trace()"])
+def test_a_breakpoint_fails_at_once(line: str, place: RunContext, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(trial, "execute_run", lambda *_: exec(compile(line, "mine.py", "exec")))
+    monkeypatch.setattr("ray.train.torch.get_device", lambda: "cpu")
+    sentence = r"^mine.py: line 1 has a breakpoint, .*; add --debug"
+    with pytest.raises(CustomCodeError, match=sentence):
+        trial.run_trial(config(CORES), place, "")
+    with pytest.raises(CustomCodeError, match=sentence):
+        trial._train_worker(config(CORES) | {"context": asdict(place)})

@@ -1,0 +1,25 @@
+"""Turn a breakpoint into an error where nobody could answer the debugger."""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Iterator
+from contextlib import contextmanager
+from unittest.mock import patch
+
+from harness.core.errors import CustomCodeError
+
+
+@contextmanager
+def refuse_breakpoints() -> Iterator[None]:
+    """Let `breakpoint()` and `pdb.set_trace()` raise CustomCodeError, instead of waiting for input for ever."""
+    with patch("sys.breakpointhook", _refuse), patch("pdb.set_trace", _refuse):
+        yield
+
+
+def _refuse(*_arguments: object, **_options: object) -> None:
+    caller = traceback.extract_stack(limit=2)[0]
+    raise CustomCodeError(
+        f"{caller.filename}: line {caller.lineno} has a breakpoint, but the workers of Ray have no terminal",
+        "add --debug to run without Ray, or remove the breakpoint",
+    )
