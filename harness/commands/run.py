@@ -32,7 +32,7 @@ from harness.tracking.record import Record, RecordError
 from harness.tracking.retire import retire_run
 
 if TYPE_CHECKING:
-    from harness.scheduling.driver import DriverOutcome
+    from harness.scheduling.driver_base import DriverOutcome
 
 
 def add_arguments(parser: ArgumentParser) -> None:

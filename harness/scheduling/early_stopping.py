@@ -12,9 +12,7 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any
-
-from ray.tune.schedulers import AsyncHyperBandScheduler, FIFOScheduler, MedianStoppingRule, TrialScheduler
+from typing import TYPE_CHECKING, Any
 
 from harness.config.expand import expand_table
 from harness.config.search_space import RUNG_FRACTIONS, SearchConfig, find_rung_accuracies, list_rung_updates
@@ -34,6 +32,9 @@ from harness.scheduling.search_algorithms import read_accuracies
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.record import RecordError
 from harness.tracking.runs_folder import STOPPED_EARLY_FILE, RunsFolder
+
+if TYPE_CHECKING:  # a plan without a search needs no Ray
+    from ray.tune.schedulers import TrialScheduler
 
 REDUCTION_FACTOR = 4  # with ASHA, the best of this many trainings continues at each rung, as by default in Ray Tune
 SAVE_INTERVAL_S = 10.0  # how often the elapsed time of a search is saved
@@ -57,6 +58,8 @@ class _Training:
 
 def make_tune_scheduler(search: SearchConfig) -> TrialScheduler:
     """Return the Tune scheduler of a search; for this scheduler, rung r is at the time REDUCTION_FACTOR ** r."""
+    from ray.tune.schedulers import AsyncHyperBandScheduler, FIFOScheduler, MedianStoppingRule  # noqa: PLC0415
+
     options: dict[str, Any] = {"time_attr": "time", "metric": "accuracy", "mode": "max", "grace_period": 1}
     if search.scheduler == "asha":
         return AsyncHyperBandScheduler(
@@ -182,7 +185,7 @@ class EarlyStopper:
         key, (update, accuracy) = training.trial_id, training.reached[rung]
         self._judged[rung] += 1
         result = {"time": REDUCTION_FACTOR**rung, "accuracy": accuracy}
-        if self._scheduler.on_trial_result(None, training, result) != TrialScheduler.STOP:
+        if self._scheduler.on_trial_result(None, training, result) != self._scheduler.STOP:
             training.passed += 1
         elif training.run is not None and key in self._stoppable:
             score = f"{self._search.metric} {accuracy:.1f}"

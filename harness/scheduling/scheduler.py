@@ -1,4 +1,4 @@
-"""Pass runs to Ray Tune; a run is passed on when all runs on which it depends have ended."""
+"""Decide which run starts next, under Ray Tune or in this process."""
 
 from __future__ import annotations
 
@@ -7,21 +7,17 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
-from ray.tune import PlacementGroupFactory
-from ray.tune.schedulers import FIFOScheduler
-from ray.tune.search import Searcher
-
 from harness.planning.plan import PlannedRun, RunStatus
 from harness.scheduling.capacity import ClusterCapacity, NodeResources, WorkerSlot
 from harness.scheduling.demand import ResourceDemand, describe_demand
-from harness.scheduling.nodes import node_label_selector
-from harness.scheduling.retries import RetryCounter
 from harness.specs.base import subject_key
 from harness.tracking.record import FINISHED_STATES
 
 if TYPE_CHECKING:  # the processes of runs import this module too, and need nothing about searches
     from harness.scheduling.early_stopping import EarlyStopper
+    from harness.scheduling.retries import RetryCounter
 
+FINISHED = "FINISHED"  # Ray Tune's word for the answer that there are no more runs
 RUNNING_ELSEWHERE = "elsewhere"  # the result of an attempt if another driver is working on the run
 STOPPED = "stopped"  # the result of an attempt that was asked to stop
 STATUS_POLL_INTERVAL_S = 2.0
@@ -29,14 +25,12 @@ RUNS_PER_POLL = 20  # how many runs of other drivers are read from shared storag
 NODE_POLL_INTERVAL_S = 5.0
 # the possible states of an unfinished run on which no process works
 IDLE_STATUSES: tuple[RunStatus, ...] = ("interrupted", "outdated", "missing")
-COORDINATOR_BUNDLE = {"memory": 2.0**20}  # a process that only starts the workers of a run reserves no CPU
 
 
-class Scheduler(Searcher):
-    """Suggests each missing run of a plan to Ray Tune once all runs on which it depends have ended.
+class Scheduler:
+    """Suggests each missing run of a plan once all runs on which it depends have ended.
 
-    Tune treats this class as a search algorithm, but all runs are known in advance, so nothing is searched. What Tune
-    calls a trial is one attempt to execute a run.
+    As in Ray Tune, a trial is one attempt to execute a run.
 
     Runs start in the order of the plan. A run is suggested when the cluster has enough free resources for it, and when
     all runs that were suggested earlier and need different resources have started. If small runs could overtake a large
@@ -55,12 +49,13 @@ class Scheduler(Searcher):
         read_status: Callable[[PlannedRun], RunStatus],
         demands: Mapping[str, ResourceDemand],
         usable_nodes: Callable[[], Mapping[str, NodeResources]],
-        retries: RetryCounter,
+        retries: RetryCounter | None,
         say: Callable[[str], None],
     ) -> None:
         """Prepare to start the runs in `missing`; `read_status` reads the state of a run from disk.
 
-        The attribute `begun` contains the keys of all runs that were passed to Tune so far.
+        The attribute `begun` contains the keys of all runs that were suggested so far. `on_result` is called when
+        a run has given a number while others remain. A caller without `retries` reports an error as the state `failed`.
 
         `demands` maps the key of each run to the resources that the run needs. `usable_nodes` returns the nodes that
         are alive. When the driver starts, the nodes that are alive must be large enough for every run.
@@ -68,7 +63,6 @@ class Scheduler(Searcher):
         The objects in the attribute `early_stoppers` pause and stop the trainings of searches. The attribute `dropped`
         contains the keys of the trainings that they have stopped, and of their evaluations.
         """
-        super().__init__(metric=None, mode=None)
         self._read_status, self._usable_nodes, self._retries, self._say = read_status, usable_nodes, retries, say
         self._demands, self._capacity = demands, ClusterCapacity(usable_nodes())
         self._unplaceable: set[ResourceDemand] = set()
@@ -86,12 +80,16 @@ class Scheduler(Searcher):
         self._closed = False
         self.begun: set[str] = set()
         self.early_stoppers: Sequence[EarlyStopper] = ()
+        self.on_result: Callable[[], None] = lambda: None
         self.dropped: set[str] = set()
         self.failed: list[PlannedRun] = []
         self.skipped: list[PlannedRun] = []
 
+    def __getstate__(self) -> None:
+        """Save nothing, because `on_result` holds a thread. Tune pickles its arguments, but nobody loads them."""
+
     def close(self) -> None:
-        """Suggest no more runs to Ray Tune."""
+        """Suggest no more runs."""
         self._closed = True
 
     @property
@@ -105,7 +103,7 @@ class Scheduler(Searcher):
         Return FINISHED if there are no more runs, or if the scheduler is closed.
         """
         if self._closed:
-            return None if self._running else Searcher.FINISHED
+            return None if self._running else FINISHED
         self._poll_nodes()
         self._poll_watched_runs()
         self._drop_stopped_trainings()
@@ -119,7 +117,7 @@ class Scheduler(Searcher):
             return None
         self.skipped += self._waiting  # these runs cannot start, because a run on which they depend has failed
         self._waiting = []
-        return Searcher.FINISHED
+        return FINISHED
 
     def _drop_stopped_trainings(self) -> None:
         """Do not continue the trainings that searches have stopped, and do not evaluate them."""
@@ -218,6 +216,14 @@ class Scheduler(Searcher):
         self._finished.add(run.key)
         if state == "diverged":  # after a diverged pretraining, there is no encoder to evaluate
             self._drop_evaluations(run.key)
+        if not self.is_complete and self._gives_number(run):
+            self.on_result()
+
+    def _gives_number(self, run: PlannedRun) -> bool:
+        """Return whether a table may show the result of a run that has just finished, without a further run."""
+        if run.spec.is_candidate:
+            return False
+        return run.spec.is_scored or not any(run.key in other.spec.needs for other in self._waiting)
 
     def _drop_evaluations(self, key: str) -> set[str]:
         """Do not start the runs that evaluate the encoder of a run; return their keys."""
@@ -241,36 +247,10 @@ class Scheduler(Searcher):
             self._watched_runs.append((run, retry_on))
         elif state not in retry_on:
             self._finish(run, state)
-        elif self._retries.is_exhausted(run.key):
+        elif self._retries and self._retries.is_exhausted(run.key):
             self._retries.give_up(run.key)
             self._finish(run, "failed")
         else:
             for stopper in self.early_stoppers:
                 stopper.on_run_return(run.key, ended=False)
             self._waiting.insert(0, run)
-
-    def save(self, checkpoint_path: str) -> None:
-        """Do nothing, because a new driver reads the state of all runs from their records."""
-
-    def restore(self, checkpoint_path: str) -> None:
-        """Do nothing, because `save` stores nothing."""
-
-
-class InOrderTrialScheduler(FIFOScheduler):
-    """Starts trials in the order in which they were suggested.
-
-    When a trial finishes, Tune's own FIFO scheduler gives its process to the oldest trial that has not begun. Tune then
-    ends the new process that it was starting for this oldest trial. The same happens with every following trial. A
-    large plan would therefore need a new process for every run, and most would be ended while they still import torch.
-    """
-
-    def choose_trial_to_run(self, tune_controller: Any) -> None:
-        """Return None, so that Tune starts the new trials itself, in the processes of finished trials if possible."""
-
-
-def trial_resources(config: dict[str, Any], stop_file: str = "") -> PlacementGroupFactory:
-    """Return the resources that Tune reserves for a trial, on a node that the driver has not excluded."""
-    demand = ResourceDemand(**config["demand"])
-    bundle = COORDINATOR_BUNDLE if demand.workers > 1 else {"CPU": demand.cpus, "GPU": demand.gpu}
-    selector = node_label_selector(stop_file)
-    return PlacementGroupFactory([bundle], bundle_label_selector=[selector] if selector else None)

@@ -23,7 +23,7 @@ from harness.execution.run import execute_run
 from harness.planning.machines import find_machine
 from harness.planning.plan import Plan
 from harness.planning.site import Site, read_site
-from harness.scheduling.driver import DriverOutcome, find_labelled_datasets
+from harness.scheduling.driver_base import DriverOutcome, find_labelled_datasets
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record

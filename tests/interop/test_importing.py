@@ -32,7 +32,7 @@ from harness.planning.site import Site
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect_results
-from harness.scheduling.driver import check_imported_encoders
+from harness.scheduling.driver_base import check_imported_encoders
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.linear import LinearSpec

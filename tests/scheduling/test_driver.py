@@ -24,13 +24,14 @@ from harness.tracking.lease import read_lease
 from harness.tracking.runs_folder import RunsFolder, last_attempt_folder
 
 pytest.importorskip("ray.tune")
-from ray import tune
+from ray import cloudpickle, tune
 from ray.tune.experiment import Trial
 from ray.tune.search import Searcher
 
 from harness.execution.context import RunContext
-from harness.scheduling import driver, ray_cluster, retries, watchdog
-from harness.scheduling.driver import DriverOutcome, execute_plan
+from harness.scheduling import driver, driver_base, ray_cluster, retries, watchdog
+from harness.scheduling.driver import execute_plan
+from harness.scheduling.driver_base import DriverOutcome
 from harness.scheduling.scheduler import Scheduler
 from harness.tracking.attempt import Attempt, begin_attempt
 from harness.tracking.record import Record
@@ -62,9 +63,11 @@ def test_an_unreadable_status_is_read_again_later(
     runs: RunsFolder, planned: Callable[..., Plan], two_cells: ExpandedTable, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a run whose status cannot be read counts as running and is checked again later."""
-    monkeypatch.setattr(driver, "read_status", Mock(side_effect=[OSError(errno.ESTALE, "Stale file handle"), "done"]))
+    monkeypatch.setattr(
+        driver_base, "read_status", Mock(side_effect=[OSError(errno.ESTALE, "Stale file handle"), "done"])
+    )
     run = planned(two_cells).runs[0]
-    assert [driver._poll_status(runs, run) for _ in range(2)] == ["running", "done"]
+    assert [driver_base.poll_status(runs, run) for _ in range(2)] == ["running", "done"]
 
 
 @pytest.fixture
@@ -77,7 +80,7 @@ def driven(
     monkeypatch.setattr("harness.scheduling.nodes.alive_nodes", lambda: nodes)
     monkeypatch.setattr("harness.scheduling.nodes.draining_nodes", set)
     monkeypatch.setattr(driver, "head_liveness_check", lambda: lambda: True)
-    monkeypatch.setattr(driver, "read_status", Mock(side_effect=OSError(errno.ESTALE, "Stale file handle")))
+    monkeypatch.setattr(driver_base, "read_status", Mock(side_effect=OSError(errno.ESTALE, "Stale file handle")))
 
     def drive(tune: Callable[[Scheduler], None]) -> DriverOutcome:
         monkeypatch.setattr(driver, "_run_tuner", lambda scheduler, *_: tune(scheduler))
@@ -88,6 +91,7 @@ def driven(
 
 def finish(scheduler: Scheduler) -> None:
     """Take each run from the scheduler and report it as done."""
+    cloudpickle.dumps(scheduler)  # as Tune does when it starts
     while scheduler.suggest("trial") != Searcher.FINISHED:
         scheduler.on_trial_complete("trial", {"state": "done"})
 

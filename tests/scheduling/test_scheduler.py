@@ -17,7 +17,7 @@ from ray.tune.search import Searcher
 
 from harness.scheduling import scheduler
 from harness.scheduling.demand import ResourceDemand
-from harness.scheduling.driver import _satisfied_dependencies
+from harness.scheduling.driver_base import satisfied_dependencies
 from harness.scheduling.scheduler import Scheduler
 
 Planning = Callable[..., Plan]
@@ -201,14 +201,14 @@ def test_candidates_that_diverged_in_an_earlier_sweep_count(planned: Planning, w
     write(cell.replicates[0].candidates[0], "diverged")
     write(cell.replicates[0].candidates[1], "done")
     plan = planned(cell)
-    tune = Tune(plan, _satisfied_dependencies(plan))
+    tune = Tune(plan, satisfied_dependencies(plan))
     choice = tune.ask()
     assert choice.kind == "choice"
     tune.end(choice, "done")
     assert tune.ask() == Searcher.FINISHED
     assert tune.scheduler.skipped == []
     write(cell.replicates[0].subject, "diverged")
-    assert cell.replicates[0].subject_key not in _satisfied_dependencies(planned(cell))
+    assert cell.replicates[0].subject_key not in satisfied_dependencies(planned(cell))
 
 
 def test_a_run_of_another_sweep_is_waited_for(tune: Tune, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -364,3 +364,12 @@ def test_no_run_starts_after_a_requested_stop(tune: Tune) -> None:
     tune.end(second, "done")
     assert tune.ask() == Searcher.FINISHED
     assert (tune.scheduler.failed, tune.scheduler.skipped) == ([], [])
+
+
+def test_numbers_are_announced_while_runs_remain(planned: Planning, two_cells: ExpandedTable) -> None:
+    plan, announced = planned(two_cells), list[PlannedRun]()
+    tune = Tune(plan, satisfied_dependencies(plan))
+    tune.scheduler.on_result = lambda: announced.append(tune.started[-1])
+    while (run := tune.ask()) != Searcher.FINISHED:
+        tune.end(run, "done")
+    assert announced == [run for run in plan.runs if run.kind == "linear"][:-1]

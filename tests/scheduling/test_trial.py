@@ -22,7 +22,8 @@ from harness.scheduling import trial
 from harness.scheduling.demand import ResourceDemand
 from harness.scheduling.failures import PlacementError, UnsuitableNodeError, WorkerLostError
 from harness.scheduling.nodes import exclude_node
-from harness.scheduling.scheduler import RUNNING_ELSEWHERE, STOPPED, trial_resources
+from harness.scheduling.scheduler import RUNNING_ELSEWHERE, STOPPED
+from harness.scheduling.tune_adapters import trial_resources
 from harness.scheduling.versions import package_versions
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
