@@ -21,6 +21,8 @@ from harness.tracking.record import FINISHED_STATES, Record, RecordError
 from harness.tracking.runs_folder import RunsFolder
 
 RunStatus = Literal["done", "diverged", "failed", "running", "interrupted", "outdated", "missing", "unreadable"]
+# Shorter pretrainings follow each other directly, because a change between kinds of runs may need new processes.
+LONG_PRETRAINING_HOURS = 0.25
 
 
 @dataclass(frozen=True)
@@ -30,6 +32,7 @@ class PlannedRun:
     cells: names of all table cells that need the run, such as `table5b:byol`.
     other_code: True for a finished run if the code that computed any part of it has changed since.
     row_name: if the first cell belongs to a sweep or an own row, what its table calls it, such as `τ base 0.9`.
+    seed_position: 0 if the first seed of any table needs the run, else 1 if a second seed does, and so on.
     """
 
     key: str
@@ -40,6 +43,7 @@ class PlannedRun:
     cost: RunCost
     other_code: bool = False
     row_name: str = ""
+    seed_position: int = 0
 
     @property
     def kind(self) -> str:
@@ -165,12 +169,16 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: Mac
     specs: dict[str, RunSpec] = {}
     subjects: dict[str, EncoderSpec] = {}
     cells: dict[str, list[str]] = {}
+    positions: dict[str, int] = {}
     runs_before_sharing = 0
     for expansion in expansions:
         specs.update(expansion.runs())
         subjects.update(expansion.subjects())
+        table_seeds = list(dict.fromkeys(replicate.seed for replicate in expansion.replicates))
         for replicate in expansion.replicates:
+            position = table_seeds.index(replicate.seed)
             for key in replicate.keys:
+                positions[key] = min(position, positions.get(key, position))
                 names = cells.setdefault(key, [])
                 name = f"{expansion.name}:{replicate.cell}"
                 names += [] if name in names else [name]
@@ -181,17 +189,36 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: Mac
         for replicate in expansion.replicates
         for key in reversed(replicate.keys)
     }
-    ordered = sorted(specs.items(), key=lambda item: not item[1].is_pretraining)
     all_specs = {**subjects, **specs}
     row_names = {f"{one.name}:{cell}": name for one in expansions for cell, name in one.row_names.items()}
     planned, reader = [], _StatusReader(runs, attempt_seems_over)
-    for key, spec in ordered:
+    for key, spec in specs.items():
         status, record = reader.read(key, spec)
         other_code = record is not None and code_has_changed(record)
         cost, row_name = estimate_cost(spec, all_specs, speeds), row_names.get(cells[key][0], "")
-        planned.append(PlannedRun(key, spec, status, tuple(cells[key]), seeds[key], cost, other_code, row_name))
+        planned.append(
+            PlannedRun(key, spec, status, tuple(cells[key]), seeds[key], cost, other_code, row_name, positions[key])
+        )
     profile = expansions[0].profile if expansions else ""  # tables without runs have no profile
-    return Plan(profile, tuple(planned), subjects, runs_before_sharing, speeds)
+    return Plan(profile, _order_runs(planned), subjects, runs_before_sharing, speeds)
+
+
+def _order_runs(runs: Sequence[PlannedRun]) -> tuple[PlannedRun, ...]:
+    """Order runs seed by seed, so that a whole table exists early; within a seed, pretrainings come first.
+
+    In the first seed, a long pretraining is followed at once by its linear probes. If all evaluations followed their
+    encoders, those on few GPUs would keep the next pretraining waiting (docs/notes/costs.md).
+    """
+    places = {run.key: place for place, run in enumerate(runs) if run.spec.is_pretraining}
+
+    def priority(run: PlannedRun) -> tuple[int, int]:
+        encoder = places.get(subject_key(run.spec) or "")
+        is_first_probe = run.seed_position == 0 and run.spec.shared_features is not None
+        if is_first_probe and encoder is not None and runs[encoder].cost.device_hours >= LONG_PRETRAINING_HOURS:
+            return 0, encoder
+        return run.seed_position, places.get(run.key, len(runs))
+
+    return tuple(sorted(runs, key=priority))
 
 
 def read_status(

@@ -68,6 +68,13 @@ def wall_hours(todo: Sequence[PlannedRun], allocation: GpuAllocation) -> float:
     return max((end for _, end in simulate_schedule(todo, allocation)), default=0.0)
 
 
+def first_table_hours(todo: Sequence[PlannedRun], allocation: GpuAllocation) -> float | None:
+    """Return the hours until every run of the first seed has ended; None if `todo` has no such run, or no other."""
+    times = zip(todo, simulate_schedule(todo, allocation), strict=True)
+    ends = [end for run, (_, end) in times if run.seed_position == 0]
+    return max(ends) if 0 < len(ends) < len(todo) else None
+
+
 def simulate_schedule(todo: Sequence[PlannedRun], allocation: GpuAllocation) -> list[tuple[float, float]]:
     """Simulate how a cluster executes the runs in `todo`, and return after how many hours each run starts and ends.
 

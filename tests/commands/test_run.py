@@ -128,7 +128,7 @@ def test_a_note_of_many_runs_is_printed_once(
     sweeping(finish)
     main(["run", "5b", "--seeds", "2", "--cell", "byol"])
     (line,) = (line for line in capsys.readouterr().err.splitlines() if "no scratch" in line)
-    assert line.endswith("linear table5b:byol seed 0 and 1 more: no scratch")
+    assert line.endswith("pretrain table5b:byol seed 1 and 1 more: no scratch")
 
 
 MINE = ("byol_r50_300ep", "--name", "mine")

@@ -132,3 +132,17 @@ def test_a_plan_without_some_datasets(planned: Planning, write: Writing) -> None
     assert [run.key for run in rest.runs if run.dataset in ("dtd-stand-in", "pets-stand-in")] == [cell.evaluation_key]
     assert len(gone) == 2 * (2 + 3 * 3) - 1, "regressions, candidates and choices of two columns, but for what is done"
     assert rest.runs_saved_by_sharing == whole.runs_saved_by_sharing
+
+
+def test_runs_go_seed_by_seed(planned: Planning) -> None:
+    """Check that the place of a seed in its table counts, and that the first encoders are probed at once."""
+    table = expand_table("5b", "imagenet", seeds=2).with_cells(("byol", "simclr"))
+    plan = planned(replace(table, seeds=(1, 0), replicates=table.replicates[::-1]))
+    assert [run.seed for run in plan.runs] == [1] * 4 + [0] * 4
+    assert [run.kind for run in plan.runs] == ["pretrain", "linear"] * 2 + ["pretrain"] * 2 + ["linear"] * 2
+
+
+def test_shared_runs_come_before_all_that_need_them(planned: Planning) -> None:
+    plan = planned(*(expand_table(table, "imagenet") for table in ("11", "2a", "5b", "1a", "19")))
+    places = {run.key: place for place, run in enumerate(plan.runs)}
+    assert all(places.get(key, -1) < places[run.key] for run in plan.runs for key in run.spec.needs)

@@ -89,7 +89,7 @@ def test_the_number_of_workers_without_settings(planned: Callable[..., Plan]) ->
     assert {asked[run.key] for run in plan.missing if run.kind == "pretrain"} == {
         ResourceDemand(workers=8, cpus=12, gpu=1.0)
     }
-    assert summarize_demands(asked.values()) == "runs on 8 GPUs each: 8"
+    assert summarize_demands(asked.values()) == "runs on 8 GPUs each: 16", "a probe between them leaves no GPU idle"
     assert summarize_gpus([{"CPU": 2.0}]) == ClusterGpus(0)
     assert summarize_gpus([{"CPU": 4.0, "GPU": 8.0}]) == ClusterGpus(8)
     assert summarize_gpus([{"CPU": 64.0, "GPU": 4.0, GPU_MEMORY_KEY: 42.0}, *nodes]) == ClusterGpus(
