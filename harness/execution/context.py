@@ -24,8 +24,7 @@ class RunContext:
     versions: the versions of Python and of packages that the node must have; empty if they need not be compared.
     scratch: the folder on the node's own disk to which datasets are copied; if no folder is set, datasets are read from
         `data`.
-    recomputes: whether a pretraining computes activations inside the encoder's blocks again in the backward pass, which
-        saves memory.
+    recomputes: whether a pretraining uses activation checkpointing in the encoder's blocks, which saves memory.
     rehearsal: whether to use a small part of the data, interrupt pretrainings, and measure how long an update takes.
     rehearsal_starts: for each training of a rehearsal, by its key, how many images the trainings before it take.
     silent_rank_s: the seconds after which processes stop waiting for one that does not answer; a process may be busy

@@ -132,7 +132,7 @@ def _expect_scoring(run: ActiveRun, dataset: Dataset, *splits: str) -> WorkMeter
 
 
 def run_finetune(run: ActiveRun, spec: FinetuneSpec) -> Record:
-    """Train a candidate and score it on the held-out split; save its network if that may later be tested."""
+    """Train a candidate and score it on the validation split; save its network if that may later be tested."""
     # a fine-tuning that may end early is also scored halfway
     meter = _expect_scoring(run, run.dataset, *[spec.data.select] * (1 if spec.hopeless_points is None else 2))
     task = Finetuning(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks, meter)
@@ -144,7 +144,7 @@ def run_finetune(run: ActiveRun, spec: FinetuneSpec) -> Record:
 
 
 def run_segmentation(run: ActiveRun, spec: SegmentationSpec) -> Record:
-    """Train a candidate and score it on the held-out split."""
+    """Train a candidate and score it on the validation split."""
     encoder, meter = _load_resnet(run, spec.subject), _expect_scoring(run, run.dataset, spec.data.select)
     return run.train_and_score(SegmentationTraining(spec, encoder, run.dataset, run.ranks, meter))
 
@@ -198,7 +198,7 @@ def run_choice(run: ActiveRun, spec: ChoiceSpec) -> Record:
 
 
 def _read_candidates(spec: ChoiceSpec, runs: RunsFolder) -> list[ScoredCandidate]:
-    """Return all candidates with their held-out scores; a diverged candidate has no score."""
+    """Return all candidates with their validation scores; a diverged candidate has no score."""
     records = [runs.read(key) for key in spec.candidates]
     for key, record in zip(spec.candidates, records, strict=True):
         if record is None or record.state not in FINISHED_STATES:

@@ -15,7 +15,7 @@ from harness.specs.costs import CostTable, WorkloadShape
 
 DEFAULT_CORES_A_GPU = 12  # ASSUMED if the site does not say how many CPU cores each GPU has
 # MEASURED by `python -m bench.step_host` on one idle core of a Xeon with 2.0 GHz: seconds of Python in an update of
-# BYOL with shared batch statistics, if the compiled graphs cost nothing (docs/notes/speed.md).
+# BYOL with SyncBatchNorm, if the compiled graphs cost nothing (docs/notes/speed.md).
 RESNET18_HOST_S, RESNET50_HOST_S = 0.0225, 0.0432
 # ASSUMED: the time for launching the kernels of these graphs; bench/step_cost.py counts 1,216 of 4 microseconds each.
 LAUNCH_S = 0.005
@@ -120,12 +120,12 @@ def estimate_cost(spec: RunSpec, others: Mapping[str, Spec], speeds: MachineSpee
 
 
 def count_passes(spec: RunSpec) -> int:
-    """Return into how many groups with their own batch statistics an update is split; each takes the host's time."""
+    """Return into how many micro-batches an update is split; each takes the host's time."""
     return spec.update_batch // (spec.statistics_batch or spec.update_batch) if spec.is_pretraining else 1
 
 
 def host_update_s(spec: RunSpec, depth: int) -> float:
-    """Return the seconds that each process of a run needs to issue one update with a single group of images.
+    """Return the seconds that each process of a run needs to issue one update with a single micro-batch.
 
     The time is taken to be linear in the encoder's depth (see `EncoderCost`), and at least that of a ResNet-18.
     A fine-tuning counts as three quarters of an update of BYOL, and a linear evaluation as one quarter.
@@ -140,6 +140,6 @@ def peak_gpu_bytes(spec: RunSpec, others: Mapping[str, Spec], workers: int, reco
 
     `others` must contain the same specs as for `estimate_cost`. The prediction is for updates that are not compiled.
     Compiled updates need up to 10 % more or less memory; a run tests whether they fit into memory before it uses them.
-    With `recomputes`, a pretraining computes the activations inside blocks again in the backward pass.
+    With `recomputes`, a pretraining uses activation checkpointing.
     """
     return CUDA_OVERHEAD_BYTES + spec.training_spec(others).gpu_bytes(read_network_costs(), others, workers, recomputes)

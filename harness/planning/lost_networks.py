@@ -28,7 +28,7 @@ def retire_lost_candidates(plan: Plan, runs: RunsFolder) -> list[str]:
         scored = [record for record in finished if record.state == "done" and record.results]
         if len(finished) < len(records) or not scored:
             continue
-        best = max(scored, key=lambda record: max(record.results.values()))  # its only result is its held-out score
+        best = max(scored, key=lambda record: max(record.results.values()))  # it has only a validation score
         if not (runs.attempt_folder(best.key) / NETWORK_FILE).exists():
             runs.write(replace(best, state="retired", error="its network was deleted, and another choice needs it"))
             retired.append(best.key)

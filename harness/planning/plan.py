@@ -31,7 +31,7 @@ class PlannedRun:
 
     cells: names of all table cells that need the run, such as `table5b:byol`.
     other_code: True for a finished run if the code that computed any part of it has changed since.
-    row_name: if the first cell belongs to a sweep or an own row, what its table calls it, such as `τ base 0.9`.
+    row_name: if the first cell belongs to a sweep or a custom row, what its table calls it, such as `τ base 0.9`.
     seed_position: 0 if the first seed of any table needs the run, else 1 if a second seed does, and so on.
     """
 

@@ -16,7 +16,7 @@ from harness.planning.plan import PlannedRun, total_device_hours
 # With 20 images, the predicted times for a ResNet-50 on 8 to 64 H100s agree within 10 % with docs/notes/speed.md.
 SYNC_OVERHEAD_IMAGES = 20
 # An update takes as long as four forward passes: one for each of the two networks, and two for the backward pass.
-# If activations are recomputed in the backward pass, an update takes as long as five forward passes.
+# With activation checkpointing, an update takes as long as five forward passes.
 RECOMPUTATION_SLOWDOWN = 5 / 4
 
 
@@ -26,7 +26,7 @@ class GpuAllocation:
 
     `workers` contains the number of devices for some runs, by run key; all other runs use `gpus_per_run` devices.
 
-    recomputing_runs: keys of the runs that compute activations a second time to save memory.
+    recomputing_runs: keys of the runs that use activation checkpointing to save memory.
     """
 
     gpus: int

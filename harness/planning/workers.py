@@ -33,7 +33,7 @@ def choose_worker_counts(
     `requested` is the number of workers that the user has set for all runs except small evaluations. If the user has
     set no number, each run gets enough GPUs for its memory, and more if this makes the last run end earlier; see
     `_minimize_wall_time`. A small run has one worker, because it would end before several workers had started. A
-    pretraining that is too large for any number of GPUs may fit if it recomputes activations; see
+    pretraining that is too large for any number of GPUs may fit with activation checkpointing; see
     `runs_needing_recomputation`. Raises ConfigError if a run does not fit into the memory of the GPUs, or uses bfloat16
     although a GPU does not support it.
     """
@@ -135,7 +135,7 @@ def fewest_gpus(plan: Plan, run: PlannedRun, memory_gb: float) -> tuple[int, flo
 
 
 def runs_needing_recomputation(plan: Plan, workers: Mapping[str, int], memory_gb: float | None) -> frozenset[str]:
-    """Return the keys of the pretrainings that fit on their GPUs only if they compute activations a second time."""
+    """Return the keys of the pretrainings that fit on their GPUs only with activation checkpointing."""
     if memory_gb is None:
         return frozenset()
     pretrainings = [run for run in plan.runs if run.spec.is_pretraining and run.key in workers]

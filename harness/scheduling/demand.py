@@ -19,7 +19,7 @@ class ResourceDemand:
 
     `gpu` is 0 if the cluster has no GPUs.
 
-    recomputes: whether the run must compute activations a second time in its backward pass to fit into GPU memory.
+    recomputes: whether the run needs activation checkpointing to fit into GPU memory.
     """
 
     workers: int
@@ -77,15 +77,15 @@ class RehearsedRuns:
 
 
 def summarize_demands(demands: Collection[ResourceDemand]) -> str:
-    """Describe how many runs use several GPUs or compute activations twice, as in `runs on 8 GPUs each: 24`.
+    """Describe how many runs use several GPUs or activation checkpointing, as in `runs on 8 GPUs each: 24`.
 
-    Return an empty text if no run uses several GPUs or computes activations twice.
+    Return an empty text if no run uses several GPUs or activation checkpointing.
     """
     runs_by_gpus = Counter(demand.workers for demand in demands if demand.gpu and demand.workers > 1)
     parts = [f"runs on {gpus} GPUs each: {runs}" for gpus, runs in runs_by_gpus.items()]
     recomputing = sum(demand.recomputes for demand in demands)
     return ", ".join(
-        [*parts, *([f"runs that recompute activations to fit into memory: {recomputing}"] if recomputing else [])]
+        [*parts, *([f"runs with activation checkpointing to fit into memory: {recomputing}"] if recomputing else [])]
     )
 
 
