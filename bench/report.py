@@ -26,8 +26,7 @@ from harness.planning.site import read_site
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.run_key import to_json_value
 from harness.tracking.local_store import open_tracking_store
-from harness.tracking.record import Record
-from harness.tracking.record_file import add_checksum
+from harness.tracking.record import Record, add_checksum
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.sync import sync_runs
 

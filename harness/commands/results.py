@@ -14,8 +14,7 @@ from harness.tracking.memory_store import MemoryStore
 from harness.tracking.results import LiveResults, Results
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackedRun, TrackingError, TrackingStore
-from harness.tracking.sync import find_recorded_runs, sync_runs
-from harness.tracking.sync_cache import sync_cached
+from harness.tracking.sync import find_recorded_runs, sync_cached, sync_runs
 
 
 def sync_and_read_results(plan: Plan, site: Site) -> Results:

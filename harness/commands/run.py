@@ -27,9 +27,9 @@ from harness.planning.plan import Plan, PlannedRun, read_status
 from harness.planning.site import Site, check_site_writable, read_site
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
 from harness.reporting.layouts.sweep_layout import SweepLayout
-from harness.tracking.background_sync import BackgroundSync
 from harness.tracking.record import Record, RecordError
 from harness.tracking.retire import retire_run
+from harness.tracking.sync import BackgroundSync
 
 if TYPE_CHECKING:
     from harness.scheduling.driver_base import DriverOutcome

@@ -34,8 +34,7 @@ from harness.core.atomic_write import (
 )
 from harness.tracking.inputs import inputs_differ
 from harness.tracking.lease import Heartbeat, find_abandoned, is_abandoned, read_lease, seems_abandoned, write_lease
-from harness.tracking.record import FINISHED_STATES, Record
-from harness.tracking.record_file import add_checksum
+from harness.tracking.record import FINISHED_STATES, Record, add_checksum
 from harness.tracking.runs_folder import RECORD_FILE, SPOOL_FILE, STARTED_FILE, RunsFolder, attempt_number
 
 # A new attempt gets these files from the previous attempt. Checkpoints are copied before the log of metrics, so that

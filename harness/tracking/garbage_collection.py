@@ -12,8 +12,7 @@ from harness.core.atomic_write import stale_temporary_files
 from harness.specs.base import ENCODER_FILE
 from harness.tracking.attempt import find_busy_attempts
 from harness.tracking.lease import find_abandoned
-from harness.tracking.record import FINISHED_STATES, Record, RecordError
-from harness.tracking.record_file import read_record_file
+from harness.tracking.record import FINISHED_STATES, Record, RecordError, read_record_file
 from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RECORD_FILE, RunsFolder, last_attempt_folder
 
 

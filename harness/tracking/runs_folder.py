@@ -19,8 +19,7 @@ from pathlib import Path
 
 from harness.core.atomic_write import write_json
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Record, RecordError
-from harness.tracking.record_file import add_checksum, read_record_file
+from harness.tracking.record import Record, RecordError, add_checksum, read_record_file
 
 _KEY = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
 # The following constants are names of files and folders.

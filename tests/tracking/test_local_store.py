@@ -15,7 +15,7 @@ from harness.tracking.local_store import LocalStore, open_tracking_store
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackingError
-from harness.tracking.sync_cache import sync_cached
+from harness.tracking.sync import sync_cached
 
 pytest.importorskip("mlflow")
 from mlflow.tracking import MlflowClient
@@ -117,7 +117,7 @@ import sys
 from pathlib import Path
 from harness.tracking.local_store import open_tracking_store
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.sync_cache import sync_cached
+from harness.tracking.sync import sync_cached
 runs = RunsFolder(Path(sys.argv[1]))
 sent, tracked = sync_cached(runs, open_tracking_store(sys.argv[2]), [*runs.keys(), "unstarted"], {}, print)
 print(sent, len(tracked), "mlflow" in sys.modules)

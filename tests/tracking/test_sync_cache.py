@@ -12,13 +12,13 @@ from unittest.mock import patch
 
 import pytest
 
-from harness.tracking import sync_cache
+from harness.tracking import sync
 from harness.tracking.mlflow_tags import run_tags
 from harness.tracking.record import Record
 from harness.tracking.results import LiveResults
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackedRun
-from harness.tracking.sync_cache import CACHE_FILE, sync_cached
+from harness.tracking.sync import CACHE_FILE, sync_cached
 
 pytest.importorskip("mlflow")
 from mlflow.tracking import MlflowClient
@@ -44,7 +44,7 @@ def _server(database: Path, copy: Path) -> MlflowStore:
 @pytest.fixture
 def store(empty: Path, tmp_path: Path, runs: RunsFolder, record: Make, monkeypatch: pytest.MonkeyPatch) -> MlflowStore:
     """Return a store to which three runs have been sent, which count as many."""
-    monkeypatch.setattr(sync_cache, "CACHED_FROM_RUNS", len(KEYS))
+    monkeypatch.setattr(sync, "CACHED_FROM_RUNS", len(KEYS))
     for number, key in enumerate(KEYS):
         runs.write(record(key, started_unix_s=1000.0 + number))
         os.utime(runs.record_file(key), (number, number))
