@@ -109,8 +109,8 @@ def generate(home: Path, number: int, points: int) -> None:
         lines = [json.dumps(_point(step, draw.random())) for step in range(1, points + 1)]
         (folder / "spool.jsonl").write_text("\n".join(lines) + "\n")
     started = time.monotonic()
-    labels = {key: own for plan in plan_all_tables(read_site()) for key, own in plan.mlflow_tags().items()}
-    sent = sync_runs(runs, open_tracking_store(f"sqlite:///{home / 'mlflow.db'}"), runs.keys(), labels)
+    tags = {key: own for plan in plan_all_tables(read_site()) for key, own in plan.mlflow_tags().items()}
+    sent = sync_runs(runs, open_tracking_store(f"sqlite:///{home / 'mlflow.db'}"), runs.keys(), tags)
     print(f"{len(sent)} runs sent to MLflow in {time.monotonic() - started:.0f} s", flush=True)
 
 

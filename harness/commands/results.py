@@ -24,13 +24,13 @@ def sync_and_read_results(plan: Plan, site: Site) -> Results:
     """
     # for unreadable records, `plan_runs` has already printed a warning
     keys = [run.key for run in plan.runs if run.status != "unreadable"]
-    labels, store = plan.mlflow_tags(), open_store(site)
+    tags, store = plan.mlflow_tags(), open_store(site)
     try:
-        _, known = sync_cached(site.runs, store, keys, labels, print_warning)
+        _, known = sync_cached(site.runs, store, keys, tags, print_warning)
     except TrackingError as error:
         print_warning(f"{error}; reporting from {site.runs.path}, and `harness sync` updates MLflow later")
         store = MemoryStore(site.tracking_uri)
-        sync_runs(site.runs, store, keys, labels, print_warning)
+        sync_runs(site.runs, store, keys, tags, print_warning)
         return LiveResults(store, site.runs)
     return LiveResults(store, site.runs, known)
 
@@ -68,8 +68,8 @@ def sync_to_mlflow(
     verify: bool = False,
     keys: list[str] | None = None,
 ) -> tuple[list[str], dict[str, TrackedRun]]:
-    labels = {key: run_labels for plan in plans for key, run_labels in plan.mlflow_tags().items()}
+    tags = {key: run_tags for plan in plans for key, run_tags in plan.mlflow_tags().items()}
     try:
-        return sync_cached(site.runs, store, keys or site.runs.keys(), labels, print_warning, rebuild, verify)
+        return sync_cached(site.runs, store, keys or site.runs.keys(), tags, print_warning, rebuild, verify)
     except TrackingError as error:
         raise ConfigError(f"{error}; nothing is lost, repeat the command when MLflow answers again") from None

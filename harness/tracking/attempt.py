@@ -95,7 +95,7 @@ def begin_attempt(
     previous = previous if continues else None
     if previous is not None and previous.state in FINISHED_STATES:
         return previous
-    record = replace(started(previous), losses=_count_deaths(previous_folder, previous))
+    record = replace(started(previous), deaths_in_a_row=_count_deaths(previous_folder, previous))
     for stale in (*stale_temporary_files(run_folder), *stale_temporary_files(previous_folder)):
         shutil.rmtree(stale) if stale.is_dir() else stale.unlink(missing_ok=True)
     prepared, folder = (
@@ -115,7 +115,7 @@ def begin_attempt(
     if continues:  # the old checkpoints can be deleted, because the new attempt has its own links or copies
         shutil.rmtree(previous_folder / "checkpoints", ignore_errors=True)
     attempt = Attempt(folder, record)
-    if record.losses < MAX_DEATHS_IN_A_ROW:
+    if record.deaths_in_a_row < MAX_DEATHS_IN_A_ROW:
         return attempt
     failed = record.with_end("failed", time.time(), error=_deaths_message(previous_folder))
     attempt.end(failed)
@@ -227,7 +227,7 @@ def _count_deaths(previous_folder: Path, previous: Record | None) -> int:
     started_ns = (previous_folder / STARTED_FILE).stat().st_mtime_ns
     if any(path.stat().st_mtime_ns > started_ns for path in previous_folder.glob("checkpoints/*")):
         return 0
-    return previous.losses + 1
+    return previous.deaths_in_a_row + 1
 
 
 def _deaths_message(previous_folder: Path) -> str:

@@ -41,14 +41,14 @@ class LocalStore:
         return self._mlflow().find(requested, start_times) if requested and self._path.exists() else {}
 
     def put(
-        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], drop_count: int = 0
+        self, record: Record, points: Iterable[MetricPoint], stamp: str, tags: Mapping[str, str], drop_count: int = 0
     ) -> TrackedRun:
         self._check_writable()
-        return self._mlflow().put(record, points, stamp, labels, drop_count)
+        return self._mlflow().put(record, points, stamp, tags, drop_count)
 
-    def add_labels(self, stored: TrackedRun, labels: Mapping[str, str]) -> None:
+    def add_tags(self, stored: TrackedRun, tags: Mapping[str, str]) -> None:
         self._check_writable()
-        self._mlflow().add_labels(stored, labels)
+        self._mlflow().add_tags(stored, tags)
 
     def delete(self, record: Record) -> None:
         self._check_writable()

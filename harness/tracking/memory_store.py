@@ -34,7 +34,7 @@ class MemoryStore:
         return {key: self.runs[key] for key in keys if key in self.runs}
 
     def put(
-        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], drop_count: int = 0
+        self, record: Record, points: Iterable[MetricPoint], stamp: str, tags: Mapping[str, str], drop_count: int = 0
     ) -> TrackedRun:
         if self._attempt.setdefault(record.key, (record.started_unix_s, drop_count)) != (
             record.started_unix_s,
@@ -52,7 +52,7 @@ class MemoryStore:
             stamp=stamp,
             results=dict(record.results),
             flags=dict(record.flags),
-            labels={**before.labels, **labels},
+            tags={**before.tags, **tags},
             intact=True,
             inputs=dict(record.inputs),
             output=record.output,
@@ -60,8 +60,8 @@ class MemoryStore:
         self.runs[record.key] = stored
         return stored
 
-    def add_labels(self, stored: TrackedRun, labels: Mapping[str, str]) -> None:
-        self.runs[stored.key] = replace(stored, labels={**stored.labels, **labels})
+    def add_tags(self, stored: TrackedRun, tags: Mapping[str, str]) -> None:
+        self.runs[stored.key] = replace(stored, tags={**stored.tags, **tags})
 
     def delete(self, record: Record) -> None:
         for by_key in (self.runs, self.points, self._attempt):

@@ -112,19 +112,19 @@ class MlflowStore:
         return {key: _parse_run(key, run) for key, run in chosen.items() if run is not None}
 
     def put(
-        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], drop_count: int = 0
+        self, record: Record, points: Iterable[MetricPoint], stamp: str, tags: Mapping[str, str], drop_count: int = 0
     ) -> TrackedRun:
-        tags, all_points = {**labels, **mlflow_tags.run_tags(record, stamp, drop_count)}, list(points)
+        all_tags, all_points = {**tags, **mlflow_tags.run_tags(record, stamp, drop_count)}, list(points)
         with self._connected() as client:
             for retries_left in reversed(range(PUT_ATTEMPTS)):
                 try:
-                    run_id = self._put(client, record, all_points, tags, drop_count)
+                    run_id = self._put(client, record, all_points, all_tags, drop_count)
                     break
                 except MlflowException as error:
                     if error.error_code != DELETED_RUN_ERROR or not retries_left:
                         raise
         results, flags = dict(record.results), dict(record.flags)
-        sent = TrackedRun(record.key, run_id, record.state, stamp, results, flags, dict(labels), self._experiment_id)
+        sent = TrackedRun(record.key, run_id, record.state, stamp, results, flags, dict(tags), self._experiment_id)
         return replace(sent, inputs=dict(record.inputs), output=record.output)
 
     def _put(
@@ -150,9 +150,9 @@ class MlflowStore:
         client.log_batch(run_id, tags=_as_run_tags(tags))
         return run_id
 
-    def add_labels(self, stored: TrackedRun, labels: Mapping[str, str]) -> None:
+    def add_tags(self, stored: TrackedRun, tags: Mapping[str, str]) -> None:
         with self._connected() as client:
-            client.log_batch(stored.run_id, tags=_as_run_tags(labels))
+            client.log_batch(stored.run_id, tags=_as_run_tags(tags))
 
     def delete(self, record: Record) -> None:
         with self._connected() as client:

@@ -50,7 +50,7 @@ class Record:
         directions: how the representations of a pretraining were spread, for Figure 3 of the RAFT paper.
         cost: what the run has cost, such as seconds and updates.
         notes: messages that the user should see, for example that a damaged checkpoint was skipped.
-        losses: how many earlier attempts in a row ended because their process died without saving a new checkpoint.
+        deaths_in_a_row: how many earlier attempts in a row ended because their process died without a new checkpoint.
 
     """
 
@@ -73,7 +73,7 @@ class Record:
     cost: dict[str, float] = field(default_factory=dict)
     error: str | None = None
     notes: tuple[str, ...] = ()
-    losses: int = 0
+    deaths_in_a_row: int = 0
 
     @property
     def code_versions(self) -> tuple[CodeVersion, ...]:
@@ -98,6 +98,13 @@ def add_checksum(record: Record) -> dict[str, Any]:
     return {**values, CHECKSUM_FIELD: _compute_checksum(values)}
 
 
+def parse_record(values: object) -> Record:
+    """Convert JSON data to a record; earlier versions wrote `deaths_in_a_row` as `losses`."""
+    if isinstance(values, dict):
+        values = {"deaths_in_a_row" if name == "losses" else name: value for name, value in values.items()}
+    return from_dict(Record, values)
+
+
 def read_record_file(path: Path) -> Record | None:
     """Return the record in a file, or None if there is no such file; raise RecordError if the file is damaged.
 
@@ -113,7 +120,7 @@ def read_record_file(path: Path) -> Record | None:
     try:
         values = json.loads(content)
         checksum = values.pop(CHECKSUM_FIELD, None) if isinstance(values, dict) else None
-        record = from_dict(Record, values)
+        record = parse_record(values)
         if checksum is not None and checksum != _compute_checksum(values):
             raise ValueError("it has changed since it was written")
     except (RecursionError, ValueError) as error:  # the file is not text, not JSON, or not a valid record

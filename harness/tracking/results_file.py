@@ -11,7 +11,7 @@ import hashlib
 import json
 import math
 import zlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import nullcontext
 from dataclasses import asdict
 from pathlib import Path
@@ -23,7 +23,7 @@ from harness.core.from_dict import StructureError, from_dict
 from harness.core.paths import display_path
 from harness.core.redaction import mask_secrets
 from harness.tracking.metric_log import MetricPoint
-from harness.tracking.record import Record
+from harness.tracking.record import Record, parse_record
 from harness.tracking.results import Results
 from harness.tracking.store import SQLITE_PREFIX, TrackedRun
 
@@ -56,12 +56,14 @@ class ResultsFile:
     def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
         requested = {key: self._part(key, "stored") for key in keys}
         return {
-            key: self._convert(TrackedRun, key, "stored", data) for key, data in requested.items() if data is not None
+            key: self._convert(_parse_tracked_run, key, "stored", data)
+            for key, data in requested.items()
+            if data is not None
         }
 
     def record(self, key: str) -> Record | None:
         data = self._part(key, "record")
-        return None if data is None else self._convert(Record, key, "record", data)
+        return None if data is None else self._convert(parse_record, key, "record", data)
 
     def curve(self, key: str) -> list[MetricPoint]:
         columns = self._part(key, "curve")
@@ -78,9 +80,9 @@ class ResultsFile:
     def _part(self, key: str, part: str) -> Any:
         return self._runs.get(key, {}).get(part)
 
-    def _convert(self, cls: type[Any], key: str, part: str, data: object) -> Any:
+    def _convert(self, parse: Callable[[object], Any], key: str, part: str, data: object) -> Any:
         try:
-            return from_dict(cls, data)
+            return parse(data)
         except StructureError as error:
             raise ConfigError(
                 f"{display_path(self._path)}: runs.{key}.{part}.{error}; export the results again"
@@ -123,13 +125,19 @@ def _export_run(key: str, stored: TrackedRun | None, results: Results) -> dict[s
     record, points = results.record(key), results.curve(key)
     parts: dict[str, Any] = {}
     if stored is not None:
-        parts["stored"] = {**asdict(stored), "labels": {}, "stamp": ""}
+        parts["stored"] = {**asdict(stored), "tags": {}, "stamp": ""}
         del parts["stored"]["intact"]  # `intact` is redundant, because the file contains a hash of the run's data
     if record is not None:
         parts["record"] = asdict(record)
     if points:
         parts["curve"] = _columns(points)
     return {part: _encode_non_finite(value) for part, value in parts.items()}
+
+
+def _parse_tracked_run(values: object) -> TrackedRun:
+    if isinstance(values, dict):  # earlier versions wrote the empty tags as `labels`
+        values = {name: value for name, value in values.items() if name != "labels"}
+    return from_dict(TrackedRun, values)
 
 
 def _columns(points: list[MetricPoint]) -> dict[str, Any]:

@@ -21,7 +21,7 @@ class TrackingError(RuntimeError):
 
 @dataclass(frozen=True)
 class TrackedRun:
-    """A run as MLflow has stored it, with everything that reports need. `labels` may include tags set by users."""
+    """A run as MLflow has stored it, with everything that reports need. `tags` may include those set by users."""
 
     key: str
     run_id: str
@@ -29,7 +29,7 @@ class TrackedRun:
     stamp: str
     results: dict[str, float] = field(default_factory=dict)
     flags: dict[str, bool] = field(default_factory=dict)
-    labels: dict[str, str] = field(default_factory=dict)
+    tags: dict[str, str] = field(default_factory=dict)
     # the id of the MLflow experiment that contains the run
     experiment: str = ""
     # False if the state or the results were changed in MLflow after the harness had sent them
@@ -75,7 +75,7 @@ class TrackingStore(Protocol):
         ...
 
     def put(
-        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], drop_count: int = 0
+        self, record: Record, points: Iterable[MetricPoint], stamp: str, tags: Mapping[str, str], drop_count: int = 0
     ) -> TrackedRun:
         """Create the MLflow run that belongs to a record, or add missing data to this run if it exists.
 
@@ -83,14 +83,14 @@ class TrackingStore(Protocol):
             record: the record of the run.
             points: all valid metrics that the run has reported.
             stamp: a text that changes with the record and the metrics, so that unchanged runs need not be sent again.
-            labels: tags by which users can find the run.
+            tags: the tags by which users can find the run.
             drop_count: how many times earlier metrics were marked as invalid. If `drop_count` differs from the previous
                 call, the metrics that MLflow has for this run are removed first.
 
         """
         ...
 
-    def add_labels(self, stored: TrackedRun, labels: Mapping[str, str]) -> None:
+    def add_tags(self, stored: TrackedRun, tags: Mapping[str, str]) -> None:
         """Add tags to a run that `find` has returned."""
         ...
 

@@ -36,17 +36,17 @@ def run_stamp(runs: RunsFolder, key: str) -> str:
     return f"{STAMP_VERSION}:{record.stat().st_mtime_ns}:{spool.stat().st_size if spool.exists() else 0}{stopped}"
 
 
-def merge_labels(key: str, stored_labels: Mapping[str, str], new_labels: Mapping[str, str]) -> dict[str, str]:
-    """Append the labels in `new_labels` to the stored ones, because a run can belong to several tables and cells.
+def merge_tags(key: str, stored_tags: Mapping[str, str], new_tags: Mapping[str, str]) -> dict[str, str]:
+    """Append the tags in `new_tags` to the stored ones, because a run can belong to several tables and cells.
 
     The name of a run does not change, except if it contains the run's key, because no table had named the run yet.
     """
     merged = {
-        name: ",".join(dict.fromkeys([*filter(None, stored_labels.get(name, "").split(",")), *value.split(",")]))
-        for name, value in new_labels.items()
+        name: ",".join(dict.fromkeys([*filter(None, stored_tags.get(name, "").split(",")), *value.split(",")]))
+        for name, value in new_tags.items()
     }
-    if NAME_TAG in new_labels:
-        merged[NAME_TAG] = new_labels[NAME_TAG] if key in stored_labels.get(NAME_TAG, key) else stored_labels[NAME_TAG]
+    if NAME_TAG in new_tags:
+        merged[NAME_TAG] = new_tags[NAME_TAG] if key in stored_tags.get(NAME_TAG, key) else stored_tags[NAME_TAG]
     return merged
 
 
@@ -90,12 +90,12 @@ def sync_runs(
     runs: RunsFolder,
     store: TrackingStore,
     keys: Iterable[str],
-    labels: Mapping[str, Mapping[str, str]] | None = None,
+    tags: Mapping[str, Mapping[str, str]] | None = None,
     warn: Callable[[str], None] = print,
     rebuild: bool = False,
     unchanged: dict[str, TrackedRun] | None = None,
 ) -> list[str]:
-    """Send every run that has a new record, new metrics or new labels, and return the keys of these runs.
+    """Send every run that has a new record, new metrics or new tags, and return the keys of these runs.
 
     A run whose values in MLflow differ from its record is sent again.
 
@@ -103,7 +103,7 @@ def sync_runs(
         runs: the folder of all runs.
         store: where the runs are sent.
         keys: the keys of the runs to check; runs that were never started are skipped.
-        labels: the tags of each run, by its key.
+        tags: the tags of each run, by its key.
         warn: a function that is called with a message for every record or log of metrics that cannot be read. Runs with
             unreadable files are skipped.
         rebuild: whether to remove every run from MLflow first and to send it again.
@@ -114,12 +114,12 @@ def sync_runs(
     stored = _find_copies(store, records)
     changed, corrected = [], []
     for key, first_read in records.items():
-        run_labels = merge_labels(key, stored[key].labels if key in stored else {}, (labels or {}).get(key, {}))
+        merged = merge_tags(key, stored[key].tags if key in stored else {}, (tags or {}).get(key, {}))
         stamp = run_stamp(runs, key)
         sent_before = not rebuild and key in stored and stored[key].stamp == stamp
         if sent_before and agrees_with_record(stored[key], _with_held_out_score(first_read)):
-            if not run_labels.items() <= stored[key].labels.items():
-                store.add_labels(stored[key], run_labels)
+            if not merged.items() <= stored[key].tags.items():
+                store.add_tags(stored[key], merged)
                 changed.append(key)
             elif unchanged is not None:
                 unchanged[key] = stored[key]
@@ -138,7 +138,7 @@ def sync_runs(
             corrected.append(key)
         if rebuild:
             store.delete(record)
-        store.put(_as_sent(record, points, stamp), points, stamp, run_labels, drop_count)
+        store.put(_as_sent(record, points, stamp), points, stamp, merged, drop_count)
         changed.append(key)
     if corrected:
         warn(f"MLflow differed from the records of {', '.join(corrected)}; it has been corrected")
@@ -164,7 +164,7 @@ def sync_cached(
     runs: RunsFolder,
     store: TrackingStore,
     keys: list[str],
-    labels: Mapping[str, Mapping[str, str]],
+    tags: Mapping[str, Mapping[str, str]],
     warn: Callable[[str], None],
     rebuild: bool = False,
     verify: bool = False,
@@ -184,10 +184,10 @@ def sync_cached(
         _write_cache(file, cache, warn)  # at once, because sending may be interrupted
     confirmed = cache.confirmed if untouched else frozenset()
     trusted = frozenset() if verify else frozenset(cache.runs) if many else confirmed
-    reused = {key: cache.runs[key] for key in keys if key in trusted and _is_current(runs, cache.runs[key], labels)}
+    reused = {key: cache.runs[key] for key in keys if key in trusted and _is_current(runs, cache.runs[key], tags)}
 
     answers: dict[str, TrackedRun] = {}
-    sent = sync_runs(runs, store, [key for key in keys if key not in reused], labels, warn, rebuild, answers)
+    sent = sync_runs(runs, store, [key for key in keys if key not in reused], tags, warn, rebuild, answers)
     if sent:
         # Sending has made a new revision. Confirming a few runs now saves the next report the import of MLflow.
         revision, confirmed, reused = store.revision(), frozenset(), reused | answers
@@ -204,14 +204,14 @@ def sync_cached(
     return sent, current
 
 
-def _is_current(runs: RunsFolder, stored: TrackedRun, labels: Mapping[str, Mapping[str, str]]) -> bool:
-    """Return whether a run has neither changed nor got new labels since MLflow returned it."""
+def _is_current(runs: RunsFolder, stored: TrackedRun, tags: Mapping[str, Mapping[str, str]]) -> bool:
+    """Return whether a run has neither changed nor got new tags since MLflow returned it."""
     try:
         stamp = run_stamp(runs, stored.key)
     except OSError:  # `sync_runs` deals with runs that are deleted or unreadable
         return False
-    run_labels = merge_labels(stored.key, stored.labels, labels.get(stored.key, {}))
-    return stored.intact and stored.stamp == stamp and run_labels.items() <= stored.labels.items()
+    merged = merge_tags(stored.key, stored.tags, tags.get(stored.key, {}))
+    return stored.intact and stored.stamp == stamp and merged.items() <= stored.tags.items()
 
 
 def _has_latest(store: TrackingStore, cached: Mapping[str, TrackedRun]) -> bool:
@@ -220,7 +220,7 @@ def _has_latest(store: TrackingStore, cached: Mapping[str, TrackedRun]) -> bool:
     Another server lacks this run, and so does a server that was emptied or restored from an older backup.
     """
     latest = max(cached.values(), key=lambda stored: int(stored.stamp.split(":")[1]))
-    tracked = store.find([latest.key], {latest.key: float(latest.labels[STARTED_TAG])}).get(latest.key)
+    tracked = store.find([latest.key], {latest.key: float(latest.tags[STARTED_TAG])}).get(latest.key)
     return tracked is not None and (tracked.run_id, tracked.stamp) == (latest.run_id, latest.stamp)
 
 
@@ -257,7 +257,7 @@ class BackgroundSync:
     store: TrackingStore
     keys: list[str]
     begun: Container[str]
-    labels: Mapping[str, Mapping[str, str]]
+    tags: Mapping[str, Mapping[str, str]]
     warn: Callable[[str], None]
     every_seconds: float = 10.0
     _stop: threading.Event = field(default_factory=threading.Event)
@@ -284,7 +284,7 @@ class BackgroundSync:
         due = [key for key in self.keys if key in self.begun][:RUNS_PER_TURN]
         # read first, because a run may end while it is sent
         unfinished = [key for key in due if not self._has_ended(key)]
-        sync_runs(self.runs, self.store, due, self.labels, self._warn_once)
+        sync_runs(self.runs, self.store, due, self.tags, self._warn_once)
         self.keys = [key for key in self.keys if key not in due] + unfinished
 
     def _has_ended(self, key: str) -> bool:

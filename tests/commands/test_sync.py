@@ -16,9 +16,7 @@ def test_sync_plans_the_tables_only_to_name_new_runs(
 ) -> None:
     assert main(["sync"]) == 0
     found = open_tracking_store(f"sqlite:///{runs.path.parent / 'mlflow.db'}").find(runs.keys())
-    assert [run.labels[NAME_TAG] for run in found.values() if "table.5b" in run.labels] == [
-        "table5b/byol/seed0/pretrain"
-    ]
+    assert [run.tags[NAME_TAG] for run in found.values() if "table.5b" in run.tags] == ["table5b/byol/seed0/pretrain"]
     monkeypatch.setattr("harness.commands.sync.plan_all_tables", lambda _: pytest.fail("the tables were planned"))
     assert main(["sync"]) == 0
     assert [line.split(" runs sent")[0] for line in capsys.readouterr().out.splitlines()] == ["2 of 2", "0 of 2"]

@@ -305,10 +305,10 @@ def test_dead_processes_are_counted(start: Callable[..., Attempt], runs: RunsFol
     first = start()
     die(first)
     second = start()
-    assert replace(second.record, losses=0) == first.record
-    assert second.record.losses == 1
+    assert replace(second.record, deaths_in_a_row=0) == first.record
+    assert second.record.deaths_in_a_row == 1
     second.release()
     third = start()
-    assert third.record.losses == 0
+    assert third.record.deaths_in_a_row == 0
     third.release()
     first.release()

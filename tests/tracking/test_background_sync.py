@@ -34,9 +34,9 @@ class Flaky(MemoryStore):
         return super().find(keys, start_times)
 
     def put(
-        self, record: Record, points: Iterable[MetricPoint], stamp: str, labels: Mapping[str, str], drop_count: int = 0
+        self, record: Record, points: Iterable[MetricPoint], stamp: str, tags: Mapping[str, str], drop_count: int = 0
     ) -> TrackedRun:
-        return super().put(record, points, stamp, labels, drop_count)
+        return super().put(record, points, stamp, tags, drop_count)
 
 
 def test_an_outage_is_reported_once(runs: RunsFolder, record: Make) -> None:
@@ -51,7 +51,7 @@ def test_an_outage_is_reported_once(runs: RunsFolder, record: Make) -> None:
         assert all(store.asked.acquire(timeout=10) for _ in range(3))
     message = f"the server is down; results are kept in {runs.path} and will be sent later"
     assert said == [message, message], "one message for each of the two outages"
-    assert store.runs[A].labels == {"table.5b": "byol"}
+    assert store.runs[A].tags == {"table.5b": "byol"}
 
 
 def test_a_storage_error_does_not_stop_the_syncing(runs: RunsFolder, record: Make) -> None:

@@ -82,7 +82,7 @@ def test_results_come_from_the_record(store: MlflowStore, record: Make) -> None:
     assert (stored.state, stored.stamp, stored.run_id) == ("diverged", "1:2", put.run_id)
     assert stored.results == {"pretrain.loss": 0.25}
     assert stored.flags == {"collapsed": True, "odd": False}
-    assert stored.labels["table.5b"] == "byol"
+    assert stored.tags["table.5b"] == "byol"
 
 
 def test_the_in_memory_store_behaves_like_mlflow(store: MlflowStore, record: Make) -> None:
@@ -93,7 +93,7 @@ def test_the_in_memory_store_behaves_like_mlflow(store: MlflowStore, record: Mak
         each.put(one, POINTS, "2", {"table.2": "y"})
     ours, twin = store.find([one.key])[one.key], memory.find([one.key])[one.key]
     assert (ours.state, ours.stamp, ours.results, ours.flags) == (twin.state, twin.stamp, twin.results, twin.flags)
-    assert twin.labels.items() <= ours.labels.items()
+    assert twin.tags.items() <= ours.tags.items()
 
 
 def test_infinities_and_nan(store: MlflowStore, uri: str, record: Make) -> None:
@@ -141,8 +141,8 @@ def test_filters_in_the_documentation(store: MlflowStore, uri: str, record: Make
     filters = re.findall(r"^\| ``(.+?)`` \|", (CHECKOUT / "docs" / "mlflow.md").read_text(), re.MULTILINE)
     assert len(filters) >= 4
     spec = {"objective": {"tau_base": 0.99, "temperature": None}, "model": {"projector": [4096, 256]}}
-    labels = {"table.5b": "byol", "mlflow.runName": "table5b/byol/seed0/pretrain"}
-    store.put(record("a" * 16, spec=spec, results={"linear_imagenet.top1": 70.5}), [], "1", labels)
+    tags = {"table.5b": "byol", "mlflow.runName": "table5b/byol/seed0/pretrain"}
+    store.put(record("a" * 16, spec=spec, results={"linear_imagenet.top1": 70.5}), [], "1", tags)
     store.put(record("b" * 16, spec={}), [], "1", {"table.5a": "tau_0.9", "mlflow.runName": "table5a/tau_0.9"})
     for one in filters:
         found = MlflowClient(uri).search_runs([store.experiment_id()], f"{one} AND tags.`harness.key` LIKE '%aa'")
@@ -193,12 +193,12 @@ def test_a_result_corrected_by_hand(store: MlflowStore, uri: str, record: Make, 
     )
 
 
-def test_labelling_changes_only_the_tags(store: MlflowStore, uri: str, record: Make) -> None:
+def test_tagging_changes_only_the_tags(store: MlflowStore, uri: str, record: Make) -> None:
     """Check that adding a run to a second table changes only the run's tags in MLflow."""
     put = store.put(record("9" * 16), POINTS, "1", {"table.5a": "tau_0.99"})
-    store.add_labels(put, {"table.5b": "byol"})
+    store.add_tags(put, {"table.5b": "byol"})
     stored = store.find(["9" * 16])["9" * 16]
-    assert (stored.labels["table.5a"], stored.labels["table.5b"]) == ("tau_0.99", "byol")
+    assert (stored.tags["table.5a"], stored.tags["table.5b"]) == ("tau_0.99", "byol")
     assert (stored.run_id, stored.stamp, stored.results) == (put.run_id, "1", put.results)
 
 

@@ -89,7 +89,7 @@ def test_the_file_is_strict_json(live: LiveResults, tmp_path: Path) -> None:
     run = raw["runs"][A]
     assert run.keys() == {"stored", "record", "curve", "digest"}
     assert run["stored"]["results"]["up"] == {"not_finite": "inf"}
-    assert run["stored"]["labels"] == {}, "tags contain names of people and machines, and must not be exported"
+    assert run["stored"]["tags"] == {}, "tags contain names of people and machines, and must not be exported"
     assert run["curve"]["metrics"] == {"loss": [4.0, {"not_finite": "inf"}], "spread": [None, 0.1]}
 
 

@@ -37,7 +37,7 @@ def test_unchanged_runs_are_not_sent_again(runs: RunsFolder, record: Make) -> No
     assert sync_runs(runs, store, [A, B]) == []
 
 
-def test_a_run_in_two_tables_gets_both_labels(runs: RunsFolder, record: Make) -> None:
+def test_a_run_in_two_tables_gets_both_tags(runs: RunsFolder, record: Make) -> None:
     """Check that a run that belongs to two tables is stored with the tags of both, and is then not sent again."""
     store = MemoryStore()
     runs.write(record(A))
@@ -45,7 +45,7 @@ def test_a_run_in_two_tables_gets_both_labels(runs: RunsFolder, record: Make) ->
     assert sync_runs(runs, store, [A], {A: {"table.5a": "tau_0.99"}}) == [A]
     assert sync_runs(runs, store, [A], {A: {"table.5b": "byol"}}) == []
     assert sync_runs(runs, store, [A]) == []
-    assert store.find([A])[A].labels == {"table.5b": "byol", "table.5a": "tau_0.99"}
+    assert store.find([A])[A].tags == {"table.5b": "byol", "table.5a": "tau_0.99"}
 
 
 def test_the_cells_of_one_table_are_joined(runs: RunsFolder, record: Make) -> None:
@@ -58,7 +58,7 @@ def test_the_cells_of_one_table_are_joined(runs: RunsFolder, record: Make) -> No
     assert sync_runs(runs, store, [A], one) == sync_runs(runs, store, [A], whole) == []
     runs.write(record(A, results={"x": 1.0}))
     assert sync_runs(runs, store, [A], one) == [A]
-    assert store.find([A])[A].labels == {"table.5b": "byol,twin", "harness.profile": "laptop"}
+    assert store.find([A])[A].tags == {"table.5b": "byol,twin", "harness.profile": "laptop"}
 
 
 def test_a_run_keeps_the_name_of_its_first_table(runs: RunsFolder, record: Make) -> None:
@@ -69,26 +69,26 @@ def test_a_run_keeps_the_name_of_its_first_table(runs: RunsFolder, record: Make)
     assert sync_runs(runs, store, [A], one) == [A]
     assert sync_runs(runs, store, [A], other) == []
     assert sync_runs(runs, store, [A], other, rebuild=True) == [A]
-    assert store.find([A])[A].labels == one[A]
+    assert store.find([A])[A].tags == one[A]
 
 
-@pytest.mark.parametrize("label", [("table.5b", "byol"), (NAME_TAG, "table5b/byol/seed0/pretrain")])
-def test_a_new_label_does_not_send_the_curves_again(runs: RunsFolder, record: Make, label: tuple[str, str]) -> None:
+@pytest.mark.parametrize("tag", [("table.5b", "byol"), (NAME_TAG, "table5b/byol/seed0/pretrain")])
+def test_a_new_tag_does_not_send_the_curves_again(runs: RunsFolder, record: Make, tag: tuple[str, str]) -> None:
     """Check that adding a tag to a stored run does not send the run's metrics again.
 
-    The same holds for naming a run that was sent without labels, which is still named by its key.
+    The same holds for naming a run that was sent without tags, which is still named by its key.
     """
 
-    class Labelled(MemoryStore):
+    class Tagged(MemoryStore):
         def put(self, *_: object, **__: object) -> TrackedRun:
             raise AssertionError("sent again")
 
-    store = Labelled()
+    store = Tagged()
     runs.write(record(A))
     sync_runs(runs, first := MemoryStore(), [A], {A: {NAME_TAG: f"pretrain-{A}"}})
     store.runs = first.runs
-    assert sync_runs(runs, store, [A], {A: dict([label])}) == [A]
-    assert store.find([A])[A].labels == {NAME_TAG: f"pretrain-{A}"} | dict([label])
+    assert sync_runs(runs, store, [A], {A: dict([tag])}) == [A]
+    assert store.find([A])[A].tags == {NAME_TAG: f"pretrain-{A}"} | dict([tag])
 
 
 def test_dropped_points_are_removed(runs: RunsFolder, record: Make) -> None:

@@ -60,12 +60,12 @@ def test_unchanged_runs_cost_one_query_for_one_run(runs: RunsFolder, store: Mlfl
     assert [call.kwargs["max_results"] < len(KEYS) for call in search.call_args_list] == [True]
 
 
-def test_changed_labelled_and_deleted_runs_are_noticed(runs: RunsFolder, store: MlflowStore, record: Make) -> None:
+def test_changed_tagged_and_deleted_runs_are_noticed(runs: RunsFolder, store: MlflowStore, record: Make) -> None:
     runs.write(record(A, results={"top1": 3.0}))
     shutil.rmtree(runs.run_folder(C))
     sent, found = sync_cached(runs, store, KEYS, {B: {"table.5b": "byol"}}, pytest.fail)
     assert sent == sorted(found) == [A, B]
-    assert (found[A].results, found[B].labels["table.5b"]) == ({"top1": 3.0}, "byol")
+    assert (found[A].results, found[B].tags["table.5b"]) == ({"top1": 3.0}, "byol")
 
 
 def test_an_emptied_server_gets_everything_even_after_a_small_report(
