@@ -271,7 +271,7 @@ def test_a_report_without_its_tracking_server(
     assert main(["report", "5b"]) == 0
     told = capsys.readouterr().err
     assert "nonsense://nowhere" in told
-    assert "`harness sync` updates MLflow later" in told
+    assert "`harness mlflow sync` updates MLflow later" in told
     assert (checkout / "tables" / "built" / "laptop" / "table5b.md").exists()
 
 

@@ -3,18 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
 
 from harness.commands.output import print_warning
 from harness.core.errors import ConfigError
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 from harness.tracking.local_store import open_tracking_store
-from harness.tracking.memory_store import MemoryStore
-from harness.tracking.results import LiveResults, Results
+from harness.tracking.results import Results, read_results
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackedRun, TrackingError, TrackingStore
-from harness.tracking.sync import find_recorded_runs, sync_cached, sync_runs
+from harness.tracking.sync import sync_cached
 
 
 def sync_and_read_results(plan: Plan, site: Site) -> Results:
@@ -24,36 +22,18 @@ def sync_and_read_results(plan: Plan, site: Site) -> Results:
     """
     # for unreadable records, `plan_runs` has already printed a warning
     keys = [run.key for run in plan.runs if run.status != "unreadable"]
-    tags, store = plan.mlflow_tags(), open_store(site)
-    try:
-        _, known = sync_cached(site.runs, store, keys, tags, print_warning)
-    except TrackingError as error:
-        print_warning(f"{error}; reporting from {site.runs.path}, and `harness sync` updates MLflow later")
-        store = MemoryStore(site.tracking_uri)
-        sync_runs(site.runs, store, keys, tags, print_warning)
-        return LiveResults(store, site.runs)
-    return LiveResults(store, site.runs, known)
+    return read_results(site.runs, keys, open_store(site), tags=plan.mlflow_tags(), warn=print_warning)
 
 
 def read_results_without_sync(plan: Plan, site: Site) -> Results:
     """Return the results that MLflow would have after `harness sync`, without writing to MLflow."""
     keys = [run.key for run in plan.runs if run.status != "unreadable"]
-    store = MemoryStore(site.tracking_uri)
-    try:
-        in_mlflow = find_recorded_runs(site.runs, open_store(site), keys)
-        # if a run has both a record and a copy in MLflow, the record is used
-        store.runs |= {key: replace(stored, stamp="") for key, stored in in_mlflow.items()}
-    except TrackingError as error:
-        print_warning(f"{error}; reporting from {site.runs.path}")
-    sync_runs(site.runs, store, keys, warn=print_warning)
-    return LiveResults(store, site.runs)
+    return read_results(site.runs, keys, open_store(site), warn=print_warning)
 
 
 def read_recorded_results(runs: RunsFolder, keys: Iterable[str]) -> Results:
     """Return the results in the records of these runs, without asking MLflow, whose import takes seconds."""
-    store = MemoryStore()
-    sync_runs(runs, store, keys, warn=print_warning)
-    return LiveResults(store, runs)
+    return read_results(runs, keys, warn=print_warning)
 
 
 def open_store(site: Site) -> TrackingStore:

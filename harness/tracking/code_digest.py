@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import ast
 import hashlib
+from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
 
@@ -39,8 +40,12 @@ def code_digest() -> str:
 
 def code_has_changed(record: Record) -> bool:
     """Return True for a finished run if the code that computed any part of it has changed since."""
-    digests = {origin.code for origin in record.code_versions} - {""}
-    return record.state in FINISHED_STATES and bool(digests) and digests != {code_digest()}
+    return record.state in FINISHED_STATES and has_other_digest(origin.code for origin in record.code_versions)
+
+
+def has_other_digest(digests: Iterable[str]) -> bool:
+    """Return whether any digest is not that of the installed code; an empty one is unknown, and does not count."""
+    return any(digest != code_digest() for digest in digests if digest)
 
 
 def hash_sources(root: Path) -> str:

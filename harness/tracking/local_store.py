@@ -29,6 +29,9 @@ class LocalStore:
         self._check_writable()
         self._mlflow().tag_experiment(name, value)
 
+    def read_experiment_tags(self) -> dict[str, str]:
+        return self._mlflow().read_experiment_tags() if self._path.exists() else {}
+
     def revision(self) -> str | None:
         try:
             status = self._path.stat()
@@ -39,6 +42,9 @@ class LocalStore:
     def find(self, keys: Iterable[str], start_times: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
         requested = list(keys)
         return self._mlflow().find(requested, start_times) if requested and self._path.exists() else {}
+
+    def curve(self, stored: TrackedRun) -> list[MetricPoint]:
+        return self._mlflow().curve(stored)
 
     def put(
         self, record: Record, points: Iterable[MetricPoint], stamp: str, tags: Mapping[str, str], drop_count: int = 0

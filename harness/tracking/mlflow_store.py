@@ -88,6 +88,10 @@ class MlflowStore:
         with self._connected() as client:
             client.set_experiment_tag(self._experiment_id, name, value)
 
+    def read_experiment_tags(self) -> dict[str, str]:
+        with self._connected() as client:
+            return dict(client.get_experiment(self._experiment_id).tags)
+
     def revision(self) -> str | None:
         return None
 
@@ -110,6 +114,15 @@ class MlflowStore:
                 by_key = self._list_all(client, set(requested))
         chosen = {key: _pick_run(by_key.get(key, ()), start_times.get(key)) for key in requested}
         return {key: _parse_run(key, run) for key, run in chosen.items() if run is not None}
+
+    def curve(self, stored: TrackedRun) -> list[MetricPoint]:
+        with self._connected() as client:
+            return mlflow_tags.group_metrics(
+                (metric.timestamp, metric.step, name, metric.value)
+                for name in client.get_run(stored.run_id).data.metrics
+                if not name.startswith((mlflow_tags.RESULT_PREFIX, mlflow_tags.COST_PREFIX))
+                for metric in client.get_metric_history(stored.run_id, name)
+            )
 
     def put(
         self, record: Record, points: Iterable[MetricPoint], stamp: str, tags: Mapping[str, str], drop_count: int = 0

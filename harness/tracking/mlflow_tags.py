@@ -1,14 +1,17 @@
-"""Convert between the record of a run and its tags, parameters and metrics in MLflow."""
+"""Convert between records or definitions of experiments, and the tags, parameters and metrics in MLflow."""
 
 from __future__ import annotations
 
 import hashlib
+import itertools
 import math
+import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any
 
 from harness.specs.run_key import flatten_settings
+from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import FINISHED_STATES, Record
 from harness.tracking.store import TrackedRun
 
@@ -16,6 +19,7 @@ KEY_TAG = "harness.key"
 # MLflow's own tag for the name of a run
 NAME_TAG = "mlflow.runName"
 STARTED_TAG = "harness.started"
+CODE_TAG = "harness.code"  # the digests of all code that has worked on a run, separated by commas
 _DIGEST_TAG = "harness.digest"
 _STATE_TAG = "harness.state"
 MLFLOW_INFINITY = sys.float_info.max  # MLflow stores an infinite number as the largest floating-point number
@@ -29,6 +33,8 @@ _INPUTS_PREFIX = "harness.inputs."
 OUTCOME_TAG_PREFIXES = ("harness.error", "harness.selection", _FLAG_PREFIX, _INPUTS_PREFIX)
 _OUTPUT_TAG = "harness.output"
 INPUTS_PER_TAG = 100  # a tag has at most 5000 characters, and a choice may have hundreds of candidates
+_DEFINITION_PREFIX = "harness.definition."
+CHARACTERS_PER_TAG = 5000
 
 
 def run_tags(record: Record, stamp: str, drop_count: int) -> dict[str, str]:
@@ -38,7 +44,7 @@ def run_tags(record: Record, stamp: str, drop_count: int) -> dict[str, str]:
         _DIGEST_TAG: _digest(record.state, record.results, record.flags, record.inputs, record.output),
         "harness.seed": str(record.spec.get("seed", "")),
         "harness.commit": record.commit,
-        "harness.code": record.code,
+        CODE_TAG: ",".join(dict.fromkeys(origin.code for origin in record.code_versions)),
         _OUTPUT_TAG: record.output,
         STARTED_TAG: repr(record.started_unix_s),
         "harness.forgotten": str(drop_count),
@@ -75,6 +81,14 @@ def parse_mlflow_run(
     return TrackedRun(key, run_id, state, stamp, results, flags, dict(tags), experiment, intact, inputs, output)
 
 
+def group_metrics(values: Iterable[tuple[int, int, str, float]]) -> list[MetricPoint]:
+    """Join MLflow's single values, each with its time, update and name, to the points that a run has reported."""
+    points: dict[tuple[int, int], dict[str, float]] = {}
+    for time_unix_ms, step, name, value in values:
+        points.setdefault((step, time_unix_ms), {})[name] = _restore_infinity(value)
+    return [MetricPoint(time_unix_ms, step, metrics) for (step, time_unix_ms), metrics in sorted(points.items())]
+
+
 def agrees_with_record(stored: TrackedRun, record: Record) -> bool:
     """Return whether MLflow has all values of a record that reports use, and their digest.
 
@@ -95,7 +109,11 @@ def _digest(
     # adding 0.0 turns -0.0 into 0.0, so that both give the same hash
     numbers = sorted((name, repr(_restore_infinity(value) + 0.0)) for name, value in results.items())
     digests = (sorted(inputs.items()), output) if inputs or output else ()  # runs of earlier versions have none
-    return hashlib.sha256(repr((state, numbers, sorted(flags.items()), *digests)).encode()).hexdigest()[:16]
+    return text_digest(repr((state, numbers, sorted(flags.items()), *digests)))
+
+
+def text_digest(text: str) -> str:
+    return hashlib.sha256(text.encode()).hexdigest()[:16]
 
 
 def pick_mlflow_run(runs: Iterable[tuple[str, Mapping[str, str]]], start_time: float | None) -> str | None:
@@ -121,3 +139,27 @@ def pick_mlflow_run(runs: Iterable[tuple[str, Mapping[str, str]]], start_time: f
 def run_parameters(spec: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
     """Yield the name and value of each setting in a spec, in a form and length that MLflow accepts."""
     return ((name, str(value)[:6000]) for name, value in flatten_settings(spec))
+
+
+def escape_tag_name(name: str) -> str:
+    """Replace `+`, which the name of an experiment may contain, and which MLflow refuses, by a space."""
+    return name.replace("+", " ")
+
+
+def definition_tags(name: str, text: str) -> dict[str, str]:
+    """Return the tags of MLflow's experiment that hold a definition: its numbered parts, then its length and digest."""
+    head, starts = _DEFINITION_PREFIX + escape_tag_name(name), range(0, len(text), CHARACTERS_PER_TAG)
+    parts = {f"{head}/{number}": text[start : start + CHARACTERS_PER_TAG] for number, start in enumerate(starts)}
+    return {**parts, head: f"{len(text)} {text_digest(text)}"}
+
+
+def parse_definitions(tags: Mapping[str, str]) -> dict[str, str]:
+    """Return the definitions in the tags of MLflow's experiment, except those that are incomplete or were edited."""
+    definitions = {}
+    for head, value in tags.items():
+        if head.startswith(_DEFINITION_PREFIX) and (match := re.fullmatch(r"(\d{1,9}) (\w+)", value)):
+            parts = itertools.takewhile(bool, (tags.get(f"{head}/{number}", "") for number in itertools.count()))
+            text = "".join(parts)[: int(match[1])]  # a longer definition may have left parts behind
+            if text_digest(text) == match[2]:
+                definitions[head.removeprefix(_DEFINITION_PREFIX).replace(" ", "+")] = text
+    return definitions

@@ -2,19 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 from typing import Protocol
 
-from harness.tracking.code_digest import code_has_changed
+from harness.tracking.code_digest import code_has_changed, has_other_digest
 from harness.tracking.inputs import OUTDATED, InputCheck, input_keys
 from harness.tracking.metric_log import MetricPoint
-from harness.tracking.record import Record, RecordError
+from harness.tracking.mlflow_tags import CODE_TAG, parse_definitions
+from harness.tracking.record import FINISHED_STATES, Record, RecordError
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.store import TrackedRun, TrackingStore
-from harness.tracking.sync import find_recorded_runs
+from harness.tracking.store import TrackedRun, TrackingError, TrackingStore
+from harness.tracking.sync import as_recorded, find_copies, sync_cached
 
 
 class Results(Protocol):
@@ -22,7 +24,7 @@ class Results(Protocol):
 
     @property
     def uri(self) -> str:
-        """Return the address of the MLflow server or database from which the results come."""
+        """Return the address of the MLflow server or database from which the results come; empty if there is none."""
         ...
 
     def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
@@ -33,10 +35,7 @@ class Results(Protocol):
         ...
 
     def record(self, key: str) -> Record | None:
-        """Return the record of a run; None if it does not exist or cannot be read.
-
-        The function `sync_runs` has already warned the user about records that cannot be read.
-        """
+        """Return the record of a run; None if it does not exist or cannot be read."""
         ...
 
     def curve(self, key: str) -> list[MetricPoint]:
@@ -46,6 +45,45 @@ class Results(Protocol):
     def folder(self, key: str) -> Path | None:
         """Return the folder that contains the files of a run; None if the files are not available."""
         ...
+
+    def definitions(self) -> dict[str, str]:
+        """Return the definitions of custom experiments that are stored with the results, by name."""
+        ...
+
+
+def read_results(
+    runs: RunsFolder | None,
+    keys: Iterable[str],
+    store: TrackingStore | None = None,
+    *,
+    tags: Mapping[str, Mapping[str, str]] | None = None,
+    definitions: Mapping[str, str] | None = None,
+    warn: Callable[[str], None],
+) -> Results:
+    """Return the results in the records of runs, in MLflow, or in both, in which case the records win.
+
+    Args:
+        runs: the folder of all runs; None to read MLflow alone.
+        keys: the runs that are sent to MLflow or looked up there. Other runs are found too, by their records alone.
+        store: None to read the records alone, which saves the seconds that importing MLflow takes.
+        tags: the tags of each run, by its key. With them, MLflow first gets what is new; without, nothing is written.
+        definitions: those of custom experiments, by name, which are sent together with the runs.
+        warn: gets a message for each of `keys` that cannot be read, and if MLflow does not answer.
+
+    """
+    if runs is None:
+        return LiveResults(store, None)
+    keys, warn, copies = list(keys), cache(warn), dict[str, TrackedRun]()  # `cache` drops repeated warnings
+    records = runs.read_all(keys, warn)
+    try:
+        if store is not None and tags is not None:
+            _, copies = sync_cached(runs, store, keys, tags, warn, definitions=definitions)
+        elif store is not None:
+            copies = find_copies(store, records)
+    except TrackingError as error:
+        later = "" if tags is None else ", and `harness mlflow sync` updates MLflow later"
+        warn(f"{error}; reporting from {runs.path}{later}")
+    return LiveResults(store, runs, copies, records)
 
 
 def mlflow_runs_url(uri: str, experiment: str) -> str:
@@ -65,69 +103,74 @@ class ResultsWithoutFiles:
 
     def __init__(self, results: Results) -> None:
         self.uri, self.find, self.record, self.curve = results.uri, results.find, results.record, results.curve
+        self.definitions = results.definitions
 
     def folder(self, key: str) -> Path | None:
         return None
 
 
 class LiveResults:
-    """Reads results from MLflow and from the folder of runs.
+    """The results in the folder of runs, or those in MLflow if `runs` is None; `read_results` makes them.
 
-    Each run is looked up only once, so that a report never mixes earlier and later results of the same run. Only runs
-    with a record in the folder `runs` are found, and they have the values of this record; if `runs` is None, all runs
-    in MLflow are found. `known` contains the runs that have just been looked up and compared with their records.
+    `copies` says where MLflow has the recorded runs, and `records` are those that have been read already.
     """
 
     def __init__(
-        self, store: TrackingStore, runs: RunsFolder | None, known: Mapping[str, TrackedRun] | None = None
+        self,
+        store: TrackingStore | None,
+        runs: RunsFolder | None,
+        copies: Mapping[str, TrackedRun] | None = None,
+        records: Mapping[str, Record] | None = None,
     ) -> None:
-        self._store = store
-        self._runs = runs
-        self._looked_up: dict[str, TrackedRun | None] = dict(known or {})
-        self._changed_code: dict[str, bool] = {}
+        self.uri = "" if store is None else store.uri
+        self._store, self._runs, self._copies = store, runs, copies or {}
+        self._records: dict[str, Record | None] = dict(records or {})
+        self._looked_up: dict[str, TrackedRun | None] = {}
         self._check = InputCheck(self._looked_up.get, None if runs is None else runs.datasets)
-
-    @property
-    def uri(self) -> str:
-        return self._store.uri
 
     def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
         requested = list(keys)
         self._look_up(requested)
-        found = {key: stored for key in requested if (stored := self._looked_up[key]) is not None}
-        return {
-            key: replace(run, state=OUTDATED)
-            if self._check.is_outdated(run)
-            else replace(run, changed_code=self._has_changed_code(key))
-            for key, run in found.items()
-        }
-
-    def _has_changed_code(self, key: str) -> bool:
-        if key not in self._changed_code:
-            record = self.record(key)
-            self._changed_code[key] = record is not None and code_has_changed(record)
-        return self._changed_code[key]
+        return {key: run for key in requested if (run := self._looked_up[key]) is not None}
 
     def _look_up(self, keys: Iterable[str]) -> None:
         """Look up these runs and all runs from which they were made, with one query for each step back."""
-        visited, wanted = set[str](), set(keys)
-        while wanted:
-            if unseen := sorted(key for key in wanted if key not in self._looked_up):
-                runs, store = self._runs, self._store
-                tracked = store.find(unseen) if runs is None else find_recorded_runs(runs, store, unseen)
-                self._looked_up.update({key: tracked.get(key) for key in unseen})
-            visited |= wanted
-            wanted = {key for made in wanted if (run := self._looked_up[made]) for key in input_keys(run)} - visited
+        found: dict[str, TrackedRun] = {}
+        while unseen := sorted({key for key in keys if key not in self._looked_up}):
+            found |= self._read(unseen)
+            self._looked_up.update({key: found.get(key) for key in unseen})
+            keys = [key for run in found.values() for key in input_keys(run)]
+        for key, run in found.items():
+            if self._check.is_outdated(run):
+                self._looked_up[key] = replace(run, state=OUTDATED)
+            elif self._has_changed_code(run):
+                self._looked_up[key] = replace(run, changed_code=True)
+
+    def _read(self, keys: list[str]) -> dict[str, TrackedRun]:
+        if self._runs is None and self._store is not None:
+            return self._store.find(keys)
+        return {key: as_recorded(record, self._copies.get(key)) for key in keys if (record := self.record(key))}
+
+    def _has_changed_code(self, run: TrackedRun) -> bool:
+        if record := self.record(run.key):
+            return code_has_changed(record)
+        return run.state in FINISHED_STATES and has_other_digest(run.tags.get(CODE_TAG, "").split(","))
 
     def record(self, key: str) -> Record | None:
-        with suppress(OSError, RecordError):
-            return None if self._runs is None else self._runs.read(key)
-        return None
+        if self._runs is not None and key not in self._records:
+            self._records[key] = self._runs.read_all([key]).get(key)
+        return self._records.get(key)
 
     def curve(self, key: str) -> list[MetricPoint]:
-        with suppress(OSError, RecordError):
-            return [] if self._runs is None else self._runs.metric_log(key).read()
+        if self._runs is not None:
+            with suppress(OSError, RecordError):
+                return self._runs.metric_log(key).read()
+        elif self._store is not None and (stored := self.find([key]).get(key)):
+            return self._store.curve(stored)
         return []
+
+    def definitions(self) -> dict[str, str]:
+        return {} if self._store is None else parse_definitions(self._store.read_experiment_tags())
 
     def folder(self, key: str) -> Path | None:
         return None if self._runs is None else self._runs.attempt_folder(key)

@@ -7,11 +7,10 @@ The file is written atomically, and is always identical for the same runs. If it
 from __future__ import annotations
 
 import gzip
-import hashlib
 import json
 import math
 import zlib
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import nullcontext
 from dataclasses import asdict
 from pathlib import Path
@@ -23,12 +22,13 @@ from harness.core.from_dict import StructureError, from_dict
 from harness.core.paths import display_path
 from harness.core.redaction import mask_secrets
 from harness.tracking.metric_log import MetricPoint
+from harness.tracking.mlflow_tags import text_digest
 from harness.tracking.record import Record, parse_record
 from harness.tracking.results import Results
 from harness.tracking.store import SQLITE_PREFIX, TrackedRun
 
 FORMAT_VERSION = 1  # version of the file format; increase it when older code would misunderstand the file
-_HEADER_FIELDS = ("form", "commit", "uri", "runs")
+_HEADER_FIELDS = {"form": int, "commit": str, "uri": str, "definitions": dict, "runs": dict}
 _GZIP_MAGIC = b"\x1f\x8b"
 _NOT_FINITE = "not_finite"  # this key marks NaN and infinite numbers, which JSON does not have
 
@@ -43,12 +43,12 @@ class ResultsFile:
         self._path = path
         raw = _read_checked(path)
         self.commit: str = raw["commit"]
-        self._uri: str = raw["uri"]
+        self.uri: str = raw["uri"]
         self._runs: dict[str, dict[str, Any]] = raw["runs"]
+        self._definitions: dict[str, dict[str, str]] = raw["definitions"]
 
-    @property
-    def uri(self) -> str:
-        return self._uri
+    def definitions(self) -> dict[str, str]:
+        return {name: definition["text"] for name, definition in self._definitions.items()}
 
     def keys(self) -> list[str]:
         return list(self._runs)
@@ -89,8 +89,10 @@ class ResultsFile:
             ) from None
 
 
-def write_results_file(path: Path, results: Results, keys: Iterable[str], commit: str) -> int:
-    """Write everything that `results` contains about the runs in `keys` to a file.
+def write_results_file(
+    path: Path, results: Results, keys: Iterable[str], commit: str, definitions: Mapping[str, str] | None = None
+) -> int:
+    """Write everything that `results` contains about the runs in `keys` to a file, with experiments' definitions.
 
     Return how many runs were written.
     """
@@ -98,6 +100,7 @@ def write_results_file(path: Path, results: Results, keys: Iterable[str], commit
     tracked = results.find(requested)
     runs = {key: run for key in requested if (run := _export_run(key, tracked.get(key), results))}
     head = {"form": FORMAT_VERSION, "commit": commit, "uri": _public_uri(results.uri)}
+    head["definitions"] = {name: _export_definition(name, text) for name, text in (definitions or {}).items()}
 
     def write(file: BinaryIO) -> None:
         zipped = gzip.GzipFile("", "wb", mtime=0, fileobj=file) if path.name.endswith(".gz") else nullcontext(file)
@@ -118,6 +121,10 @@ def _public_uri(uri: str) -> str:
     For a database file, return only the file's name, because the path may contain the name of the user.
     """
     return f"{SQLITE_PREFIX}{Path(uri).name}" if uri.startswith(SQLITE_PREFIX) else mask_secrets(uri)
+
+
+def _export_definition(name: str, text: str) -> dict[str, str]:
+    return {"text": text, "digest": _digest({"name": name, "text": text})}
 
 
 def _export_run(key: str, stored: TrackedRun | None, results: Results) -> dict[str, Any]:
@@ -171,7 +178,8 @@ def _encode_non_finite(value: Any) -> Any:
 
 
 def _decode_non_finite(mapping: dict[str, Any]) -> Any:
-    return float(mapping[_NOT_FINITE]) if mapping.keys() == {_NOT_FINITE} else mapping
+    is_number = mapping.keys() == {_NOT_FINITE} and not isinstance(mapping[_NOT_FINITE], dict)  # or a definition's name
+    return float(mapping[_NOT_FINITE]) if is_number else mapping
 
 
 def _json(value: Any) -> str:
@@ -180,9 +188,7 @@ def _json(value: Any) -> str:
 
 def _digest(run: dict[str, Any]) -> str:
     """Return a hash of everything that the file contains about a run, by which damaged data is recognised."""
-    return hashlib.sha256(
-        _json(_encode_non_finite({part: run[part] for part in run if part != "digest"})).encode()
-    ).hexdigest()[:16]
+    return text_digest(_json(_encode_non_finite({part: run[part] for part in run if part != "digest"})))
 
 
 def _read_checked(path: Path) -> dict[str, Any]:
@@ -196,12 +202,17 @@ def _read_checked(path: Path) -> dict[str, Any]:
             f"{where} has format {raw['form']}, but this harness reads format {FORMAT_VERSION};"
             " use the version that wrote it"
         )
-    for name in _HEADER_FIELDS:
-        if not isinstance(raw.get(name), dict if name == "runs" else int if name == "form" else str):
+    raw.setdefault("definitions", {})  # files of earlier versions have none
+    for name, kind in _HEADER_FIELDS.items():
+        if not isinstance(raw.get(name), kind):
             raise ConfigError(f"{where}: {name}: is missing or damaged; export the results again")
     for key, run in raw["runs"].items():
         if not _matches_digest(run):
             raise ConfigError(f"{where}: runs.{key}: is damaged, its digest differs; export the results again")
+    for name, definition in raw["definitions"].items():
+        text = definition.get("text") if isinstance(definition, dict) else None
+        if not isinstance(text, str) or definition != _export_definition(name, text):
+            raise ConfigError(f"{where}: definitions.{name}: is damaged, its digest differs; export the results again")
     return raw
 
 

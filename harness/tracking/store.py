@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from harness.core.errors import ConfigError
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
 
@@ -15,7 +16,7 @@ SQLITE_PREFIX = "sqlite:///"
 ARTIFACTS_FOLDER = "artifacts"
 
 
-class TrackingError(RuntimeError):
+class TrackingError(ConfigError):
     """Raised if MLflow cannot be used at the moment; the message is a sentence that names the server or database."""
 
 
@@ -24,7 +25,7 @@ class TrackedRun:
     """A run as MLflow has stored it, with everything that reports need. `tags` may include those set by users."""
 
     key: str
-    run_id: str
+    run_id: str  # empty if the run was read from its record alone
     state: str
     stamp: str
     results: dict[str, float] = field(default_factory=dict)
@@ -37,7 +38,7 @@ class TrackedRun:
     # the digests of what the run was made from, and of what it has made, as in its record
     inputs: dict[str, str] = field(default_factory=dict)
     output: str = ""
-    # True if code that computed the run has changed since; only the record can tell, so `LiveResults` sets it
+    # True if code that computed the run has changed since; `LiveResults` sets it, because the answer cannot be cached
     changed_code: bool = False
 
 
@@ -59,6 +60,10 @@ class TrackingStore(Protocol):
         """Set a tag of the MLflow experiment that contains the runs."""
         ...
 
+    def read_experiment_tags(self) -> dict[str, str]:
+        """Return the tags of the MLflow experiment that contains the runs."""
+        ...
+
     def revision(self) -> str | None:
         """Return a text that changes with every write to the store; None if only a query could tell."""
         ...
@@ -72,6 +77,10 @@ class TrackingStore(Protocol):
                 the latest run that is finished or retired is preferred.
 
         """
+        ...
+
+    def curve(self, stored: TrackedRun) -> list[MetricPoint]:
+        """Return the metrics that a run has reported during training, in order."""
         ...
 
     def put(

@@ -16,12 +16,19 @@ from pathlib import Path
 
 from harness.core.atomic_write import write_atomically
 from harness.tracking.metric_log import MetricPoint
-from harness.tracking.mlflow_tags import NAME_TAG, STARTED_TAG, agrees_with_record
+from harness.tracking.mlflow_tags import (
+    NAME_TAG,
+    STARTED_TAG,
+    agrees_with_record,
+    definition_tags,
+    escape_tag_name,
+    text_digest,
+)
 from harness.tracking.record import FINISHED_STATES, Record, RecordError
 from harness.tracking.runs_folder import SPOOL_FILE, STOPPED_EARLY_FILE, RunsFolder
 from harness.tracking.store import TrackedRun, TrackingError, TrackingStore
 
-STAMP_VERSION = 4  # increase this number when MLflow should store other data, so that every run is sent again
+STAMP_VERSION = 5  # increase this number when MLflow should store other data, so that every run is sent again
 # MLflow needs milliseconds for each run that it returns, so its earlier answers are trusted from this many runs on.
 CACHED_FROM_RUNS = 1000
 CACHE_FILE = "mlflow-cache.json.gz"  # the file with these answers, beside the folder of all runs
@@ -41,6 +48,7 @@ def merge_tags(key: str, stored_tags: Mapping[str, str], new_tags: Mapping[str, 
 
     The name of a run does not change, except if it contains the run's key, because no table had named the run yet.
     """
+    new_tags = {escape_tag_name(name): value for name, value in new_tags.items()}
     merged = {
         name: ",".join(dict.fromkeys([*filter(None, stored_tags.get(name, "").split(",")), *value.split(",")]))
         for name, value in new_tags.items()
@@ -63,27 +71,23 @@ def _with_held_out_score(record: Record) -> Record:
     return replace(record, results={**score, **record.results}) if score else record
 
 
-def _find_copies(store: TrackingStore, records: Mapping[str, Record]) -> dict[str, TrackedRun]:
+def find_copies(store: TrackingStore, records: Mapping[str, Record]) -> dict[str, TrackedRun]:
+    """Return MLflow's copies of these records, without the runs of other homes that have the same keys."""
     start_times = {key: record.started_unix_s for key, record in records.items()}
     return store.find(start_times, start_times)
 
 
-def find_recorded_runs(runs: RunsFolder, store: TrackingStore, keys: Iterable[str]) -> dict[str, TrackedRun]:
-    """Look up the runs that have a readable record, and return them with the record's values, whatever MLflow says."""
-    records = runs.read_all(keys)
-    found = {}
-    for key, stored in _find_copies(store, records).items():
-        record = _with_held_out_score(records[key])
-        found[key] = replace(
-            stored,
-            state=record.state,
-            results=record.results,
-            flags=record.flags,
-            inputs=record.inputs,
-            output=record.output,
-            intact=True,
-        )
-    return found
+def as_recorded(record: Record, copy: TrackedRun | None) -> TrackedRun:
+    """Return a run with the values of its record, whatever its copy in MLflow says."""
+    return replace(
+        copy or TrackedRun(record.key, "", record.state, ""),
+        state=record.state,
+        results=_with_held_out_score(record).results,
+        flags=record.flags,
+        inputs=record.inputs,
+        output=record.output,
+        intact=True,
+    )
 
 
 def sync_runs(
@@ -111,7 +115,7 @@ def sync_runs(
 
     """
     records = runs.read_all(keys, warn)
-    stored = _find_copies(store, records)
+    stored = find_copies(store, records)
     changed, corrected = [], []
     for key, first_read in records.items():
         merged = merge_tags(key, stored[key].tags if key in stored else {}, (tags or {}).get(key, {}))
@@ -151,7 +155,7 @@ class _Cache:
 
     Attributes:
         revision: the revision of the store when the cache was written.
-        confirmed: the keys of the runs that were looked up at this revision.
+        confirmed: the keys of the runs that were looked up at this revision, and the digests of such definitions.
 
     """
 
@@ -168,11 +172,12 @@ def sync_cached(
     warn: Callable[[str], None],
     rebuild: bool = False,
     verify: bool = False,
+    definitions: Mapping[str, str] | None = None,
 ) -> tuple[list[str], dict[str, TrackedRun]]:
     """Do what `sync_runs` does, but reuse MLflow's earlier answers for runs that have not changed.
 
     Thousands of unchanged runs cost a single query. Fewer runs are looked up again, unless the store shows that nobody
-    has written to it since. With `verify`, every run is looked up.
+    has written to it since. With `verify`, every run is looked up. `definitions` of experiments are sent too.
 
     Return the keys of the runs that were sent, and all runs as MLflow has them now.
     """
@@ -188,20 +193,36 @@ def sync_cached(
 
     answers: dict[str, TrackedRun] = {}
     sent = sync_runs(runs, store, [key for key in keys if key not in reused], tags, warn, rebuild, answers)
-    if sent:
+    defined = {text_digest(f"{name} {text}") for name, text in (definitions or {}).items()}
+    if definitions and (verify or not defined <= confirmed):
+        try:
+            _send_definitions(store, definitions)
+        except TrackingError as error:
+            warn(f"{error}; it lacks the definition of {', '.join(definitions)}, which the next report sends")
+            defined = set()
+    if sent or store.revision() != revision:
         # Sending has made a new revision. Confirming a few runs now saves the next report the import of MLflow.
         revision, confirmed, reused = store.revision(), frozenset(), reused | answers
-        answers = find_recorded_runs(runs, store, sent if many or revision is None else [*reused, *sent])
+        records = runs.read_all(sent if many or revision is None else [*reused, *sent])
+        answers = {key: as_recorded(records[key], copy) for key, copy in find_copies(store, records).items()}
 
     current = reused | answers
     finished = {key: run for key, run in current.items() if run.state in FINISHED_STATES}
     if revision is not None:
-        confirmed |= finished.keys() & answers.keys()
+        confirmed |= (finished.keys() & answers.keys()) | defined
     updated = _Cache(cache.runs | finished, revision, confirmed)
-    if updated != cache and updated.runs and (many or cache.runs or revision):
+    if updated != cache and (updated.runs or defined) and (many or cache.runs or revision):
         # for a few runs, a cache that cannot be written costs only seconds, which is not worth a warning
         _write_cache(file, updated, warn if many else lambda _: None)
     return sent, current
+
+
+def _send_definitions(store: TrackingStore, definitions: Mapping[str, str]) -> None:
+    stored = store.read_experiment_tags()
+    for name, text in definitions.items():
+        for tag, value in definition_tags(name, text).items():
+            if stored.get(tag) != value:
+                store.tag_experiment(tag, value)
 
 
 def _is_current(runs: RunsFolder, stored: TrackedRun, tags: Mapping[str, Mapping[str, str]]) -> bool:

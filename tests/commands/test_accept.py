@@ -18,12 +18,12 @@ from harness.cli import main
 from harness.commands import accept
 from harness.config.expand import expand_table
 from harness.reporting.acceptance import Acceptance
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from tests.support import CHECKOUT
 from tests.support.checkout import Checkout
+from tests.support.memory_store import MemoryStore
 
 Accept = Callable[..., tuple[int, dict[str, Any]]]
 GPU_CHECK = {"name": "gpus", "state": "ok", "found": "8 H100", "remedy": "", "node": "gpu7.lab.example"}

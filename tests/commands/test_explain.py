@@ -28,5 +28,5 @@ def test_explain_writes_nothing(checkout: Checkout, capsys: pytest.CaptureFixtur
     evaluation = seed["runs"]["evaluation"]
     assert (seed["state"], told.err) == ("done", "")
     assert evaluation["results"]["linear_imagenet.top1"] > 0
-    assert evaluation["mlflow_run"].startswith("memory-") != tracked
+    assert bool(evaluation["mlflow_run"]) == tracked
     assert contents(checkout.home) == before

@@ -12,9 +12,9 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
 from harness.tracking.results_file import ResultsFile
+from tests.support.memory_store import MemoryStore
 
 
 def gc(*options: str) -> None:

@@ -18,11 +18,11 @@ from harness.config.expand import expand_table
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import save_tensors
 from harness.reporting.tables.marks import MARKS
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from tests.support import CHECKOUT
+from tests.support.memory_store import MemoryStore
 from tests.support.yaml_files import edit_yaml
 
 TOP1, TOP5 = "linear_imagenet.top1", "linear_imagenet.top5"

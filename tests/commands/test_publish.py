@@ -23,13 +23,13 @@ from harness.config.expand import expand_table
 from harness.execution.encoders import load_encoder
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import save_tensors
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
 from harness.tracking.results_file import ResultsFile
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from tests.support import CHECKOUT
 from tests.support.checkout import Checkout
+from tests.support.memory_store import MemoryStore
 
 
 @pytest.fixture(autouse=True)

@@ -13,13 +13,13 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.tracking.code_digest import code_digest
 from harness.tracking.local_store import LocalStore
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
 from harness.tracking.results import LiveResults
 from harness.tracking.results_file import write_results_file
 from harness.tracking.runs_folder import RunsFolder
 from tests.support import CHECKOUT, copy_declarations
 from tests.support.checkout import Checkout, csv_matches_golden
+from tests.support.memory_store import MemoryStore
 
 
 def test_a_read_only_home_without_an_mlflow_database(
@@ -36,7 +36,7 @@ def test_a_read_only_home_without_an_mlflow_database(
     monkeypatch.setattr(LocalStore, "_mlflow", lambda _: pytest.fail("MLflow was called"))
     assert main(["report", "table5b", "--seeds", "1"]) == 0
     (line,) = capsys.readouterr().err.splitlines()
-    rest = f"reporting from {checkout.home / 'runs'}, and `harness sync` updates MLflow later"
+    rest = f"reporting from {checkout.home / 'runs'}, and `harness mlflow sync` updates MLflow later"
     assert line == f"harness: MLflow at sqlite:///{checkout.home / 'mlflow.db'} cannot be written; {rest}"
     built = checkout.root / "tables" / "built" / "laptop" / "table5b.csv"
     assert csv_matches_golden(built, checkout.home / "table5b.csv")

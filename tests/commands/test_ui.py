@@ -17,11 +17,11 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.tracking.local_store import open_tracking_store
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackingError
 from harness.tracking.sync import sync_runs
+from tests.support.memory_store import MemoryStore
 from tests.support.programs.ports import free_port
 
 

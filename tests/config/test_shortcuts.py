@@ -17,7 +17,7 @@ from harness.core.errors import ConfigError
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect_results
-from harness.tracking.memory_store import MemoryStore
+from tests.support.memory_store import MemoryStore
 from tests.support.table_notes import note_lines
 from tests.support.yaml_files import edit_yaml
 

@@ -40,10 +40,10 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.garbage_collection import find_garbage, find_unreferenced_runs
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
 from tests.support import CHECKOUT, GOLDEN_FOLDER
+from tests.support.memory_store import MemoryStore
 from tests.support.table_notes import note_lines
 
 GOLDEN = GOLDEN_FOLDER / "checkpoints"

@@ -19,8 +19,8 @@ from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.store import TrackedRun
+from tests.support.memory_store import MemoryStore
 
 TOP1 = "linear_imagenet.top1"
 

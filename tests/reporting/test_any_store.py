@@ -31,11 +31,11 @@ from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from harness.reporting.tables.write import write_table
 from harness.tracking.local_store import open_tracking_store
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
 from harness.tracking.results import LiveResults, Results
 from harness.tracking.results_file import ResultsFile, write_results_file
 from harness.tracking.store import TrackedRun, TrackingStore
+from tests.support.memory_store import MemoryStore
 
 # Table 5b prints only the first of these metrics
 METRICS = ("linear_imagenet.top1", "linear_imagenet.top5")

@@ -8,12 +8,12 @@ from pathlib import Path
 
 from harness.config.expand import expand_table
 from harness.reporting.explain import explain_cell, format_explanation
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
-from harness.tracking.results import LiveResults
+from harness.tracking.results import LiveResults, read_results
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackedRun
 from harness.tracking.sync import sync_runs
+from tests.support.memory_store import MemoryStore
 
 
 def test_a_partly_finished_cell(tmp_path: Path) -> None:
@@ -39,7 +39,7 @@ def test_a_partly_finished_cell(tmp_path: Path) -> None:
         )
         runs.write(record)
     sync_runs(runs, store, runs.keys())
-    facts = explain_cell(expansion, "byol", LiveResults(store, runs))
+    facts = explain_cell(expansion, "byol", read_results(runs, runs.keys(), store, warn=print))
     assert json.loads(json.dumps(facts)) == json.loads(json.dumps(facts, default=str)), (
         "all values must have JSON types"
     )

@@ -16,12 +16,12 @@ from hypothesis import strategies as st
 from harness.cli import main
 from harness.core.errors import ConfigError
 from harness.core.redaction import mask_secrets
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackingError
 from tests.support import copy_declarations
+from tests.support.memory_store import MemoryStore
 from tests.support.programs.ports import free_port
 
 SECRET, PART = "hunter2-S3cr/t@x", "S3cr"  # this password contains an unescaped slash and at sign

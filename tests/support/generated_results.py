@@ -77,6 +77,9 @@ class GeneratedResults:
     def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
         return {key: self._stored[key] for key in keys if key in self._stored}
 
+    def definitions(self) -> dict[str, str]:
+        return {}
+
     def curve(self, key: str) -> list[MetricPoint]:
         self.read.append(key)
         return self._curves[key]

@@ -50,6 +50,9 @@ class InMemoryResults:
     def record(self, key: str) -> Record | None:
         return self.records.get(key)
 
+    def definitions(self) -> dict[str, str]:
+        return {}
+
     def curve(self, key: str) -> list[MetricPoint]:
         """Return a falling loss curve for every pretraining that has started."""
         if key not in self.records or self.records[key].kind != "pretrain":

@@ -8,12 +8,12 @@ from collections.abc import Callable, Iterable, Mapping
 
 import pytest
 
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackedRun, TrackingError
 from harness.tracking.sync import RUNS_PER_TURN, BackgroundSync
+from tests.support.memory_store import MemoryStore
 
 Make = Callable[..., Record]
 A = "a" * 16

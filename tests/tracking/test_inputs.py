@@ -21,13 +21,13 @@ from harness.specs.run_key import run_key
 from harness.tracking.code_digest import code_digest
 from harness.tracking.garbage_collection import find_garbage, find_unreferenced_runs
 from harness.tracking.inputs import InputCheck, dataset_digests, read_inputs
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.mlflow_tags import parse_mlflow_run, run_tags
 from harness.tracking.record import Record
 from harness.tracking.results import LiveResults
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.tracking.sync import sync_runs
+from tests.support.memory_store import MemoryStore
 
 (BYOL,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
 TOP1 = "linear_imagenet.top1"

@@ -119,18 +119,24 @@ from harness.tracking.local_store import open_tracking_store
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.sync import sync_cached
 runs = RunsFolder(Path(sys.argv[1]))
-sent, tracked = sync_cached(runs, open_tracking_store(sys.argv[2]), [*runs.keys(), "unstarted"], {}, print)
+store, defined = open_tracking_store(sys.argv[2]), dict.fromkeys(sys.argv[3:], "{}")
+sent, tracked = sync_cached(runs, store, [*runs.keys(), "unstarted"], {}, print, definitions=defined)
 print(sent, len(tracked), "mlflow" in sys.modules)
 """
 
 
-def test_an_untouched_database_is_not_asked_again(tmp_path: Path, runs: RunsFolder, record: Make) -> None:
+@pytest.mark.parametrize("defined", [{}, {"mine": "{}"}])
+def test_an_untouched_database_is_not_asked_again(
+    tmp_path: Path, runs: RunsFolder, record: Make, defined: dict[str, str]
+) -> None:
     """Check that a repeated report does not import MLflow, which takes seconds, even after one run was added."""
     store = open_tracking_store(f"sqlite:///{tmp_path / 'mlflow.db'}")
     for key in KEYS[:2]:
         runs.write(record(key))
         assert sync_cached(runs, store, runs.keys(), {}, pytest.fail)[0] == [key]
-    command = [sys.executable, "-c", REPORT, str(runs.path), store.uri]
+    if defined:
+        assert sync_cached(runs, store, runs.keys(), {}, pytest.fail, definitions=defined)[0] == []
+    command = [sys.executable, "-c", REPORT, str(runs.path), store.uri, *defined]
     assert subprocess.run(command, capture_output=True, text=True, check=True).stdout == "[] 2 False\n"
 
 

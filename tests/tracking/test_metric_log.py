@@ -11,9 +11,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.metric_log import MetricLog, MetricPoint
 from harness.tracking.record import Record, RecordError
+from tests.support.memory_store import MemoryStore
 
 
 @pytest.fixture

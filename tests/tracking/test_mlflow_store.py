@@ -12,7 +12,6 @@ from unittest.mock import patch
 
 import pytest
 
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.metric_log import MetricLog, MetricPoint
 from harness.tracking.record import Record
 from harness.tracking.results import LiveResults
@@ -20,6 +19,7 @@ from harness.tracking.runs_folder import STOPPED_EARLY_FILE, RunsFolder
 from harness.tracking.store import TrackedRun, TrackingError
 from harness.tracking.sync import sync_runs
 from tests.support import CHECKOUT
+from tests.support.memory_store import MemoryStore
 
 pytest.importorskip("mlflow")
 from mlflow.entities import Run

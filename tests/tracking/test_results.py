@@ -2,15 +2,22 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
+from unittest.mock import patch
 
-from harness.tracking.memory_store import MemoryStore
+import pytest
+
+from harness.tracking.code_digest import code_digest
+from harness.tracking.local_store import open_tracking_store
 from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Record
-from harness.tracking.results import LiveResults, mlflow_run_url
+from harness.tracking.record import CodeVersion, Record
+from harness.tracking.results import LiveResults, mlflow_run_url, read_results
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.store import TrackedRun
+from harness.tracking.store import TrackedRun, TrackingError
 from harness.tracking.sync import sync_runs
+from tests.support.memory_store import MemoryStore
 
 Make = Callable[..., Record]
 A, B = "a" * 16, "b" * 16
@@ -67,6 +74,73 @@ def test_damaged_files_do_not_stop_the_report(runs: RunsFolder, record: Make) ->
     (runs.attempt_folder(A) / "record.json").write_text("{")
     live = LiveResults(store, runs)
     assert (live.record(A), live.curve(A)) == (None, [])
+
+
+def test_only_reading_with_tags_writes(runs: RunsFolder, record: Make) -> None:
+    runs.write(record(A))
+    store, files = MemoryStore(), sorted(runs.path.parent.rglob("*"))
+    with patch.object(MetricLog, "history", side_effect=AssertionError):
+        for source in (None, store):
+            results = read_results(runs, [A, B], source, definitions={"mine": "{}"}, warn=pytest.fail)
+            assert results.find([A, B]) == {A: TrackedRun(A, "", "done", "", record().results, record().flags)}
+            assert results.definitions() == {}
+    assert (store.runs, sorted(runs.path.parent.rglob("*"))) == ({}, files)
+    for tags in ({A: {"table.5b": "byol"}}, None):
+        assert read_results(runs, [A], store, tags=tags, warn=pytest.fail).find([A])[A].run_id == f"memory-{A}"
+
+
+@pytest.mark.parametrize("failing", ["find", "put", "tag_experiment"])
+def test_each_failure_is_one_warning(runs: RunsFolder, record: Make, failing: str) -> None:
+    for key in (A, B):
+        runs.write(record(key))
+    runs.record_file(B).write_text("{")
+    said: list[str] = []
+    with patch.object(MemoryStore, failing, side_effect=TrackingError("MLflow is down")):
+        results = read_results(runs, [A, B], MemoryStore(), tags={}, definitions={"mine": "{}"}, warn=said.append)
+        assert {key: run.results for key, run in results.find([A, B]).items()} == {A: record().results}
+    assert [(B in line, "MLflow is down" in line) for line in said] == [(True, False), (False, True)]
+
+
+def test_mlflow_alone_gives_all_that_a_table_reads(runs: RunsFolder, record: Make, tmp_path: Path) -> None:
+    choice = {"candidates": ["x"], "scores": [61.5], "chosen": "x", "metric": "valid.top1"}
+    changes = {
+        "a": {"output": "weights"},
+        "b": {"code": "older"},
+        "c": {"earlier": (CodeVersion("c0ffee", "older"),)},
+        "d": {"inputs": {"run:a": "weights"}, "selection": choice},
+        "e": {"inputs": {"run:a": "replaced"}},
+        "f": {"state": "running", "ended_unix_s": None, "code": "older"},
+    }
+    for key, changed in changes.items():
+        runs.write(record(key, **{"code": code_digest(), **changed}))
+        log = runs.metric_log(key)
+        log.append(1, {"pretrain.loss": 0.1 + 0.2, "pretrain.knn_valid": 40.0})
+        log.append(2, {"pretrain.knn_valid": 99.0})
+        log.drop_after(1)
+        log.append(2, {"pretrain.loss": math.inf})
+    store = open_tracking_store(f"sqlite:///{tmp_path / 'mlflow.db'}")
+    at_home = read_results(runs, changes, store, tags={"a": {"table.5b+mine": "byol"}}, warn=pytest.fail)
+    alone = read_results(None, changes, store, warn=pytest.fail)
+    found = alone.find(changes)
+    assert found == at_home.find(changes)
+    assert [key for key, run in found.items() if run.changed_code] == ["b", "c"]
+    assert (found["d"].results["valid.top1"], found["e"].state) == (61.5, "outdated")
+    for key in (*changes, "absent"):
+        assert alone.curve(key) == runs.metric_log(key).read()
+
+
+def test_definitions_travel_through_mlflow(runs: RunsFolder, tmp_path: Path) -> None:
+    """Check a long definition, its replacement by a short one and back, and that a report mends an edited one."""
+    store, name = open_tracking_store(f"sqlite:///{tmp_path / 'mlflow.db'}"), "5b+Mine_0.9-".ljust(110, "x")
+    alone, long = read_results(None, [], store, warn=pytest.fail), "τ ".join(map(str, range(5000)))
+    for text in (long, "short", long):
+        definitions = {name: text, "other": "{}"}
+        read_results(runs, [], store, tags={}, definitions=definitions, warn=pytest.fail)
+        assert alone.definitions() == definitions
+    store.tag_experiment("harness.definition.other/0", "[]")
+    assert alone.definitions() == {name: long}
+    read_results(runs, [], store, tags={}, definitions=definitions, warn=pytest.fail)
+    assert alone.definitions() == definitions
 
 
 def test_links_to_runs_in_mlflow() -> None:

@@ -15,13 +15,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.core.errors import ConfigError
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.metric_log import MetricLog, MetricPoint
 from harness.tracking.record import Record
 from harness.tracking.results import LiveResults
 from harness.tracking.results_file import FORMAT_VERSION, ResultsFile, write_results_file
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackedRun
+from tests.support.memory_store import MemoryStore
 
 Make = Callable[..., Record]
 A, B, C = "a" * 16, "b" * 16, "c" * 16
@@ -168,6 +168,24 @@ def test_a_value_of_the_wrong_type_is_named(live: LiveResults, tmp_path: Path, m
     monkeypatch.setattr("harness.tracking.results_file._digest", lambda run: run["digest"])
     with pytest.raises(ConfigError, match=re.escape(f"results.json: runs.{A}.stored.results.x: must be a number")):
         ResultsFile(path).find([A])
+
+
+def test_definitions_travel_in_the_file(live: LiveResults, tmp_path: Path) -> None:
+    path, definitions = tmp_path / "results.json", {"5b+mine": '{"τ": 0.99}'}
+    write_results_file(path, live, [A], "c0ffee", definitions)
+    assert ResultsFile(path).definitions() == definitions
+    whole = path.read_text()
+    for true, damaged in (("0.99", "0.98"), ("5b+mine", "5a+mine"), ('"text"', '"test"')):
+        path.write_text(whole.replace(true, damaged))
+        with pytest.raises(ConfigError, match=r"definitions\.5.\+mine: is damaged"):
+            ResultsFile(path)
+
+
+def test_a_file_of_an_earlier_version() -> None:
+    """Check a file without definitions, in which tags are named `labels`, and dead processes `losses`."""
+    old = ResultsFile(Path(__file__).parents[2] / "docs/results/caltech101.json.gz")
+    assert old.definitions() == {}
+    assert {record.deaths_in_a_row for key in old.find(old.keys()) if (record := old.record(key))} == {0}
 
 
 class Curve(LiveResults):

@@ -20,12 +20,12 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking import lease
 from harness.tracking.attempt import Attempt
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.record import Record
 from harness.tracking.retire import retire_run
 from harness.tracking.runs_folder import FEATURES_FOLDER, RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.tracking.sync import sync_runs
+from tests.support.memory_store import MemoryStore
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 

@@ -11,6 +11,7 @@ from mlflow.tracking import MlflowClient
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.mlflow_store import MlflowStore
 from harness.tracking.record import Record
+from harness.tracking.results import read_results
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import EXPERIMENT_NAME, TrackingError
 from harness.tracking.sync import sync_runs
@@ -57,7 +58,10 @@ def test_a_server_that_dies_and_returns(server: MlflowServer, tmp_path: Path, re
     assert sync_runs(runs, store, [KEY]) == [KEY]
     assert _points(server) == whole
     assert sync_runs(runs, store, [KEY]) == [], "a second sync must send nothing"
-    told = store.find([KEY])[KEY]
+    told, definitions = store.find([KEY])[KEY], {"5b+mine": "τ " * 6000}
+    read_results(runs, [KEY], store, tags={}, definitions=definitions, warn=pytest.fail)
+    alone = read_results(None, [KEY], store, warn=pytest.fail)
+    assert (alone.curve(KEY), alone.definitions()) == (spool.read(), definitions)
 
     server.kill()
     (tmp_path / DATABASE).unlink()

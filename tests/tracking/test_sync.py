@@ -6,13 +6,13 @@ from collections.abc import Callable
 
 import pytest
 
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.mlflow_tags import NAME_TAG
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackedRun
 from harness.tracking.sync import sync_runs
+from tests.support.memory_store import MemoryStore
 
 Make = Callable[..., Record]
 A, B = "a" * 16, "b" * 16

@@ -18,8 +18,8 @@ from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import SeedResult, collect_results
 from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.table import Table
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.store import TrackedRun
+from tests.support.memory_store import MemoryStore
 from tests.support.table_notes import note_lines
 
 Build = Callable[..., Table]

@@ -10,9 +10,9 @@ from harness.config.expand import expand_table
 from harness.config.expanded_table import CellReplicate
 from harness.reporting.provenance import collect_provenance
 from harness.reporting.tables.collect import collect_results
-from harness.tracking.memory_store import MemoryStore
 from harness.tracking.results import LiveResults
 from harness.tracking.store import TrackedRun
+from tests.support.memory_store import MemoryStore
 
 EIGHT = expand_table("8", "laptop", cell="byol")
 

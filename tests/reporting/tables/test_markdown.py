@@ -16,8 +16,8 @@ from harness.reporting.tables.build import build_table
 from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.markdown import render_markdown
 from harness.reporting.tables.table import Table
-from harness.tracking.memory_store import MemoryStore
 from tests.support import GOLDEN_FOLDER
+from tests.support.memory_store import MemoryStore
 
 Build = Callable[..., Table]
 GOLDEN = GOLDEN_FOLDER / "reporting"

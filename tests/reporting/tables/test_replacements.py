@@ -16,7 +16,7 @@ from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.replacements import notable_replacements
 from harness.reporting.tables.row_labels import format_row_labels
 from harness.reporting.tables.table import Table, visible_rows
-from harness.tracking.memory_store import MemoryStore
+from tests.support.memory_store import MemoryStore
 from tests.support.table_notes import note_lines
 
 Build = Callable[..., Table]

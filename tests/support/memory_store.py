@@ -1,4 +1,4 @@
-"""Keep runs in memory, for reports that must not or cannot write to MLflow."""
+"""Keep runs in memory, in the place of MLflow, whose import takes seconds."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
 from harness.tracking.metric_log import MetricPoint
+from harness.tracking.mlflow_tags import group_metrics
 from harness.tracking.record import Record
 from harness.tracking.store import TrackedRun
 
@@ -26,6 +27,12 @@ class MemoryStore:
 
     def tag_experiment(self, name: str, value: str) -> None:
         self.experiment_tags[name] = value
+
+    def read_experiment_tags(self) -> dict[str, str]:
+        return dict(self.experiment_tags)
+
+    def curve(self, stored: TrackedRun) -> list[MetricPoint]:
+        return group_metrics((*place, value) for place, value in self.points.get(stored.key, {}).items())
 
     def revision(self) -> str | None:
         return None
