@@ -7,10 +7,10 @@ export PROFILE HARNESS_PRECISION HARNESS_SITE HARNESS_DATA HARNESS_HOME HARNESS_
 unexport PYTHONDONTWRITEBYTECODE
 ROWS = $(if $(ENCODER)$(METHOD),$(foreach word,$(ENCODER),--encoder '$(word)') $(foreach word,$(METHOD),--method '$(word)') \
   $(if $(LABEL),--label '$(subst ','\'',$(LABEL))'))
-SCALE = --profile $(PROFILE) $(if $(SEEDS),--seeds $(SEEDS)) $(ROWS)
+SCALE = --profile $(PROFILE) $(if $(SEEDS),--seeds $(SEEDS)) $(foreach value,$(SET),--set '$(value)') $(ROWS)
 OPTIONS = $(SCALE) $(if $(CELL),--cell '$(CELL)')
 PLANNING = $(if $(GPU),--gpu $(GPU)) $(if $(GPUS),--gpus $(GPUS)) $(if $(GPUS_PER_RUN),--gpus-per-run $(GPUS_PER_RUN)) \
-  $(if $(BUDGET),--budget-gpu-hours $(BUDGET))
+  $(if $(BUDGET),--budget $(BUDGET))
 HARNESS = .venv/bin/harness
 
 .DEFAULT_GOAL := help
@@ -21,7 +21,7 @@ HARNESS = .venv/bin/harness
 ##@ Begin
 help: ## list these commands
 	@awk -F ':.*## ' '/^##@ / {printf "\n%s:\n", substr($$0, 5)} /^[a-z% -]+:.*## / {printf "  make %-27s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
-	@echo; echo "Variables: PROFILE SEEDS CELL ENCODER METHOD LABEL PRECISION SITE RAY_ADDRESS MLFLOW_TRACKING_URI HARNESS_DATA HARNESS_HOME HARNESS_WORKERS"
+	@echo; echo "Variables: PROFILE SEEDS CELL SET ENCODER METHOD LABEL PRECISION SITE RAY_ADDRESS MLFLOW_TRACKING_URI HARNESS_DATA HARNESS_HOME HARNESS_WORKERS"
 
 .venv/ready: requirements.lock pyproject.toml tools/setup.sh $(wildcard tools/torch/*.txt)
 	@bash tools/setup.sh
@@ -50,37 +50,37 @@ plan-table% plan-figure%: .venv/ready ## list the runs of one table or figure, w
 	@$(HARNESS) plan $(@:plan-%=%) $(OPTIONS) $(PLANNING)
 
 rehearse-table% rehearse-figure%: .venv/ready ## execute a few updates of each form of run in a table, and report problems
-	@$(HARNESS) rehearse $(@:rehearse-%=%) --profile $(PROFILE) $(ROWS) $(if $(CELL),--cell '$(CELL)')
+	@$(HARNESS) rehearse $(@:rehearse-%=%) $(OPTIONS)
 
 # Only a PROFILE on the command line counts: an exported one is meant for the tables.
 accept: .venv/ready ## train BYOL on ImageNet for 40 epochs, and compare it with the published result
 	@$(HARNESS) accept $(if $(filter command,$(origin PROFILE)),--profile $(PROFILE)) $(if $(SEEDS),--seeds $(SEEDS))
 
 plan: .venv/ready ## list what tables cost, and which fit into BUDGET=hours [GPU=h100] [GPUS=64]; starts nothing
-	@$(HARNESS) plan $(TABLES) $(OPTIONS) $(PLANNING)
+	@$(HARNESS) plan $(or $(TABLES),tables) $(OPTIONS) $(PLANNING)
 
 ##@ Write from finished runs
 report-table% report-figure%: .venv/ready ## write one table, or draw one figure, from finished runs
 	@$(HARNESS) report $(@:report-%=%) $(SCALE)
 
 report: .venv/ready ## write all tables, figures and the HTML page from finished runs [FROM=results.json]
-	@$(HARNESS) report $(TABLES) $(SCALE) $(if $(FROM),--from $(FROM))
+	@$(HARNESS) report $(or $(TABLES),tables) $(SCALE) $(if $(FROM),--from $(FROM))
 
 paper: .venv/ready ## write a reproducibility report as a PDF file from finished runs [TWO_COLUMNS=1] [FROM=results.json]
-	@$(HARNESS) paper $(TABLES) $(SCALE) $(if $(FROM),--from $(FROM)) $(if $(TWO_COLUMNS),--columns 2)
+	@$(HARNESS) report --pdf $(or $(TABLES),tables) $(SCALE) $(if $(FROM),--from $(FROM)) $(if $(TWO_COLUMNS),--columns 2)
 
 ##@ Look at runs and machines
 status: .venv/ready ## show what is running and what was made last; TABLES=table5b lists every run
 	@$(HARNESS) status $(TABLES) $(OPTIONS)
 
 doctor: .venv/ready ## check whether runs can work here or at RAY_ADDRESS; print problems and remedies
-	@$(HARNESS) doctor $(TABLES) $(OPTIONS)
+	@$(HARNESS) doctor $(or $(TABLES),tables) $(OPTIONS)
 
 sync: .venv/ready ## send all records and metrics to MLflow
-	@$(HARNESS) sync
+	@$(HARNESS) mlflow sync
 
 ui: .venv/ready ## show the runs in MLflow's web interface [PORT=5000]
-	@$(HARNESS) ui $(if $(PORT),--port $(PORT))
+	@$(HARNESS) mlflow ui $(if $(PORT),--port $(PORT))
 
 .venv/test_tools: .venv/ready tools/test_tools.sh
 	@bash tools/test_tools.sh
@@ -145,7 +145,6 @@ docs: .venv/docs/ready ## update the generated parts of docs/, and build the sit
 	@.venv/bin/python -m tools.deviation_docs
 	@$(HARNESS) report 5b figurecollapse --profile cpu-evening --seeds 1 --from docs/results/cpu-evening.json.gz
 	@cp $(addprefix tables/built/cpu-evening-from-cpu-evening/,table5b.* figurecollapse.svg figurecollapse.csv) docs/results
-	@mkdir -p build && cp -r docs/results/sweeps build
 	@HARNESS_EXPERIMENTS=build/sweeps $(HARNESS) report length --profile cpu-evening --from docs/results/cpu-evening.json.gz
 	@cp build/sweeps/length/cpu-evening-from-cpu-evening/length.svg docs/results
 	@PROFILE= .venv/bin/python -m tools.site build/site-sources

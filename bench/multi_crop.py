@@ -38,7 +38,7 @@ from harness.specs.views import ViewPair
 from harness.training.batches import noise_groups
 from harness.training.precision import autocast_networks
 from harness.training.step import train_step
-from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
+from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
 from tests.support.runs.small_pretrainings import initial_state
 
 VIEWS = from_dict(ViewPair, read_views("dino").data)
@@ -48,7 +48,7 @@ Work = Callable[[], object]
 
 def dino_spec(model: str, size: int, batch: int, precision: str) -> PretrainSpec:
     """Return a pretraining of the example DINO on ImageNet, with the head and the optimizer of its recipe."""
-    spec = own_method_spec(EXAMPLE_METHODS["dino"], update=batch, statistics=batch, precision=precision)
+    spec = custom_method_spec(EXAMPLE_METHODS["dino"], update=batch, statistics=batch, precision=precision)
     return replace(
         spec,
         data=replace(spec.data, dataset="imagenet", image_size=size, views=VIEWS, **DATASETS["imagenet"].spec_fields()),

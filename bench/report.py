@@ -21,14 +21,14 @@ from pathlib import Path
 from sqlalchemy import Connection, column, create_engine
 from sqlalchemy import table as sql_table
 
-from harness.commands.planning import plan_all_tables
 from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.experiment import table_ids
 from harness.config.experiment_files import profile_names
-from harness.config.table_file import table_ids
 from harness.planning.site import read_site
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.base import RunSpec
 from harness.specs.run_key import to_json_value
+from harness.study.plans import plan_all_tables
 from harness.tracking import mlflow_tags
 from harness.tracking.code_digest import code_digest
 from harness.tracking.local_store import open_tracking_store
@@ -57,7 +57,7 @@ GOALS = (
     Goal("everything, warm", "report tables", 20.0),
     Goal("one table, cold", "report table5b", 5.0, forget=True),
     Goal("one table, warm", "report table5b", 5.0),
-    Goal("sync with nothing to send", "sync", 40.0),
+    Goal("sync with nothing to send", "mlflow sync", 40.0),
 )
 MEMORY_GB = 2.0
 
@@ -204,7 +204,7 @@ def main() -> int:
             from tests.support.programs.mlflow_server import MlflowServer  # noqa: PLC0415  # part of the tests
 
             uri = stack.enter_context(MlflowServer(Path(scratch), uri)).uri
-        seconds, busy, memory = timed("sync --verify", chosen.profile, home.resolve(), root, uri)
+        seconds, busy, memory = timed("mlflow sync --verify", chosen.profile, home.resolve(), root, uri)
         found["comparing every run"] = {"wall_s": seconds, "cpu_s": busy, "memory_gb": memory}
         print(f"comparing every run with MLflow, which fills the cache: {seconds:.1f} s", flush=True)
         for goal in GOALS:

@@ -10,14 +10,31 @@ from harness.core.version import VERSION
 TYPE_CHECKING = False
 
 __version__ = VERSION
-__all__ = ["curves", "list_images", "load_encoder", "pretrain", "results", "search", "sweep"]
+__all__ = [
+    "ConfigError",
+    "Experiment",
+    "RunsFailedError",
+    "Study",
+    "curves",
+    "evaluate",
+    "experiment",
+    "list_images",
+    "load_encoder",
+    "pretrain",
+    "results",
+    "search",
+    "sweep",
+]
 
 if TYPE_CHECKING:
-    from harness.api import curves, list_images, load_encoder, pretrain, results, search, sweep
+    from harness.api import curves, evaluate, experiment, list_images, load_encoder, pretrain, results, search, sweep
+    from harness.config.experiment import Experiment
+    from harness.core.errors import ConfigError
+    from harness.study.study import RunsFailedError, Study
 else:
 
     def __getattr__(name: str) -> object:
-        """Import harness.api when one of its functions is first used, because `harness train` works without pandas."""
+        """Import harness.api when one of its functions is first used, because `harness worker` works without pandas."""
         if name in __all__:
             return getattr(__import__("harness.api", fromlist=[name]), name)
         raise AttributeError(f"module 'harness' has no attribute '{name}'")

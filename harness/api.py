@@ -1,77 +1,47 @@
 """Functions for notebooks and scripts, such as `harness.results`; docs/python.md shows how to use them.
 
-They read the runs in HARNESS_HOME. Only `pretrain`, `sweep` and `search` start runs; `load_encoder` may import an
-encoder.
+They read the runs in HARNESS_HOME. Only `pretrain`, `sweep`, `search` and `evaluate` start runs.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Literal, TypedDict, Unpack
+from typing import TYPE_CHECKING, Any, Unpack
 
 import pandas as pd
 
-from harness.commands.addresses import (
+from harness.config.experiment import Experiment
+from harness.core.errors import ConfigError
+from harness.core.notice import print_line, print_notice
+from harness.core.working_folder import hide_working_folder
+from harness.data.raw_files.class_folders import list_image_names
+from harness.planning.site import read_site
+from harness.study.addresses import (
     address_with_seed,
     resolve_cell,
     resolve_run_key,
     suggest_missing_run,
     warn_if_outdated,
 )
-from harness.commands.arguments import RowChoice
-from harness.commands.backbones import import_backbones
-from harness.commands.embed import load_embedder
-from harness.commands.output import print_warning
-from harness.commands.own_rows import name_tables_with_rows
-from harness.commands.pretrain import PretrainOptions, run_pretraining
-from harness.commands.results import read_recorded_results
-from harness.commands.run import run
-from harness.commands.search import draft_search, run_search
-from harness.commands.selection import expand_tables, parse_table_names
-from harness.commands.sweep import plan_and_save
-from harness.commands.sweep_declaration import compose_sweep, draft_sweep
-from harness.commands.tables import read_layouts
-from harness.config.expanded_table import CellReplicate, ExpandedTable
-from harness.config.sweep_file import best_sweep_name
-from harness.core.errors import ConfigError
-from harness.core.working_folder import hide_working_folder
-from harness.data.raw_files.class_folders import list_image_names
-from harness.planning.site import read_site
-from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import SeedResult, collect_results
-from harness.reporting.tables.marks import MARK_COLUMNS, list_seed_marks
-from harness.tracking.record import FINISHED_STATES
+from harness.study.encoders import load_embedder
+from harness.study.modifiers import Modifiers, Reference, import_inputs, modify_experiment, parse_modifiers, to_plain
+from harness.study.pretrain import PretrainOptions, run_pretraining
+from harness.study.selection import Target, read_targets
+from harness.study.study import RunsFailedError, Study
+
+__all__ = ["ConfigError", "Experiment", "RunsFailedError", "Study"]  # besides the functions of this module
 
 if TYPE_CHECKING:
     from harness.evaluation.embedding import Embedder
-
-
-class SweepKeys(TypedDict, total=False):
-    """The options of `sweep`, which have the same meaning as in the file of a sweep (docs/sweeps.md)."""
-
-    evaluate: str
-    seeds: int
-    first_seed: int
-    data: str
-    evaluate_on: str
-    method: str
-    also: Sequence[str]
-    beside: Sequence[str]
-    paired: Mapping[str, Iterable[Any] | str]
-    set: Mapping[str, Any]
-    values: Literal["profile", "paper", "recipe"]
-    test: Literal["chosen", "all"]
-    labels: Mapping[str, str]
-    caption: str
 
 
 @hide_working_folder()
 def pretrain(images: str | os.PathLike[str], **options: Any) -> Embedder:
     """Train an encoder on images without labels, as `harness pretrain` does, and return it.
 
-    If you call this function again, it continues the training or returns its result. Raises ConfigError if a run fails.
+    If you call this function again, it continues the training or returns its result.
 
     Args:
         images: a folder, a pattern of parquet files, or the name of a dataset.
@@ -79,154 +49,52 @@ def pretrain(images: str | os.PathLike[str], **options: Any) -> Embedder:
             `anyway` as for the command, and `set`, a mapping from settings to values.
 
     """
-    plain = {name: os.fspath(value) if isinstance(value, os.PathLike) else value for name, value in options.items()}
-    chosen = PretrainOptions(images=os.fspath(images), plan=False, **_to_builtins(plain))
-    key = run_pretraining(chosen)
+    plain = {name: to_plain(value, name) for name, value in options.items()}
+    chosen = PretrainOptions(images=os.fspath(images), plan=False, **plain)
+    key = run_pretraining(chosen, print_line)
     if key is None:
-        raise ConfigError(f"a run on {chosen.images} has failed or diverged", "the lines above say why")
+        raise ConfigError(f"the training on {chosen.images} has diverged", "try a lower optimizer.base_lr")
     return load_encoder(key, profile=chosen.profile)
 
 
 @hide_working_folder()
-def sweep(
-    recipe: str,
-    grid: Mapping[str, Iterable[Any] | str] | None = None,
-    *,
-    name: str | None = None,
-    profile: str = "laptop",
-    **options: Unpack[SweepKeys],
-) -> pd.DataFrame:
-    """Train and evaluate a recipe with every combination of values in `grid`, and return the results.
+def experiment(target: Target | None = None, **modifiers: Unpack[Modifiers]) -> Experiment:
+    """Return a table, a recipe, a YAML file or a saved experiment, changed by the options of `harness run`.
 
-    If you call this function again, it executes only the runs that are missing. With other values, it extends the
-    sweep or starts a new one, whose name is in the column `table`. Raises ConfigError if a run fails.
-
-    Args:
-        recipe: the name of a recipe, such as `byol_r50_300ep`.
-        grid: for each setting, its values or a range such as `log:0.01:1:5`.
-        name: the name of the sweep; by default, the recipe, the method and the names of the varied settings.
-        profile: the scale of the experiments.
-        options: other keys of a sweep's file, such as `seeds`, `data`, `method`, `evaluate`, `set` and `paired`.
-
+    Nothing is saved. `Study` plans and runs the experiment, and checks its settings at its profile.
     """
-    fields = {"recipe": recipe, "grid": grid or {}, **options}
-    declared, document = compose_sweep(_to_builtins(fields), name)
-    sweep_name = plan_and_save(draft_sweep(import_backbones(declared, profile), document), profile)
-    if run([sweep_name], profile, None, ()):
-        remedy = f"call this function again, or read the others with harness.results({sweep_name!r}, {profile=})"
-        raise ConfigError(f"a run of sweep '{sweep_name}' has failed or lacks its data", remedy)
-    return results(sweep_name, profile=profile)
-
-
-@hide_working_folder()
-def search(
-    recipe: str,
-    over: Mapping[str, Iterable[Any] | str],
-    *,
-    trials: int = 20,
-    name: str | None = None,
-    profile: str = "laptop",
-    **options: Any,
-) -> pd.DataFrame:
-    """Look for the best values of settings; return the results of the best combination, trained with other seeds.
-
-    If you call this function again, it continues the search. `harness.results` returns the results of all combinations.
-
-    Args:
-        recipe: the name of a recipe, such as `byol_r50_300ep`.
-        over: for each setting, a range such as `log:0.05:1`, or its possible values.
-        trials: the number of combinations.
-        name: the name of the search; by default, the recipe, the method, the names of the settings, and `search`.
-        profile: the scale of the experiments.
-        options: `budget_gpu_hours`, `budget_hours`, `metric`, `scheduler`, `algorithm` and `seeds` as for `harness
-            search`, and keys of a sweep's file such as `data`. With `budget_gpu_hours`, `trials` has no effect.
-
-    """
-    search_keys = ("budget_gpu_hours", "budget_hours", "metric", "scheduler", "algorithm", "seeds")
-    search_options: dict[str, Any] = {key: options.pop(key) for key in search_keys if key in options}
-    search_fields = {"over": _to_builtins(over), "trials": trials, **search_options}
-    draft = draft_search({"recipe": recipe, "search": search_fields, **_to_builtins(options)}, name, profile)
-    search_name = plan_and_save(draft, profile)
-    if run_search(search_name, profile):
+    found, figures, _ = read_targets([target or Experiment()], "laptop", print_line)
+    if len(found) != 1 or figures:
         raise ConfigError(
-            f"a run of search '{search_name}' has failed", "call this function again to continue the search"
+            f"{target} is not a single experiment", "pass it to harness.Study, which takes the same modifiers"
         )
-    return results(best_sweep_name(search_name), profile=profile)
+    return modify_experiment(found[0], import_inputs(parse_modifiers(modifiers), "laptop", print_line))
 
 
-def _to_builtins(value: Any) -> Any:
-    """Convert arrays, tuples and other collections to lists, and numbers of NumPy to those of Python."""
-    if isinstance(value, Mapping):
-        return {key: _to_builtins(item) for key, item in value.items()}
-    value = value.tolist() if hasattr(value, "tolist") else value
-    return (
-        [_to_builtins(item) for item in value] if isinstance(value, Iterable) and not isinstance(value, str) else value
-    )
-
-
-def results(
-    *names: str,
-    profile: str = "laptop",
-    seeds: int | None = None,
-    encoder: str | Sequence[str] = (),
-    method: str | Sequence[str] = (),
+def sweep(
+    target: Target | Sequence[Target], grid: Mapping[str, Any] | None = None, *, debug: bool = False, **options: Any
 ) -> pd.DataFrame:
-    """Return the results and settings of tables, with a row for each seed of each cell.
-
-    The columns are `table`, `cell`, `seed`, `state` (done, diverged, failed or pending), `encoder_key` and
-    `evaluation_key`, a column for each mark such as `collapsed` (True if any metric of the row has the mark), all
-    metrics and all settings. The settings of evaluations begin with `evaluate.`.
-    Of a sweep, only the cells whose test results its table shows have test results here.
-
-    Args:
-        names: tables or figures, such as `table5b`; without names, all tables.
-        profile: the scale of the experiments.
-        seeds: the number of seeds, which may exceed the number that a table declares.
-        encoder: one or more encoders as for `harness run --encoder`, whose cells follow those of the paper.
-        method: one or more files as for `harness run --method`, likewise.
-
-    """
-    choices = [RowChoice(word) for word in ([encoder] if isinstance(encoder, str) else encoder)]
-    choices += [RowChoice(word, is_method=True) for word in ([method] if isinstance(method, str) else method)]
-    tables = name_tables_with_rows(names, choices, profile)
-    expansions = expand_tables(parse_table_names(tables), profile, seeds)
-    recorded = read_recorded_results(read_site().runs, (key for expansion in expansions for key in expansion.runs()))
-    rows, settings = [], []
-    for expansion in expansions:
-        replicates = {(replicate.cell, replicate.seed): replicate for replicate in expansion.replicates}
-        collected = collect_results(expansion, recorded)
-        tested = _cells_with_test_results(expansion, collected)
-        for cell, seed_results in collected.items():
-            for result in seed_results:
-                rows.append({"table": expansion.name, "cell": cell, **_result_columns(result, cell in tested)})
-                settings.append(_setting_columns(replicates[cell, result.seed]))
-    return pd.DataFrame(rows).join(pd.DataFrame(settings))
+    """Run `Study(target, grid=grid, **options)`, and return its results."""
+    study = Study(target, grid=grid or {}, **options)
+    study.run(debug=debug)
+    return study.results()
 
 
-def _cells_with_test_results(expansion: ExpandedTable, collected: Mapping[str, list[SeedResult]]) -> set[str]:
-    """Return the cells whose test results the table shows."""
-    if not expansion.is_sweep:
-        return set(collected)
-    (layout,) = read_layouts(parse_table_names([expansion.table]), [expansion]).values()
-    arranged = build_table(layout, expansion, collected).layout
-    return {cell for cell in collected if arranged.shows_result(cell, "")}
+def search(target: Target, over: Mapping[str, Any], **options: Any) -> pd.DataFrame:
+    """Run `Study(target, over=over, **options)`, and return the results of all trials and of the winner's test."""
+    return sweep(target, over=over, **options)
 
 
-def _result_columns(result: SeedResult, tested: bool) -> dict[str, Any]:
-    """Return the state, keys, marks and metrics of a seed; a retired run has no metrics."""
-    ended = [run for run in (result.subject, result.evaluation) if run is not None and run.state in FINISHED_STATES]
-    metrics = {name: value for run in ended for name, value in run.results.items()}
-    if not tested:
-        metrics = {name: value for name, value in metrics.items() if name.startswith("pretrain.") or ".valid." in name}
-    keys = {"encoder_key": result.subject_key, "evaluation_key": result.evaluation_key}
-    marks = dict.fromkeys(MARK_COLUMNS, False) | dict.fromkeys(list_seed_marks(result, metrics), True)
-    return {"seed": result.seed, "state": result.state, **keys, **marks, **metrics}
+def evaluate(*encoders: Reference, **options: Any) -> pd.DataFrame:
+    """Run `Study(encoder=encoders, **options)`, and return its results."""
+    if not encoders:
+        raise ConfigError("there is nothing to evaluate", "name an encoder, such as timm/resnet50.tv_in1k")
+    return sweep((), encoder=encoders, **options)
 
 
-def _setting_columns(replicate: CellReplicate) -> dict[str, Any]:
-    """Return all settings except the seed, with tuples in place of lists, which pandas could not group or count."""
-    settings = {name: value for name, value in replicate.settings.items() if name != "seed"}
-    return {name: tuple(value) if isinstance(value, list) else value for name, value in settings.items()}
+def results(*targets: Target, **options: Any) -> pd.DataFrame:
+    """Return `Study(targets, **options).results()`: a row for each cell, seed and metric."""
+    return Study(targets, **options).results()
 
 
 def curves(address: str, seed: int | None = None, profile: str = "laptop") -> pd.DataFrame:
@@ -270,9 +138,9 @@ def load_encoder(
         image_size: the height and width in pixels to which images are resized; by default, the encoder's own size.
 
     """
-    return load_embedder(address_with_seed(os.fspath(encoder), seed), profile, image_size, "image_size=224")
+    return load_embedder(address_with_seed(to_plain(encoder, "encoder"), seed), profile, image_size, "image_size=224")
 
 
 def list_images(folder: str | os.PathLike[str]) -> list[Path]:
     """Return the images in a folder and its subfolders, in the order of the rows of `encoder.embed(folder)`."""
-    return [Path(folder, name) for name in list_image_names(Path(folder), print_warning)]
+    return [Path(folder, name) for name in list_image_names(Path(folder), print_notice)]

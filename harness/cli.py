@@ -34,51 +34,37 @@ class Verb(NamedTuple):
     example: str
 
 
+RUN_WORDS = {
+    "sweep": Verb("compare values of settings", "byol_r50_300ep --grid objective.tau_base=0.9,0.99"),
+    "search": Verb("look for the best values", "byol_r50_300ep --over optimizer.base_lr=log:0.02:2 --trials 12"),
+    "evaluate": Verb("compare trained encoders, which are its targets", "timm/resnet50.tv_in1k --profile imagenet"),
+}
 VERB_GROUPS = {
-    "Make tables and figures": {
+    "Experiments: these verbs all take the same targets and modifiers": {
         "run": Verb("execute the missing runs, then write the report", "table5b --seeds 1"),
-        "report": Verb("write tables and figures from finished runs", "table5b"),
-        "paper": Verb("write a reproducibility report as a PDF file", "--columns 2"),
         "plan": Verb("show what would run and its cost; start nothing", "table5b --profile imagenet --gpus 64"),
-    },
-    "Your own experiments": {
-        "pretrain": Verb("train an encoder on a folder of images", "photos --encoder timm/resnet18.a1_in1k"),
-        "settings": Verb("list the settings of a recipe, with their values and meanings", "byol_r50_300ep lr"),
-        "sweep": Verb(
-            "compare your own values for settings of a recipe", "byol_r50_300ep --grid objective.tau_base=0.9,0.99"
-        ),
-        "search": Verb(
-            "look for the best values of settings", "byol_r50_300ep --over optimizer.base_lr=log:0.02:2 --trials 12"
-        ),
-        "evaluate": Verb("evaluate and compare any encoders", "timm/resnet50.tv_in1k --profile imagenet"),
-    },
-    "Look at runs": {
-        "status": Verb("show what is running and what was made last; with a name, every run", "table5b"),
-        "explain": Verb("show which runs produced a number, and their costs", "table5b:byol"),
-        "ui": Verb("show the runs in MLflow's web interface", "--port 5001"),
-        "compare": Verb("compare the results in two files", "ours.json.gz theirs.json.gz table5b"),
-    },
-    "Set up a machine or cluster": {
-        "prepare": Verb("prepare a dataset; without a name, list all datasets", "cifar10 --download"),
-        "site": Verb("show the settings of this site and where each is set", ""),
         "doctor": Verb("check whether the runs can work here, and how to fix problems", "table5b --profile imagenet"),
-        "rehearse": Verb("find problems within minutes", "table5b --profile imagenet"),
-        "accept": Verb("train BYOL once, and compare it with a published number", "--profile imagenet-short"),
+        "rehearse": Verb("find problems within minutes, by a dry run", "table5b --profile imagenet"),
+        "status": Verb("show what is running and what was made last; with a target, every run", "table5b"),
+        "report": Verb("write tables and figures, or a PDF report, from finished runs", "table5b"),
     },
-    "Exchange encoders and results": {
-        "import": Verb("import an encoder from another project, so that tables can use it", "resnet50.pth --as theirs"),
-        "export": Verb("write the encoder of a run for use in other projects", "table5b:byol --format torchvision"),
+    "Other words for run": RUN_WORDS,
+    "Data and encoders": {
+        "prepare": Verb("prepare a dataset; without a name, list all datasets", "cifar10 --download"),
+        "pretrain": Verb("train an encoder on a folder of images", "photos --encoder timm/resnet18.a1_in1k"),
         "embed": Verb(
             "write the features of the images in a folder", "timm/resnet50.tv_in1k photos --out features.parquet"
         ),
-        "export-results": Verb("write a file with all data that reports need", "results.json.gz"),
-        "publish": Verb("write an encoder or all results for the web", "results --out website"),
+        "import": Verb("import an encoder from another project, so that tables can use it", "resnet50.pth --as theirs"),
+        "export": Verb("write an encoder, or all results, for use elsewhere", "table5b:byol --format torchvision"),
     },
-    "Maintenance": {
-        "sync": Verb("send all records and metrics to MLflow", "--verify"),
-        "retire": Verb("exclude a run and its evaluations from the tables", "table5b:byol:1 --reason 'faulty GPU'"),
-        "gc": Verb("delete files that no table needs, such as old checkpoints, after confirmation", "--runs"),
-        "train": Verb("execute one run from its JSON file, in this process; needs only torch", "spec.json"),
+    "Look up and maintain": {
+        "explain": Verb("show which runs produced a number, and their costs", "table5b:byol"),
+        "config": Verb("list a recipe's or this site's settings, or saved experiments", "settings byol_r50_300ep lr"),
+        "mlflow": Verb("open MLflow's web interface, or send it all runs", "ui --port 5001"),
+        "clean": Verb("delete files that no table needs, after confirmation, or retire a run", "--runs"),
+        "accept": Verb("train BYOL once, and compare it with a published number", "--profile imagenet-short"),
+        "worker": Verb("execute one run from its JSON file; needs only torch", "spec.json"),
     },
 }
 VERBS = {name: verb for group in VERB_GROUPS.values() for name, verb in group.items()}
@@ -106,14 +92,14 @@ def _describe_verbs() -> str:
 
 def add_verb_arguments(verb: str, parser: argparse.ArgumentParser) -> None:
     """Import the file of a verb, and add the verb's arguments to the parser."""
-    module = f"{verb}_" if keyword.iskeyword(verb) else verb.replace("-", "_")
+    module = f"{verb}_" if keyword.iskeyword(verb) else "run" if verb in RUN_WORDS else verb
     import_module(f"harness.commands.{module}").add_arguments(parser)
 
 
 def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     """Parse a command line; the result has the verb's arguments, and its function as `command`.
 
-    Only the file of the verb that was typed is imported, so that `--help` answers at once, and `harness train` works
+    Only the file of the verb that was typed is imported, so that `--help` answers at once, and `harness worker` works
     without PyYAML, rich, Ray and MLflow.
     """
     parser = _Parser(

@@ -3,7 +3,7 @@
 figure: 3a
 caption: Impact of the batch size (300 epochs)
 source: Grill et al. 2020 (arXiv 2006.07733v3), Figure 3a; its points are differences between numbers of Table 16
-own_series: BYOL
+custom_series: BYOL
 panels:
   - x: {title: Batch size, scale: log2, range: [4096, 128], ticks: [4096, 2048, 1024, 512, 256, 128]}
     y: {title: Change of top-1 (points), range: [-4.5, 0.2]}

@@ -3,7 +3,7 @@
 figure: 3b
 caption: Impact of removing image transformations (300 epochs)
 source: Grill et al. 2020 (arXiv 2006.07733v3), Figure 3b; its points are differences between numbers of Table 17
-own_series: BYOL
+custom_series: BYOL
 panels:
   - x:
       title: Transformations

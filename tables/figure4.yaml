@@ -4,7 +4,7 @@ figure: "4"
 caption: Fine-tuning a ResNet-50 on a part of ImageNet's labels
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix C.1, Figure 4; the points at 100 % are from Table 8
 columns: 2
-own_series: BYOL
+custom_series: BYOL
 panels:
   - title: Top-1
     x: {title: Labels (%), scale: log, range: [0.9, 110], ticks: [1, 2, 5, 10, 20, 50, 100]}

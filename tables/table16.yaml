@@ -35,9 +35,9 @@ paper:
   simclr_64:
     linear_imagenet.top1: {mean: 59.2, half_range: 2.9}
     linear_imagenet.top5: {mean: 83.0, half_range: 1.9}
-own_row:
+custom_row:
   as_column: true
-  method_note: An own recipe is not tuned again for this table's updates. The learning rate of LARS and SGD grows with the images
+  method_note: A custom recipe is not tuned again for this table's updates. The learning rate of LARS and SGD grows with the images
     of an update; that of Adam and AdamW, and the decay rate of a target network, stay as they are.
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix F.2, Table 16; means of three seeds
 notes:

@@ -57,8 +57,8 @@ paper:
   simclr_crop_and_flip_only: {linear_imagenet.top1: {mean: 40.2}, linear_imagenet.top5: {mean: 64.8}}
   simclr_crop_and_color_only: {linear_imagenet.top1: {mean: 64.2}, linear_imagenet.top5: {mean: 86.2}}
   simclr_crop_and_blur_only: {linear_imagenet.top1: {mean: 41.7}, linear_imagenet.top5: {mean: 66.4}}
-own_row:
+custom_row:
   as_column: true
-  method_note: The baseline of an own method has its own views, and each row changes these. Removing what they lack changes
+  method_note: The baseline of a custom method has its own views, and each row changes these. Removing what they lack changes
     nothing, and the symmetric row gives every view BYOL's blur and solarization of that row.
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix F.3, Table 17; means of three seeds

@@ -2,7 +2,7 @@
 table: "3"
 caption: Transfer of a ResNet-50 from ImageNet to other classification datasets
 columns: {protocol: Protocol, method: Method}
-own_row: {keep: [protocol]}
+custom_row: {keep: [protocol]}
 groups:
   food101: {title: Food101, metrics: [transfer.top1]}
   cifar10: {title: CIFAR10, metrics: [transfer.top1]}

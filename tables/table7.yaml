@@ -3,7 +3,7 @@ table: "7"
 caption: Two changes to the linear evaluation of BYOL on ImageNet (1000 epochs)
 metrics: [linear_imagenet.top1, linear_imagenet.top5]
 columns: {architecture: Architecture, augmentations: Pre-train augmentations, regularization: Logits regularization}
-own_row: {name_in: architecture, keep: [augmentations, regularization]}
+custom_row: {name_in: architecture, keep: [augmentations, regularization]}
 merged: [architecture]
 bold: {within: architecture}
 rows:

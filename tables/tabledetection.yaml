@@ -3,7 +3,7 @@ table: detection
 caption: BYOL's object detection (VOC 2007), by its two published descriptions and by a common schedule
 metrics: [detection.ap50]
 columns: {encoder: Encoder, schedule: Schedule}
-own_row: {name_in: encoder, keep: [encoder, schedule]}
+custom_row: {name_in: encoder, keep: [encoder, schedule]}
 bold: {best: false}
 rows:
   - {cell: finetuned, encoder: fine-tuned, schedule: 1.5M updates of 1 image}

@@ -3,7 +3,7 @@ table: fractions_encoders
 caption: Fine-tuning ResNets pretrained with BYOL on balanced subsets of ImageNet's labels (Figure 5)
 metrics: [finetune.top1]
 columns: {architecture: Architecture, multiplier: Multiplier}
-own_row: {name_in: architecture}
+custom_row: {name_in: architecture}
 groups:
   "2": {title: 2 %}
   "5": {title: 5 %}

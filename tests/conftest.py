@@ -35,12 +35,14 @@ from harness.specs.datasets import DATASETS
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
+from harness.study import running
 from harness.tracking.attempt import Attempt, begin_attempt
 from harness.tracking.local_store import LocalStore
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import SQLITE_PREFIX
 from tests.support import CHECKOUT, copy_declarations, python_path
+from tests.support.checkout import Checkout, checkout_with_golden_home
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
 from tests.support.torch_versions import CAN_SIMULATE, NO_SIMULATION
 
@@ -301,3 +303,55 @@ def only_public_datasets() -> Iterator[None]:
     yield
     DATASETS.clear()
     DATASETS.update(before)
+
+
+@pytest.fixture
+def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Checkout:
+    """Return a checkout with the finished runs of Table 5b, and make the commands of this process use it."""
+    made = checkout_with_golden_home(tmp_path)
+    monkeypatch.setenv("HARNESS_ROOT", str(made.root))
+    monkeypatch.setenv("HARNESS_HOME", str(made.home))
+    return made
+
+
+@pytest.fixture
+def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Let commands run in an empty folder, which is also HARNESS_HOME, and use the tables of this checkout."""
+    monkeypatch.setenv("HARNESS_ROOT", str(CHECKOUT))
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
+    monkeypatch.chdir(tmp_path)
+    return tmp_path
+
+
+@pytest.fixture
+def without_ray(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Execute the runs of commands in this process, as with `--debug`."""
+    monkeypatch.setattr(running, "_execute_with_ray", running._execute_here)
+
+
+@pytest.fixture
+def without_children(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Read images and encoders in this process, because a child process takes seconds to start."""
+    for module in ("data.preparation.prepare_command", "study.encoders"):
+        monkeypatch.setattr(f"harness.{module}.run_with_memory_limit", lambda work, *arguments, **_: work(*arguments))
+
+
+@pytest.fixture
+def home_with_garbage(
+    runs: RunsFolder, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> tuple[Path, Path]:
+    """Make two folders for `harness clean`: checkpoints of a finished run, and a run that no table needs."""
+    shutil.copytree(CHECKOUT / "experiments", tmp_path / "experiments")
+    for table in (tmp_path / "experiments" / "tables").iterdir():
+        if table.name != "table5b.yaml":
+            table.unlink()
+    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
+    monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
+    subject = expand_table("5b", "laptop", seeds=1).replicates[0].subject
+    assert isinstance(subject, PretrainSpec)
+    spent = runs.attempt_folder(write(subject, "done").key) / "checkpoints"
+    other = runs.attempt_folder(write(replace(subject, recipe_version=1234), "done").key)
+    for folder in (spent, other):
+        folder.mkdir(exist_ok=True)
+        (folder / "bulk").write_bytes(b"0" * 10**6)
+    return spent, other

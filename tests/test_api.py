@@ -7,7 +7,7 @@ import re
 import runpy
 import subprocess
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
@@ -19,19 +19,20 @@ from PIL import Image
 from torchvision.transforms.functional import to_tensor
 
 import harness
-from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.feature_cache import FeatureCache
 from harness.execution import encoders
+from harness.planning.plan import Plan
 from harness.specs.run_key import to_json_value
 from harness.tracking.runs_folder import RunsFolder
 from harness.training.distributed import Ranks
 from tests.support import CHECKOUT
 from tests.support.checkout import checkout_with_golden_home
 
+TOP1, HELD_OUT = "linear_imagenet.top1", "linear_imagenet.valid.top1"
 ENCODER, EVALUATION, INTERRUPTED = "7dca3ae631a2603c", "26f3701c493e0b5c", "a50d25a451259054"
 
 
@@ -61,18 +62,19 @@ def test_imports_are_lazy() -> None:
 def test_results_are_those_of_the_table(home: Path) -> None:
     """Check that `results` has the number that the earlier version wrote into Table 5b, and a row for missing runs."""
     before = {path: path.stat().st_mtime_ns for path in home.rglob("*")}
-    found = harness.results("table5b").set_index(["table", "cell", "seed"])
+    frame = harness.results("table5b").set_index(["metric", "experiment", "cell", "seed"])
+    found = frame.loc[TOP1]
     assert list(found.index) == [
         ("table5b", cell, seed) for cell in ("byol", "simclr", "untrained") for seed in range(3)
     ]
     done = found.loc["table5b", "byol", 0]
     printed = pd.read_csv(home / "table5b.csv").set_index("cell")["ours"]
-    assert done["linear_imagenet.top1"] == printed["byol"]
+    assert done["value"] == printed["byol"]
     assert (done["state"], done["encoder_key"], done["evaluation_key"]) == ("done", ENCODER, EVALUATION)
-    assert done["pretrain.align"] > 0
+    assert frame["value"]["pretrain.align", "table5b", "byol", 0] > 0
     assert (done["schedule.epochs"], done["evaluate.epochs"]) == (2, 2)
     assert found["state"].value_counts().to_dict() == {"pending": 7, "done": 1, "failed": 1}
-    assert found["linear_imagenet.top1"].count() == 1
+    assert found["value"].count() == 1
     assert {"objective.beta", "objective.target"} < set(found.columns[found.nunique() > 1])
     assert {path: path.stat().st_mtime_ns for path in home.rglob("*")} == before, "no file may be written"
 
@@ -133,7 +135,7 @@ def test_every_form_of_images_gives_the_same_features(request: pytest.FixtureReq
 @pytest.mark.parametrize(
     ("call", "said"),
     [
-        (lambda: harness.results("tabel5b"), "unknown table 'tabel5b'; did you mean 'table5b'?"),
+        (lambda: harness.results("tabel5b"), "unknown target 'tabel5b'; did you mean 'table5b'?"),
         (lambda: harness.curves("5b:simclear"), "unknown cell 'simclear'; did you mean 'simclr'?"),
         (lambda: harness.curves("5b:byol", seed=1), "no metrics yet; `harness run 5b --cell byol --seeds 2 --profile"),
         (lambda: harness.load_encoder("5b:simclr"), "no encoder yet; `harness run 5b --cell simclr --profile laptop`"),
@@ -156,67 +158,75 @@ def test_a_diverged_pretraining_has_no_encoder(home: Path) -> None:
     runs.write(replace(record, state="diverged"))
     with pytest.raises(ConfigError, match="simclr:0 has no encoder, because its pretraining diverged"):
         harness.load_encoder("table5b:simclr", seed=0)
-    assert harness.results("table5b")["state"].value_counts()["diverged"] == 1
+    assert harness.results("table5b").query("metric == @TOP1")["state"].value_counts()["diverged"] == 1
 
 
-def finish_runs(home: Path, names: Sequence[str], profile: str) -> int:
-    """Record results for all runs of a sweep, in place of `harness run`; the held-out score of a run is its tau."""
+@pytest.fixture
+def finishing(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Record results for missing runs instead of executing them; the held-out score of a run is its tau."""
     runs = RunsFolder(home / "runs")
     known = runs.read(EVALUATION)
     assert known is not None
-    expansion = expand_table(names[0], profile)
-    for replicate in expansion.replicates:
-        tau = replicate.pretraining.objective.tau_base if replicate.pretraining else 0.0
-        selection = {**known.selection, "scores": [tau] * len(known.selection["scores"])}
-        # an untrained encoder is no run, and has no record
-        for key, spec in (run for run in expansion.runs().items() if run[0] in replicate.keys):
-            runs.write(replace(known, key=key, kind=spec.kind, spec=to_json_value(spec), selection=selection))
-    return 0
+
+    def finish_runs(plan: Plan, *_: object, **__: object) -> list[str]:
+        for replicate in (one for expansion in plan.expansions for one in expansion.replicates):
+            tau = replicate.pretraining.objective.tau_base if replicate.pretraining else 0.0
+            selection = {**known.selection, "scores": [tau] * len(known.selection["scores"])}
+            for run in (run for run in plan.missing if run.key in replicate.keys):
+                runs.write(
+                    replace(known, key=run.key, kind=run.kind, spec=to_json_value(run.spec), selection=selection)
+                )
+        return []
+
+    monkeypatch.setattr("harness.study.study.execute_missing", finish_runs)
 
 
-def test_a_sweep_from_python(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.usefixtures("finishing")
+def test_a_sweep_from_python() -> None:
     """Check that `sweep` accepts NumPy's numbers, runs all combinations, and returns their held-out scores."""
-    monkeypatch.setattr("harness.api.run", lambda names, profile, *_: finish_runs(home, names, profile))
     found = harness.sweep("byol_r50_300ep", {"objective.tau_base": np.linspace(0.5, 0.75, 2)}, seeds=2, name="mine")
-    trained = found[found["cell"] != "untrained"]
-    assert set(found["table"]) == {"mine"}
+    trained = found.query("cell != 'untrained' and metric == @HELD_OUT")
+    assert set(found["experiment"]) == {"mine"}
     assert sorted(trained["objective.tau_base"]) == [0.5, 0.5, 0.75, 0.75]
-    assert list(trained["linear_imagenet.valid.top1"]) == list(trained["objective.tau_base"])
+    assert list(trained["value"]) == list(trained["objective.tau_base"])
 
 
-@pytest.mark.parametrize(
-    ("test", "tested"), [("chosen", {"tau_base0.75"}), ("all", {"tau_base0.5", "tau_base0.75", "untrained"})]
-)
-def test_a_sweep_hides_test_results(test: str, tested: set[str], home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that only the best cell of a sweep has test results, unless the user wants all."""
-    monkeypatch.setattr("harness.api.run", lambda names, profile, *_: finish_runs(home, names, profile))
-    found = harness.sweep("byol_r50_300ep", {"objective.tau_base": [0.5, 0.75]}, test=test).set_index("cell")
-    for metric in ("linear_imagenet.top1", "linear_imagenet.top5"):
-        assert set(found[metric].dropna().index) == tested
-    assert found["linear_imagenet.valid.top1"].count() == 3
+@pytest.mark.usefixtures("finishing")
+@pytest.mark.parametrize(("test", "tested"), [("chosen", {"tau_base0.75"}), ("all", {"tau_base0.5", "tau_base0.75"})])
+def test_a_sweep_hides_test_results(test: str, tested: set[str]) -> None:
+    """Check that only the best of the trained cells has test results, unless the user wants all."""
+    frame = harness.sweep("byol_r50_300ep", {"objective.tau_base": [0.5, 0.75]}, test=test)
+    found = frame.pivot_table("value", "cell", "metric")
+    for metric in (TOP1, "linear_imagenet.top5"):
+        assert set(found[metric].dropna().index) == {*tested, "untrained"}
+    assert found[HELD_OUT].count() == 3
 
 
-def test_a_sweep_with_other_values(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.usefixtures("finishing")
+def test_a_sweep_with_other_values() -> None:
     """Check that a notebook's cell can be edited and run again, and always returns the results of its own values."""
-    monkeypatch.setattr("harness.api.run", lambda names, profile, *_: finish_runs(home, names, profile))
-    for values, table in (([0.5], "mine"), ([0.5, 0.75], "mine"), ([0.25], "mine-2")):
-        found = harness.sweep("byol_r50_300ep", {"objective.tau_base": values}, name="mine")
-        assert (list(found["objective.tau_base"].dropna()), set(found["table"])) == (values, {table})
+    first = "byol_r50_300ep-tau_base"
+    for values, name in (([0.5], first), ([0.5, 0.75], first), ([0.25], f"{first}-2")):
+        found = harness.sweep("byol_r50_300ep", {"objective.tau_base": values}).query("metric == @HELD_OUT")
+        assert (list(found["objective.tau_base"].dropna()), set(found["experiment"])) == (values, {name})
+    with pytest.raises(ConfigError, match="differs in grid"):
+        harness.sweep("byol_r50_300ep", {"objective.tau_base": [0.1]}, name=first)
 
 
 def test_a_failed_sweep_raises(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a script cannot mistake a sweep with failed runs for a complete one."""
-    monkeypatch.setattr("harness.api.run", lambda *_: 1)
-    with pytest.raises(ConfigError, match=r"has failed .* harness.results\('mine', profile='laptop'\)"):
+    """Check that a script cannot mistake a sweep with failed runs for a complete one, and still gets its table."""
+    monkeypatch.setattr("harness.study.study.execute_missing", lambda *_, **__: ["one failed", "another failed"])
+    with pytest.raises(harness.RunsFailedError, match="one failed; and 1 more") as raised:
         harness.sweep("byol_r50_300ep", name="mine")
+    assert list(raised.value.report.tables) == ["mine"]
 
 
-def test_the_examples_work(home: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.usefixtures("finishing")
+def test_the_examples_work(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the examples in docs/python.md and examples/ run as they are written."""
     monkeypatch.setenv("MPLBACKEND", "agg")
-    monkeypatch.setattr("harness.api.run", lambda names, profile, *_: finish_runs(home, names, profile))
     examples = re.findall(r"```python\n(.+?)```", (CHECKOUT / "docs" / "python.md").read_text(), re.DOTALL)
-    assert len(examples) == 4
+    assert len(examples) >= 4
     for example in examples:
         exec(example, {})
     assert "torch.Size([2, 64])" in capsys.readouterr().out

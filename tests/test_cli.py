@@ -15,7 +15,7 @@ import pytest
 
 from harness.cli import VERBS, main, parse_arguments
 from harness.config.expand import expand_table
-from harness.config.table_file import table_ids
+from harness.config.experiment import table_ids
 from harness.specs.run_key import to_json_value
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
@@ -32,6 +32,7 @@ def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.chdir(root)
     monkeypatch.setenv("HARNESS_ROOT", str(root))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
+    monkeypatch.setattr("harness.study.study.execute_missing", lambda *_, **__: pytest.fail("runs were started"))
     return root
 
 
@@ -75,30 +76,30 @@ def _python(code: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         ("frobnicate", "invalid choice: 'frobnicate'"),
         ("stauts", "invalid choice: 'stauts'; did you mean 'status'?"),
         ("", "required: VERB"),
-        ("run", "required: NAME"),
+        ("run", "name what to run"),
         ("plan 5b --gpu h10", "--gpu: experiments/machines.yaml has no machine 'h10'; known: cpu, v100, a10, a100,"),
         ("plan 5b --gpus 4 --gpus-per-run 8", "--gpus 4: each run uses 8, set by --gpus-per-run or HARNESS_WORKERS"),
         ("plan 5b --gpus-per-run 8", "give both"),
-        ("plan 5b --budget-gpu-hours lots", "must be a number of hours, 0 or more, not 'lots'"),
-        ("plan 5b --budget-gpu-hours nan", "must be a number of hours, 0 or more, not 'nan'"),
+        ("plan 5b --budget lots", "must be a number of hours, 0 or more, not 'lots'"),
+        ("plan 5b --budget nan", "must be a number of hours, 0 or more, not 'nan'"),
         ("plan 5b --jsno", "unrecognized arguments: --jsno; did you mean --json? (see harness plan --help)"),
         ("explain table5b byol", "unrecognized arguments: byol (see harness explain --help)"),
         ("plan 5b --seeds 0", "--seeds: must be a whole number of at least 1, not '0'"),
         ("plan 5b --seeds many", "--seeds: must be a whole number of at least 1, not 'many'"),
         ("plan table5bb", "unknown table '5bb'; did you mean '5b'?"),
-        ("plan tabel5b", "unknown table 'tabel5b'; did you mean 'table5b'?"),
-        ("plan tabl5b", "unknown table 'tabl5b'; did you mean 'table5b'?"),
-        ("report figrue4", "unknown table 'figrue4'; did you mean 'figure4'?"),
-        ("report tabels", "unknown table 'tabels'; did you mean 'tables'?"),
-        ("report tablexy", "unknown table 'xy'; known: 1a, 1b, 2a,"),
-        ("status table", "unknown table ''; known: 1a, 1b, 2a,"),
+        ("plan tabel5b", "unknown target 'tabel5b'; did you mean 'table5b'?"),
+        ("plan tabl5b", "unknown target 'tabl5b'; did you mean 'table5b'?"),
+        ("report figrue4", "unknown target 'figrue4'; did you mean 'figure4'?"),
+        ("report tabels", "unknown target 'tabels'; did you mean 'tables'?"),
+        ("report tablexy", "unknown target 'xy'; known: 1a, 1b, 2a,"),
+        ("status table", "unknown target ''; known: 1a, 1b, 2a,"),
         ("plan 5b --profile labtop", "unknown profile 'labtop'; did you mean 'laptop'?"),
         ("run 5b --profile labtop", "unknown profile 'labtop'; did you mean 'laptop'?"),
         ("plan 5b --cell simclear", "unknown cell 'simclear'; did you mean 'simclr'?"),
         ("explain 5b", "there is no run 5b in"),
         ("explain tables5b:byol", "unknown table 's5b'; did you mean '5b'?"),
         ("explain 5b:simclear", "unknown cell 'simclear'; did you mean 'simclr'?"),
-        ("train no/such.json", "no/such.json"),
+        ("worker no/such.json", "no/such.json"),
     ],
 )
 def test_invalid_commands(fails: Fails, arguments: str, problem: str) -> None:
@@ -113,7 +114,7 @@ WRONG = [
     ("experiments/tables/table5b.yaml", "id: simclr", "id: byol", "cell id 'byol' is already used"),
     ("experiments/tables/table5b.yaml", "byol_r50_300ep", "byol_r5", "unknown recipe 'byol_r5'"),
     ("experiments/tables/table5b.yaml", "cells:", "cells: [", ": not valid YAML"),
-    ("experiments/profiles/laptop.yaml", "{300: 40,", "{200: 40,", ": schedule.epochs: `table` has no entry for 300"),
+    ("experiments/profiles/laptop.yaml", "{1: 1, 2: 2,", "{2: 2,", ": model.width: `table` has no entry for 1"),
     ("tables/table5b.yaml", "cell: simclr", "cell: simclear", ": rows[3]: unknown cell"),
 ]
 
@@ -173,8 +174,8 @@ def test_a_report_that_cannot_write_its_tables(fails: Fails, checkout: Path) -> 
     )
 
 
-def test_train_reports_an_invalid_spec(fails: Fails, tmp_path: Path) -> None:
-    """Check that `harness train` reports an invalid spec in one line."""
+def test_a_worker_reports_an_invalid_spec(fails: Fails, tmp_path: Path) -> None:
+    """Check that `harness worker` reports an invalid spec in one line."""
     spec = tmp_path / "spec.json"
     for text, problem in (
         ("{", "spec.json"),
@@ -182,7 +183,7 @@ def test_train_reports_an_invalid_spec(fails: Fails, tmp_path: Path) -> None:
         ('{"kind": "x"}', "not a kind of run"),
     ):
         spec.write_text(text)
-        assert problem in fails("train", str(spec))
+        assert problem in fails("worker", str(spec))
 
 
 @pytest.mark.parametrize(
@@ -197,7 +198,7 @@ def test_names_of_tables(capsys: pytest.CaptureFixture[str], name: str, tables: 
     }
 
 
-@pytest.mark.parametrize("verb", ["run", "rehearse", "plan", "status", "doctor"])
+@pytest.mark.parametrize("verb", ["run", "rehearse", "plan", "status", "doctor", "report"])
 def test_several_cell_options_are_combined(verb: str) -> None:
     """Check that several --cell options are combined, rather than the last one replacing the others."""
     assert parse_arguments([verb, "5b", "--cell", "byol,simclr", "--cell", "pred_*"]).cell == [
@@ -235,8 +236,6 @@ def test_status(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that `harness status` shows runs that have not started."""
     board = _json(capsys, "status", "5b", "--cell", "byol", "--json")
     assert [(line["state"], line["share"]) for line in board] == [("missing", 0.0)] * 6
-    assert main(["status", "5b", "--cell", "byol"]) == 0
-    assert "0 of 6 runs finished" in capsys.readouterr().out
 
 
 def test_explain_and_report_before_the_first_run(
@@ -323,9 +322,9 @@ finally:
 """
 
 
-@pytest.mark.parametrize(("command", "libraries"), [("--help", []), ("train no/such.json", ["torch"])])
+@pytest.mark.parametrize(("command", "libraries"), [("--help", []), ("worker no/such.json", ["torch"])])
 def test_a_command_imports_only_what_it_needs(command: str, libraries: list[str]) -> None:
-    """Check that `--help` waits for no library, and that `harness train` works on a machine that has only torch."""
+    """Check that `--help` waits for no library, and that `harness worker` works on a machine that has only torch."""
     done = _python(LIBRARIES_OF_A_COMMAND, *command.split())
     assert done.stdout.splitlines()[-1].split() == ["imported:", *libraries], done.stderr
 
@@ -360,4 +359,4 @@ def test_the_help_groups_the_verbs_and_every_example_can_be_typed(capsys: pytest
     examples = [shlex.split(line)[2:] for line in told.splitlines() if line.lstrip().startswith("$ harness ")]
     assert [words[0] for words in examples] == list(VERBS)
     assert all(callable(parse_arguments(words).command) for words in examples)
-    assert "\n\nYour own experiments:\n  pretrain " in told
+    assert "\n\nData and encoders:\n  prepare " in told

@@ -145,7 +145,7 @@ def test_commands_without_a_checkout(installed: Path, tmp_path: Path) -> None:
 
     before = files(installed)
     assert "1 table, 9 cells, 3 seeds" in output("plan", "5b")
-    assert str(tmp_path / ".harness") == output("site", "home").strip()
+    assert str(tmp_path / ".harness") == output("config", "site", "home").strip()
     built = Path("tables/built/laptop-from-laptop/table5b.md")
     reported = output("report", "5b", "--from", "laptop.json.gz")
     assert "**Table 5b.**" in reported

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from harness.config.expand import declared_cell_ids
-from harness.config.table_file import table_ids
+from harness.config.experiment import table_ids
 from harness.core.errors import ConfigError
 from harness.core.paths import display_path, project_root
 from harness.reporting.deviations import format_setting, our_value, read_deviations_by_topic, read_released_settings

@@ -53,8 +53,8 @@ prepare_job() {
   export PYTHONSAFEPATH=1 # no Python of this job, Ray's daemons included, imports modules from the working folder
   read_words "$@"
   local home address
-  home=$(harness site home) || exit 2
-  HARNESS_SCRATCH=$(harness site scratch) || exit 2
+  home=$(harness config site home) || exit 2
+  HARNESS_SCRATCH=$(harness config site scratch) || exit 2
   export HARNESS_SCRATCH # each node creates this folder
   logs=$home/slurm/$SLURM_JOB_ID
   mkdir -p "$logs"

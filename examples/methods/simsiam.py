@@ -1,5 +1,6 @@
 """SimSiam (Chen and He, 2021, arXiv:2011.10566): BYOL without a moving average."""
 
+from torch import nn
 from torch.nn import functional as F
 
 from harness.methods import EncoderWithProjector, Method, ParameterGroup, build_predictor, method
@@ -27,10 +28,10 @@ from harness.methods import EncoderWithProjector, Method, ParameterGroup, build_
 class SimSiam(Method):
     """Predicts the projection of each view from that of the other view, without a gradient through the former."""
 
-    def __init__(self, spec, encoder, constant_predictor_rate: bool = True):
+    def __init__(self, spec, encoder, constant_predictor_rate: bool = True, predict: bool = True):
         super().__init__()
         self.online = EncoderWithProjector(spec.model, encoder)
-        self.predictor = build_predictor(spec.model)
+        self.predictor = build_predictor(spec.model) if predict else nn.Identity()
         self.parameter_groups = {"predictor": ParameterGroup(constant_rate=constant_predictor_rate)}  # Section 4.2
 
     def loss(self, view1, view2):

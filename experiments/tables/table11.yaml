@@ -5,7 +5,7 @@ recipe: byol_r50_1000ep
 seeds: [0, 1, 2, 3, 4]
 seeds_of: evaluation
 evaluate: segmentation_voc
-own_cells: {"byol_*": "{own}_*"}
+custom_cells: {"byol_*": "{custom}_*"}
 cells:
   - {id: supervised_detection, recipe: supervised_r50, evaluation: detection_voc, seeds: 1}
   - {id: supervised_segmentation, recipe: supervised_r50}

@@ -5,7 +5,7 @@ question: Does BYOL also learn a good representation on Places365 instead of Ima
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: linear_imagenet
-own_cells: {"byol_imagenet_*": "{own}_*"}
+custom_cells: {"byol_imagenet_*": "{custom}_*"}
 cells:
   - {id: byol_imagenet_places365, evaluation: linear_places365}
   - {id: byol_imagenet_imagenet}

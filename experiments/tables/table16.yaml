@@ -6,9 +6,9 @@ question: How do BYOL and SimCLR depend on the batch size?
 recipe: byol_r50_300ep
 seeds: [0, 1, 2]
 evaluate: linear_imagenet
-own_cells: {"byol_*": "{own}_*"}
-own_needs_method: true
-own_fixed: [schedule.update_batch, schedule.statistics_batch]
+custom_cells: {"byol_*": "{custom}_*"}
+custom_needs_method: true
+custom_fixed: [schedule.update_batch, schedule.statistics_batch]
 cells:
   - id: "byol_{statistics_batch}"
     grid: {schedule.statistics_batch: [4096, 2048, 1024, 512, 256, 128, 64]}

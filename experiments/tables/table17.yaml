@@ -5,8 +5,8 @@ question: How do BYOL and SimCLR depend on the augmentations?
 recipe: byol_r50_300ep
 seeds: [0, 1, 2]
 evaluate: linear_imagenet
-own_cells: {"byol_*": "{own}_*"}
-own_needs_method: true
+custom_cells: {"byol_*": "{custom}_*"}
+custom_needs_method: true
 cells:
   - {id: byol_baseline, set: {}}
   - id: "byol_{views}"

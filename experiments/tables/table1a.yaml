@@ -4,7 +4,7 @@ question: How good is linear evaluation on BYOL's representation, compared with 
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: linear_imagenet
-own_cells: {byol: "{own}"}
+custom_cells: {byol: "{custom}"}
 cells:
   - {id: simclr, recipe: simclr_r50_1000ep}
   - {id: byol, set: {}}

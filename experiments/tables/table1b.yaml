@@ -4,7 +4,7 @@ question: How much does a larger encoder improve linear evaluation?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: linear_imagenet
-own_cells: {byol_50x2: "{own}"}
+custom_cells: {byol_50x2: "{custom}"}
 cells:
   - {id: byol_50x2, set: {model.width: 2}}
   - {id: byol_50x4, set: {model.width: 4}}

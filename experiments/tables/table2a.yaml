@@ -6,7 +6,7 @@ question: How accurate is fine-tuning of BYOL's encoder with few labels?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: finetune_semi
-own_cells: {"byol_*": "{own}_*"}
+custom_cells: {"byol_*": "{custom}_*"}
 cells:
   - id: supervised_1pct
     untrained: true

@@ -4,7 +4,7 @@ question: How much does a larger encoder help if there are few labels?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: finetune_semi
-own_cells: {"byol_50x2_*": "{own}_*"}
+custom_cells: {"byol_50x2_*": "{custom}_*"}
 cells:
   - {id: byol_50x2_1pct, set: {model.width: 2}, evaluate: {data.train: simclr-1}}
   - {id: byol_50x2_10pct, set: {model.width: 2}, evaluate: {data.train: simclr-10}}

@@ -5,7 +5,7 @@ question: Does BYOL's encoder transfer better to other datasets than SimCLR's, a
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: transfer_linear
-own_cells: {"linear_byol_*": "linear_{own}_*", "finetune_byol_*": "finetune_{own}_*"}
+custom_cells: {"linear_byol_*": "linear_{custom}_*", "finetune_byol_*": "finetune_{custom}_*"}
 cells:
   - id: "linear_byol_{dataset}"
     grid:

@@ -4,7 +4,7 @@ question: How well does BYOL's encoder work for depth estimation?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: depth_nyu
-own_cells: {byol: "{own}"}
+custom_cells: {byol: "{custom}"}
 cells:
   - {id: supervised, recipe: supervised_r50}
   - {id: simclr_repro, recipe: simclr_r50_1000ep}

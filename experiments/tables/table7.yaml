@@ -8,7 +8,7 @@ question: How much do changes to the protocol of the linear evaluation improve i
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: linear_imagenet
-own_cells: {"r50x1_*": "{own}_*"}
+custom_cells: {"r50x1_*": "{custom}_*"}
 cells:
   - {id: r50x1_plain, set: {}}
   - {id: r50x1_aug, set: {}, evaluate: {data.view: byol.first}}

@@ -4,7 +4,7 @@ question: Does pretraining with BYOL improve the accuracy if all labels are used
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: finetune_imagenet
-own_cells: {byol: "{own}"}
+custom_cells: {byol: "{custom}"}
 cells:
   - {id: supervised, recipe: supervised_r50, evaluation: none}
   - {id: simclr_repro, recipe: simclr_r50_1000ep}

@@ -5,7 +5,7 @@ question: How do a frozen encoder and a shorter schedule change the result of de
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: detection_voc
-own_cells: {"*": "{own}_*"}
+custom_cells: {"*": "{custom}_*"}
 cells:
   - {id: finetuned}
   - {id: frozen, evaluate: {frozen: true}}

@@ -5,7 +5,7 @@ question: How does the accuracy of fine-tuning depend on the number of labels, w
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: finetune_imagenet
-own_cells: {"byol_*": "{own}_*"}
+custom_cells: {"byol_*": "{custom}_*"}
 cells:
   - {id: supervised_1, untrained: true, evaluate: {data.train: balanced-1}}
   - {id: supervised_2, untrained: true, evaluate: {data.train: balanced-2}}

@@ -4,7 +4,7 @@ question: Which encoder size is best for fine-tuning, depending on the number of
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: finetune_imagenet
-own_cells: {"byol_50x1_*": "{own}_*"}
+custom_cells: {"byol_50x1_*": "{custom}_*"}
 cells:
   - {id: byol_50x1_2, evaluate: {data.train: balanced-2}}
   - {id: byol_50x1_5, evaluate: {data.train: balanced-5}}

@@ -1,1 +1,1 @@
-"""The verbs of the command line, one file for each, and what several verbs share."""
+"""The verbs of the command line, one file for each: they parse, call `harness.study`, and print."""

@@ -14,20 +14,21 @@ from statistics import mean
 from typing import Any
 
 from harness.commands.arguments import positive_int
-from harness.commands.output import pluralize, print_line, print_warning
-from harness.commands.planning import plan_runs
-from harness.commands.report_folders import report_folder
-from harness.commands.results import read_results_without_sync
-from harness.commands.run import run
+from harness.commands.output import print_lines
 from harness.config.expand import expand_table
 from harness.config.profile import PublishedResult, read_profile
 from harness.core.atomic_write import write_user_file
 from harness.core.check_result import fail_result
+from harness.core.notice import print_line, print_notice
 from harness.core.paths import display_path, output_root
 from harness.core.version import VERSION
+from harness.core.wording import pluralize
 from harness.planning.site import Site, read_site
 from harness.reporting.acceptance import Acceptance, describe_run, judge_acceptance, make_shareable
-from harness.reporting.tables.collect import collect_results
+from harness.reporting.seed_results import collect_results
+from harness.study.plans import plan_runs, read_planned_results
+from harness.study.report import report_folder
+from harness.study.study import RunsFailedError, Study
 
 TABLE, CELL, METRIC = "5b", "byol", "linear_imagenet.top1"
 ISSUE_FORM = "Result of make accept"  # the name in .github/ISSUE_TEMPLATE/acceptance.yml
@@ -52,10 +53,13 @@ def accept(profile: str, seeds: int) -> int:
     checks = run_doctor(profile, seeds)  # first, because GPUs, cores and data are checked only for missing runs
     for check in checks:
         if check["state"] != "ok":  # such as a missing GPU, of which nobody should learn hours later from the file
-            print_warning("; ".join(filter(None, (f"{check['name']}: {check['found']}", check["remedy"]))))
-    run([TABLE], profile, seeds, [CELL])  # its exit code says nothing that the verdict does not say
+            print_notice("; ".join(filter(None, (f"{check['name']}: {check['found']}", check["remedy"]))))
+    try:
+        print_lines(Study(TABLE, profile=profile, seeds=seeds, cell=CELL).run().lines)
+    except RunsFailedError as error:  # the verdict says so too
+        print_lines(error.report.lines)
     site, expansion = read_site(), expand_table(TABLE, profile, seeds, CELL)
-    results = read_results_without_sync(plan_runs([expansion], profile, site, measured=False), site)
+    results = read_planned_results(plan_runs([expansion], profile, site, measured=False), site, sync=False)
     acceptance = judge_acceptance(collect_results(expansion, results)[CELL], METRIC, published)
     _print_verdict(acceptance, published)
     report = {

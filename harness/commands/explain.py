@@ -5,13 +5,13 @@ from __future__ import annotations
 from argparse import ArgumentParser
 from dataclasses import asdict
 
-from harness.commands.addresses import is_run_outdated, resolve_cell, resolve_run_key
 from harness.commands.arguments import add_json, add_run_address
-from harness.commands.output import print_json, print_line
-from harness.commands.planning import plan_runs
-from harness.commands.results import read_results_without_sync
+from harness.commands.output import print_json
+from harness.core.notice import print_line
 from harness.planning.site import read_site
 from harness.reporting.explain import explain_cell, format_explanation, format_tree
+from harness.study.addresses import is_run_outdated, resolve_cell, resolve_run_key
+from harness.study.plans import plan_runs, read_planned_results
 from harness.tracking.inputs import OUTDATED
 
 
@@ -26,7 +26,7 @@ def explain(address: str, profile: str, json: bool) -> int:
     site = read_site()
     if ":" in address:
         expansion = resolve_cell(address, profile)
-        results = read_results_without_sync(plan_runs([expansion], profile, site, measured=False), site)
+        results = read_planned_results(plan_runs([expansion], profile, site, measured=False), site, sync=False)
         facts = explain_cell(expansion, expansion.cells[0], results)
         text_lines = format_explanation(facts)
     else:

@@ -6,10 +6,10 @@ from argparse import ArgumentParser
 from typing import Any
 
 from harness.commands.arguments import add_profile, positive_int
-from harness.commands.encoders import ENCODER_HELP, import_word
-from harness.commands.output import print_line
 from harness.config.encoder_descriptions import check_name
+from harness.core.notice import print_line
 from harness.interop.import_options import ImportOptions
+from harness.study.encoders import ENCODER_HELP, import_reference
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -34,5 +34,5 @@ def numbers(text: str) -> tuple[float, ...]:
 def import_encoder(word: str, name: str, profile: str, **options: Any) -> int:
     """Store an encoder from another project as a finished run."""
     check_name(name)
-    import_word(word, name, profile, ImportOptions(**options), print_line)
+    import_reference(word, name, profile, ImportOptions(**options), print_line)
     return 0

@@ -4,20 +4,12 @@ from __future__ import annotations
 
 import json
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 
 from rich.console import Console
 from rich.table import Table as Grid
 
-from harness.core.redaction import escape_controls
-
-
-def print_line(line: str) -> None:
-    print(escape_controls(line), flush=True)
-
-
-def print_warning(line: str) -> None:
-    print(f"harness: {escape_controls(line)}", file=sys.stderr, flush=True)
+from harness.core.notice import print_line
 
 
 def print_json(value: object) -> int:
@@ -39,6 +31,6 @@ def print_table(table: Grid) -> None:
     Console(width=None if sys.stdout.isatty() else 160, markup=False).print(table)
 
 
-def pluralize(number: int, noun: str) -> str:
-    """Return a number with its noun in singular or plural, as in `1 run` or `2 runs`."""
-    return f"{number} {noun}{'s' * (number != 1)}"
+def print_lines(lines: Iterable[str]) -> None:
+    for line in lines:
+        print_line(line)

@@ -4,76 +4,26 @@ from __future__ import annotations
 
 from argparse import ArgumentParser
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import asdict
 from typing import Any
 
-from harness.commands.arguments import RowChoice, add_json, add_selection, non_negative_hours, positive_int
-from harness.commands.datasets import warn_of_missing_datasets
-from harness.commands.output import print_json
-from harness.commands.own_rows import name_tables_with_rows, print_own_row_advice
-from harness.commands.plan_estimate import Estimate
-from harness.commands.plan_json import describe_estimate
-from harness.commands.plan_text import print_cost, print_estimate
-from harness.commands.planning import estimate_shortcut_savings, plan_runs, warn_of_changed_code, warn_of_outdated_runs
-from harness.commands.selection import expand_tables, filter_cells, parse_table_names
+from harness.commands.arguments import add_json, non_negative_hours, positive_int
+from harness.commands.grammar import add_study_arguments, make_study
+from harness.commands.output import print_json, print_lines
+from harness.commands.plan_text import print_estimate
 from harness.config.expanded_table import ExpandedTable
-from harness.core.errors import ConfigError
-from harness.planning.budget import runs_by_table, select_within_budget
-from harness.planning.gpus import ClusterGpus
-from harness.planning.plan import Plan, PlannedRun
-from harness.planning.site import Site, read_site
-from harness.planning.wall_time import GpuAllocation
-from harness.planning.workers import check_no_bfloat16, choose_worker_counts, runs_needing_recomputation
-
-
-@dataclass(frozen=True, kw_only=True)
-class PlanOptions:
-    """The options of `harness plan`, named as on the command line."""
-
-    names: Sequence[str]
-    profile: str
-    seeds: int | None = None
-    cell: Sequence[str] = ()
-    rows: Sequence[RowChoice] = ()
-    gpu: str | None = None
-    gpus: int | None = None
-    gpus_per_run: int | None = None
-    budget_gpu_hours: float | None = None
-    runs: bool = False
-    json: bool = False
-    draft: ExpandedTable | None = None  # a sweep that need not be saved, which is planned instead of `names`
-
-    def expansions(self) -> list[ExpandedTable]:
-        """Return the runs and cells of each requested table. A table that is named twice is included once.
-
-        Raises ConfigError if no runs are declared for the requested tables.
-        """
-        if self.draft is not None:
-            return [self.draft]
-        names = name_tables_with_rows(self.names, self.rows, self.profile)
-        expansions = filter_cells(expand_tables(parse_table_names(names), self.profile, self.seeds), self.cell)
-        if not expansions:
-            raise ConfigError(f"no runs are declared for {', '.join(self.names)}, so there is nothing to plan")
-        return expansions
-
-    def cluster(self, plan: Plan, todo: Sequence[PlannedRun], site: Site) -> GpuAllocation | None:
-        """Return the cluster that the option `--gpus` describes; None if the option is missing.
-
-        Each run gets the number of GPUs that the user has set. If the user has not set how many GPUs a run gets, each
-        run gets as many as in a sweep.
-        """
-        if self.gpus is None:
-            return None
-        machine = plan.speeds.machine
-        asked = self.gpus_per_run or site.workers
-        workers = choose_worker_counts(plan, todo, ClusterGpus(self.gpus, machine.memory_gb), asked)
-        return GpuAllocation(
-            self.gpus, asked or 1, workers, runs_needing_recomputation(plan, workers, machine.memory_gb)
-        )
+from harness.config.experiment import format_yaml
+from harness.core.notice import print_line
+from harness.planning.budget import BudgetSelection, TableRuns
+from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
+from harness.planning.plan import Plan, PlannedRun, total_device_hours
+from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, utilisation, wall_hours
+from harness.planning.workers import fewest_gpus
+from harness.study.plans import Estimate, advise_on_stand_ins, count_finished, count_kinds, expected_speeds
 
 
 def add_arguments(parser: ArgumentParser) -> None:
-    add_selection(parser)
+    add_study_arguments(parser)
     add_json(parser)
     parser.add_argument(
         "--gpu",
@@ -82,47 +32,133 @@ def add_arguments(parser: ArgumentParser) -> None:
     )
     parser.add_argument("--gpus", type=positive_int, metavar="N", help="estimate the time on a cluster of N devices")
     parser.add_argument(
-        "--gpus-per-run", type=positive_int, metavar="N", help="devices for each run (default: chosen as in a sweep)"
+        "--gpus-per-run", type=positive_int, metavar="N", help="devices for each run (default: as `run` would choose)"
     )
     parser.add_argument(
-        "--budget-gpu-hours", type=non_negative_hours, metavar="H", help="show which tables fit into H device-hours"
+        "--budget", type=non_negative_hours, metavar="H", help="show which tables fit into H device-hours"
     )
     parser.add_argument("--runs", action="store_true", help="list every run, even with several tables")
+    parser.add_argument("--yaml", action="store_true", help="print the experiment as a file that you can edit and run")
     parser.set_defaults(command=plan)
 
 
-def plan(**arguments: Any) -> int:
+def plan(json: bool, yaml: bool, runs: bool, **arguments: Any) -> int:
     """Print the state and cost of each run, the cost of each table, the effect of a budget, and the time needed."""
-    options = PlanOptions(**arguments)
-    if options.gpus is None and options.gpus_per_run is not None:
-        raise ConfigError("--gpus-per-run has no effect without --gpus; give both")
-    estimate = estimate_plan(options)
-    warn_of_missing_datasets(estimate.plan, read_site())
-    if options.json:
+    options = {name: arguments.pop(name) for name in ("gpu", "gpus", "gpus_per_run", "budget")}
+    study = make_study(arguments)
+    if yaml:
+        files = ({"extends": one.name} if one.is_packaged else one.to_dict() for one in study.experiments)
+        print("---\n".join(map(format_yaml, files)), end="")
+        return 0
+    estimate = study.plan(**options)
+    if json:
         return print_json(describe_estimate(estimate))
-    print_estimate(estimate, every_run=options.runs or len(estimate.expansions) == 1)
-    print_own_row_advice(estimate.expansions)
+    print_estimate(estimate, every_run=runs or len(estimate.expansions) == 1)
+    print_lines(f"with `run`, {opening}" for opening in study.selection.openings)
+    advise_on_stand_ins(estimate.expansions, print_line)
     return 0
 
 
-def print_cost_summary(options: PlanOptions) -> None:
-    """Print the cost of all missing runs, without the lists of runs and tables."""
-    print_cost(estimate_plan(options))
+def describe_estimate(estimate: Estimate) -> dict[str, Any]:
+    """Return the data that `--json` prints; docs/notes/costs.md describes every name in it."""
+    plan, machine = estimate.plan, estimate.plan.speeds.machine
+    pretrainings, evaluations = count_kinds(plan)
+    return {
+        "profile": plan.profile,
+        "machine": {
+            "device": machine.device,
+            "memory_gb": machine.memory_gb,
+            "assumed_tflops": machine.assumed_tflops,
+            "assumed_precision": machine.assumed_precision,
+        },
+        "speeds": [
+            {**form._asdict(), "tflops": speed.tflops, "measured_runs": speed.runs}
+            for form, speed in expected_speeds(plan).items()
+        ],
+        "pretrainings": pretrainings,
+        "evaluations": evaluations,
+        "shared": plan.runs_saved_by_sharing,
+        "done": count_finished(plan.runs),
+        "to_run": len(plan.missing),
+        "gpu_hours": total_device_hours(plan.missing),
+        "first_table_hours": estimate.first_table_hours,
+        "notes": estimate.notes,
+        "shortcuts": [{"name": name, "saved_gpu_hours": hours} for name, hours in estimate.shortcut_savings.items()],
+        "disk": {
+            "kept_bytes": kept_disk_bytes(estimate.todo),
+            "peak_bytes": peak_disk_bytes(estimate.todo, estimate.cluster or SINGLE_DEVICE),
+        },
+        "tables": [_table_json(*table) for table in zip(estimate.expansions, estimate.tables, strict=True)],
+        "budget": None if estimate.purchase is None else _budget_json(estimate.purchase),
+        "cluster": None if estimate.cluster is None else _cluster_json(estimate.todo, estimate.cluster),
+        "photographs": [asdict(dataset) for dataset in plan.dataset_footprints()],
+        "runs": [_run_json(run, plan) for run in plan.runs],
+    }
 
 
-def estimate_plan(options: PlanOptions) -> Estimate:
-    """Plan the requested runs; raise ConfigError if the profile's machine cannot execute them."""
-    expansions = options.expansions()
-    site = read_site()
-    plan = plan_runs(expansions, options.profile, site, options.gpu)
-    warn_of_changed_code(plan)
-    warn_of_outdated_runs(plan)
-    names = [expansion.table for expansion in expansions]
-    purchase = None if options.budget_gpu_hours is None else select_within_budget(plan, names, options.budget_gpu_hours)
-    bought = {run.key for run in (plan.missing if purchase is None else purchase.runs)}
-    todo = tuple(run for run in plan.missing if run.key in bought)
-    if not plan.speeds.machine.bfloat16:
-        check_no_bfloat16(todo)
-    cluster = options.cluster(plan, todo, site)
-    savings = estimate_shortcut_savings(plan, expansions, site)
-    return Estimate(plan, expansions, runs_by_table(plan, names), purchase, cluster, todo, savings)
+def _table_json(expansion: ExpandedTable, completion: TableRuns) -> dict[str, Any]:
+    return {
+        "table": completion.table,
+        "cells": len(expansion.cells),
+        "seeds": len(expansion.seeds),
+        "runs": len(completion.runs),
+        "done": count_finished(completion.runs),
+        "to_run": len(completion.missing),
+        "gpu_hours": total_device_hours(completion.missing),
+        "kept_bytes": kept_disk_bytes(completion.missing),
+        "beyond_to_run": len(completion.additional),
+        "beyond_gpu_hours": total_device_hours(completion.additional),
+        "beyond_kept_bytes": kept_disk_bytes(completion.additional),
+    }
+
+
+def _budget_json(purchase: BudgetSelection) -> dict[str, Any]:
+    return {
+        "gpu_hours": purchase.budget_hours,
+        "spent_gpu_hours": total_device_hours(purchase.runs),
+        "bought": [
+            {
+                "table": completion.table,
+                "to_run": len(completion.additional),
+                "gpu_hours": total_device_hours(completion.additional),
+            }
+            for completion in purchase.affordable
+        ],
+        "left_out": [
+            {
+                "table": completion.table,
+                "to_run": len(completion.additional),
+                "gpu_hours": total_device_hours(completion.additional),
+                "short_gpu_hours": total_device_hours(completion.additional) - purchase.remaining_hours,
+            }
+            for completion in purchase.unaffordable
+        ],
+    }
+
+
+def _cluster_json(todo: Sequence[PlannedRun], cluster: GpuAllocation) -> dict[str, Any]:
+    wall = wall_hours(todo, cluster)
+    return {
+        "gpus": cluster.gpus,
+        "gpus_of_runs": {run.key: cluster.device_count(run) for run in todo},
+        "runs": len(todo),
+        "wall_hours": wall,
+        "busy_fraction": utilisation(todo, wall, cluster),
+    }
+
+
+def _run_json(run: PlannedRun, plan: Plan) -> dict[str, Any]:
+    memory_gb = plan.speeds.machine.memory_gb
+    gpus, gigabytes = fewest_gpus(plan, run, memory_gb) if memory_gb else (None, None)
+    return {
+        "key": run.key,
+        "kind": run.kind,
+        "cells": run.cells,
+        "seed": run.seed,
+        "state": run.status,
+        "flops": run.cost.flops,
+        "gpu_hours": run.cost.device_hours,
+        "disk_bytes": run.cost.disk_bytes,
+        "fits_on_gpus": gpus,
+        "gpu_memory_gb": gigabytes,
+    }

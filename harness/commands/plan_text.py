@@ -1,23 +1,21 @@
-"""Print the result of `harness plan` as text."""
+"""Print an estimate as text, for `harness plan` and `harness rehearse`."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
 
-from harness.commands.output import pluralize, print_line, print_table, text_table
-from harness.commands.plan_estimate import Estimate, count_finished, count_kinds, expected_speeds
-from harness.commands.planning import print_size_differences
+from harness.commands.output import print_lines, print_table, text_table
 from harness.config.expanded_table import ExpandedTable
-from harness.core.units import format_bytes, format_rough_duration
+from harness.core.notice import print_line
+from harness.core.wording import pluralize
 from harness.monitoring.progress import run_title
 from harness.planning.budget import BudgetSelection
 from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
 from harness.planning.plan import Plan, PlannedRun, total_device_hours
 from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, utilisation, wall_hours
 from harness.planning.workers import fewest_gpus
-
-NOTABLE_DISK_BYTES = 1e9  # a sweep that needs less does not mention the disk
+from harness.study.plans import Estimate, count_finished, expected_speeds, format_hours
 
 
 def print_estimate(estimate: Estimate, every_run: bool) -> None:
@@ -34,39 +32,22 @@ def print_estimate(estimate: Estimate, every_run: bool) -> None:
 
 
 def print_cost(estimate: Estimate) -> None:
-    print_size_differences(estimate.expansions)
+    print_lines(estimate.notes)
     for line in _speed_lines(estimate.plan):
         print_line(line)
     if estimate.cluster is not None:
         _print_gpus_per_run(estimate, estimate.cluster)
         print_line(_wall_line(estimate, estimate.cluster))
+    if (first := estimate.first_table_hours) is not None:
+        where = "" if estimate.cluster else f" on one {estimate.plan.speeds.machine.device}"
+        print_line(
+            f"a whole first seed after {format_hours(first)} of {format_hours(estimate.wall_hours)} hours{where}"
+        )
     for name, hours in estimate.shortcut_savings.items():
-        print_line(f"shortcut: {name} saves {_format_hours(hours)} {estimate.plan.speeds.machine.device} hours")
+        print_line(f"shortcut: {name} saves {format_hours(hours)} {estimate.plan.speeds.machine.device} hours")
     print_line(_disk_line(estimate))
     print_line(_declared_line(estimate.expansions))
-    print_line(_totals_line(estimate.plan))
-
-
-def print_work_ahead(plan: Plan, stops_early: bool, expansions: Sequence[ExpandedTable] = ()) -> None:
-    """Print in a few words which runs a command is going to execute, and how long this takes."""
-    todo = plan.missing
-    pretrainings = sum(run.spec.is_pretraining for run in todo)
-    finished = f" ({pluralize(done, 'run')} finished before)" if (done := count_finished(plan.runs)) else ""
-    ignores_profile = bool(expansions) and all(expansion.ignores_profile for expansion in expansions)
-    scale = "" if ignores_profile else f" at the profile {plan.profile}"
-    print_line(
-        f"to do: {pluralize(pretrainings, 'pretraining')} and {pluralize(len(todo) - pretrainings, 'evaluation')}"
-        f"{scale}{finished}"
-    )
-    if not todo:
-        return
-    duration = format_rough_duration(3600 * total_device_hours(todo))
-    stops = "; less if trainings are stopped early" if stops_early else ""
-    is_on_cpu = plan.speeds.machine.memory_gb is None
-    start = ", plus a few minutes to start Ray and compile the loader" if is_on_cpu else ""
-    print_line(f"time: about {duration} on one {plan.speeds.machine.device}{_speed_basis(plan)}{start}{stops}")
-    if (peak := peak_disk_bytes(todo, SINGLE_DEVICE)) >= NOTABLE_DISK_BYTES:
-        print_line(f"disk: {format_bytes(peak)}, of which {format_bytes(kept_disk_bytes(todo))} are kept")
+    print_line(str(estimate))
 
 
 def _print_runs(plan: Plan) -> None:
@@ -78,7 +59,7 @@ def _print_runs(plan: Plan) -> None:
     for run in plan.runs:
         numbers = [
             f"{run.cost.flops / 1e15:.3g}",
-            _format_hours(run.cost.device_hours),
+            format_hours(run.cost.device_hours),
             f"{run.cost.disk_bytes / 1e6:.0f}",
         ]
         if machine.memory_gb:
@@ -95,8 +76,8 @@ def _print_tables(estimate: Estimate) -> None:
     for expansion, completion in zip(estimate.expansions, estimate.tables, strict=True):
         counts = (len(expansion.cells), len(completion.runs), count_finished(completion.runs), len(completion.missing))
         costs = (
-            _format_hours(total_device_hours(completion.missing)),
-            _format_hours(total_device_hours(completion.additional)),
+            format_hours(total_device_hours(completion.missing)),
+            format_hours(total_device_hours(completion.additional)),
             f"{kept_disk_bytes(completion.missing) / 1e9:.2f}",
         )
         table.add_row(completion.table, *map(str, counts), *costs)
@@ -151,12 +132,12 @@ def _speed_lines(plan: Plan) -> list[str]:
     beyond = (cost.loader_hours - max(cost.compute_hours, cost.host_hours) for cost in costs)
     if waits := [hours for hours in beyond if hours > 0]:
         lines.append(
-            f"waiting for images costs {_format_hours(sum(waits))} {machine.device} hours "
+            f"waiting for images costs {format_hours(sum(waits))} {machine.device} hours "
             f"in {pluralize(len(waits), 'run')}, assuming {plan.speeds.cores_a_gpu} cores per GPU (HARNESS_THREADS)"
         )
     if saved := [cost.saved_hours for cost in costs if cost.saved_hours]:
         lines.append(
-            f"sharing GPUs saves {_format_hours(sum(saved))} {machine.device} hours "
+            f"sharing GPUs saves {format_hours(sum(saved))} {machine.device} hours "
             f"in {pluralize(len(saved), 'small run')}, whose GPU would wait for the host"
         )
     return lines
@@ -174,12 +155,12 @@ def _print_budget(purchase: BudgetSelection, device: str) -> None:
             table.add_row(
                 completion.table,
                 str(len(completion.additional)),
-                _format_hours(total_device_hours(completion.additional)),
-                _format_hours(total_device_hours(so_far)),
+                format_hours(total_device_hours(completion.additional)),
+                format_hours(total_device_hours(so_far)),
             )
         print_table(table)
-    used = _format_hours(total_device_hours(purchase.runs))
-    print_line(f"{used} {device} hours used, {_format_hours(purchase.remaining_hours)} left")
+    used = format_hours(total_device_hours(purchase.runs))
+    print_line(f"{used} {device} hours used, {format_hours(purchase.remaining_hours)} left")
     if purchase.unaffordable:
         print_line("tables beyond the budget, with the additional hours that each needs:")
         table = text_table(["table"], ["to run", f"{device} hours", "hours short"])
@@ -188,8 +169,8 @@ def _print_budget(purchase: BudgetSelection, device: str) -> None:
             table.add_row(
                 completion.table,
                 str(len(completion.additional)),
-                _format_hours(more),
-                _format_hours(more - purchase.remaining_hours),
+                format_hours(more),
+                format_hours(more - purchase.remaining_hours),
             )
         print_table(table)
 
@@ -199,12 +180,12 @@ def _wall_line(estimate: Estimate, cluster: GpuAllocation) -> str:
     each = sorted({cluster.device_count(run) for run in todo}) or [cluster.gpus_per_run]
     a_run = f"{each[0]} to {each[-1]}" if len(each) > 1 else str(each[0])
     saving = (
-        f"; {len(cluster.recomputing_runs)} recompute activations to fit into memory"
+        f"; {len(cluster.recomputing_runs)} use activation checkpointing to fit into memory"
         if cluster.recomputing_runs
         else ""
     )
     return (
-        f"{cluster.gpus} x {estimate.plan.speeds.machine.device}, {a_run} per run: {_format_hours(wall)} hours for "
+        f"{cluster.gpus} x {estimate.plan.speeds.machine.device}, {a_run} per run: {format_hours(wall)} hours for "
         f"{pluralize(len(todo), 'run')}; device utilisation {utilisation(todo, wall, cluster):.0%}{saving}"
     )
 
@@ -222,29 +203,3 @@ def _declared_line(expansions: Sequence[ExpandedTable]) -> str:
     counts = {len(expansion.seeds) for expansion in expansions}
     seeds = "up to " * (len(counts) > 1) + pluralize(max(counts), "seed")
     return f"{pluralize(len(expansions), 'table')}, {pluralize(cells, 'cell')}, {seeds}"
-
-
-def _totals_line(plan: Plan) -> str:
-    pretrainings, evaluations = count_kinds(plan)
-    return (
-        f"{pluralize(pretrainings, 'pretraining')} and {pluralize(evaluations, 'evaluation')} "
-        f"({plan.runs_saved_by_sharing} saved by sharing); "
-        f"{count_finished(plan.runs)} finished, {len(plan.missing)} to run: "
-        f"{_format_hours(total_device_hours(plan.missing))} {plan.speeds.machine.device} hours{_speed_basis(plan)}"
-    )
-
-
-def _speed_basis(plan: Plan) -> str:
-    """Return a note that says whether the estimated hours are based on measured or on assumed speeds."""
-    speeds = expected_speeds(plan).values()
-    measured, assumed = sum(speed.runs for speed in speeds), any(not speed.runs for speed in speeds)
-    if not measured:
-        # the assumption is a fraction of a fast core's peak; a Xeon with 2.0 GHz took 1.4 to 2 times as long
-        caution = "; a slow core takes twice as long" if plan.speeds.machine.memory_gb is None else ""
-        return f" (assumed speed{caution})" if assumed else ""
-    return f" (measured on {pluralize(measured, 'run')}{', partly assumed' if assumed else ''})"
-
-
-def _format_hours(value: float) -> str:
-    """Format a number of hours with two decimals, or with two significant digits if it is below 1."""
-    return f"{value:.2f}" if abs(value) >= 1 or value == 0 else f"{value:#.2g}"

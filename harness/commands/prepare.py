@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.commands.arguments import positive_int
-from harness.commands.output import print_line
+from harness.core.notice import print_line
 from harness.planning.site import read_site
 
 

@@ -7,9 +7,9 @@ from dataclasses import replace
 
 from harness.config.cells import BEFORE_PREFIX, DeclaredCell, SettingChange
 from harness.config.encoder_descriptions import read_description
-from harness.config.experiment_files import experiment_file_names
+from harness.config.experiment import Experiment
+from harness.config.experiment_files import experiment_file_names, short_name
 from harness.config.layered_config import LayeredConfig
-from harness.config.table_file import TableFile
 from harness.core.errors import ConfigError
 from harness.specs.backbone import TIMM_PREFIX
 from harness.specs.imported import ImportedEncoderSpec
@@ -46,24 +46,29 @@ def resolve_backbone(config: LayeredConfig, changes: Mapping[str, SettingChange]
     return config
 
 
-def varies_backbone(table: TableFile, cells: Iterable[DeclaredCell]) -> bool:
+def varies_backbone(experiment: Experiment, cells: Iterable[DeclaredCell]) -> bool:
     """Return whether no cell starts from the encoder that the table's common settings describe, but from backbones."""
 
     def has_own_backbone(changes: Mapping[str, SettingChange]) -> bool:
-        own = (changes[name].value for name in (ENCODER, WEIGHTS) if name in changes and name not in table.set)
+        own = (changes[name].value for name in (ENCODER, WEIGHTS) if name in changes and name not in experiment.set)
         return any(word is not None and word not in ENCODER_NAMES for word in own)
 
     return all(has_own_backbone(cell.recipe_changes) for cell in cells)
 
 
-def list_varied_weights(table: TableFile, cells: Sequence[DeclaredCell], untrained: DeclaredCell) -> list[DeclaredCell]:
+def list_varied_weights(
+    experiment: Experiment, cells: Sequence[DeclaredCell], untrained: DeclaredCell
+) -> list[DeclaredCell]:
     """Return a copy of the cell `untrained` for each of the weights that only some cells continue from."""
     before: dict[str, DeclaredCell] = {}
     for cell in cells:
         weights = cell.recipe_changes.get(WEIGHTS)
-        if weights is not None and weights.value not in (None, table.set.get(WEIGHTS)):
-            name, changes = f"{BEFORE_PREFIX}{weights.value}", {**untrained.recipe_changes, WEIGHTS: weights}
-            before.setdefault(name, replace(untrained, name=name, recipe_changes=changes))
+        if weights is not None and weights.value not in (None, experiment.set.get(WEIGHTS)):
+            name, changes = (
+                f"{BEFORE_PREFIX}{short_name(weights.value)}",
+                {**untrained.recipe_changes, WEIGHTS: weights},
+            )
+            before.setdefault(name, replace(untrained, name=name, row=name, recipe_changes=changes))
     return list(before.values())
 
 
@@ -84,9 +89,8 @@ def _imply_architecture(
 def _read_named_import(word: object) -> ImportedEncoderSpec | None:
     """Return the import that a value of `model.encoder` names; None if it names none."""
     name = str(word).removeprefix(IMPORT_PREFIX)
-    return (
-        read_description(name).spec if word not in ENCODER_NAMES and name in experiment_file_names("imported") else None
-    )
+    is_described = name.endswith(".yaml") or name in experiment_file_names("imported")
+    return read_description(name).spec if word not in ENCODER_NAMES and is_described else None
 
 
 def _agrees(named: object, implied: object, imported: ImportedEncoderSpec) -> bool:

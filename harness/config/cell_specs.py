@@ -4,18 +4,17 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, Generic, NamedTuple, TypeVar
 
 from harness.config.backbone_settings import resolve_backbone
 from harness.config.cells import DeclaredCell, SettingChange
-from harness.config.defaults import with_defaults, with_derived_settings
+from harness.config.custom_recipe import adapt_conversions, read_extended_file, unpack_method_recipe
 from harness.config.encoder_descriptions import read_description
 from harness.config.expanded_table import ReplacedSetting
-from harness.config.experiment_files import read_experiment_file
-from harness.config.layered_config import LayeredConfig
-from harness.config.method_recipe import adapt_conversions, unpack_method_recipe
+from harness.config.experiment import EVALUATION_PREFIX, Experiment
+from harness.config.experiment_files import is_file_name
+from harness.config.layered_config import LayeredConfig, with_defaults, with_derived_settings
 from harness.config.profile import ProfileFile, SettingConversion, apply_chosen_precision, apply_profile
-from harness.config.table_file import EVALUATION_PREFIX, TableFile
 from harness.config.training_length import follow_training_length
 from harness.config.views import resolve_evaluation_view, resolve_pretraining_views
 from harness.config.yaml_document import YamlDocument
@@ -38,6 +37,8 @@ _IMAGE_SIZE, _BASE_LR = "data.image_size", "optimizer.base_lr"
 # the recipe whose image size is that of the protocol for imported encoders, if their table names no recipe
 _RECIPE_FOR_IMPORTED = "byol_r50_1000ep"
 
+_EPOCHS, _WARMUP = "schedule.epochs", "schedule.warmup_epochs"
+LONGEST_WARMUP = 10 / 40  # as a part of the training; that of the shortest recipe in the released code
 S = TypeVar("S")
 
 
@@ -47,6 +48,33 @@ class _ScaledEvaluation(NamedTuple):
     config: EvaluationConfig
     replaced: tuple[ReplacedSetting, ...]
     protocol_size: int | None
+    converted: tuple[ReplacedSetting, ...]
+
+
+class _Scaled(NamedTuple, Generic[S]):
+    """A recipe or an evaluation with the changes of a cell.
+
+    Attributes:
+        paper: the spec of the published protocol; None if there is none to compare with.
+        here: the spec at the profile's scale.
+        tuned, by_length: the results of `apply_profile`.
+        stated: the values that the profile has replaced, by their keys.
+
+    """
+
+    paper: S | None
+    here: S
+    tuned: set[str]
+    by_length: dict[str, SettingConversion]
+    stated: dict[str, Any]
+
+    def list_converted(self, prefix: str = "") -> tuple[ReplacedSetting, ...]:
+        """Return the replaced values with those that the spec has; settings without effect are left out."""
+        used = dict(flatten_settings(to_json_value(self.here))) if self.stated else {}
+        # float32 is neutral, so a spec does not state it
+        used["precision"] = getattr(self.here, "precision", None)
+        changed = (key for key, value in self.stated.items() if used.get(key) not in (None, value))
+        return tuple(ReplacedSetting(prefix + key, self.stated[key], used[key]) for key in changed)
 
 
 class ImageSizes(NamedTuple):
@@ -77,21 +105,22 @@ class CellEncoder(NamedTuple):
     replaced: tuple[ReplacedSetting, ...]
     image_sizes: ImageSizes
     pretraining_size: int | None
+    converted: tuple[ReplacedSetting, ...] = ()
 
 
 @dataclass(frozen=True)
 class ExpansionContext:
-    """A table file and the profile that is applied to it, with caches for files that several cells use.
+    """An experiment and the profile that is applied to it, with caches for files that several cells use.
 
     `profiles` begins with this profile, and continues with those that it extends.
     """
 
-    table: TableFile
-    document: YamlDocument
+    experiment: Experiment
     profiles: Sequence[tuple[ProfileFile, YamlDocument]]
     # a cache of evaluations by name and image sizes, for cells that change no setting of the evaluation
     evaluations: dict[tuple[str, ImageSizes], _ScaledEvaluation] = field(default_factory=dict)
-    recipes: dict[str, LayeredConfig] = field(default_factory=dict)  # a cache of recipes by name
+    # a cache of recipes by name, as `read_extended_file` returns them
+    recipes: dict[str, tuple[str, LayeredConfig, dict[str, SettingChange]]] = field(default_factory=dict)
 
     def conversions_for(self, section: str, name: str) -> dict[str, list[tuple[SettingConversion, str]]]:
         """Return the profile's conversion rules for each setting of a recipe or evaluation, with their file and line.
@@ -100,7 +129,7 @@ class ExpansionContext:
         profile before those of the profile that it extends.
         """
         conversions: dict[str, list[tuple[SettingConversion, str]]] = {}
-        for profile, document in self.profiles if self.table.values != "recipe" else ():
+        for profile, document in self.profiles if self.experiment.values != "recipe" else ():
             for where, section_conversions in (
                 (f"own.{name}", profile.own.get(name, {})),
                 (section, profile.section(section)),
@@ -114,10 +143,11 @@ def build_encoder(cell: DeclaredCell, context: ExpansionContext) -> CellEncoder:
     """Return the encoder that a cell evaluates: pretrained, untrained or imported."""
     if cell.imported:
         return _read_imported_encoder(cell, context)
-    paper, spec, tuned = _build_pretraining(cell, context)
+    scaled = _build_pretraining(cell, context)
+    paper, spec, tuned = scaled.paper or scaled.here, scaled.here, scaled.tuned
     sizes = ImageSizes(paper.data.image_size, spec.data.image_size)
     if not cell.untrained:
-        return CellEncoder(spec, _replaced_settings(paper, spec, tuned), sizes, sizes.here)
+        return CellEncoder(spec, _replaced_settings(paper, spec, tuned), sizes, sizes.here, scaled.list_converted())
     if spec.model.weights is not None:  # the encoder before its training, evaluated exactly as it is afterwards
         return CellEncoder(spec.model.weights, (), sizes, None)
     theirs, ours = _before_training(paper), _before_training(spec)
@@ -153,85 +183,108 @@ def _read_imported_encoder(cell: DeclaredCell, context: ExpansionContext) -> Cel
     assert cell.imported is not None, "the cell has no imported encoder"
     described = read_description(cell.imported, cell.recipe_where)
     spec, pretraining_size = described.spec, described.image_size
-    at_paper_scale = replace(context.table, values="paper")
+    at_paper_scale = replace(context, experiment=replace(context.experiment, values="recipe"))
     unchanged_recipe = replace(cell, recipe=cell.recipe or _RECIPE_FOR_IMPORTED, recipe_changes={})
-    paper_size = _build_pretraining(unchanged_recipe, replace(context, table=at_paper_scale))[0].data.image_size
+    paper_size = _build_pretraining(unchanged_recipe, at_paper_scale).here.data.image_size
     return CellEncoder(spec, (), ImageSizes(paper_size, pretraining_size or paper_size, is_own=True), pretraining_size)
 
 
-def _build_pretraining(cell: DeclaredCell, context: ExpansionContext) -> tuple[PretrainSpec, PretrainSpec, set[str]]:
-    """Return the specs of a cell's pretraining at the paper's scale and at the profile's scale.
-
-    Also return the names of the settings that the profile converts by a special rule because of the cell's changes.
-    """
+def _build_pretraining(cell: DeclaredCell, context: ExpansionContext) -> _Scaled[PretrainSpec]:
+    """Return the specs of a cell's pretraining at the paper's scale and at the profile's scale."""
     if cell.recipe not in context.recipes:
-        recipe = read_experiment_file("recipes", cell.recipe, cell.recipe_where)
-        context.recipes[cell.recipe] = with_defaults(resolve_pretraining_views(LayeredConfig(recipe)), PretrainSpec)
+        base, recipe, inherited = read_extended_file("recipes", cell.recipe, cell.recipe_where)
+        config = with_defaults(resolve_pretraining_views(LayeredConfig(recipe)), PretrainSpec)
+        context.recipes[cell.recipe] = base, config, inherited
+    base, unchanged, inherited = context.recipes[cell.recipe]
     # this seed is only a placeholder, which the seeds of the table replace later
-    placeholders = {"kind": "pretrain", "seed": 0}
+    placeholders, section = {"kind": "pretrain", "seed": 0}, ("pretrain", base)
 
-    def build(config: LayeredConfig, _at_paper_scale: bool) -> PretrainSpec:
-        config = resolve_backbone(config, cell.recipe_changes)
-        return with_derived_settings(config, placeholders).build(PretrainSpec, check_pretrain).canonical()
+    def build(config: LayeredConfig, at_paper_scale: bool) -> PretrainSpec:
+        config = with_derived_settings(resolve_backbone(config, cell.recipe_changes), placeholders)
+        _shorten_warmup(config, inherited | cell.recipe_changes, at_paper_scale)
+        return config.build(PretrainSpec, check_pretrain).canonical()
 
-    unchanged, section = context.recipes[cell.recipe], ("pretrain", cell.recipe)
-    paper, spec, tuned, by_length = _apply_changes_and_profile(
-        unchanged, unpack_method_recipe(cell.recipe_changes), resolve_pretraining_views, build, context, section
+    scaled = _apply_changes_and_profile(
+        unchanged, inherited, cell.recipe_changes, resolve_pretraining_views, build, context, section
     )
-    if by_length:
-        converted = unchanged.copy()
-        apply_profile(converted, unchanged, {_BASE_LR: context.conversions_for(*section).get(_BASE_LR, [])}, "recipe")
-        spec = follow_training_length(spec, by_length, unchanged, converted.get(_BASE_LR))
-    return paper if context.table.values == "paper" else spec, spec, tuned
+    if not scaled.by_length:
+        return scaled
+    converted = unchanged.copy()
+    apply_profile(converted, unchanged, {_BASE_LR: context.conversions_for(*section).get(_BASE_LR, [])}, "recipe")
+    return scaled._replace(
+        here=follow_training_length(scaled.here, scaled.by_length, unchanged, converted.get(_BASE_LR))
+    )
+
+
+def _shorten_warmup(config: LayeredConfig, changes: Mapping[str, SettingChange], at_paper_scale: bool) -> None:
+    """Limit a warm-up that was chosen for a longer training than the user or the profile has asked for."""
+    epochs, warmup = (config.get(key) if config.has(key) else None for key in (_EPOCHS, _WARMUP))
+    if not (isinstance(epochs, int) and isinstance(warmup, int) and epochs > 0):
+        return  # the later check of all settings reports this
+    of_epochs, of_warmup = (changes[key].origin if key in changes else None for key in (_EPOCHS, _WARMUP))
+    if of_warmup is not None and of_warmup in ("experiment", of_epochs):
+        return
+    if of_epochs in ("experiment", "recipe") or (warmup > epochs and (of_epochs or not at_paper_scale)):
+        config.set(_WARMUP, min(warmup, int(LONGEST_WARMUP * epochs)), config.where(_WARMUP))
 
 
 def _apply_changes_and_profile(
     unchanged: LayeredConfig,
-    changes: Mapping[str, SettingChange],
+    inherited: dict[str, SettingChange],
+    of_cell: Mapping[str, SettingChange],
     inline_views: Callable[[LayeredConfig], LayeredConfig],
     build: Callable[[LayeredConfig, bool], S],
     context: ExpansionContext,
     section: tuple[str, str],
-) -> tuple[S, S, set[str], dict[str, SettingConversion]]:
-    """Apply a cell's changes and the profile to a recipe or an evaluation.
-
-    Return the spec at the paper's scale, the spec at the profile's scale, and the results of `apply_profile`. If the
-    table gives values for the profile's scale, there is no spec at the paper's scale, and both specs are the same.
+) -> _Scaled[S]:
+    """Apply the changes at the paper's scale, then the profile, and last the values that are used as they were typed.
 
     Args:
         unchanged: the recipe or evaluation without the changes.
-        changes: the new values of the cell.
-        inline_views: a function that replaces the name of a file in experiments/views by the settings in this file.
+        inherited: the new values of the files that extend it.
+        of_cell: the new values of the cell.
+        inline_views: a function that replaces the name of a file of views by the settings in this file.
         build: a function that checks all values and returns the spec; it is told whether they are at the paper's scale.
-        context: the table and the profile.
+        context: the experiment and the profile.
         section: the kind of run and the name of the recipe or evaluation, for which the profile has rules.
 
     """
-    file_kind = "recipe" if section[0] == "pretrain" else "evaluation"
-    conversions = adapt_conversions(context.conversions_for(*section), changes, unchanged)
 
-    def apply_changes(config: LayeredConfig, keys: Collection[str]) -> LayeredConfig:
-        for key in (key for key in changes if key in keys):
-            config.set(key, changes[key].value, changes[key].where)
+    def apply_changes(config: LayeredConfig, changes: Mapping[str, SettingChange]) -> LayeredConfig:
+        for key, change in changes.items():
+            config.set(key, change.value, change.where)
             config = inline_views(config) if key in _VIEW_SETTINGS else config
         return config
 
-    if context.table.values != "paper":
-        # the files in experiments/views and a method's recipe are at the paper's scale, so the profile converts them
-        converted = {*_VIEW_SETTINGS, *(key for key, change in changes.items() if change.is_of_method)}
-        config = apply_changes(unchanged.copy(), converted)
-        by_length = apply_profile(config, unchanged, conversions, file_kind)[1]
-        apply_chosen_precision(config)
-        typed = changes.keys() - converted
-        spec = build(apply_changes(config, typed), False)
-        within_typed = tuple(f"{key}." for key in typed)  # a cell may also set a whole section, such as `optimizer`
-        by_length = {key: rule for key, rule in by_length.items() if not f"{key}.".startswith(within_typed)}
-        return spec, spec, set(), by_length
-    config = apply_changes(unchanged.copy(), changes)
-    paper = build(config, True)  # this also checks the paper's values, before the profile replaces some of them
-    tuned, by_length = apply_profile(config, unchanged, conversions, file_kind)
+    experiment, changes = context.experiment, inherited | unpack_method_recipe(of_cell)
+    overrides = {key: change for key, change in changes.items() if change.origin == "experiment"}
+    # files of views are at the paper's scale, wherever they are named
+    typed = {key: one for key, one in overrides.items() if experiment.values != "paper" and key not in _VIEW_SETTINGS}
+    config = apply_changes(unchanged.copy(), {key: change for key, change in changes.items() if key not in typed})
+    paper = None
+    if experiment.has_protocol and overrides:
+        own = {key: kept for key, one in of_cell.items() if (kept := one.replaces if key in overrides else one)}
+        paper = build(apply_changes(unchanged.copy(), inherited | unpack_method_recipe(own)), True)
+    elif experiment.has_protocol or experiment.values == "paper":
+        paper = build(config, True)  # this also checks the paper's values, before the profile replaces some of them
+    elif is_file_name(section[1]):
+        build(unchanged, True)  # so that a mistake is blamed on the user's file, and not on the profile
+
+    stated = {} if experiment.is_packaged else config.flatten()
+    conversions = adapt_conversions(context.conversions_for(*section), changes, unchanged, is_file_name(section[1]))
+    tuned, by_length = apply_profile(
+        config, unchanged, conversions, "recipe" if section[0] == "pretrain" else "evaluation"
+    )
     apply_chosen_precision(config)
-    return paper, build(config, False), tuned, by_length
+    within_typed = tuple(f"{key}." for key in typed)  # a whole section can be set too, such as `optimizer`
+    by_length = {key: rule for key, rule in by_length.items() if not f"{key}.".startswith(within_typed)}
+    converted = config.flatten() if stated else {}
+    stated = {
+        key: value
+        for key, value in stated.items()
+        if (key in by_length or converted.get(key) != value) and not f"{key}.".startswith(within_typed)
+    }
+    return _Scaled(paper, build(apply_changes(config, typed), False), tuned, by_length, stated)
 
 
 def build_evaluation(cell: DeclaredCell, sizes: ImageSizes, context: ExpansionContext) -> _ScaledEvaluation:
@@ -248,7 +301,8 @@ def build_evaluation(cell: DeclaredCell, sizes: ImageSizes, context: ExpansionCo
 
 def _build_evaluation_uncached(cell: DeclaredCell, sizes: ImageSizes, context: ExpansionContext) -> _ScaledEvaluation:
     """Build a cell's evaluation, still without its encoder, and list the settings that the profile replaced."""
-    unchanged = LayeredConfig(read_experiment_file("evaluations", cell.evaluation_name, cell.evaluation_where))
+    base, document, inherited = read_extended_file("evaluations", cell.evaluation_name, cell.evaluation_where)
+    unchanged = LayeredConfig(document)
     kind = next((name for name in EVALUATION_CONFIGS if unchanged.has("kind") and name == unchanged.get("kind")), None)
     if kind is None:
         problem = (
@@ -266,7 +320,7 @@ def _build_evaluation_uncached(cell: DeclaredCell, sizes: ImageSizes, context: E
         if config.has(_IMAGE_SIZE):
             size, where = config.get(_IMAGE_SIZE), config.where(_IMAGE_SIZE)
             if sizes.is_own and not at_paper_scale:
-                chosen = cell.evaluation_changes.get(_IMAGE_SIZE)
+                chosen = (inherited | cell.evaluation_changes).get(_IMAGE_SIZE)
                 size, where = (chosen.value, chosen.where) if chosen else (ENCODER_IMAGE_SIZE, where)
             if size == ENCODER_IMAGE_SIZE:
                 size = sizes.paper if at_paper_scale else sizes.here
@@ -274,12 +328,13 @@ def _build_evaluation_uncached(cell: DeclaredCell, sizes: ImageSizes, context: E
         return config.build(config_class, config_class.check).canonical()
 
     unchanged = with_defaults(unchanged, config_class)
-    paper, scaled, tuned, _ = _apply_changes_and_profile(
-        unchanged, cell.evaluation_changes, resolve_evaluation_view, build, context, (kind, cell.evaluation_name)
+    scaled = _apply_changes_and_profile(
+        unchanged, inherited, cell.evaluation_changes, resolve_evaluation_view, build, context, (kind, base)
     )
     protocol_size = unchanged.get(_IMAGE_SIZE) if sizes.is_own and unchanged.has(_IMAGE_SIZE) else None
     return _ScaledEvaluation(
-        scaled,
-        _replaced_settings(paper, scaled, tuned, EVALUATION_PREFIX),
+        scaled.here,
+        _replaced_settings(scaled.paper or scaled.here, scaled.here, scaled.tuned, EVALUATION_PREFIX),
         sizes.paper if protocol_size == ENCODER_IMAGE_SIZE else protocol_size,
+        scaled.list_converted(EVALUATION_PREFIX),
     )

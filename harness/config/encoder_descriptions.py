@@ -55,13 +55,14 @@ def read_description(name: str, where: str | None = None) -> EncoderDescription:
     document = read_experiment_file("imported", name, where)
     settings = {"kind": "imported", **document.data}
     size, source = settings.pop("pretraining_size", None), settings.pop("source", {})
+    exported_title = settings.pop("title", None)
     if not isinstance(size, int | None):
         raise document.error("pretraining_size", f"must be a number of pixels, not {size!r}")
     if not isinstance(source, dict):
         raise document.error("source", "must be a mapping, such as {file: resnet50.pth}")
     spec = document_to_dataclass(ImportedEncoderSpec, type(document)(document.path, settings, document.lines))
     title = source.get("word", name) if document.path.parent == unnamed_encoders_folder() else name
-    return EncoderDescription(spec, size, source, escape_controls(title).replace("\n", " "))
+    return EncoderDescription(spec, size, source, escape_controls(exported_title or title).replace("\n", " "))
 
 
 def find_image_size(spec: ImportedEncoderSpec) -> int | None:

@@ -1,17 +1,26 @@
-"""Describe the runs that `expand_table` derives from a table and its cells."""
+"""Describe the runs that `expand_experiment` derives from an experiment."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any
+from functools import cached_property
+from typing import Any, Literal
 
-from harness.config.own_rows import OwnCell
-from harness.config.table_file import EVALUATION_PREFIX
+from harness.config.cells import DeclaredCell
+from harness.config.custom_rows import CustomCell
+from harness.config.experiment import EVALUATION_PREFIX, Experiment
+from harness.config.labels import SettingLabel, name_cells, read_row_values, value_to_label
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
+from harness.specs.datasets import DATASETS
+from harness.specs.metrics import find_metric, held_out_name
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import flatten_settings, to_json_value
 from harness.specs.untrained import UntrainedEncoderSpec
+
+# by kind of evaluation; that of other kinds depends on the dataset
+_MAIN_SCORES = {"knn": "top1", "segmentation": "miou", "detection": "ap50", "depth": "pct_1.25"}
+_MOST_CONVERSIONS = 4  # of one setting in a note
 
 
 @dataclass(frozen=True)
@@ -37,7 +46,8 @@ class CellReplicate:
         seed: the seed of the encoder, or the seed of the evaluation in a table with `seeds_of: evaluation`.
         evaluation: the evaluation, or the training itself if the cell only shows metrics of the training.
         evaluation_config: the evaluation without the key of its encoder; None if there is only a training.
-        replaced: the settings of encoder and evaluation that the profile changed.
+        replaced: the settings of encoder and evaluation that differ from the published protocol.
+        converted: in a custom experiment, the values in its files that the profile has replaced.
         candidates: the evaluations from which the best is selected; empty if there is only one evaluation.
         pretraining_size: the height and width of the images on which the encoder was trained, if they are known.
         shortcut: the name of the profile's shortcut that has changed the cell; empty if there is none.
@@ -58,6 +68,24 @@ class CellReplicate:
     pretraining_size: int | None = None
     shortcut: str = ""
     protocol_size: int | None = None
+    converted: tuple[ReplacedSetting, ...] = ()
+
+    @property
+    def test_metric(self) -> str:
+        """Return the main metric of the evaluation; empty if there is only a training."""
+        if self.evaluation_config is None:
+            return ""
+        name, kind = (
+            getattr(self.evaluation, "evaluation", self.evaluation.kind),
+            (*self.candidates, self.evaluation)[0].kind,
+        )
+        usual = f"{name}.{_MAIN_SCORES.get(kind) or DATASETS[self.evaluation.data.dataset].metric}"
+        return usual if find_metric(usual) else f"{name}.top1"
+
+    @property
+    def validation_metric(self) -> str:
+        """Return the same metric on the validation split; empty if the evaluation has none."""
+        return name if find_metric(name := held_out_name(self.test_metric)) else ""
 
     @property
     def at_paper_scale(self) -> bool:
@@ -101,36 +129,68 @@ class ExpandedTable:
         cells: the ids of the cells in the order of the table's file. The cell `untrained`, which a profile can add, is
             last.
         seeds_declared: the largest number of seeds that any cell declares.
-        is_sweep: whether this is a sweep of the user, and not a table of the papers.
+        declared: the declaration of each cell, by its id.
         tuned_on: the tables on which the profile was tuned, as in `ProfileFile`.
         note: what the profile says about this table; usually nothing.
         stopped_trainings: the keys of trainings that a search has stopped early, with their numbers of updates.
         forgone: the runs that the cells with a shortcut would have without it.
-        row_names: of a sweep or of own rows, what the table calls each cell.
-        own_cells: of a table with own rows, the cells of these rows; commands execute no others.
-        ignores_profile: whether the runs are the same at every profile.
+        custom_cells: the cells that repeat BYOL's with the user's methods and encoders.
 
     """
 
-    table: str
+    experiment: Experiment
     profile: str
     seeds: tuple[int, ...]
     cells: tuple[str, ...]
     replicates: tuple[CellReplicate, ...]
     seeds_declared: int
-    is_sweep: bool = False
+    declared: Mapping[str, DeclaredCell]
     tuned_on: tuple[str, ...] | None = None
     note: str = ""
     stopped_trainings: Mapping[str, int] = field(default_factory=dict)
     forgone: tuple[CellReplicate, ...] = ()
-    row_names: Mapping[str, str] = field(default_factory=dict)
-    own_cells: Mapping[str, OwnCell] = field(default_factory=dict)
-    ignores_profile: bool = False
+    custom_cells: Mapping[str, CustomCell] = field(default_factory=dict)
 
     @property
     def name(self) -> str:
-        """Return the name by which commands address the table, such as `table5b`, or the name of the sweep."""
-        return self.table if self.is_sweep else f"table{self.table}"
+        return self.experiment.name
+
+    @property
+    def table(self) -> str:
+        return self.experiment.id
+
+    @property
+    def ignores_profile(self) -> bool:
+        return self.experiment.values == "recipe"
+
+    @cached_property
+    def cell_settings(self) -> dict[str, dict[str, Any]]:
+        """Return the settings that the runs of each cell use."""
+        return {cell: replicate.settings for cell, replicate in {one.cell: one for one in self.replicates}.items()}
+
+    @cached_property
+    def row_values(self) -> dict[str, dict[str, SettingLabel]]:
+        """Return the method and the varied values of each cell, except for the encoders before their training."""
+        return read_row_values(self.experiment, map(self.declared.__getitem__, self.cell_settings), self.cell_settings)
+
+    @cached_property
+    def row_names(self) -> dict[str, str]:
+        """Return what messages call the cells that no paper has named."""
+        if self.experiment.table and not self.experiment.varied:
+            return {name: cell.title for name, cell in self.custom_cells.items()}
+        return self.name_all_cells()
+
+    def name_all_cells(self) -> dict[str, str]:
+        """Return a name for each cell that can be understood without the table."""
+        return name_cells(self.experiment, [self.declared[cell] for cell in self.cell_settings], self.row_values)
+
+    def group_cells(self, by: Literal["row", "trial"]) -> list[list[str]]:
+        """Return the ids of the varied cells, with a list for each row or for each combination of values."""
+        groups: dict[object, list[str]] = {}
+        for cell in self.declared.values():
+            if cell.trial:
+                groups.setdefault(getattr(cell, by), []).append(cell.name)
+        return list(groups.values())
 
     def runs(self) -> dict[str, RunSpec]:
         """Return every run that the table needs by its key: first all pretrainings, then the evaluations of each cell.
@@ -184,6 +244,18 @@ def describe_training(pretrainings: Sequence[PretrainSpec], replicates: Sequence
     )
 
 
+def describe_conversions(expansion: ExpandedTable) -> list[str]:
+    """Return a sentence on the values in the files of a custom experiment that the profile has replaced, if any."""
+    by_setting: dict[str, dict[str, None]] = {}
+    for one in (one for replicate in expansion.replicates for one in replicate.converted):
+        by_setting.setdefault(one.setting, {})[f"{value_to_label(one.paper)} by {value_to_label(one.here)}"] = None
+    parts = [
+        f"{setting} {', '.join(list(pairs)[:_MOST_CONVERSIONS])}{' and so on' * (len(pairs) > _MOST_CONVERSIONS)}"
+        for setting, pairs in by_setting.items()
+    ]
+    return [f"The profile {expansion.profile} replaces {'; '.join(parts)}."] if parts else []
+
+
 def describe_size_differences(expansion: ExpandedTable) -> list[str]:
     """Return a sentence for each image size of evaluations that is not that of the pretraining, or of the protocol.
 
@@ -195,7 +267,7 @@ def describe_size_differences(expansion: ExpandedTable) -> list[str]:
         cell: expansion.row_names.get(cell, cell) if one.subject.is_imported else cell
         for cell, one in pretrained.items()
     }
-    names |= {cell: own.label for cell, own in expansion.own_cells.items() if cell in names}
+    names |= {cell: own.label for cell, own in expansion.custom_cells.items() if cell in names}
     for cell, replicate in pretrained.items():
         trained, evaluated = replicate.pretraining_size, getattr(replicate.evaluation.data, "image_size", None)
         if trained and evaluated and trained != evaluated:

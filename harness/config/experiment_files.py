@@ -1,9 +1,13 @@
-"""Find and read the files in experiments/ by their kind and name."""
+"""Find and read the files in experiments/ by their kind and name, and a user's files by their paths."""
 
 from __future__ import annotations
 
+import os
+import re
+from collections.abc import Callable, Collection
+from dataclasses import replace
 from pathlib import Path
-from typing import Literal
+from typing import Any, Literal
 
 from harness.config.site_settings import home_folder
 from harness.config.yaml_document import YamlDocument, read_yaml
@@ -23,6 +27,44 @@ _SINGULAR: dict[FileKind, str] = {
     "views": "file of views",
     "imported": "imported encoder",
 }
+# the path of a YAML or Python file; `views.yaml.first` names a part of one
+_FILE = re.compile(r"(.+\.(?:ya?ml|py))(\.first|\.second|)")
+# the last parts of the keys whose values may name such a file
+FILE_KEYS = ("extends", "recipe", "evaluate", "evaluation", "method", "methods", "views", "view")
+
+
+def is_file_name(reference: object) -> bool:
+    return isinstance(reference, str) and bool(_FILE.fullmatch(reference))
+
+
+def short_name(reference: object) -> str:
+    """Return a name or a value as a part of a cell's id; of a file, only its stem."""
+    file = _FILE.fullmatch(str(reference))
+    text = Path(file[1]).stem + file[2] if file else str(reference)
+    return re.sub(r"[^A-Za-z0-9_.+-]+", "_", text).strip("_") or "none"
+
+
+def map_values(data: Any, keys: Collection[str], convert: Callable[[str, str], str], key: str = "") -> Any:
+    """Return nested data with `convert(key, text)` in place of each text whose dotted key ends in one of `keys`."""
+    if isinstance(data, dict) and key != "labels":
+        return {name: map_values(value, keys, convert, str(name)) for name, value in data.items()}
+    if isinstance(data, list | tuple):
+        return [map_values(value, keys, convert, key) for value in data]
+    return convert(key, data) if isinstance(data, str) and key.rpartition(".")[2] in keys else data
+
+
+def map_files(data: Any, convert: Callable[[Path], object]) -> Any:
+    """Return the content of a YAML file with `convert(path)` in place of each file that it names."""
+
+    def convert_file(_key: str, text: str) -> str:
+        return f"{convert(Path(file[1]))}{file[2]}" if (file := _FILE.fullmatch(text)) else text
+
+    return map_values(data, FILE_KEYS, convert_file)
+
+
+def locate_files(data: Any, folder: Path) -> Any:
+    """Return the content of a YAML file with absolute paths in place of those that are relative to `folder`."""
+    return map_files(data, lambda path: os.path.abspath(folder / os.path.expanduser(path)))
 
 
 def folder_for_kind(kind: FileKind) -> Path:
@@ -40,13 +82,20 @@ def _folders_to_search(kind: FileKind) -> list[Path]:
 
 
 def read_experiment_file(kind: FileKind, name: str, where: str | None = None) -> YamlDocument:
-    """Read experiments/<kind>/<name>.yaml; if there is no such file, the error suggests an existing name.
+    """Read experiments/<kind>/<name>.yaml, or the file with the path `name`; an error suggests an existing name.
 
     `where` is the file and line that contain the name, or None if the user typed the name.
     """
+    if is_file_name(name):
+        path = Path(os.path.abspath(name))
+        if not os.path.isfile(path) or path.name.endswith(".py"):
+            problem = "is no YAML file" if os.path.exists(path) else "does not exist"
+            raise ConfigError(f"{f'{where}: ' if where else ''}{display_path(path)} {problem}")
+        document = read_yaml(path)
+        return replace(document, data=locate_files(document.data, path.parent))
     for folder in _folders_to_search(kind):
         path = folder / f"{name}.yaml"
-        if path.parent == folder and path.is_file():  # reject names such as `../other`, which lead to another folder
+        if path.parent == folder and os.path.isfile(path):  # a name such as `../other` leads to another folder
             return read_yaml(path)
     problem = unknown_name_message(name, experiment_file_names(kind), _SINGULAR[kind])
     raise ConfigError(f"{where or display_path(folder_for_kind(kind))}: {problem}")

@@ -16,10 +16,10 @@ from typing import Any, Literal
 from harness.core.bounded_read import read_bounded
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict, unknown_name_message
-from harness.specs.own_method import METHOD_RECIPE_KEY, METHOD_SETTINGS_KEY, Range, range_limits
+from harness.specs.custom_method import METHOD_RECIPE_KEY, METHOD_SETTINGS_KEY, Range, range_limits
 
-# This number is part of the key of every run with an own method. If methods get other arguments, or if the same
-# arguments have another meaning, increase it here and in harness.specs.own_method.MethodSource.
+# This number is part of the key of every run with a custom method. If methods get other arguments, or if the same
+# arguments have another meaning, increase it here and in harness.specs.custom_method.MethodSource.
 METHOD_INTERFACE_VERSION = 1
 METHOD_COPY_NAME = "method.py"  # the name of the copy of the file in the folder of each run, which is executed
 MAX_METHOD_BYTES = 1_000_000  # the largest allowed file size in bytes
@@ -124,7 +124,9 @@ def _complete_recipe(declared: _DecoratorArguments, fixed: Collection[str], wher
     recipe = {key: list(value) if isinstance(value, tuple) else value for key, value in (declared.recipe or {}).items()}
     for key in recipe:
         if key.partition(".")[0] not in _RECIPE_SECTIONS or key == "data.dataset":
-            raise ConfigError(f"{where}: recipe: {key}: is no setting of a method", "`harness settings` lists them")
+            raise ConfigError(
+                f"{where}: recipe: {key}: is no setting of a method", "`harness config settings` lists them"
+            )
         if any(f"{key}.".startswith(f"{name}.") or name.startswith(f"{key}.") for name in fixed):
             raise ConfigError(f"{where}: recipe: {key}: follows from the other arguments and from the signature")
     implied: dict[str, Any] = {} if declared.predictor else {"model.predictor": None}

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 from typing import TypeVar
 
-from harness.config.sweep_file import sweep_folder
+from harness.config.site_settings import experiments_folder
 from harness.core.errors import ConfigError
 from harness.core.from_dict import from_dict
 from harness.core.paths import display_path
@@ -16,7 +16,7 @@ T = TypeVar("T")
 
 def stopped_trainings_path(name: str, profile: str) -> Path:
     """Return the path of the file that lists the trainings which a search has stopped early."""
-    return sweep_folder(name) / profile / "stopped.json"
+    return experiments_folder() / name / profile / "stopped.json"
 
 
 def read_stopped_trainings(name: str, profile: str) -> dict[str, int]:
@@ -26,7 +26,7 @@ def read_stopped_trainings(name: str, profile: str) -> dict[str, int]:
 
 def judged_inputs_path(name: str, profile: str) -> Path:
     """Return the path of the file that says on which inputs a search has decided to stop trainings."""
-    return sweep_folder(name) / profile / "judged_inputs.json"
+    return experiments_folder() / name / profile / "judged_inputs.json"
 
 
 def read_judged_inputs(name: str, profile: str) -> dict[str, str]:
@@ -36,7 +36,7 @@ def read_judged_inputs(name: str, profile: str) -> dict[str, str]:
 
 def elapsed_hours_path(name: str, profile: str) -> Path:
     """Return the path of the file that says how long a search has taken."""
-    return sweep_folder(name) / profile / "elapsed_hours.json"
+    return experiments_folder() / name / profile / "elapsed_hours.json"
 
 
 def read_elapsed_hours(name: str, profile: str) -> float:

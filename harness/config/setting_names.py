@@ -42,4 +42,4 @@ def find_settings(typed: str, names: Iterable[str]) -> list[str]:
 def suggest_settings(typed: str, names: Iterable[str]) -> str:
     """Return a question that names the settings which `typed` may mean; empty if there are none."""
     found = " or ".join(f"'{name}'" for name in find_settings(typed, names))
-    return found and f"did you mean {found}? `harness settings RECIPE` lists all settings"
+    return found and f"did you mean {found}? `harness config settings RECIPE` lists all settings"

@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 from typing import Any
 
 from harness.config.cells import DeclaredCell, SettingChange
-from harness.config.table_file import TableFile
+from harness.config.experiment import Experiment
 from harness.config.yaml_document import YamlDocument
 
 
@@ -39,18 +39,26 @@ def check_shortcuts(shortcuts: Sequence[Shortcut], document: YamlDocument) -> No
 
 
 def apply_shortcuts(
-    cell: DeclaredCell, table: TableFile, shortcuts: Sequence[Shortcut], document: YamlDocument, seeds_requested: bool
+    cell: DeclaredCell,
+    row: str,
+    experiment: Experiment,
+    shortcuts: Sequence[Shortcut],
+    document: YamlDocument,
+    seeds_requested: bool,
 ) -> DeclaredCell:
-    """Return the cell with the first shortcut that changes it; `document` is the profile that has the shortcuts."""
+    """Return the cell with the first shortcut for the paper's cell `row`; `document` is the profile that has them."""
     for number, shortcut in enumerate(shortcuts):
-        if table.table not in shortcut.tables or not any(fnmatchcase(cell.name, name) for name in shortcut.cells):
+        if experiment.table not in shortcut.tables or not any(fnmatchcase(row, name) for name in shortcut.cells):
             continue
         changes = {
             key: SettingChange(value, document.where(f"shortcuts[{number}].evaluate.{key}"))
             for key, value in shortcut.evaluate.items()
+            if key not in cell.evaluation_changes or cell.evaluation_changes[key].origin != "experiment"
         }
         saves_seeds = (
-            shortcut.seeds is not None and not seeds_requested and shortcut.seeds < (cell.seeds or len(table.seeds))
+            shortcut.seeds is not None
+            and not seeds_requested
+            and shortcut.seeds < (cell.seeds or len(experiment.seeds))
         )
         if changes or saves_seeds:
             return replace(

@@ -22,7 +22,7 @@ from dataclasses import replace
 
 from harness.config.layered_config import LayeredConfig
 from harness.config.profile import LENGTH_RULES, SettingConversion
-from harness.config.search_space import round_to_three_digits
+from harness.config.search import round_to_three_digits
 from harness.specs.pretraining import PretrainSpec, peak_learning_rate
 
 LEAST_TAU = 0.001  # a run needs a τ above 0, also after rounding

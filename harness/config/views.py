@@ -55,7 +55,7 @@ def resolve_evaluation_view(config: LayeredConfig) -> LayeredConfig:
     """Replace a name such as `byol.first` by the settings under `first` in the file experiments/views/byol.yaml."""
     if isinstance(text := config.get("data.view"), str):
         where = config.where("data.view")
-        name, _, part = text.partition(".")
+        name, _, part = text.rpartition(".") if "." in text else (text, "", "")
         document = read_views(name, where)
         if part not in document.data:
             raise ConfigError(f"{where}: data.view: must be {name}.first or {name}.second, not '{text}'")

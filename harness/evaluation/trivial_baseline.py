@@ -26,7 +26,7 @@ from harness.evaluation.metrics.detection_ap import DetectionTally
 from harness.specs.base import RunSpec
 from harness.specs.depth import DepthSpec
 from harness.specs.detection import DetectionSpec
-from harness.specs.metrics import METRICS, trivial_flag
+from harness.specs.metrics import METRICS, find_metric, trivial_flag
 from harness.specs.segmentation import SegmentationSpec
 
 MEAN_IMAGES = 1000  # the mean box and the mean depth map are computed from at most this many training images
@@ -40,7 +40,7 @@ def flag_trivial_scores(scores: Mapping[str, float], spec: RunSpec, dataset: Dat
     """
     baselines = cache(partial(score_trivial_baseline, spec, dataset, threads=threads))
     flags = {}
-    for name in sorted(scores.keys() & METRICS.keys()):
+    for name in sorted(filter(find_metric, scores)):
         split, short_name = "valid" if ".valid." in name else "test", name.replace(".valid.", ".").partition(".")[2]
         metric, baseline = METRICS[name], baselines(split)[short_name]
         printed_score, printed_baseline = (float(metric.format_value(value)) for value in (scores[name], baseline))

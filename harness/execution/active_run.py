@@ -172,7 +172,7 @@ def delete_unchosen_networks(runs: RunsFolder, record: Record) -> None:
     chosen = str(record.selection.get("chosen"))
     for key in record.spec.get("candidates", ()):
         if not chosen.endswith(key):
-            with suppress(OSError):  # most kinds of candidates save no network; `harness gc` deletes what remains
+            with suppress(OSError):  # most kinds of candidates save no network; `harness clean` deletes what remains
                 (runs.attempt_folder(key) / NETWORK_FILE).unlink()
 
 

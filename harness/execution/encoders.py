@@ -22,7 +22,7 @@ def load_encoder(runs: RunsFolder, key: str) -> Encoder:
         torch.manual_seed(spec.initial_seed)
         return build_encoder(runs, key)
     encoder = build_encoder(runs, key)
-    remedy = f"run `harness retire {key} --reason damaged`, and the next sweep trains it again"
+    remedy = f"run `harness clean --retire {key} --reason damaged`, and the next sweep trains it again"
     if isinstance(spec, ImportedEncoderSpec):
         remedy, sha256 = IMPORT_AGAIN, spec.tensors_sha256
     else:  # evaluations take the digest of their encoder from this record, so the file must have these weights

@@ -162,7 +162,7 @@ def run_depth(run: ActiveRun, spec: DepthSpec) -> Record:
 
 
 def _load_resnet(run: ActiveRun, key: str) -> ResNet:
-    """Load the encoder of a dense task; tables refuse other encoders earlier, but `harness train` takes any spec."""
+    """Load the encoder of a dense task; tables refuse other encoders earlier, but `harness worker` takes any spec."""
     encoder = load_encoder(run.runs, key)
     if not isinstance(encoder, ResNet):
         raise ConfigError(f"{run.spec.kind} needs the feature maps of a plain ResNet, which the encoder {key} lacks")

@@ -1,4 +1,4 @@
-"""Execute one run in the current process, either in a sweep or for `harness train`.
+"""Execute one run in the current process, either in a sweep or for `harness worker`.
 
 This module does not import Ray or MLflow, so that it also works on a machine that has only torch.
 """
@@ -27,7 +27,7 @@ from harness.execution.pretrain import pretrain
 from harness.execution.progress_file import read_progress
 from harness.execution.run_log import RunLog, log_path
 from harness.execution.run_observer import never_stop
-from harness.specs.datasets import register_own_datasets
+from harness.specs.datasets import register_custom_datasets
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.attempt import Attempt, RunBusyError, TakenOverError
 from harness.tracking.record import Record
@@ -71,7 +71,7 @@ def _start_and_execute(
     torch.set_num_threads(context.threads)
     reset_checksum_cache()
     compiled_colours.cache_clear()
-    register_own_datasets(Path(context.data))
+    register_custom_datasets(Path(context.data))
     runs, group = RunsFolder(Path(context.runs)), list[ActiveRun]()
     try:
         first = start_run(key, context, stop_requested)

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection
 from dataclasses import asdict
 from pathlib import Path
 
-from harness.config.search_space import RUNG_METRICS
+from harness.config.search import RUNG_METRICS
 from harness.core.atomic_write import write_atomically
 from harness.core.notice import print_notice
 from harness.data.augmentation.augment import compiled_colours

@@ -1,6 +1,6 @@
-"""`harness train SPEC.json`: execute a single run from its spec, on a machine that needs only torch.
+"""`harness worker SPEC.json`: execute a single run from its spec, on a machine that needs only torch.
 
-This module does not import Ray, MLflow, FFCV or PyYAML. `harness sync` can send the results to MLflow later, from a
+This module does not import Ray, MLflow, FFCV or PyYAML. `harness mlflow sync` can send the results later, from a
 machine on which MLflow is installed.
 """
 

@@ -146,7 +146,9 @@ def load_encoder_tensors(runs: RunsFolder, key: str) -> dict[str, Tensor]:
     trained = runs.attempt_folder(key) / ENCODER_FILE
     if not trained.exists():
         raise ConfigError(f"{trained} does not exist: the run has no encoder yet; `harness status` shows its progress")
-    tensors = load_tensors(trained, f"run `harness retire {key} --reason damaged`, and the next sweep trains it again")
+    tensors = load_tensors(
+        trained, f"run `harness clean --retire {key} --reason damaged`, and the next sweep trains it again"
+    )
     return {name.removeprefix("network."): tensor for name, tensor in tensors.items()}
 
 

@@ -7,7 +7,7 @@ from harness.methods.base import Method, ParameterGroup
 from harness.methods.byol import MovingAverage, cosine_tau
 from harness.models.heads import MLP, EncoderWithProjector, build_predictor
 from harness.models.norm import build_norm
-from harness.specs.own_method import method
+from harness.specs.custom_method import method
 
 __all__ = [
     "MLP",

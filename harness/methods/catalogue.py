@@ -7,7 +7,7 @@ from pathlib import Path
 from harness.methods.ablations import Ablation
 from harness.methods.base import Method
 from harness.methods.byol import BYOL
-from harness.methods.own_method import build_own_method
+from harness.methods.custom_method import build_custom_method
 from harness.methods.raft import RAFT
 from harness.methods.simclr import SimCLR
 from harness.methods.supervised import Supervised
@@ -19,7 +19,7 @@ from harness.specs.pretraining import ObjectiveSpec, PretrainSpec
 def build_method(
     spec: PretrainSpec, classes: int, method_file: Path | None = None, encoder: Encoder | None = None
 ) -> Method:
-    """Create a method with initial weights from torch's random numbers; only an own method needs `method_file`.
+    """Create a method with initial weights from torch's random numbers; only a custom method needs `method_file`.
 
     Without `encoder`, the method gets the ResNet that the spec names, whose weights are drawn before all others.
     """
@@ -28,8 +28,8 @@ def build_method(
     if objective.name == "supervised":
         return Supervised(build_classifier(spec.model, encoder, classes), classes, objective.label_smoothing)
     if objective.name == "own":
-        assert method_file is not None, "an own method is read from its file"
-        return build_own_method(spec, encoder, method_file)
+        assert method_file is not None, "a custom method is read from its file"
+        return build_custom_method(spec, encoder, method_file)
     if objective.name == "align":
         return RAFT(spec, encoder)
     if objective.beta > 0:

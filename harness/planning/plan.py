@@ -93,6 +93,7 @@ class Plan:
     subjects: dict[str, EncoderSpec]
     runs_before_sharing: int  # the number of runs if no two table cells shared a run
     speeds: MachineSpeeds
+    expansions: Sequence[ExpandedTable] = ()
 
     @property
     def missing(self) -> tuple[PlannedRun, ...]:
@@ -145,7 +146,7 @@ class Plan:
         return bool(pretrainings) and pretrainings <= {run.key for run in self.missing if run.dataset in datasets}
 
     def keys(self) -> set[str]:
-        """Return the keys of all runs and of the encoders that they evaluate."""
+        """Return the keys of all runs and of the encoders that they evaluate, also of those that a search stopped."""
         return set(self.specs)
 
     def mlflow_tags(self) -> dict[str, dict[str, str]]:
@@ -200,7 +201,7 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: Mac
             PlannedRun(key, spec, status, tuple(cells[key]), seeds[key], cost, other_code, row_name, positions[key])
         )
     profile = expansions[0].profile if expansions else ""  # tables without runs have no profile
-    return Plan(profile, _order_runs(planned), subjects, runs_before_sharing, speeds)
+    return Plan(profile, _order_runs(planned), subjects, runs_before_sharing, speeds, expansions)
 
 
 def _order_runs(runs: Sequence[PlannedRun]) -> tuple[PlannedRun, ...]:

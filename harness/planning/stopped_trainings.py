@@ -24,7 +24,7 @@ def drop_outdated_stops(expansion: ExpandedTable, runs: RunsFolder) -> ExpandedT
     """
     if not expansion.stopped_trainings:
         return expansion
-    judged_inputs = read_judged_inputs(expansion.table, expansion.profile)
+    judged_inputs = read_judged_inputs(expansion.name, expansion.profile)
     if not inputs_differ(judged_inputs, read_training_inputs(expansion, runs)):
         return expansion
     never_begun = {key: updates for key, updates in expansion.stopped_trainings.items() if not updates}

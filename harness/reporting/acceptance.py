@@ -11,9 +11,9 @@ from typing import Any, Literal
 from harness.config.profile import PublishedResult
 from harness.core.redaction import mask_secrets
 from harness.reporting.layouts.table_layout import PaperNumber
-from harness.reporting.tables.collect import SeedResult
+from harness.reporting.marks import count_marks, used_marks
+from harness.reporting.seed_results import SeedResult
 from harness.reporting.tables.equivalence import MAX_MARGIN_POINTS, judge_equivalence
-from harness.reporting.tables.marks import count_marks, used_marks
 from harness.specs.base import RunSpec
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results

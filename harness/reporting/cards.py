@@ -10,9 +10,9 @@ import yaml
 from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.reporting.explain import explain_cell
 from harness.reporting.layouts.table_layout import TableLayout
+from harness.reporting.marks import MarkCounts, count_marks, format_marks, used_marks
 from harness.reporting.page import template_environment
-from harness.reporting.tables.collect import collect_results
-from harness.reporting.tables.marks import MarkCounts, count_marks, format_marks, used_marks
+from harness.reporting.seed_results import collect_results
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import METRICS
 from harness.tracking.results import Results

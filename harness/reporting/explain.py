@@ -6,11 +6,14 @@ from collections.abc import Iterator
 from dataclasses import asdict
 from typing import Any
 
+from harness.config.expand import expand_experiment
 from harness.config.expanded_table import ExpandedTable
 from harness.core.redaction import mask_secrets
-from harness.reporting.tables.collect import collect_results
-from harness.reporting.tables.marks import list_seed_marks
+from harness.reporting.frame import list_hidden_cells, tabulate_results
+from harness.reporting.marks import list_seed_marks
+from harness.reporting.seed_results import collect_results
 from harness.specs.base import Spec
+from harness.specs.metrics import is_test_metric
 from harness.tracking.inputs import OUTDATED
 from harness.tracking.record import Record
 from harness.tracking.results import Results
@@ -18,7 +21,9 @@ from harness.tracking.store import TrackedRun
 
 
 def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[str, Any]:
-    """Return the specs and runs that produced the numbers of a cell, as data that can be printed as JSON or as text."""
+    """Return the specs and runs that produced the numbers of a cell, without test results that its table hides."""
+    whole = expand_experiment(expansion.experiment, expansion.profile) if expansion.experiment.varied else expansion
+    is_hidden = cell in list_hidden_cells(whole, tabulate_results(whole, collect_results(whole, results)))
     seeds = []
     for result in collect_results(expansion, results)[cell]:
         reported = {name for run in (result.subject, result.evaluation) if run for name in run.results}
@@ -38,6 +43,8 @@ def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[
                 "folder": str(folder) if folder else None,
                 **_run_facts(stored, record),
             }
+            if is_hidden and (scores := entry["runs"][role].get("results")):
+                entry["runs"][role]["results"] = {name: one for name, one in scores.items() if not is_test_metric(name)}
         seeds.append(entry)
     replicate = next(candidate for candidate in expansion.replicates if candidate.cell == cell)
     specs: dict[str, Spec] = {"subject": replicate.subject}

@@ -51,15 +51,15 @@ def summarize_learning(key: str, results: Results) -> LearningSummary | None:
     return LearningSummary(diagnosis, changes, picture)
 
 
-def summarize_own_pretrainings(
+def summarize_custom_pretrainings(
     tables: Sequence[Table], expansions: Sequence[ExpandedTable], results: Results
 ) -> list[tuple[str, int, LearningSummary]]:
-    """Return the name of the cell, the seed and the summary of each pretraining of own sweeps and own rows."""
+    """Return the name of the cell, the seed and the summary of each pretraining of custom sweeps and custom rows."""
     names = {table.layout.table: table.layout.cell_names() for table in tables}
     labels: dict[str, tuple[str, int]] = {}
     for expansion in expansions:
         for replicate in expansion.replicates:
-            if replicate.pretraining and (expansion.is_sweep or replicate.cell in expansion.own_cells):
+            if replicate.pretraining and replicate.cell in expansion.row_names:
                 name = names.get(expansion.table, {}).get(replicate.cell, replicate.cell)
                 labels.setdefault(replicate.subject_key, (name, replicate.pretraining.seed))
     return [(*label, summary) for key, label in labels.items() if (summary := summarize_learning(key, results))]

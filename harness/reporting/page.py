@@ -19,7 +19,7 @@ from markupsafe import Markup
 from harness.config.expanded_table import ExpandedTable
 from harness.core.atomic_write import write_atomically
 from harness.reporting.claims.judge import Judgement
-from harness.reporting.learning import SHOWN_METRICS, summarize_learning, summarize_own_pretrainings
+from harness.reporting.learning import SHOWN_METRICS, summarize_custom_pretrainings, summarize_learning
 from harness.reporting.page_curves import collect_curves
 from harness.reporting.page_outline import find_best_number, outline_page
 from harness.reporting.provenance import collect_provenance
@@ -49,7 +49,7 @@ class FigureFile:
 
 
 @dataclass(frozen=True, kw_only=True)
-class Report:
+class Page:
     """Everything that the page shows.
 
     `run_progress` maps the key of each run that is being executed to its progress, from 0 to 1. `agreement` is the SVG
@@ -85,19 +85,19 @@ class RunCounts:
     running: int
 
 
-def write_page(report: Report, folder: Path) -> Path:
-    """Write index.html atomically and return its path; the same results always give an identical file."""
-    path = folder / "index.html"
+def write_page(report: Page, folder: Path, name: str = "index") -> Path:
+    """Write the page atomically and return its path; the same results always give an identical file."""
+    path = folder / f"{name}.html"
     write_atomically(path, render_page(report).encode())
     return path
 
 
-def render_page(report: Report) -> str:
+def render_page(report: Page) -> str:
     style, script = _read_template("page.css"), _read_template("page.js") + _read_template("plot.js")
     run_data = collect_provenance(report.tables, report.expansions, report.results, report.run_progress)
     numbers = [number for table in report.tables for number in table.numbers.values()]
     outline = outline_page(report.tables)
-    learning = summarize_own_pretrainings(report.tables, report.expansions, report.results)
+    learning = summarize_custom_pretrainings(report.tables, report.expansions, report.results)
     pictures: dict[str, tuple[int, Path]] = {}  # of the first seed of each cell
     for name, seed, summary in learning:
         if summary.picture and len(pictures) < MAX_PICTURES:
@@ -183,7 +183,7 @@ def _count_runs(expansions: Sequence[ExpandedTable], runs: Mapping[str, Any]) ->
     )
 
 
-def _running_runs(report: Report) -> list[tuple[str, float]]:
+def _running_runs(report: Page) -> list[tuple[str, float]]:
     """Return the progress of each run that is being executed, with the first cell that needs it and its diagnosis."""
     titles: dict[str, str] = {}
     for replicate in (replicate for expansion in report.expansions for replicate in expansion.replicates):

@@ -9,7 +9,7 @@ from typing import Any
 from harness.config.expanded_table import ExpandedTable
 from harness.reporting.figures.learning_curves import CurveReader, SeedCurve
 from harness.reporting.layouts.table_layout import cells_by_group
-from harness.reporting.tables.marks import format_marks
+from harness.reporting.marks import format_marks
 from harness.reporting.tables.table import Table, visible_rows
 from harness.tracking.results import Results
 

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from harness.config.cells import is_before_training
-from harness.reporting.layouts.sweep_layout import MEAN_COLUMN, SweepLayout
+from harness.reporting.layouts.table_layout import MEAN_COLUMN
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
@@ -41,10 +41,9 @@ class TableProgress:
     def command(self) -> str:
         """Return the command that makes the missing numbers."""
         layout, profile = self.table.layout, self.table.profile
-        if layout.has_paper:
+        if layout.name.startswith("table"):
             return f"make {layout.name} PROFILE={profile}"
-        verb = "search" if isinstance(layout, SweepLayout) and layout.search else "sweep"
-        return f"harness {verb} {layout.name} --profile {profile}"
+        return f"harness run {layout.name} --profile {profile}"
 
 
 @dataclass(frozen=True)
@@ -95,7 +94,7 @@ def find_best_number(table: Table) -> CellNumber | None:
 
     If a search compares the means of several recipes, only the cells of the trial with the best mean count.
     """
-    if not isinstance(table.layout, SweepLayout):
+    if not table.layout.held_out_metric:
         return None
     rows = table.layout.rows
     leading = {str(row["cell"]) for row in rows if row.get(MEAN_COLUMN) == rows[0].get(MEAN_COLUMN)}
@@ -103,7 +102,7 @@ def find_best_number(table: Table) -> CellNumber | None:
         number
         for number in table.numbers.values()
         if number.metric == table.layout.held_out_metric and number.status == "complete" and number.cell in leading
-        if not is_before_training(number.cell) or number.cell in table.layout.given_cells  # these may stay the best
+        if not is_before_training(number.cell) or number.cell in table.imported_cells  # these may stay the best
     ]
     return max(scores, key=lambda number: number.ours or 0.0) if scores else None
 

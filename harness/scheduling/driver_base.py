@@ -41,7 +41,7 @@ class DriverOutcome:
 
 @contextmanager
 def driver_folder(site: Site) -> Iterator[Path]:
-    """Yield a temporary folder that all nodes can read, whose lease tells `harness gc` that a driver is running."""
+    """Yield a temporary folder that all nodes can read, whose lease tells `harness clean` that a driver is running."""
     site.ray_folder.mkdir(parents=True, exist_ok=True)
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="sweep-", dir=site.ray_folder)))

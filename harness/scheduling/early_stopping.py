@@ -14,16 +14,15 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from harness.config.expand import expand_table
-from harness.config.search_space import RUNG_FRACTIONS, SearchConfig, find_rung_accuracies, list_rung_updates
+from harness.config.expand import expand_experiment
+from harness.config.expanded_table import ExpandedTable
+from harness.config.search import RUNG_FRACTIONS, SearchConfig, find_rung_accuracies, list_rung_updates
 from harness.config.search_state import (
     elapsed_hours_path,
     judged_inputs_path,
     read_elapsed_hours,
     stopped_trainings_path,
 )
-from harness.config.sweep_file import read_sweep, sweep_file_path, sweep_names
-from harness.config.sweep_table import group_cells
 from harness.core.atomic_write import write_json
 from harness.monitoring.progress import run_title
 from harness.planning.plan import Plan, PlannedRun
@@ -76,22 +75,23 @@ class EarlyStopper:
     that another table of the plan needs are compared with the others, but never paused or stopped.
     """
 
-    def __init__(
-        self, name: str, search: SearchConfig, plan: Plan, runs: RunsFolder, say: Callable[[str], None]
-    ) -> None:
+    def __init__(self, expansion: ExpandedTable, plan: Plan, runs: RunsFolder, say: Callable[[str], None]) -> None:
+        name, search = expansion.name, expansion.experiment.search
+        assert search is not None, "only a search stops trainings"
         self._started_at = self._saved_at = time.monotonic()
         self._name, self._search, self._profile, self._runs, self._say = name, search, plan.profile, runs, say
         self._fractions, self._scheduler = RUNG_FRACTIONS[search.scheduler], make_tune_scheduler(search)
         missing = {run.key: run for run in plan.missing}
-        expansion = drop_outdated_stops(expand_table(name, plan.profile), runs)
         self._trainings = {
             replicate.subject_key: _Training(replicate.subject_key, spec, missing.get(replicate.subject_key))
             for replicate in expansion.replicates
             if (spec := replicate.pretraining)
         }
         keys = {replicate.cell: replicate.subject_key for replicate in expansion.replicates}
-        self._trials = [[keys[cell] for cell in cells] for cells in group_cells(*read_sweep(sweep_file_path(name)))]
-        self._stoppable = {run.key for run in plan.missing if run.tables == {name} and run.key in self._trainings}
+        self._trials = [[keys[cell] for cell in cells] for cells in expansion.group_cells("trial")]
+        self._stoppable = {
+            run.key for run in plan.missing if run.tables == {expansion.table} and run.key in self._trainings
+        }
         self._not_started = {key for key in self._stoppable if missing[key].status == "missing"}
         self._stopped, self._inputs = dict(expansion.stopped_trainings), read_training_inputs(expansion, runs)
         self._earlier_hours = read_elapsed_hours(name, plan.profile)
@@ -206,7 +206,6 @@ class EarlyStopper:
 
 
 def make_early_stoppers(plan: Plan, runs: RunsFolder, say: Callable[[str], None]) -> list[EarlyStopper]:
-    """Return an early stopper for each search in a plan."""
-    names = sorted({table for run in plan.runs for table in run.tables}.intersection(sweep_names()))
-    searches = {name: read_sweep(sweep_file_path(name))[0].search for name in names}
-    return [EarlyStopper(name, search, plan, runs, say) for name, search in searches.items() if search is not None]
+    """Return an early stopper for each search in a plan; it compares all trials, even if only some are planned."""
+    searches = (expand_experiment(one.experiment, plan.profile) for one in plan.expansions if one.experiment.search)
+    return [EarlyStopper(drop_outdated_stops(search, runs), plan, runs, say) for search in searches]

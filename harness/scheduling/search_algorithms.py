@@ -9,7 +9,7 @@ from typing import Any
 
 import scipy
 
-from harness.config.search_space import RUNG_METRICS, SearchConfig, SearchRange, parse_search_space
+from harness.config.search import RUNG_METRICS, SearchConfig, SearchRange, parse_search_space
 from harness.core.errors import ConfigError
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key

@@ -46,7 +46,7 @@ class Workload:
 
     temporary_bytes: the size of the files that are deleted when the run has ended, such as checkpoints.
     kept_bytes: the size of the files that remain, such as the trained encoder. The network of a candidate remains only
-        until the best candidate has been chosen, and image features until `harness gc` deletes them.
+        until the best candidate has been chosen, and image features until `harness clean` deletes them.
     """
 
     shape: WorkloadShape

@@ -152,7 +152,7 @@ DATASETS = {
 REAL_DATASETS = ("digits", *_PUBLIC_DATASETS)
 
 
-def register_own_datasets(folder: Path) -> None:
+def register_custom_datasets(folder: Path) -> None:
     """Add the users' own datasets in `folder`, which contains the prepared datasets, to DATASETS."""
     for path in folder.glob(f"[!.]*/{MANIFEST}"):  # a dataset that is still being written has a hidden folder
         registered = DATASETS.get(path.parent.name)

@@ -54,6 +54,10 @@ def held_out_name(metric: str) -> str:
     return f"{evaluation}.valid.{what}"
 
 
+def is_test_metric(metric: str) -> bool:
+    return not (metric.startswith("pretrain.") or ".valid." in metric)
+
+
 def trivial_flag(metric: str) -> str:
     """Return the name of the flag by which a run records that a score is no better than the trivial baseline."""
     return f"trivial.{metric}"
@@ -67,55 +71,77 @@ def with_held_out(*metrics: Metric) -> tuple[Metric, ...]:
     return (*metrics, *held_out)
 
 
-METRICS: dict[str, Metric] = {
-    metric.name: metric
-    for metric in (
-        # pretraining
-        Metric("pretrain.top1", "Top-1", "percent", 1, guesses=1),
-        Metric("pretrain.top5", "Top-5", "percent", 1, guesses=5),
-        Metric("pretrain.effective_rank", "Effective rank", "1", 3),
-        Metric("pretrain.spread", "Spread", "1", 3),
-        Metric("pretrain.loss", "Loss", "1", 3, higher_is_better=False),
-        Metric("pretrain.align", "Align", "1", 3, higher_is_better=False),
-        Metric("pretrain.uniform", "Uniform", "1", 3, higher_is_better=False),
-        *with_held_out(
-            # linear
-            Metric("linear_imagenet.top1", "Top-1", "percent", 1, guesses=1),
-            Metric("linear_imagenet.top5", "Top-5", "percent", 1, guesses=5),
-            Metric("linear_places365.top1", "Top-1", "percent", 1, guesses=1),
-            Metric("linear_raft.top1", "Top-1", "percent", 2, guesses=1),
-            # knn
-            Metric("knn_imagenet.top1", "Top-1", "percent", 1, guesses=1),
-            Metric("knn_imagenet.top5", "Top-5", "percent", 1, guesses=5),
-            Metric("transfer_knn.top1", "Top-1", "percent", 1, guesses=1),
-            Metric("transfer_knn.top5", "Top-5", "percent", 1, guesses=5),
-            # logistic
-            Metric("transfer.top1", "Top-1", "percent", 1, guesses=1),
-            Metric("transfer.mean_per_class", "Mean per class", "percent", 1, guesses=1),
-            Metric("transfer.map11", "11-point mAP", "percent", 1),
-            # finetune
-            Metric("semi.top1", "Top-1", "percent", 1, guesses=1),
-            Metric("semi.top5", "Top-5", "percent", 1, guesses=5),
-            Metric("finetune.top1", "Top-1", "percent", 1, guesses=1),
-            Metric("finetune.top5", "Top-5", "percent", 1, guesses=5),
-            # segmentation
-            Metric("segmentation.miou", "mIoU", "percent", 1),
-        ),
-        # detection
-        Metric("detection.ap50", "AP50", "percent", 1),
-        # depth
-        Metric("depth.pct_1.25", "pct < 1.25", "percent", 1),
-        Metric("depth.pct_1.25_2", "pct < 1.25²", "percent", 1),
-        Metric("depth.pct_1.25_3", "pct < 1.25³", "percent", 1),
-        Metric("depth.rms", "rms", "1", 3, higher_is_better=False),
-        Metric("depth.rel", "rel", "1", 3, higher_is_better=False),
-        # facts about views and datasets, which need no run
-        Metric("views.t", "T", "share", 1),
-        Metric("views.t_prime", "T'", "share", 1),
-        Metric("split.classes", "Classes", "count", 0),
-        Metric("split.original_train", "Original train", "count", 0),
-        Metric("split.train", "Train", "count", 0),
-        Metric("split.valid", "Valid", "count", 0),
-        Metric("split.test", "Test", "count", 0),
-    )
-}
+class _Metrics(dict[str, Metric]):
+    """The metrics by name. A custom evaluation with another name, such as `my_probe.top1`, has the same ones."""
+
+    def __missing__(self, name: str) -> Metric:
+        evaluation, _, score = name.partition(".")
+        is_custom = not any(known.startswith(f"{evaluation}.") for known in self)
+        for known, metric in self.items() if is_custom else ():
+            if known.partition(".")[2] == score and not known.startswith(("pretrain.", "views.", "split.")):
+                return replace(metric, name=name)
+        raise KeyError(name)
+
+
+def find_metric(name: str) -> Metric | None:
+    """Return the metric with a name; None for other values that runs report."""
+    try:
+        return METRICS[name]
+    except KeyError:
+        return None
+
+
+METRICS = _Metrics(
+    {
+        metric.name: metric
+        for metric in (
+            # pretraining
+            Metric("pretrain.top1", "Top-1", "percent", 1, guesses=1),
+            Metric("pretrain.top5", "Top-5", "percent", 1, guesses=5),
+            Metric("pretrain.effective_rank", "Effective rank", "1", 3),
+            Metric("pretrain.spread", "Spread", "1", 3),
+            Metric("pretrain.loss", "Loss", "1", 3, higher_is_better=False),
+            Metric("pretrain.align", "Align", "1", 3, higher_is_better=False),
+            Metric("pretrain.uniform", "Uniform", "1", 3, higher_is_better=False),
+            *with_held_out(
+                # linear
+                Metric("linear_imagenet.top1", "Top-1", "percent", 1, guesses=1),
+                Metric("linear_imagenet.top5", "Top-5", "percent", 1, guesses=5),
+                Metric("linear_places365.top1", "Top-1", "percent", 1, guesses=1),
+                Metric("linear_raft.top1", "Top-1", "percent", 2, guesses=1),
+                # knn
+                Metric("knn_imagenet.top1", "Top-1", "percent", 1, guesses=1),
+                Metric("knn_imagenet.top5", "Top-5", "percent", 1, guesses=5),
+                Metric("transfer_knn.top1", "Top-1", "percent", 1, guesses=1),
+                Metric("transfer_knn.top5", "Top-5", "percent", 1, guesses=5),
+                # logistic
+                Metric("transfer.top1", "Top-1", "percent", 1, guesses=1),
+                Metric("transfer.mean_per_class", "Mean per class", "percent", 1, guesses=1),
+                Metric("transfer.map11", "11-point mAP", "percent", 1),
+                # finetune
+                Metric("semi.top1", "Top-1", "percent", 1, guesses=1),
+                Metric("semi.top5", "Top-5", "percent", 1, guesses=5),
+                Metric("finetune.top1", "Top-1", "percent", 1, guesses=1),
+                Metric("finetune.top5", "Top-5", "percent", 1, guesses=5),
+                # segmentation
+                Metric("segmentation.miou", "mIoU", "percent", 1),
+            ),
+            # detection
+            Metric("detection.ap50", "AP50", "percent", 1),
+            # depth
+            Metric("depth.pct_1.25", "pct < 1.25", "percent", 1),
+            Metric("depth.pct_1.25_2", "pct < 1.25²", "percent", 1),
+            Metric("depth.pct_1.25_3", "pct < 1.25³", "percent", 1),
+            Metric("depth.rms", "rms", "1", 3, higher_is_better=False),
+            Metric("depth.rel", "rel", "1", 3, higher_is_better=False),
+            # facts about views and datasets, which need no run
+            Metric("views.t", "T", "share", 1),
+            Metric("views.t_prime", "T'", "share", 1),
+            Metric("split.classes", "Classes", "count", 0),
+            Metric("split.original_train", "Original train", "count", 0),
+            Metric("split.train", "Train", "count", 0),
+            Metric("split.valid", "Valid", "count", 0),
+            Metric("split.test", "Test", "count", 0),
+        )
+    }
+)

@@ -23,9 +23,9 @@ from harness.specs.costs import (
     check_trainable,
     undo_bytes,
 )
+from harness.specs.custom_method import MethodSource
 from harness.specs.datasets import DATASETS
 from harness.specs.imported import ImportedEncoderSpec
-from harness.specs.own_method import MethodSource
 from harness.specs.views import ViewPair, ViewSpec
 
 # a rehearsal trains on a few images for two epochs, so that it also tests the shuffling for a second epoch
@@ -364,7 +364,7 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
 
     @property
     def _extra_values(self) -> int:
-        """How many numbers an own method says that it holds beside its networks."""
+        """How many numbers a custom method says that it holds beside its networks."""
         return self.objective.method.extra_values if self.objective.method else 0
 
     def _parameters(self, costs: CostTable) -> tuple[int, int]:

@@ -9,8 +9,8 @@ from typing import Any
 from harness.core.from_dict import StructureError, unknown_name_message
 from harness.specs.backbone import TIMM_PREFIX
 from harness.specs.checks import check_view, check_within
+from harness.specs.custom_method import METHOD_SETTINGS_KEY, range_limits
 from harness.specs.datasets import DATASETS
-from harness.specs.own_method import METHOD_SETTINGS_KEY, range_limits
 from harness.specs.pretraining import USUAL_EXCLUSIONS, ObjectiveSpec, OptimizerSpec, PretrainSpec, ScheduleSpec
 
 MAX_WIDTH = 4  # the largest width in Table 9; wider encoders are not implemented

@@ -27,7 +27,7 @@ from harness.tracking.store import EXPERIMENT_NAME
 DATABASE_SCHEMES = ("sqlite", "postgresql", "mysql", "mssql")
 MIGRATIONS_FOLDER = Path(mlflow.__file__).parent / "store" / "db_migrations"
 UNREACHABLE_REMEDY = (
-    "start MLflow, or set another MLFLOW_TRACKING_URI; runs work without MLflow, and `harness sync` sends them later"
+    "start MLflow, or set another MLFLOW_TRACKING_URI; runs need none, and `harness mlflow sync` sends them later"
 )
 DRIVER_REMEDY = "use the prefix postgresql+psycopg2://, whose driver is installed, or install the missing driver"
 CREDENTIALS_REMEDY = "set MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD"

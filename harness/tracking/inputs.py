@@ -7,7 +7,7 @@ input, under one of these names:
 - `run:KEY`: the `output` in the record of a pretraining or a candidate; empty if that run has recorded none.
 - `dataset:NAME:VERSION:SPLIT_ID:STORE:PART`: a part of a prepared dataset. `train` stands for the images and labels of
   the train and valid splits, `test` for those of the test split, and any other part for a list such as `simclr-1`.
-- `method` and `imported`: the file of an own method, and the weights of an imported encoder. They cannot change,
+- `method` and `imported`: the file of a custom method, and the weights of an imported encoder. They cannot change,
   because the key depends on them, and a run checks them when it loads them.
 
 Only recorded digests are compared, so no weights or images are read.

@@ -196,7 +196,7 @@ def _read_checked(path: Path) -> dict[str, Any]:
     where = display_path(path)
     raw = _parse_json(_read_bytes(path), where)
     if not isinstance(raw, dict) or "form" not in raw:
-        raise ConfigError(f"{where} is not a results file; `harness export-results` writes one")
+        raise ConfigError(f"{where} is not a results file; `harness export results` writes one")
     if raw["form"] != FORMAT_VERSION:
         raise ConfigError(
             f"{where} has format {raw['form']}, but this harness reads format {FORMAT_VERSION};"

@@ -227,7 +227,7 @@ def alignment_and_uniformity(outputs: Outputs, ranks: Ranks) -> dict[str, Tensor
     all processes.
     """
     names = ("predictions1", "predictions2", "projections")
-    if not outputs.keys() >= set(names):  # an own method need not have predictions
+    if not outputs.keys() >= set(names):  # a custom method need not have predictions
         return {}
     p1, p2, projections = (ranks.gather_all(outputs[name])[:PAIRED_IMAGES] for name in names)
     return {"align": collapse_diagnostics.alignment(p1, p2), "uniform": collapse_diagnostics.uniformity(projections)}

@@ -28,7 +28,7 @@ def checkout(tmp_path_factory: pytest.TempPathFactory) -> Checkout:
     with edit_yaml(made.root / "tables" / "table5b.yaml") as layout:
         layout["rows"].append({"cell": WILD})
     for profile in (made.root / "experiments" / "profiles").iterdir():
-        if profile.stem != "laptop":  # `export-results` would plan all tables for each of them
+        if profile.stem != "laptop":  # `export results` would plan all tables for each of them
             profile.unlink()
     return made
 
@@ -91,7 +91,7 @@ def test_one_command_makes_a_table(checkout: Checkout) -> None:
     json.loads(explained.stdout)
 
     before = {path.name: path.read_bytes() for path in built.iterdir()}
-    assert checkout.harness("export-results", str(checkout.home / "results.json.gz")).returncode == 0
+    assert checkout.harness("export", "results", "--out", str(checkout.home / "results.json.gz")).returncode == 0
     told = ("report", "table5b", "--seeds", "1", "--from", str(checkout.home / "results.json.gz"))
     rebuilt = checkout.harness(*told, HARNESS_HOME=str(checkout.home / "nowhere"), MLFLOW_TRACKING_URI="nonsense://")
     assert rebuilt.returncode == 0, rebuilt.stderr

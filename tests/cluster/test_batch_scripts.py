@@ -24,8 +24,8 @@ JOB = 10 * os.getpid()
 # The fake harness records its arguments. Its exit code is the variable CODE, or CODE_WHEN_TOLD after SIGTERM.
 HARNESS = """
 import os, pathlib, signal, sys, time
-if sys.argv[1] == "site":
-    print(os.environ[f"HARNESS_{sys.argv[2].upper()}"])
+if sys.argv[1:3] == ["config", "site"]:
+    print(os.environ[f"HARNESS_{sys.argv[3].upper()}"])
     sys.exit()
 here = pathlib.Path(os.environ["HARNESS_HOME"])
 signal.signal(signal.SIGTERM, lambda *_: sys.exit(int(os.environ.get("CODE_WHEN_TOLD", "143"))))

@@ -16,8 +16,9 @@ import yaml
 
 from harness.cli import main
 from harness.commands import accept
-from harness.config.expand import expand_table
 from harness.reporting.acceptance import Acceptance
+from harness.study.report import Report
+from harness.study.study import RunsFailedError, Study
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
@@ -38,7 +39,7 @@ def accept_generated(
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
     monkeypatch.setenv("PROFILE", "imagenet")
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("harness.commands.results.open_store", lambda _site: MemoryStore("memory"))
+    monkeypatch.setattr("harness.study.plans.open_tracking_store", lambda _uri: MemoryStore("memory"))
     doctor = subprocess.CompletedProcess([], 0, json.dumps([GPU_CHECK]), "")
     real_run = subprocess.run
     monkeypatch.setattr(
@@ -46,8 +47,9 @@ def accept_generated(
     )
 
     def execute(*scores: float, state: str = "done", **changes: Any) -> tuple[int, dict[str, Any]]:
-        def write_records(names: list[str], profile: str, seeds: int, cells: list[str]) -> None:
-            for seed, replicate in enumerate(expand_table(names[0], profile, seeds, *cells).replicates):
+        def write_records(study: Study) -> Report:
+            (expansion,) = study.selection.requested
+            for seed, replicate in enumerate(expansion.replicates):
                 cost = {"updates": 1000.0, "wall_s": 256.0}
                 write(replicate.subject, state, cost=cost, environment={"device": "H100", "world": 8}, **changes)
                 spool = MetricLog(runs.attempt_folder(replicate.subject_key) / "spool.jsonl")
@@ -55,8 +57,11 @@ def accept_generated(
                 spool.append(500, {"pretrain.loss": math.nan})
                 if scores:
                     write(replicate.evaluation, "done", results={"linear_imagenet.top1": scores[seed]})
+            if state == "failed":
+                raise RunsFailedError(["a run has failed"], Report({}))
+            return Report({})
 
-        monkeypatch.setattr(accept, "run", write_records)
+        monkeypatch.setattr(Study, "run", write_records)
         code = main(["accept", *(["--seeds", str(len(scores))] if len(scores) > 1 else [])])
         return code, json.loads((tmp_path / "tables/built/imagenet-short/acceptance.json").read_text())
 
@@ -134,11 +139,11 @@ def test_the_file_of_a_failed_run_has_no_secrets(
 
 
 @pytest.mark.usefixtures("elsewhere")
-def test_the_whole_table_is_planned_for_less_than_a_day(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_whole_table_is_planned_for_less_than_a_day() -> None:
     """Check the promise of docs/imagenet.md for Table 5b with one seed on one node."""
-    main(["plan", "5b", "--profile", "imagenet-short", "--seeds", "1", "--gpus", "8"])
-    (hours,) = re.findall(r"8 x H100.*: ([\d.]+) hours for 16 runs", capsys.readouterr().out)
-    assert float(hours) < 24
+    estimate = Study("5b", profile="imagenet-short", seeds=1).plan(gpus=8)
+    assert (estimate.plan.speeds.machine.device, len(estimate.todo)) == ("H100", 16)
+    assert estimate.wall_hours < 24
 
 
 def test_a_problem_of_the_machine_is_said_before_the_runs(
@@ -147,7 +152,7 @@ def test_a_problem_of_the_machine_is_said_before_the_runs(
     """Check that nobody trains on ImageNet with CPUs for hours while only the unwritten file would say so."""
     no_gpu = GPU_CHECK | {"name": "room", "state": "warn", "found": "no GPU found", "remedy": "submit a job"}
     monkeypatch.setattr(accept, "run_doctor", lambda *_: [GPU_CHECK, no_gpu])
-    monkeypatch.setattr(accept, "run", Mock(side_effect=KeyboardInterrupt))
+    monkeypatch.setattr(Study, "run", Mock(side_effect=KeyboardInterrupt))
     with pytest.raises(KeyboardInterrupt):
         accept.accept("imagenet-short", 1)
     assert capsys.readouterr().err == "harness: room: no GPU found; submit a job\n"

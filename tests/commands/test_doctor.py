@@ -8,9 +8,11 @@ from dataclasses import replace
 
 import pytest
 
-from harness.commands import doctor as subject
+from harness.cli import main
 from harness.core.check_result import CheckResult, fail_result, ok_result, warn_result
+from harness.study import study
 
+pytestmark = pytest.mark.usefixtures("elsewhere")
 Told = Callable[..., tuple[int, list[str]]]
 
 
@@ -19,8 +21,9 @@ def told(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) ->
     """Return a function that runs `harness doctor` with given findings, and returns its exit code and output lines."""
 
     def tell(findings: Iterable[CheckResult]) -> tuple[int, list[str]]:
-        monkeypatch.setattr(subject, "_run_all_checks", lambda *_: iter(findings))
-        code = subject.doctor([], "laptop", None, [], json=False)
+        monkeypatch.setattr("harness.doctor.all_checks.list_checks", lambda *_: [])
+        monkeypatch.setattr(study, "run_checks", lambda _: iter(findings))
+        code = main(["doctor", "5b"])
         return code, capsys.readouterr().out.splitlines()
 
     return tell
@@ -72,8 +75,8 @@ def test_storage_that_does_not_respond_at_the_start(
 ) -> None:
     """Check that a mount that does not respond while paths are resolved is reported as a failure after the timeout."""
     never = threading.Event()
-    monkeypatch.setattr(subject, "read_site", never.wait)
-    monkeypatch.setattr(subject, "CHECK_TIMEOUT_S", 0.2)
-    assert subject.doctor(["5b"], "laptop", None, None, json=False) == 1
+    monkeypatch.setattr(study, "read_site", never.wait)
+    monkeypatch.setattr(study, "CHECK_TIMEOUT_S", 0.2)
+    assert main(["doctor", "5b"]) == 1
     assert "HARNESS_HOME or HARNESS_DATA did not answer within 0.2 s" in capsys.readouterr().out
     never.set()

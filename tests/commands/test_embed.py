@@ -25,7 +25,6 @@ from torch import Tensor
 
 import harness
 from harness.cli import main
-from harness.commands import encoders
 from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError, DataError
 from harness.data.raw_files.images import decode_image
@@ -34,6 +33,7 @@ from harness.evaluation.embedding import Embedder
 from harness.evaluation.embedding_file import WRITERS, Embeddings
 from harness.evaluation.folder_embedding import FolderEmbedding
 from harness.models.encoder import Encoder
+from harness.study import encoders
 from tests.support.checkout import Checkout, checkout_with_golden_home
 from tests.support.foreign_encoders import IMAGE_SIZE, TIMM_MODELS, write_timm_folder
 from tests.support.processes import Child

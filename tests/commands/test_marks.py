@@ -17,7 +17,7 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import save_tensors
-from harness.reporting.tables.marks import MARKS
+from harness.reporting.marks import MARKS
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
@@ -50,7 +50,7 @@ def marked_home(
 ) -> Path:
     """Record seeds of Table 5b's BYOL, each with one mark and the last with none; return the checkout."""
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
-    monkeypatch.setattr("harness.commands.results.open_store", lambda _site: MemoryStore())
+    monkeypatch.setattr("harness.study.plans.open_tracking_store", lambda _uri: MemoryStore())
     for path in (own_checkout / "tables").glob("*.yaml"):
         if path.name not in ("table5b.yaml", "claims.yaml"):
             path.unlink()
@@ -66,12 +66,13 @@ def marked_home(
 def test_tables_page_and_comparison(marked_home: Path, capfd: pytest.CaptureFixture[str]) -> None:
     """Check the terminal, all files of a publication, and the comparison of its results file with itself."""
     out = marked_home / "out"
-    assert main(["publish", "results", "--out", str(out)]) == 0
+    assert main(["export", "--publish", "results", "--out", str(out)]) == 0
+    assert main(["report", "5b"]) == 0
     texts = [capfd.readouterr().out, *((out / name).read_text() for name in ("table5b.md", "index.html"))]
-    assert f"{out.name}/table5b.notes.md" in texts[0]
+    assert "/table5b.notes.md" in texts[0]
     file = str(out / "results.json.gz")
-    assert main(["compare", file, file, "5b", "--out", str(out / "both.md")]) == 0
-    texts += [capfd.readouterr().out, (out / "both.md").read_text()]
+    comparison = harness.Study("5b", source=file).report(compare=file)
+    texts += [str(comparison), comparison.files[0].read_text()]
     for mark in (mark for mark in MARKS if mark.name in CAUSES):
         for text in texts:
             assert f"{mark.symbol} 1/7" in text
@@ -87,12 +88,12 @@ def test_tables_page_and_comparison(marked_home: Path, capfd: pytest.CaptureFixt
 
 def test_python_and_the_model_card(marked_home: Path, runs: RunsFolder) -> None:
     """Check that each seed has its own mark and no other, also in the results that the Hub shows apart."""
-    rows = harness.results("table5b").query("cell == 'byol'")
+    rows = harness.results("table5b").query("cell == 'byol' and metric == @TOP1").set_index("seed")
     assert [[name for name in CAUSES if row[name]] for _, row in rows.iterrows()] == [*([name] for name in CAUSES), []]
     save_tensors(
         runs.attempt_folder(rows["encoder_key"][3]) / "encoder.safetensors", ResNet("resnet_tiny").state_dict()
     )
-    assert main(["publish", "table5b:byol:3", "--out", str(marked_home / "out")]) == 0
+    assert main(["export", "--publish", "table5b:byol:3", "--out", str(marked_home / "out")]) == 0
     _, metadata, card = (marked_home / "out" / "README.md").read_text().split("---\n", 2)
     assert f"| {TOP1} | 80 † |  | nan § | 80 ▽ | 80 ◁ | 80 Δ | 80 |" in card
     assert "| state | done, collapsed | diverged | done, not_finite | done, trivial | done, grid_edge |" in card
@@ -115,9 +116,10 @@ def test_top_5_of_five_classes_does_not_mark_the_seed(
     write(replicate.subject, "done")
     write(replicate.evaluation, "done", results={TOP1: 95.0, TOP5: 100.0}, flags={f"trivial.{TOP5}": True})
     save_tensors(runs.attempt_folder(replicate.subject_key) / "encoder.safetensors", ResNet("resnet_tiny").state_dict())
-    monkeypatch.setattr("harness.reporting.tables.collect.DATASETS", {"digits": SimpleNamespace(classes=classes)})
-    assert harness.results("table5b").query("cell == 'simclr' and seed == 0")["trivial"].item() == trivial
-    assert main(["publish", "table5b:simclr:0", "--out", str(marked_home / "out")]) == 0
+    monkeypatch.setattr("harness.reporting.seed_results.DATASETS", {"digits": SimpleNamespace(classes=classes)})
+    rows = harness.results("table5b").query("cell == 'simclr' and seed == 0").set_index("metric")
+    assert list(rows["trivial"][[TOP1, TOP5]]) == [False, True]
+    assert main(["export", "--publish", "table5b:simclr:0", "--out", str(marked_home / "out")]) == 0
     card = (marked_home / "out" / "README.md").read_text()
     assert f"| state | {'done, trivial' if trivial else 'done'} |" in card, "this row is that of `harness explain`"
     assert f"| {TOP5} | 100 ▽ |" in card

@@ -11,7 +11,7 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.config.table_file import table_ids
+from harness.config.experiment import table_ids
 from harness.core.errors import ConfigError
 from harness.doctor.cluster import check_runs_fit
 from harness.planning.cost_model import MachineSpeeds
@@ -87,7 +87,7 @@ def test_without_a_name_all_tables_are_planned(capsys: pytest.CaptureFixture[str
 def test_the_json_has_every_printed_number(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that `--json` gives every number that `harness plan` prints without it."""
     arguments = ("5a", "5b", "14a", *IMAGENET, "--gpu", "h100")
-    arguments += ("--gpus", "64", "--gpus-per-run", "8", "--budget-gpu-hours", "2000")
+    arguments += ("--gpus", "64", "--gpus-per-run", "8", "--budget", "2000")
     data, lines = told(capsys, *arguments), printed(capsys, *arguments)
     assert lines[0].startswith("2000 H100 hours complete "), "the answer must come first"
     tables = next(number for number, line in enumerate(lines) if "hours not counted above" in line) + 1
@@ -122,7 +122,7 @@ def test_the_json_has_every_printed_number(capsys: pytest.CaptureFixture[str]) -
 
 def test_the_numbers_of_the_json_add_up(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that the costs of the tables add up to the total, both for all tables and for those within the budget."""
-    data = told(capsys, *IMAGENET, "--budget-gpu-hours", "30000", "--gpus", "64", "--gpus-per-run", "8")
+    data = told(capsys, *IMAGENET, "--budget", "30000", "--gpus", "64", "--gpus-per-run", "8")
     for unit in ("gpu_hours", "to_run"):
         assert sum(one[f"beyond_{unit}"] for one in data["tables"]) == pytest.approx(data[unit])
     bought = {one["table"] for one in data["budget"]["bought"]}
@@ -220,7 +220,7 @@ def test_a_finished_table_costs_nothing(capsys: pytest.CaptureFixture[str], home
     for key, spec in expansion.runs().items():
         facts: Any = {"key": key, "kind": spec.kind, "spec": to_json_value(spec), "commit": "", "environment": {}}
         RunsFolder(home / "runs").write(Record(**facts, state="done", started_unix_s=1.0))
-    request = ("5b", *IMAGENET, "--seeds", "1", "--cell", "byol", "--budget-gpu-hours", "0", "--gpus", "1")
+    request = ("5b", *IMAGENET, "--seeds", "1", "--cell", "byol", "--budget", "0", "--gpus", "1")
     data = told(capsys, *request)
     assert [one["table"] for one in data["budget"]["bought"]] == ["5b"]
     assert (data["to_run"], data["gpu_hours"], data["cluster"]["wall_hours"]) == (0, 0, 0)

@@ -1,25 +1,44 @@
-"""Test what `harness report` prints about finished runs, also if HARNESS_HOME is read-only."""
+"""Test the tables, the comparisons and the PDF file that `harness report` makes of finished runs."""
 
 from __future__ import annotations
 
+import gzip
+import json
 import os
 import re
+import shutil
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
+from harness.core.errors import ConfigError, UserError
+from harness.reporting.deviations import read_deviations
+from harness.reporting.layouts.figure_yaml import figure_ids
+from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.reporting.paper.pdflatex import compile_pdf
+from harness.reporting.paper.sections import read_section_layouts
+from harness.specs.base import Spec
+from harness.specs.run_key import run_key, to_json_value
+from harness.study.study import Study
 from harness.tracking.code_digest import code_digest
 from harness.tracking.local_store import LocalStore
 from harness.tracking.record import Record
 from harness.tracking.results import LiveResults
-from harness.tracking.results_file import write_results_file
+from harness.tracking.results_file import ResultsFile, write_results_file
 from harness.tracking.runs_folder import RunsFolder
 from tests.support import CHECKOUT, copy_declarations
 from tests.support.checkout import Checkout, csv_matches_golden
+from tests.support.latex import compile_latex, needs_pdflatex
 from tests.support.memory_store import MemoryStore
+from tests.support.sample_report import InMemoryResults
+from tests.support.sweeps import declare, finish
+
+RESULTS = CHECKOUT / "docs" / "results" / "laptop.json.gz"
 
 
 def test_a_read_only_home_without_an_mlflow_database(
@@ -44,7 +63,7 @@ def test_a_read_only_home_without_an_mlflow_database(
 
 def test_a_figure_without_results(own_checkout: Path, capfd: pytest.CaptureFixture[str]) -> None:
     """Check that the output names a requested figure without results, and that no file is written for the figure."""
-    assert main(["report", "figure7", "--from", str(CHECKOUT / "docs" / "results" / "laptop.json.gz")]) == 0
+    assert main(["report", "figure7", "--from", str(RESULTS)]) == 0
     assert capfd.readouterr().out.splitlines()[-1].endswith("figures 7")
     assert not list(own_checkout.rglob("figure7.svg"))
 
@@ -60,7 +79,7 @@ def test_cells_made_by_changed_code_are_marked(
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
     store = MemoryStore()
-    monkeypatch.setattr("harness.commands.results.open_store", lambda _site: store)
+    monkeypatch.setattr("harness.study.plans.open_tracking_store", lambda _uri: store)
     keys = set()
     for cell, code in (("byol", "0" * 16), ("simclr", code_digest())):
         (replicate,) = expand_table("5b", "laptop", seeds=1, cell=cell).replicates
@@ -91,3 +110,179 @@ def test_the_note_of_a_profile(table: str, profile: str, shown: bool, own_checko
     """Check that published CIFAR-10 results are noted for the baseline of `gpu-day`, and not at `cpu-evening`."""
     assert main(["report", table, "--profile", profile]) == 0
     assert ("92.58" in (own_checkout / "tables" / "built" / profile / f"table{table}.notes.md").read_text()) == shown
+
+
+def _record(spec: Spec, state: str = "done", **results: float) -> Record:
+    facts: dict[str, Any] = {"state": state, "commit": "c", "environment": {}, "started_unix_s": 0.0}
+    return Record(key=run_key(spec), kind=spec.kind, spec=to_json_value(spec), results=results, **facts)
+
+
+def exported(path: Path, cells: dict[str, tuple[float, ...]]) -> Path:
+    """Write a results file with the accuracy of each seed, by cell of Table 5b."""
+    held = InMemoryResults()
+    for cell, accuracies in cells.items():
+        for replicate, accuracy in zip(expand_table("5b", "laptop", cell=cell).replicates, accuracies, strict=False):
+            held.add(_record(replicate.subject))
+            held.add(_record(replicate.evaluation, "done", **{"linear_imagenet.top1": accuracy}))
+    write_results_file(path, held, held.records, "c0ffee")
+    return path
+
+
+def read_comparison(first: Path, second: Path, table: str) -> tuple[list[list[str]], list[str]]:
+    """Return the rows of the Markdown table that compares two files, and the other lines of its file."""
+    (file,) = Study(table, source=first).report(compare=second).files
+    lines = list(filter(None, file.read_text().splitlines()))
+    rows = [[entry.strip() for entry in line.split("|")[1:-1]] for line in lines if line.startswith("|")]
+    return rows, [line for line in lines if not line.startswith("|")]
+
+
+@pytest.mark.usefixtures("installation")
+def test_two_files_are_compared(tmp_path: Path) -> None:
+    """Check means, difference and interval (computed with scipy), in a file that does not reveal the user's folders."""
+    first = exported(tmp_path / "a.json", {"byol": (90.0, 91.0, 92.0), "simclr": (80.0,)})
+    second = exported(tmp_path / "b.json.gz", {"byol": (92.0, 93.0, 95.5)})
+    (head, rule, row), lines = read_comparison(first, second, "5b")
+    assert head == ["cell", "metric", "first", "second", "second - first", "90 % interval", "seeds"]
+    assert rule == ["---"] * len(head)
+    assert row == ["table5b:byol", "linear_imagenet.top1", "91.0", "93.5", "2.5", "-0.3 to 5.3", "3, 3"]
+    assert lines == ["first: a, second: b, profile: laptop", "1 more number is in only one of them"]
+    assert Path("tables/built/laptop-from-a/compared-with-b.md").exists()
+
+
+@pytest.mark.usefixtures("installation")
+def test_a_number_that_is_absent_because_it_diverged(tmp_path: Path) -> None:
+    """Check that a detection that diverged in one file keeps its row, although AP50 has no chance level."""
+    (replicate,) = expand_table("4a", "laptop", cell="byol_detection").replicates
+    for state, results in (("done", {"detection.ap50": 30.0}), ("diverged", {})):
+        held = InMemoryResults()
+        held.add(_record(replicate.subject))
+        held.add(_record(replicate.evaluation, state, **results))
+        write_results_file(tmp_path / f"{state}.json", held, held.records, "c0ffee")
+    done, diverged = tmp_path / "done.json", tmp_path / "diverged.json"
+    for files, numbers in (((done, diverged), "30.0 -- ‡ - - 1, 0"), ((diverged, done), "-- ‡ 30.0 - - 0, 1")):
+        (_, _, row), (_, *notes) = read_comparison(*files, "4a")
+        assert " ".join(row) == f"table4a:byol_detection detection.ap50 {numbers}"
+        assert notes[0].startswith("‡ diverged")
+        assert "only one of" not in " ".join(notes)
+
+
+@pytest.mark.usefixtures("installation")
+def test_files_that_cannot_be_compared(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    """Check that files without common results, and damaged files, give an error of one line."""
+    first = exported(tmp_path / "a.json", {"byol": (90.0,)})
+    second = exported(tmp_path / "b.json", {"simclr": (80.0,)})
+    with pytest.raises(ConfigError, match="laptop: they have no results in common"):
+        read_comparison(first, second, "5b")
+    second.write_text("{")
+    assert main(["report", "5b", "--from", str(first), "--compare", str(second)]) == 2
+    (line,) = capfd.readouterr().err.splitlines()
+    assert "b.json:1: not valid JSON" in line
+
+
+@pytest.fixture
+def installation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Run a test in a folder that has only what an installed package has: no docs/, and no runs."""
+    root = tmp_path / "checkout"
+    copy_declarations(root)
+    monkeypatch.chdir(root)
+    monkeypatch.setenv("HARNESS_ROOT", str(root))
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
+    return root
+
+
+@pytest.mark.usefixtures("installation")
+def test_sources_without_latex(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check the counts against the results file, and that neither an empty table nor an earlier PDF file remains."""
+    monkeypatch.setenv("PATH", "")
+    earlier = Path("tables/built/laptop-from-laptop/paper/paper.pdf")
+    earlier.parent.mkdir(parents=True)
+    earlier.write_text("other numbers")
+    report = Study(["5b", "4b", "figure5"], source=RESULTS).report(pdf=True)
+    (source,) = report.files
+    text = source.read_text(encoding="utf-8")
+    assert "no PDF file was made, because pdflatex is not installed" in str(report)
+    assert not earlier.exists()
+    runs = json.loads(gzip.decompress(RESULTS.read_bytes()))["runs"]
+    records = [runs[key]["record"] for key in expand_table("5b", "laptop").runs()]
+    hours = sum(record["cost"]["worker_s"] for record in records) / 3600
+    assert f"{len(records)} have finished, in {hours:.2f} hours on a CPU." in text
+    assert "8 numbers of ours in 1 table." in text
+    assert "stand-in data" in text.partition("\\end{abstract}")[0]
+    assert "no results yet for Table~4b, nor for Figure~5." in " ".join(text.split())
+    assert {path.stem for path in source.parent.glob("tables/*")} == {"table5b"}
+    assert records[0]["commit"] in text
+    assert text.count("\\emph{Ours:}") > len(read_deviations()) > 0
+    assert "69.0 in Table 19" in text.partition("\\section{Misprints")[2]
+    assert text.count("69.0 in Table 19") == 1
+
+
+@needs_pdflatex
+@pytest.mark.parametrize("columns", [1, 2])
+@pytest.mark.usefixtures("installation")
+def test_the_sources_compile_elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, columns: int) -> None:
+    """Check that the folder is complete and fits the page, and that text from a results file is not read as LaTeX."""
+    read_record, hostile = ResultsFile.record, {"torch": "\\undefined{ $ & # _ ^ %"}
+    monkeypatch.setattr(
+        ResultsFile,
+        "record",
+        lambda file, key: (found := read_record(file, key)) and replace(found, environment=hostile),
+    )
+    source, _ = Study(["5b", "figure3b"], source=RESULTS).report(pdf=True, columns=columns).files
+    assert source.parent.name == ("paper" if columns == 1 else "paper-two-columns")
+    assert {path.name for path in source.parent.glob("figures/*")} == {"agreement.pdf", "figure3b.pdf"}
+    assert "\\textbackslash{}undefined" in source.read_text(encoding="utf-8")
+    assert source.with_suffix(".pdf").read_bytes().startswith(b"%PDF")
+    assert "undefined references" not in source.with_suffix(".log").read_text(errors="replace")
+    assert b"/Type3" not in (source.parent / "figures" / "agreement.pdf").read_bytes()
+    moved = Path(shutil.move(source.parent, tmp_path / "elsewhere"))
+    assert compile_latex(moved / source.name, passes=2).overfull == []
+
+
+@needs_pdflatex
+@pytest.mark.usefixtures("installation")
+def test_the_pdf_of_a_custom_experiment(write: Callable[..., Record]) -> None:
+    """Check that a sweep in HARNESS_HOME gets its table and its figure, even if its name has an underscore."""
+    declare(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.9,0.99", "--name", "my_tau"])
+    cells = expand_table("my_tau", "laptop").cells
+    finish(write, "my_tau", {cell: 50.0 + place for place, cell in enumerate(cells)})
+    assert main(["report", "--pdf", "my_tau", "--profile", "laptop", "--columns", "2"]) == 0
+    source = Path("tables/built/laptop/paper-my_tau-two-columns/paper.tex")
+    log = source.with_suffix(".log").read_text(errors="replace").replace("\n", "")
+    assert "Paper's scale &" not in source.read_text(encoding="utf-8")
+    assert "tables/my_tau.tex" in log
+    assert "figures/sweep-my_tau.pdf" in log
+    assert "Overfull" not in log
+    assert "undefined references" not in log
+
+
+def test_no_pdf_if_nothing_has_finished(installation: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that an empty home gives one sentence, and no report of empty tables."""
+    assert main(["report", "--pdf", "5b", "--profile", "laptop"]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "no run of these tables has finished at the profile laptop" in line
+    assert not list(installation.rglob("paper.tex"))
+
+
+@needs_pdflatex
+@pytest.mark.parametrize(
+    ("preamble", "message"),
+    [
+        ("\\usepackage{absent}\n\\relax", r"LaTeX lacks absent\.sty, which paper/paper\.tex needs; install it"),
+        ("\\mistake", r"paper\.tex:2: Undefined control sequence\); see paper/paper\.log"),
+    ],
+)
+def test_a_failure_of_latex_is_one_sentence(installation: Path, preamble: str, message: str) -> None:
+    """Check that the message names the missing package, or the line of the error."""
+    source = installation / "paper" / "paper.tex"
+    source.parent.mkdir()
+    source.write_text(f"\\documentclass{{article}}\n{preamble}\n\\begin{{document}}x\\end{{document}}\n")
+    with pytest.raises(UserError, match=message) as raised:
+        compile_pdf(source)
+    assert "\n" not in str(raised.value)
+
+
+def test_every_table_and_figure_has_one_section() -> None:
+    """Check that tables/paper.yaml has no typing mistake, which would move a table to the last section."""
+    layouts = read_section_layouts()
+    assert sorted(table for layout in layouts for table in layout.tables) == sorted(table_layout_ids())
+    assert sorted(figure for layout in layouts for figure in layout.figures) == sorted(figure_ids())

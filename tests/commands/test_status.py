@@ -15,6 +15,7 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.core.errors import DataError
 from harness.planning.site import read_site
+from harness.study.study import Study
 from harness.tracking.attempt import Attempt, begin_attempt
 from harness.tracking.lease import LEASE_FILE, LeaseOwner
 from harness.tracking.record import Record
@@ -25,7 +26,7 @@ from tests.support.sweeps import declare
 def _here(own_checkout: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Use the home in which `write` writes records, and end `harness run` before it executes anything."""
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
-    monkeypatch.setattr("harness.commands.run.ensure_datasets", Mock(side_effect=DataError("stopped")))
+    monkeypatch.setattr("harness.study.running.ensure_datasets", Mock(side_effect=DataError("stopped")))
 
 
 def read_overview(capsys: pytest.CaptureFixture[str]) -> list[str]:
@@ -45,8 +46,8 @@ def test_a_busy_home_fits_a_screen(
     request: pytest.FixtureRequest,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Check that running runs come first, then the latest requests with own sweeps, and that no other is planned."""
-    monkeypatch.setattr("harness.commands.run.time", Mock(time=itertools.count().__next__))
+    """Check that running runs come first, then the latest requests with custom sweeps, and that no other is planned."""
+    monkeypatch.setattr("harness.study.study.time", Mock(time=itertools.count().__next__))
     declare(["sweep", "byol_r50_300ep", "--name", "mine", "--grid", "objective.tau_base=0.5,0.6", "--seeds", "6"])
     assert main(["run", "5a"]) == 2
     for cell in expand_table("5b", "laptop").cells:
@@ -59,8 +60,8 @@ def test_a_busy_home_fits_a_screen(
         attempt = begin_attempt(read_site().runs, record.key, lambda _, record=record: record)
         assert isinstance(attempt, Attempt)
         request.addfinalizer(attempt.release)
-    expand = Mock(wraps=expand_table)
-    monkeypatch.setattr("harness.commands.selection.expand_table", expand)
+    studies = Mock(wraps=Study)
+    monkeypatch.setattr("harness.commands.status.Study", studies)
     lines = read_overview(capsys)
     assert len(lines) <= 24
     assert lines[0] == "12 runs running:"
@@ -68,7 +69,7 @@ def test_a_busy_home_fits_a_screen(
     assert lines[11:13] == ["and 2 more", "made last (and 3 earlier):"]
     assert lines[13].startswith("mine laptop ")
     assert lines[13].endswith("ago 0 of 30 runs finished, 12 running, 1 failed")
-    assert {call.args[0] for call in expand.call_args_list} == {"mine", "5b"}
+    assert {call.args[0] for call in studies.call_args_list} == {("mine",), ("5b",)}
 
 
 def test_requests_that_are_damaged_or_name_a_deleted_table(
@@ -87,10 +88,10 @@ def test_a_home_without_requests_lists_only_what_has_begun(
     write: Callable[..., Record], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that tables of which nothing has been run at the profile do not count as made."""
-    monkeypatch.setattr("harness.commands.selection.table_layout_ids", lambda: ["5b"])
-    monkeypatch.setattr("harness.commands.selection.figure_ids", list)
+    monkeypatch.setattr("harness.study.selection.table_layout_ids", lambda: ["5b"])
+    monkeypatch.setattr("harness.study.selection.figure_ids", list)
     write(expand_table("5b", "imagenet").replicates[0].subject, "failed")
-    assert read_overview(capsys)[1].startswith("no table or sweep has runs at the profile laptop")
+    assert read_overview(capsys)[1].startswith("no experiment has runs at the profile laptop")
     write(expand_table("5b", "laptop").replicates[0].subject, "failed")
     assert read_overview(capsys)[2].endswith("runs finished, 1 failed")
 
@@ -105,7 +106,7 @@ def test_a_command_counts_as_running_before_its_first_run(
         during.extend(read_overview(capsys))
         raise DataError("stopped")
 
-    monkeypatch.setattr("harness.commands.run.ensure_datasets", prepare)
+    monkeypatch.setattr("harness.study.running.ensure_datasets", prepare)
     assert main(["run", "5b", "--cell", "byol"]) == 2
     assert during[0].startswith("1 command at work, but no run right now")
     assert read_overview(capsys)[0] == "nothing is running"

@@ -13,7 +13,6 @@ from safetensors.torch import load_file
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.expanded_table import describe_size_differences
-from harness.config.sweep_file import sweep_file_path, sweep_folder
 from harness.core.paths import project_root
 from harness.interop.exporting import export_encoder
 from harness.interop.importing import import_encoder
@@ -23,6 +22,7 @@ from harness.specs import pretraining_checks
 from harness.tracking.runs_folder import RunsFolder
 from tests.support import GOLDEN_FOLDER
 from tests.support.checkout import checkout_with_golden_home
+from tests.support.sweeps import saved_file
 
 pytestmark = pytest.mark.usefixtures("own_checkout")
 AT_24 = {"data.image_size": 24}
@@ -30,8 +30,8 @@ AT_24 = {"data.image_size": 24}
 
 def write_sweep(**fields: object) -> None:
     """Declare the sweep `mine`."""
-    sweep_folder("mine").mkdir(parents=True, exist_ok=True)
-    sweep_file_path("mine").write_text(yaml.safe_dump({"sweep": "mine", **fields}))
+    saved_file("mine").parent.mkdir(parents=True, exist_ok=True)
+    saved_file("mine").write_text(yaml.safe_dump({"name": "mine", **fields}))
 
 
 def evaluated_sizes(profile: str = "laptop") -> list[int]:
@@ -45,7 +45,7 @@ def size_notes(capsys: pytest.CaptureFixture[str]) -> list[str]:
     assert main(["plan", "mine"]) == 0
     planned = capsys.readouterr().out
     assert main(["report", "mine"]) == 0
-    lines = (planned + (sweep_folder("mine") / "laptop" / "mine.notes.md").read_text()).splitlines()
+    lines = (planned + (saved_file("mine").parent / "laptop" / "mine.notes.md").read_text()).splitlines()
     return [found[0] for line in lines if (found := re.search(r"\w+ \w+ \d+ px, but evaluated .*\.", line))]
 
 
@@ -59,7 +59,8 @@ def test_an_evaluation_follows_its_encoder(evaluation: str, profile: str) -> Non
 
 def test_each_cell_has_its_own_size() -> None:
     """Check that cells which share an evaluation do not share its size, whether a grid or a recipe changes it."""
-    write_sweep(recipe="byol_r50_300ep", grid={"data.image_size": [64, 128]}, beside=["raft_r18_300ep"])
+    cells = [{"id": "byol"}, {"id": "raft", "recipe": "raft_r18_300ep", "varied": False}]
+    write_sweep(recipe="byol_r50_300ep", grid={"data.image_size": [64, 128]}, cells=cells)
     assert evaluated_sizes("imagenet") == [64, 128, 96]
 
 
@@ -128,7 +129,7 @@ def test_an_imported_encoder_brings_its_size(evaluation: str, profile: str, valu
 
 def test_an_unknown_encoder_gets_the_nearest_name(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that a typing mistake in `model.encoder` gives a sentence, and that every encoder can be named."""
-    assert main(["sweep", "byol_r50_300ep", "--set", "model.encoder=resnet51", "--plan"]) == 2
+    assert main(["plan", "byol_r50_300ep", "--set", "model.encoder=resnet51"]) == 2
     assert "model.encoder: unknown encoder 'resnet51'; did you mean 'resnet50'?" in capsys.readouterr().err
     assert tuple(ENCODERS) == pretraining_checks.ENCODER_NAMES
 
@@ -136,7 +137,7 @@ def test_an_unknown_encoder_gets_the_nearest_name(capsys: pytest.CaptureFixture[
 def test_imported_encoders_have_no_pretraining_to_change(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that `data.image_size` without `evaluate.` is refused, because it would not change the evaluation."""
     describe_import("theirs", 32)
-    assert main(["evaluate", "theirs", "--set", "data.image_size=32", "--plan"]) == 2
+    assert main(["plan", "--encoder", "theirs", "--set", "data.image_size=32"]) == 2
     assert "settings of the evaluation begin with `evaluate.`" in capsys.readouterr().err
 
 

@@ -11,7 +11,7 @@ import pytest
 
 from harness.config.cells import UNTRAINED_CELL
 from harness.config.expand import declared_cell_ids, expand_table
-from harness.config.table_file import table_ids
+from harness.config.experiment import table_ids
 from harness.core.errors import ConfigError
 from harness.specs.linear import LinearSpec
 from harness.specs.logistic import LogisticSpec

@@ -9,7 +9,7 @@ import pytest
 
 from harness.config.method_file import read_method_copy, read_method_settings
 from harness.core.errors import ConfigError
-from harness.specs.own_method import MethodSource
+from harness.specs.custom_method import MethodSource
 from harness.specs.run_key import to_json_value
 
 HEAD = "from harness.methods import method\n"

@@ -11,7 +11,7 @@ from harness.config.expand import expand_table
 from harness.config.experiment_files import experiment_file_names
 from harness.specs.pretraining import PretrainSpec
 from tests.support import CHECKOUT
-from tests.support.runs.own_methods import EXAMPLE_METHODS
+from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare
 
 
@@ -62,7 +62,7 @@ def test_a_profile_converts_the_rate_of_lars_and_unknown_widths() -> None:
 
 def test_a_persons_values_win_and_stay_out_of_other_rows() -> None:
     """Check `--set` and `--grid` against the recipe, and that the row beside the method keeps its own recipe."""
-    options = ["--set", "data.views=crop_only", "--set", "optimizer.base_lr=0.5", "--beside", "byol_r50_300ep"]
+    options = ["--set", "data.views=crop_only", "--set", "optimizer.base_lr=0.5", "--method", "byol"]
     short, long, byol = pretrainings("moco", "laptop", *options, "--grid", "objective.settings.queue=8,16")
     assert [one.objective.settings["queue"] for one in (short, long)] == [8, 16]
     assert (short.optimizer.name, short.optimizer.base_lr, short.data.views.first.jitter) == ("sgd", 0.5, 0.0)
@@ -85,8 +85,8 @@ def test_a_class_keeps_a_decay_rate_of_one() -> None:
 
 def test_a_function_refuses_further_views(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that the short form with multi-crop gives one sentence before anything trains."""
-    options = ["--method", str(EXAMPLE_METHODS["vicreg"]), "--set", "data.views=dino", "--plan"]
-    assert main(["sweep", "byol_r50_300ep", *options]) == 2
+    options = ["--method", str(EXAMPLE_METHODS["vicreg"]), "--set", "data.views=dino"]
+    assert main(["plan", "byol_r50_300ep", *options]) == 2
     assert "this loss takes no further views; use a method that is a class" in capsys.readouterr().err
 
 
@@ -110,6 +110,6 @@ def test_a_mistake_names_the_methods_file(recipe: str, problem: str, capsys: pyt
     """Check that a wrong recipe gives one line with its place."""
     definition = "class Mine(Method):\n    def __init__(self, spec, encoder): ...\n"
     Path("mine.py").write_text(f"from harness.methods import Method, method\n@method(recipe={recipe})\n{definition}")
-    assert main(["sweep", "byol_r50_300ep", "--method", "mine.py", "--plan"]) == 2
+    assert main(["plan", "byol_r50_300ep", "--method", "mine.py"]) == 2
     (line,) = capsys.readouterr().err.splitlines()
     assert problem in line

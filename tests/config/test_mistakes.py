@@ -60,12 +60,12 @@ MISTAKES: dict[str, tuple[str, ...]] = {
         "did you mean 'linear_imagenet'",
     ),
     "misspelt key of a cell": (TABLE, "id: byol, set", "id: byol, sets", "cells[0].sets", "did you mean 'set'"),
-    "setting of the evaluation in set": (
+    "misspelt setting of the evaluation in set": (
         TABLE,
         "id: byol, set: {}",
-        "id: byol, set: {evaluate.epochs: 3}",
-        "evaluate.epochs",
-        "unknown key 'evaluate'",
+        "id: byol, set: {evaluate.epohcs: 3}",
+        "unknown key 'epohcs'",
+        "did you mean",
     ),
     "cell id twice": (TABLE, "id: simclr", "id: byol", "cell id 'byol' is already used"),
     "reserved cell id": (TABLE, "id: simclr", "id: untrained", "cell id 'untrained' is reserved"),
@@ -83,7 +83,7 @@ MISTAKES: dict[str, tuple[str, ...]] = {
     "another table": (TABLE, 'table: "5b"', 'table: "5a"', "table"),
     "map of an unknown key": (LAPTOP, "schedule.epochs: {table", "schedule.epoch: {table", "schedule.epoch"),
     "map of an unknown key of evaluations": (LAPTOP, "  batch: {value: 128}", "  batches: {value: 128}", "batches"),
-    "map without the value": (LAPTOP, "{300: 40, ", "{", "schedule.epochs"),
+    "map without the value": (LAPTOP, "{1: 1, 2: 2, ", "{2: 2, ", "model.width"),
     "map with two meanings": (
         LAPTOP,
         "{horizon: 1.0}",

@@ -9,7 +9,7 @@ import pytest
 
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.expanded_table import CellReplicate
-from harness.config.table_file import table_ids
+from harness.config.experiment import table_ids
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.pretraining import PretrainSpec

@@ -9,8 +9,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.config.expand import expand_table
+from harness.config.experiment import table_ids
 from harness.config.rehearsal import shorten_for_rehearsal
-from harness.config.table_file import table_ids
 from harness.specs.choice import ChoiceSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec

@@ -9,14 +9,14 @@ from typing import Any
 import pytest
 
 from harness.cli import main
-from harness.commands.selection import parse_table_names
 from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.experiment import table_ids
 from harness.config.profile import read_profile
-from harness.config.table_file import table_ids
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect_results
+from harness.study.selection import read_targets
 from tests.support.memory_store import MemoryStore
 from tests.support.table_notes import note_lines
 from tests.support.yaml_files import edit_yaml
@@ -88,9 +88,10 @@ def test_the_savings_add_up_to_the_paper_s_plan(
 
 def test_a_table_is_left_out_with_its_figures() -> None:
     """Check that no figure brings back the runs of a table that the user has left out."""
-    whole, fewer = parse_table_names([]), parse_table_names(["no-table9", "no-tablefractions_encoders"])
-    assert set(whole.tables) - set(fewer.tables) == {"9", "fractions_encoders"}
-    assert set(whole.figures) - set(fewer.figures) == {"1", "5", "6"}
+    tables, figures, _ = read_targets([], CHEAP, print)
+    kept, drawn, _ = read_targets(["no-table9", "no-tablefractions_encoders"], CHEAP, print)
+    assert {table.id for table in tables if table not in kept} == {"9", "fractions_encoders"}
+    assert set(figures) - set(drawn) == {"1", "5", "6"}
 
 
 def test_shortcuts_name_declared_tables() -> None:

@@ -13,8 +13,8 @@ import pytest
 from harness.config.cells import UNTRAINED_CELL
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.expanded_table import ExpandedTable
+from harness.config.experiment import table_ids
 from harness.config.experiment_files import profile_names
-from harness.config.table_file import table_ids
 from harness.reporting.layouts.table_layout import LabelValue, TableLayout, cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.tables.build import build_table
@@ -297,10 +297,10 @@ def test_a_column_prints_the_field_that_it_names(
 
     At smaller scales, tables print the profile's value after the paper's value, as in `(here X)`.
     """
-    found = build_table(_layout(table), paper_scale[table], {cell: [] for cell in paper_scale[table].cells})
+    found = build_table(_layout(table), paper_scale[table], {})
     assert not [key for key in found.used_values if key[1] == column]
     laptop = expand_table(table, "laptop", 1)
-    assert build_table(_layout(table), laptop, {cell: [] for cell in laptop.cells}).used_values
+    assert build_table(_layout(table), laptop, {}).used_values
 
 
 def _labels(table: str, column: str) -> dict[str, LabelValue]:

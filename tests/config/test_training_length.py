@@ -8,15 +8,15 @@ from dataclasses import replace
 from typing import Any
 
 import pytest
+import yaml
 
-from harness.config.expand import expand_table, expand_table_file
+from harness.config.expand import expand_experiment, expand_table
+from harness.config.experiment import Experiment
 from harness.config.experiment_files import read_experiment_file
 from harness.config.layered_config import LayeredConfig
 from harness.config.profile import SettingConversion
-from harness.config.sweep_file import read_sweep, sweep_file_path
-from harness.config.sweep_table import sweep_to_table
 from harness.config.training_length import follow_training_length
-from harness.reporting.layouts.sweep_layout import build_sweep_layout
+from harness.reporting.layouts.experiment_layout import build_layout
 from harness.specs.pretraining import PretrainSpec
 from tests.support.pretrainings_by_cell import pretrainings_by_cell
 
@@ -41,9 +41,8 @@ def measure_step(spec: PretrainSpec) -> float:
 
 def expand_sweep(profile: str, **changes: Any) -> PretrainSpec:
     """Return the pretraining of a sweep that sets values, which are named with two underscores for a dot."""
-    values = ", ".join(f"{name.replace('__', '.')}: {value}" for name, value in changes.items())
-    sweep = read_sweep(sweep_file_path("a"), typed=f"{{sweep: a, recipe: byol_r50_300ep, set: {{{values}}}}}")
-    return pretrainings_by_cell(expand_table_file(*sweep_to_table(*sweep), profile))["byol_r50_300ep"]
+    sweep = Experiment(recipe="byol_r50_300ep", set={name.replace("__", "."): new for name, new in changes.items()})
+    return pretrainings_by_cell(expand_experiment(sweep, profile))["byol_r50_300ep"]
 
 
 @pytest.mark.parametrize("profile", ["cifar10", "gpu-day", "imagenette"])
@@ -103,7 +102,7 @@ def test_cells_keep_what_they_change(table: Write) -> None:
 
 def test_values_in_a_typed_section_are_not_converted() -> None:
     """Check that a trust also stays if it is typed as a part of the whole optimizer."""
-    optimizer = "{name: lars, base_lr: 0.3, weight_decay: 0.0, momentum: 0.9, trust: 0.02}"
+    optimizer = {"name": "lars", "base_lr": 0.3, "weight_decay": 0.0, "momentum": 0.9, "trust": 0.02}
     assert expand_sweep("cifar10", optimizer=optimizer).optimizer.trust == 0.02
 
 
@@ -139,11 +138,11 @@ def test_a_training_that_cannot_move_keeps_its_values() -> None:
             "paired: {schedule.epochs: [10, 40], objective.tau_base: [0.5, 0.9]}",
             ", trust adapted to the number of updates)",
         ),
-        ("laptop", "grid: {optimizer.base_lr: [0.5, 1.0]}, also: [byol_r50_1000ep]", "linear evaluation)"),
+        ("laptop", "grid: {optimizer.base_lr: [0.5, 1.0]}, methods: [byol_r50_1000ep]", "linear evaluation)"),
         ("imagenet", "grid: {schedule.epochs: [10, 40]}", "linear evaluation)"),
     ],
 )
 def test_a_caption_names_what_follows_the_length(profile: str, declared: str, ending: str) -> None:
     """Check that a sweep of epochs does not hide that its rows also differ in trust and τ."""
-    sweep = read_sweep(sweep_file_path("a"), typed=f"{{sweep: a, recipe: byol_r50_300ep, {declared}}}")
-    assert build_sweep_layout(*sweep, expand_table_file(*sweep_to_table(*sweep), profile)).caption.endswith(ending)
+    sweep = Experiment(name="a", recipe="byol_r50_300ep").extend(yaml.safe_load(f"{{{declared}}}"), {})
+    assert build_layout(expand_experiment(sweep, profile)).caption.endswith(ending)

@@ -21,17 +21,17 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.core.errors import ConfigError, DataError
 from harness.data.loading.loader import Loader
-from harness.data.preparation.prepare import prepare_own_dataset
+from harness.data.preparation.prepare import prepare_custom_dataset
 from harness.data.preparation.verify import verify_dataset
 from harness.data.raw_files.parquet import ParquetImages
 from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture, write_file
-from harness.data.readers.own import read_own_images
+from harness.data.readers.custom import read_own_images
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.source import SPLITS
 from harness.planning.machines import find_machine
 from harness.planning.throughput import measured_speeds
-from harness.specs.datasets import DATASETS, register_own_datasets
+from harness.specs.datasets import DATASETS, register_custom_datasets
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from tests.data.test_every_dataset import middle, silent
@@ -79,7 +79,7 @@ def by_hash(name: str) -> str:
 
 def test_from_a_folder_to_an_epoch(folder: Path, tmp_path: Path) -> None:
     """Check that images keep their bytes and classes, that their hashes determine the splits, and that batches load."""
-    prepare_own_dataset("mine", tmp_path, silent, folder)
+    prepare_custom_dataset("mine", tmp_path, silent, folder)
     assert verify_dataset("mine", tmp_path, lambda _done, _total: None) == []
     dataset = open_dataset("mine", tmp_path)
     expected = {split: {(FILES[one], one.split("/")[0]) for one in FILES if by_hash(one) == split} for split in SPLITS}
@@ -113,7 +113,7 @@ def test_parquet_files_like_those_of_hugging_face(form: str, tmp_path: Path) -> 
         words = [name.split("/")[0] for name in names]
         labels = words if form == "text" else [CLASSES.index(word) for word in words]
         shard(tmp_path / f"data/{part}-00000-of-00001.parquet", images, labels, () if form == "text" else CLASSES)
-    prepare_own_dataset("beans", tmp_path, silent, [str(tmp_path / "data/*.parquet")])
+    prepare_custom_dataset("beans", tmp_path, silent, [str(tmp_path / "data/*.parquet")])
     dataset = open_dataset("beans", tmp_path)
     assert splits_by_content(dataset) == {
         split: {(FILES[name], name.split("/")[0]) for name in names}
@@ -126,8 +126,8 @@ def test_the_identity_depends_only_on_the_content(folder: Path, tmp_path: Path) 
     names = sorted(FILES, key=lambda name: FILES[name])
     labels = [CLASSES.index(name.split("/")[0]) for name in names]
     file = shard(tmp_path / "mixed.parquet", [FILES[name] for name in names], labels, CLASSES)
-    prepare_own_dataset("a", tmp_path, silent, folder)
-    prepare_own_dataset("b", tmp_path, silent, [file])
+    prepare_custom_dataset("a", tmp_path, silent, folder)
+    prepare_custom_dataset("b", tmp_path, silent, [file])
     assert DATASETS["a"] == DATASETS["b"]
     a, b = (open_dataset(name, tmp_path).manifest for name in "ab")
     assert a.lists == b.lists  # splits and balanced subsets contain the same images, in the same order
@@ -164,15 +164,15 @@ def test_copies_never_leak_into_training(folder: Path, tmp_path: Path) -> None:
 def test_preparing_again(folder: Path, tmp_path: Path) -> None:
     """Check that the same images are recognised, and that nothing that exists is ever replaced by other images."""
     said: list[str] = []
-    prepare_own_dataset("mine", tmp_path, said.append, folder)
-    prepare_own_dataset("mine", tmp_path, said.append, folder)
+    prepare_custom_dataset("mine", tmp_path, said.append, folder)
+    prepare_custom_dataset("mine", tmp_path, said.append, folder)
     assert "already prepared" in said[-1]
     (folder / "rose/3.jpg").unlink()
     for name in ("mine", "images"):  # `images` is the folder with the user's original files
         with pytest.raises(
             DataError, match=r"exists already, and was not prepared from the same images; choose another"
         ):
-            prepare_own_dataset(name, tmp_path, silent, folder)
+            prepare_custom_dataset(name, tmp_path, silent, folder)
     assert len(list(folder.glob("*/*.jpg"))) == len(FILES) - 1
 
 
@@ -180,7 +180,7 @@ def test_preparing_again(folder: Path, tmp_path: Path) -> None:
 def test_names_that_are_refused(name: str, folder: Path, tmp_path: Path) -> None:
     """Check that a dataset cannot have the name of a public dataset, or a name that is no simple folder name."""
     with pytest.raises(DataError, match=r"choose another name|cannot be named"):
-        prepare_own_dataset(name, tmp_path / "data", silent, folder)
+        prepare_custom_dataset(name, tmp_path / "data", silent, folder)
 
 
 def _one_class(folder: Path) -> None:
@@ -237,7 +237,7 @@ def test_folders_that_are_refused(spoil: Callable[[Path], object], words: str, f
     """Check that each problem of a folder is reported in one sentence, and that no dataset is written."""
     spoil(folder)
     with pytest.raises(DataError, match=words) as error:
-        prepare_own_dataset("mine", tmp_path, silent, folder)
+        prepare_custom_dataset("mine", tmp_path, silent, folder)
     assert "\n" not in str(error.value)
     assert not (tmp_path / "mine").exists()
 
@@ -245,9 +245,9 @@ def test_folders_that_are_refused(spoil: Callable[[Path], object], words: str, f
 def test_broken_images_can_be_left_out(folder: Path, tmp_path: Path) -> None:
     """Check that `skip_broken` leaves out an image, and that the dataset can still be found and opened afterwards."""
     write_file(folder / "rose/3.jpg", b"text")
-    prepare_own_dataset("mine", tmp_path, silent, folder, skip_broken=True)
+    prepare_custom_dataset("mine", tmp_path, silent, folder, skip_broken=True)
     del DATASETS["mine"]
-    register_own_datasets(tmp_path)
+    register_custom_datasets(tmp_path)
     assert sum(open_dataset("mine", tmp_path).manifest.counts.values()) == len(FILES) - 1
 
 
@@ -311,10 +311,10 @@ cells:
 
 
 @pytest.mark.usefixtures("read_here")
-def test_tables_can_name_own_datasets(
+def test_tables_can_name_custom_datasets(
     own_checkout: Path, folder: Path, capsys: pytest.CaptureFixture[str], write: Callable[..., Record], runs: RunsFolder
 ) -> None:
-    """Check that pretrainings and evaluations use an own dataset by its name, which a profile does not replace.
+    """Check that pretrainings and evaluations use a custom dataset by its name, which a profile does not replace.
 
     After the dataset was deleted, finished runs on it do not disturb the plans of other tables.
     """

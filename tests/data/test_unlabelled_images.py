@@ -9,12 +9,12 @@ import pyarrow.parquet as pq
 import pytest
 
 from harness.core.errors import DataError
-from harness.data.preparation.prepare import OwnChoices, prepare_own_dataset
+from harness.data.preparation.prepare import OwnChoices, prepare_custom_dataset
 from harness.data.preparation.verify import verify_dataset
 from harness.data.raw_files.synthetic import write_file
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.specs.datasets import DATASETS, register_own_datasets
+from harness.specs.datasets import DATASETS, register_custom_datasets
 from tests.data.test_every_dataset import silent
 from tests.data.test_own_images import FILES, shard
 
@@ -44,9 +44,9 @@ def test_every_form_gives_the_same_training_images(tmp_path: Path) -> None:
         "ignored": ([shard(tmp_path / "ignored.parquet", images, [0, 1] * (len(images) // 2))], True),
     }
     for name, (source, no_labels) in forms.items():
-        prepare_own_dataset(name, data, silent, source, OwnChoices(no_labels=no_labels))
+        prepare_custom_dataset(name, data, silent, source, OwnChoices(no_labels=no_labels))
         prepared = DATASETS.pop(name)
-        register_own_datasets(data)  # like a new process
+        register_custom_datasets(data)  # like a new process
         assert DATASETS[name] == prepared == DATASETS["flat"]
         dataset = open_dataset(name, data)
         beton = Beton(dataset.beton_path("train"))
@@ -58,16 +58,16 @@ def test_a_folder_without_a_readable_image_is_refused(tmp_path: Path) -> None:
     """Check that even `skip_broken` ends in one sentence, and writes nothing, if no image is left."""
     write_file(tmp_path / "photos/a.jpg", b"text")
     with pytest.raises(DataError, match="photos contains no readable image; name images such as"):
-        prepare_own_dataset("mine", tmp_path / "data", silent, tmp_path / "photos", skip_broken=True)
+        prepare_custom_dataset("mine", tmp_path / "data", silent, tmp_path / "photos", skip_broken=True)
     assert not (tmp_path / "data").exists()
 
 
 def test_changed_images_get_another_name(tmp_path: Path) -> None:
     """Check that a folder with other images never replaces the earlier dataset, and that each finds its own again."""
     folder, data = write_flat(tmp_path / "photos"), tmp_path / "data"
-    assert prepare_own_dataset("photos", data, silent, folder, RENAMING).dataset == "photos"
+    assert prepare_custom_dataset("photos", data, silent, folder, RENAMING).dataset == "photos"
     (folder / "rose-3.jpg").unlink()
-    first, again = (prepare_own_dataset("photos", data, silent, folder, RENAMING).dataset for _ in range(2))
+    first, again = (prepare_custom_dataset("photos", data, silent, folder, RENAMING).dataset for _ in range(2))
     assert first == again != "photos"
     assert [open_dataset(name, data).manifest.counts["train"] for name in ("photos", first)] == [60, 59]
-    assert prepare_own_dataset("photos", data, silent, write_flat(folder), RENAMING).dataset == "photos"
+    assert prepare_custom_dataset("photos", data, silent, write_flat(folder), RENAMING).dataset == "photos"

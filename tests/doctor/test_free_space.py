@@ -42,7 +42,7 @@ def test_too_little_space_for_all_runs_or_for_one(plan: Plan, here: Site, tmp_pa
     assert [one.state for one in check_free_space(plan, here)] == ["ok"], "one file system must give one line"
     assert [one.state for one in check_free_space(of_size(plan, free / 4), here)] == ["warn"]
     (found,) = check_free_space(of_size(plan, free), here)
-    assert (found.state, "`harness gc`" in found.remedy) == ("fail", True)
+    assert (found.state, "`harness clean`" in found.remedy) == ("fail", True)
     assert "5 runs need " in found.found
 
 

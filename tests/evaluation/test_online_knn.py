@@ -10,9 +10,9 @@ import torch
 import torch.distributed as dist
 
 from harness.config.expand import expand_table
+from harness.config.experiment import table_ids
 from harness.config.experiment_files import profile_names
 from harness.config.profile import read_profile
-from harness.config.table_file import table_ids
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.online_knn import build_online_knn, max_online_images
 from harness.models.norm import find_batch_norms

@@ -139,7 +139,7 @@ def test_a_replaced_encoder_file_is_refused(runs: RunsFolder, short: Tiny, execu
 def test_a_choice_follows_its_candidates(
     runs: RunsFolder, short: Tiny, execute: Execute, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that a choice needs the records of its candidates, but not the networks that `harness gc` deletes."""
+    """Check that a choice needs the records of its candidates, but not the networks that `harness clean` deletes."""
     subject = execute(short[0]).key
     candidate = replace(candidates("digits", subject)[1], epochs=1, steps=None, batch=512, precision="float32")
     candidate = replace(candidate, data=replace(candidate.data, image_size=8))
@@ -263,7 +263,7 @@ def test_a_run_refuses_other_images_than_its_key_names(
                 picture = encode_jpeg(generate_picture(label, number))
                 write_file(tmp_path / f"images{first}" / str(label) / f"{number}.jpg", picture)
         shutil.rmtree(tmp_path / "data" / "own", ignore_errors=True)
-        prepare.prepare_own_dataset("own", tmp_path / "data", lambda _: None, tmp_path / f"images{first}")
+        prepare.prepare_custom_dataset("own", tmp_path / "data", lambda _: None, tmp_path / f"images{first}")
 
     prepare_images(0)
     data = replace(short[0].data, dataset="own", **DATASETS["own"].spec_fields())

@@ -16,7 +16,7 @@ from harness.tracking.attempt import find_busy_attempts
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from tests.support.ranks import preloaded_process_context
-from tests.support.runs.own_methods import example_spec, with_tiny_vit
+from tests.support.runs.custom_methods import example_spec, with_tiny_vit
 
 KILLED_AFTER, UPDATES = 3, 5
 

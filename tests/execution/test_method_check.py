@@ -17,11 +17,11 @@ from harness.specs.pretraining import PretrainSpec
 from harness.tracking.runs_folder import METHOD_CHECKS_FOLDER, RunsFolder
 from harness.tracking.spec_file import write_spec
 from tests.support.ranks import run_on_two_ranks
-from tests.support.runs.own_methods import (
+from tests.support.runs.custom_methods import (
     EXAMPLE_METHODS,
     GLOBAL_QUEUE,
+    custom_method_spec,
     example_spec,
-    own_method_spec,
     write_module_method,
 )
 
@@ -83,9 +83,9 @@ FAULTS = {
 def check(path: Path, spec: PretrainSpec | None = None, home: Path | None = None) -> None:
     """Check the method in a file; with `home`, as a run does."""
     if home is None:
-        method_check.check_method(spec or own_method_spec(path), path)
+        method_check.check_method(spec or custom_method_spec(path), path)
     else:
-        method_check.check_at_first_use(spec or own_method_spec(path), path, RunsFolder(home / "runs"))
+        method_check.check_at_first_use(spec or custom_method_spec(path), path, RunsFolder(home / "runs"))
 
 
 @pytest.mark.parametrize("fault", FAULTS)
@@ -116,7 +116,7 @@ def test_the_examples_pass(name: str, tmp_path: Path) -> None:
 def test_schedules_are_as_long_as_those_of_the_run(tmp_path: Path) -> None:
     """Check that ImageNet is not cut into 96 million updates, among which the highest rate would be looked for."""
     path = write_module_method(tmp_path, loss="assert self.total == 300 * 312, self.total")
-    spec = own_method_spec(path, epochs=300)
+    spec = custom_method_spec(path, epochs=300)
     schedule = replace(spec.schedule, update_batch=4096)
     check(path, replace(spec, data=replace(spec.data, dataset="imagenet", split="train+valid"), schedule=schedule))
 
@@ -125,7 +125,7 @@ def test_a_run_refuses_a_queue_in_a_global(runs: RunsFolder, place: RunContext, 
     """Check that MoCo with a global queue, whose accuracy would depend on a Ctrl-C, fails before its first update."""
     path = tmp_path / "moco.py"
     path.write_text(GLOBAL_QUEUE)
-    key, after_update = write_spec(runs, own_method_spec(path)), Mock(return_value=True)
+    key, after_update = write_spec(runs, custom_method_spec(path)), Mock(return_value=True)
     with pytest.raises(MethodRefusedError, match=r"^moco gives other numbers .* holds the global `QUEUE`; keep"):
         execute_run(key, place, stop_requested=after_update)
     after_update.assert_not_called()
@@ -140,7 +140,7 @@ def test_a_method_is_checked_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     path = tmp_path / "mine.py"
     shutil.copy(EXAMPLE_METHODS["vicreg"], path)
     for epochs in (1, 2):
-        check(path, own_method_spec(path, epochs=epochs), tmp_path)
+        check(path, custom_method_spec(path, epochs=epochs), tmp_path)
     assert checked.call_count == 1
     path.write_text(f"{path.read_text()}# edited\n")
     checked.side_effect = ConfigError("refused")

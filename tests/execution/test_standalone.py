@@ -1,4 +1,4 @@
-"""Check `harness train SPEC.json`: it needs only torch and reports errors in one sentence."""
+"""Check `harness worker SPEC.json`: it needs only torch and reports errors in one sentence."""
 
 from __future__ import annotations
 

@@ -50,14 +50,16 @@ def test_neighbours_are_those_of_scikit_learn() -> None:
     assert find_neighbours(features, torch.tensor([7, 0, 49])).tolist() == expected[[7, 0, 49]].tolist()
 
 
-def test_only_own_pretrainings_are_watched(place: RunContext, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_custom_pretrainings_are_watched(
+    place: RunContext, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Check that watching leaves the encoder bit for bit the same, and that a failed picture loses no training."""
     plain, folder = train(place, tmp_path / "plain")
     assert not (folder / PICTURE_FILE).exists()
     assert not list_measured_steps(folder)
 
     monkeypatch.setattr(DatasetFacts, "is_own", True)
-    monkeypatch.setattr("harness.execution.run.register_own_datasets", Mock())
+    monkeypatch.setattr("harness.execution.run.register_custom_datasets", Mock())
     lay_out = Mock(wraps=neighbour_picture.lay_out_sections)
     monkeypatch.setattr(neighbour_picture, "lay_out_sections", lay_out)
     watched, folder = train(place, tmp_path / "watched")

@@ -30,8 +30,8 @@ from harness.planning.machines import find_machine
 from harness.planning.plan import make_plan
 from harness.planning.site import Site
 from harness.reporting.layouts.table_layout import TableLayout
+from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect_results
 from harness.scheduling.driver_base import check_imported_encoders
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.imported import ImportedEncoderSpec

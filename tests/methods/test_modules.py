@@ -17,7 +17,7 @@ from harness.planning.cost_model import read_network_costs
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support import CHECKOUT
-from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
+from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
 from tests.support.runs.small_pretrainings import initial_state, noise_views
 
 pytestmark = pytest.mark.usefixtures("float64")
@@ -38,7 +38,7 @@ class Mine(Method):
 
 def start(path: Path, statistics: int = 8, **optimizer: object) -> TrainingState:
     """Return the initial state of a method's training of 16 updates, whose peak learning rate is 1 / 32."""
-    spec = own_method_spec(path, statistics=statistics)
+    spec = custom_method_spec(path, statistics=statistics)
     return initial_state(replace(spec, optimizer=replace(spec.optimizer, **optimizer)), method_file=path)
 
 
@@ -118,7 +118,7 @@ def test_the_documented_module_trains(tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", ["moco", "simsiam"])
 def test_the_plan_counts_the_operations_of_a_module(name: str) -> None:
     """Compare the plan with torch's count; the plan has the gradient of the images too, and lacks the loss."""
-    spec, state = own_method_spec(EXAMPLE_METHODS[name]), start(EXAMPLE_METHODS[name])
+    spec, state = custom_method_spec(EXAMPLE_METHODS[name]), start(EXAMPLE_METHODS[name])
     with FlopCounterMode(display=False) as counter:
         train_step(state, [noise_views(8)])
     planned = spec.workload(read_network_costs(), {}).flops / spec.updates
@@ -127,7 +127,7 @@ def test_the_plan_counts_the_operations_of_a_module(name: str) -> None:
 
 def test_the_plan_counts_the_memory_of_a_queue() -> None:
     """Check that MoCo's 65,536 keys of 128 numbers are in the memory, and in both checkpoints that a run keeps."""
-    spec, costs = own_method_spec(EXAMPLE_METHODS["moco"]), read_network_costs()
+    spec, costs = custom_method_spec(EXAMPLE_METHODS["moco"]), read_network_costs()
     bare = replace(spec, objective=replace(spec.objective, method=replace(spec.objective.method, extra_values=0)))
     assert spec.gpu_bytes(costs, {}, 1) - bare.gpu_bytes(costs, {}, 1) == 4 * 65536 * 128
     assert spec.workload(costs, {}).temporary_bytes - bare.workload(costs, {}).temporary_bytes == 2 * 4 * 65536 * 128
@@ -210,7 +210,7 @@ def test_the_examples_equal_the_losses_of_lightly(monkeypatch: pytest.MonkeyPatc
 def test_a_constant_rate_needs_no_search_through_the_schedule(tmp_path: Path) -> None:
     """Check that an update asks for few rates; examined on ImageNet, a schedule has a hundred million updates."""
     path = write(tmp_path, "self.parameter_groups = {'head': ParameterGroup(constant_rate=True)}")
-    spec = own_method_spec(path)
+    spec = custom_method_spec(path)
     state = initial_state(replace(spec, schedule=replace(spec.schedule, warmup_epochs=1)), method_file=path)
     schedule, asked = state.learning_rate, []
     state.learning_rate = lambda step: asked.append(step) or schedule(step)

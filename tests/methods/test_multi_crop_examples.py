@@ -17,7 +17,7 @@ from harness.specs.views import FurtherViews
 from harness.training.batches import noise_groups
 from harness.training.state import TrainingState
 from harness.training.step import train_step
-from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
+from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
 from tests.support.runs.small_pretrainings import CPU, VIEW, initial_state
 
 pytestmark = pytest.mark.usefixtures("float64")
@@ -26,7 +26,7 @@ IMAGES = 8
 
 def start(name: str) -> tuple[TrainingState, tuple[Tensor, ...]]:
     """Return the initial state of an example with three small views, and the views of an update."""
-    spec = own_method_spec(EXAMPLE_METHODS[name], update=IMAGES, statistics=IMAGES)
+    spec = custom_method_spec(EXAMPLE_METHODS[name], update=IMAGES, statistics=IMAGES)
     views = replace(spec.data.views, further={"local": FurtherViews(**asdict(VIEW), count=3, size=0.5)})
     spec = replace(spec, data=replace(spec.data, views=views))
     (noise,) = noise_groups([size for _, size in spec.sized_views()], 1, IMAGES, 0, CPU, torch.float64)

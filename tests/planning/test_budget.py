@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
-from harness.config.table_file import table_ids
+from harness.config.experiment import table_ids
 from harness.core.from_dict import from_dict
 from harness.planning.budget import runs_by_table, select_within_budget
 from harness.planning.cost_model import MachineSpeeds, RunCost, estimate_cost, read_network_costs

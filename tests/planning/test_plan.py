@@ -12,6 +12,7 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
+from harness.config.experiment import read_table
 from harness.planning.plan import Plan
 from harness.tracking.attempt import Attempt
 from harness.tracking.record import Record
@@ -94,7 +95,7 @@ def test_a_choice_diverges_with_its_subject_only(planned: Planning, write: Writi
 def test_a_run_in_two_tables_is_planned_once(planned: Planning, two_cells: ExpandedTable) -> None:
     """Check that a second table with the same cells adds no run, and that the runs of both are counted as shared."""
     replicates = tuple(replace(replicate, table="21") for replicate in two_cells.replicates)
-    other = replace(two_cells, table="21", replicates=replicates)
+    other = replace(two_cells, experiment=read_table("21"), replicates=replicates)
     alone, both = planned(two_cells), planned(two_cells, other)
     assert [run.key for run in both.runs] == [run.key for run in alone.runs]
     assert (alone.runs_before_sharing, both.runs_before_sharing) == (5, 10)

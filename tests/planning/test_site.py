@@ -168,15 +168,15 @@ def test_the_example_sites_are_valid(path: Path, file: Path) -> None:
 
 
 def test_what_harness_site_shows(file: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that `harness site` shows each setting with its source and without passwords, or one value for scripts."""
+    """Check that `harness config site` shows each setting and its source, without passwords, or a single value."""
     file.write_text("home: /a\nthreads: 3\n")
     uri = "postgresql://mlflow:s3cret@db.cluster.example/mlflow"
     with variables(HARNESS_SITE=str(file), HARNESS_THREADS="4", MLFLOW_TRACKING_URI=uri):
-        assert main(["site"]) == 0
+        assert main(["config", "site"]) == 0
         said = capsys.readouterr().out
-        assert main(["site", "data"]) == 0
+        assert main(["config", "site", "data"]) == 0
         assert capsys.readouterr().out == "/a/data\n"
-        assert main(["site", "dta"]) == 2
+        assert main(["config", "site", "dta"]) == 2
         assert "did you mean 'data'?" in capsys.readouterr().err
     lines = {line.split()[0]: line.split(maxsplit=1)[1] for line in said.splitlines()}
     assert lines.keys() == SITE_VARIABLES.keys()

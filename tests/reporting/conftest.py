@@ -12,11 +12,11 @@ import pytest
 
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.expanded_table import ExpandedTable
-from harness.config.table_file import table_ids
+from harness.config.experiment import table_ids
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 from harness.tracking.store import TrackedRun

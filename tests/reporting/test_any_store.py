@@ -25,9 +25,9 @@ from harness.config.expanded_table import ExpandedTable
 from harness.reporting.explain import explain_cell
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from harness.reporting.tables.write import write_table
 from harness.tracking.local_store import open_tracking_store

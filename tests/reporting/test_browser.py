@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 from PIL import Image
 
-from harness.reporting.page import Report, write_page
+from harness.reporting.page import Page, write_page
 from harness.reporting.tables.number_text import format_our_number
 from harness.tracking.metric_log import MetricPoint
 from tests.support.programs.chromium import Chromium, find_chromium
@@ -36,7 +36,7 @@ class Opened:
 
     browser: Chromium
     file: Path
-    report: Report
+    report: Page
 
 
 @pytest.fixture(scope="module")

@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.config.custom_rows import CustomCell
 from harness.reporting.page import render_page
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.results import ResultsWithoutFiles
@@ -16,7 +17,7 @@ from tests.reporting.test_page import read
 from tests.support.sample_report import InMemoryResults, sample_report
 
 
-def test_own_pretrainings_get_a_diagnosis_and_a_picture(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_custom_pretrainings_get_a_diagnosis_and_a_picture(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check the rows of a sweep against the states of its runs, and that the papers' tables get no such rows."""
     points = [
         MetricPoint(0, step, {"pretrain.loss": 2 / step, "pretrain.spread": 0.5 / step, "pretrain.effective_rank": 9.0})
@@ -30,7 +31,8 @@ def test_own_pretrainings_get_a_diagnosis_and_a_picture(tmp_path: Path, monkeypa
     assert "seed 0, collapsed: spread 0.05, rank 9.0" in read(papers).one("ul", **{"class": "running"}).text
 
     (expansion,) = papers.expansions
-    sweep = replace(papers, expansions=(replace(expansion, own_cells=dict.fromkeys(expansion.cells[:4])),))
+    custom = {cell: CustomCell(cell, cell, cell, "", is_cheapest=True) for cell in expansion.cells[:4]}
+    sweep = replace(papers, expansions=(replace(expansion, custom_cells=custom),))
     monkeypatch.setattr("harness.reporting.page.collect_curves", lambda *_: {"tables": {}})
     section = read(sweep).one("section", id="learning")
     rows = [[cell.text for cell in row.all("td")] for row in section.one("tbody").all("tr")]

@@ -15,7 +15,7 @@ import pytest
 from harness.reporting.claims.claim import Claim
 from harness.reporting.claims.comparisons import IsAbove
 from harness.reporting.claims.judge import Judgement
-from harness.reporting.page import FigureFile, Report, render_page, write_page
+from harness.reporting.page import FigureFile, Page, render_page, write_page
 from harness.reporting.provenance import server_address
 from harness.reporting.tables.csv import render_csv
 from harness.reporting.tables.html import typeset_powers
@@ -79,23 +79,23 @@ class Reader(HTMLParser):
             at = at.parent
 
 
-def read(report: Report) -> Element:
+def read(report: Page) -> Element:
     return Reader(render_page(report)).root
 
 
 @pytest.fixture(scope="module")
-def report() -> Report:
+def report() -> Page:
     """Return a report with every table at the paper's scale."""
     return sample_report()
 
 
 @pytest.fixture(scope="module")
-def page(report: Report) -> Element:
+def page(report: Page) -> Element:
     return read(report)
 
 
 @pytest.fixture(scope="module")
-def small() -> Report:
+def small() -> Page:
     return sample_report(tables=("5b", "10"))
 
 
@@ -104,7 +104,7 @@ def judgement(text: str, reason: str = "2 of 3 seeds") -> Judgement:
     return Judgement(claim, "holds", {0: True, 1: False}, reason)
 
 
-def test_every_number_is_on_the_page(report: Report, page: Element) -> None:
+def test_every_number_is_on_the_page(report: Page, page: Element) -> None:
     """Check that each row of the CSV files appears once on the page, with its state and number."""
     for table in report.tables:
         places = {
@@ -131,7 +131,7 @@ def test_powers_of_ten_are_typeset(page: Element) -> None:
     assert typeset_powers("1.95e-05 ± 1e-10, 2e+03, 12e45") == "1.95\u00d710⁻⁵ ± 1\u00d710⁻¹⁰, 2\u00d710³, 12e45"
 
 
-def test_the_loss_of_every_pretraining_is_stored(small: Report) -> None:
+def test_the_loss_of_every_pretraining_is_stored(small: Page) -> None:
     """Check that the page has the loss of every pretraining, 2 / report, up to the last of its 100 reports."""
     curves = json.loads(read(small).one("script", id="data").text)["curves"]
     (expansion,) = small.expansions
@@ -146,7 +146,7 @@ def test_the_loss_of_every_pretraining_is_stored(small: Report) -> None:
         assert losses == pytest.approx([2 * epochs[0] / epoch for epoch in epochs], rel=2e-3)
 
 
-def test_the_legend_is_shown_and_the_notes_are_folded(small: Report) -> None:
+def test_the_legend_is_shown_and_the_notes_are_folded(small: Page) -> None:
     """Check that the legend stands below its table, and that the paper's misprints have their own heading."""
     table = find_table(small, "5b")
     table = replace(table, layout=replace(table.layout, doubts=("The text says 0.2.",)))
@@ -159,7 +159,7 @@ def test_the_legend_is_shown_and_the_notes_are_folded(small: Report) -> None:
     assert [child.text.strip() for child in notes.children[-2:]] == [MISPRINTS_HEADING, "The text says 0.2."]
 
 
-def test_the_paper_s_number_is_beside_ours(report: Report, page: Element) -> None:
+def test_the_paper_s_number_is_beside_ours(report: Page, page: Element) -> None:
     """Check that the paper's number is beside our number."""
     for table in report.tables:
         for row in page.one("article", id=f"table{table.layout.table}").one("tbody").all("tr"):
@@ -203,7 +203,7 @@ def test_ids_are_unique_and_links_are_valid(page: Element) -> None:
     assert all(link.startswith(("#", "table")) for link in links)
 
 
-def test_the_page_loads_nothing_from_the_network(report: Report) -> None:
+def test_the_page_loads_nothing_from_the_network(report: Page) -> None:
     """Check that the page contains its style, script and pictures, and that its security policy allows nothing else."""
     html = render_page(report)
     root = Reader(html).root
@@ -223,7 +223,7 @@ def test_the_page_loads_nothing_from_the_network(report: Report) -> None:
     assert policy.startswith("default-src 'none'; img-src data:; style-src 'sha256-")
 
 
-def test_html_in_texts_is_escaped(small: Report) -> None:
+def test_html_in_texts_is_escaped(small: Page) -> None:
     """Check that HTML in YAML files, errors, notes and claims is shown as text."""
     table = find_table(small, "5b")
     rows = ({**table.layout.rows[0], "label": HOSTILE}, *table.layout.rows[1:])
@@ -244,7 +244,7 @@ def test_html_in_texts_is_escaped(small: Report) -> None:
     assert "link" not in data["runs"][key]
 
 
-def test_each_number_has_its_seeds_and_keys(report: Report, page: Element) -> None:
+def test_each_number_has_its_seeds_and_keys(report: Page, page: Element) -> None:
     """Check that the page lists the seeds of each number, with their run keys and results."""
     data = json.loads(page.one("script", id="data").text)
     for table in report.tables:
@@ -260,7 +260,7 @@ def test_each_number_has_its_seeds_and_keys(report: Report, page: Element) -> No
             assert all(seed[role] in data["runs"] for seed in seeds for role in ("subject", "evaluation"))
 
 
-def test_facts_of_a_run(small: Report) -> None:
+def test_facts_of_a_run(small: Page) -> None:
     """Check what the page says about a run: commit, hardware, cost, link without password, and spec."""
     html = render_page(small)
     data = json.loads(Reader(html).root.one("script", id="data").text)
@@ -274,7 +274,7 @@ def test_facts_of_a_run(small: Report) -> None:
     assert "secret" not in html
 
 
-def test_seeds_share_one_spec(small: Report) -> None:
+def test_seeds_share_one_spec(small: Page) -> None:
     """Check that the page contains only one spec for all seeds of a cell."""
     data = json.loads(read(small).one("script", id="data").text)
     for seeds in data["cells"].values():
@@ -299,7 +299,7 @@ def test_links_to_a_server(uri: str, address: str) -> None:
     assert server_address(uri) == address
 
 
-def test_every_run_is_counted_once(small: Report) -> None:
+def test_every_run_is_counted_once(small: Page) -> None:
     """Check that the top of the page counts every run once, and names the runs that are being executed."""
     text = " ".join(read(small).one("header").text.split())
     states = [record.state for record in small.results.records.values()]  # type: ignore[attr-defined]
@@ -309,7 +309,7 @@ def test_every_run_is_counted_once(small: Report) -> None:
     assert "25 % pretrain 5b:pred_online_beta1 seed 0" in text or "25 % pretrain 5b:simclr seed 0" in text
 
 
-def test_the_page_is_readable_without_javascript(small: Report) -> None:
+def test_the_page_is_readable_without_javascript(small: Page) -> None:
     """Check that states and verdicts are readable as text, and that controls are hidden until JavaScript runs."""
     root = read(small)
     assert "hidden" in root.one("details", id="filter").attributes
@@ -322,7 +322,7 @@ def test_the_page_is_readable_without_javascript(small: Report) -> None:
             assert str(td.attributes["data-verdict"]) in td.text
 
 
-def test_claims_and_figures(small: Report, tmp_path: Path) -> None:
+def test_claims_and_figures(small: Page, tmp_path: Path) -> None:
     """Check that the page shows the papers' claims with state, seeds and links to tables, and embeds the figures."""
     svg = tmp_path / "figure3a.svg"
     svg.write_text("<svg xmlns='http://www.w3.org/2000/svg'/>")
@@ -337,7 +337,7 @@ def test_claims_and_figures(small: Report, tmp_path: Path) -> None:
     assert "Batch size" in (picture.attributes["alt"] or "")
 
 
-def test_stand_in_data_is_mentioned(small: Report) -> None:
+def test_stand_in_data_is_mentioned(small: Page) -> None:
     """Check that stand-in data is mentioned in the page's header."""
     laptop = sample_report("laptop", tables=("5b",))
     assert "stand-in data" in read(laptop).one("header").text
@@ -345,7 +345,7 @@ def test_stand_in_data_is_mentioned(small: Report) -> None:
     assert not [td for td in read(laptop).all("td") if "data-verdict" in td.attributes]
 
 
-def test_the_origin_of_the_numbers_is_in_the_header(small: Report) -> None:
+def test_the_origin_of_the_numbers_is_in_the_header(small: Page) -> None:
     """Check that the header of the page names the results file once if the numbers come from such a file."""
     origin = "Our numbers come from theirs.json, written at commit 4f2ac0d."
     theirs = replace(small, tables=tuple(replace(table, origin=origin) for table in small.tables))
@@ -353,7 +353,7 @@ def test_the_origin_of_the_numbers_is_in_the_header(small: Report) -> None:
     assert "Our numbers come from" not in read(small).one("header").text
 
 
-def test_equal_results_give_identical_pages(small: Report, tmp_path: Path) -> None:
+def test_equal_results_give_identical_pages(small: Page, tmp_path: Path) -> None:
     """Check that equal results give identical pages, without dates or paths."""
     first, second = (write_page(small, tmp_path / name) for name in ("one", "two"))
     assert first.read_bytes() == second.read_bytes()
@@ -361,12 +361,12 @@ def test_equal_results_give_identical_pages(small: Report, tmp_path: Path) -> No
     assert str(tmp_path) not in first.read_text()
 
 
-def test_the_size_of_the_page(report: Report) -> None:
+def test_the_size_of_the_page(report: Page) -> None:
     """Check that the page with all tables at three seeds is not too large."""
     assert len(render_page(report).encode()) < 3_000_000
 
 
-def test_numbers_without_runs_have_no_button(small: Report) -> None:
+def test_numbers_without_runs_have_no_button(small: Page) -> None:
     """Check that only numbers that come from runs have a button on the page."""
     table: Table = find_table(small, "10")
     article = read(small).one("article", id="table10")

@@ -5,9 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
-from harness.reporting.page import Report
+from harness.reporting.page import Page
+from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect_results
 from harness.tracking.results_file import ResultsFile
 from tests.reporting.test_page import Element, read
 from tests.support.sample_report import InMemoryResults, find_table, sample_report
@@ -15,7 +15,7 @@ from tests.support.sample_report import InMemoryResults, find_table, sample_repo
 PUBLISHED = Path(__file__).parents[2] / "docs" / "results" / "laptop.json.gz"
 
 
-def report_of(results: ResultsFile | InMemoryResults) -> Report:
+def report_of(results: ResultsFile | InMemoryResults) -> Page:
     """Return a report of a table that shares one run with Table 5b, one of settings, Table 5b, and an unrelated one."""
     sample = sample_report("laptop", tables=("15a", "6", "5b", "raft1"))
     expanded = {expansion.table: expansion for expansion in sample.expansions}

@@ -77,11 +77,10 @@ def test_the_results_on_photographs(own_checkout: Path) -> None:
     assert "\n".join(rows) in (kept / "README.md").read_text()
 
 
-def test_the_findings_on_photographs(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_findings_on_photographs(own_checkout: Path) -> None:
     """Check that the page's findings, lengths and search have the numbers of cpu-evening.json.gz, and of the paper."""
     kept = CHECKOUT / "docs" / "results"
-    monkeypatch.setenv("HARNESS_EXPERIMENTS", str(shutil.copytree(kept / "sweeps", own_checkout / "sweeps")))
-    names = ["5b", "16", "17", *(folder.name for folder in (kept / "sweeps").iterdir())]
+    names = ["5b", "16", "17", "length", "evening-search", "evening-search-best"]
     scale = ["--profile", "cpu-evening", "--seeds", "1"]
     assert main(["report", *names, *scale, "--from", str(kept / "cpu-evening.json.gz")]) == 0
     page = (kept / "README.md").read_text()

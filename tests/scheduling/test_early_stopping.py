@@ -18,10 +18,8 @@ import pytest
 pytest.importorskip("ray.tune")
 
 from harness.cli import main
-from harness.commands.selection import expand_tables, parse_table_names
-from harness.commands.sweep_declaration import open_sweep
 from harness.config.expand import expand_table
-from harness.config.search_space import SearchConfig, list_rung_updates
+from harness.config.search import SearchConfig, list_rung_updates
 from harness.config.search_state import stopped_trainings_path
 from harness.execution.run_observer import RunObserver
 from harness.planning.plan import Plan
@@ -33,6 +31,7 @@ from harness.scheduling.search_algorithms import read_accuracies
 from harness.specs.base import RunSpec
 from harness.specs.datasets import MANIFEST
 from harness.specs.run_key import run_key
+from harness.study.study import Study
 from harness.tracking.attempt import must_start_again
 from harness.tracking.inputs import read_inputs
 from harness.tracking.metric_log import MetricLog
@@ -63,10 +62,11 @@ class Driver:
             replicate.subject_key for replicate in expand_table("mine", "laptop").replicates if replicate.pretraining
         ]
 
-    def start(self, places: int = 1, tables: tuple[str, ...] = ("mine",)) -> None:
+    def start(self, places: int = 1, others: tuple[str, ...] = ()) -> None:
         """Start the sweep, or start it again as after a crash of its driver."""
-        (expansion,) = expand_tables(parse_table_names(["mine"]), "laptop", None)
-        self.plan = plan = self.planned(*(replace(expansion, table=name) for name in tables))
+        (expansion,) = Study("mine").selection.expansions
+        listed = (replace(expansion.experiment, name=name, search=None) for name in others)
+        self.plan = plan = self.planned(expansion, *(replace(expansion, experiment=one) for one in listed))
         (self.search,) = make_early_stoppers(plan, self.runs, self.said.append)
         self.running: dict[str, dict[str, Any]] = {}
         self.scheduler = Scheduler(
@@ -209,7 +209,7 @@ def test_a_search_is_judged_again_on_replaced_images(
     driver.declare()
     driver.start()
     driver.work()
-    assert len(open_sweep("mine").expand("laptop").stopped_trainings) == TRIALS - asha(SCORES).count(10)
+    assert len(Study("mine").selection.expansions[0].stopped_trainings) == TRIALS - asha(SCORES).count(10)
 
     path = tmp_path / "data" / "digits" / MANIFEST
     manifest = json.loads(path.read_text())
@@ -223,20 +223,20 @@ def test_a_search_is_judged_again_on_replaced_images(
                 driver.write(spec, "running", inputs=read_inputs(driver.runs, spec))
     driver.start()
     assert {run.key for run in driver.plan.missing} >= set(driver.keys)
-    assert not open_sweep("mine").expand("laptop").stopped_trainings
+    assert not Study("mine").selection.expansions[0].stopped_trainings
     driver.work(attempts=4)
     driver.start()
     driver.work()
     expected = asha(100 - SCORES)
     assert driver.tenths() == expected != asha(SCORES)
     stopped = {key: UPDATES[end - 1] for key, end in zip(driver.keys, expected, strict=True) if end < 10}
-    assert open_sweep("mine").expand("laptop").stopped_trainings == stopped
+    assert Study("mine").selection.expansions[0].stopped_trainings == stopped
 
 
 def test_trainings_of_other_tables_go_on(driver: Driver) -> None:
     """Check that a training is not stopped if another table of the same plan needs it."""
     driver.declare()
-    driver.start(tables=("mine", "other"))
+    driver.start(others=("other",))
     driver.work()
     assert driver.tenths() == [10] * TRIALS
 
@@ -260,7 +260,7 @@ def test_a_budget_of_wall_time(driver: Driver) -> None:
 def test_a_budget_of_wall_time_leaves_no_half_trial(driver: Driver) -> None:
     """Check that the second recipe of a trial is still trained if the time ends after the first has begun."""
     driver.scores = np.repeat(SCORES, 2, axis=0)
-    driver.declare("--budget-hours", "1", "--also", "simclr_r50_300ep", "--scheduler", "none")
+    driver.declare("--budget-hours", "1", "--method", "simclr_r50_300ep", "--scheduler", "none")
     driver.start()
     driver.work(attempts=3)
     driver.search.check_time_budget(time.monotonic() + 2 * 3600)
@@ -271,7 +271,7 @@ def test_a_budget_of_wall_time_leaves_no_half_trial(driver: Driver) -> None:
 def test_a_shared_training_does_not_begin_every_trial(driver: Driver) -> None:
     """Check that the time also ends if the first recipe ignores the setting, so that all trials share its training."""
     options = ["--over", "objective.tau_base=0.9,0.95,0.99", "--budget-hours", "1", "--scheduler", "none"]
-    declare(["search", "simclr_r50_300ep", "--also", "byol_r50_300ep", *options, "--name", "mine"])
+    declare(["search", "simclr_r50_300ep", "--method", "byol_r50_300ep", *options, "--name", "mine"])
     replicates = expand_table("mine", "laptop").replicates
     driver.keys = list(dict.fromkeys(replicate.subject_key for replicate in replicates if replicate.pretraining))
     driver.start()

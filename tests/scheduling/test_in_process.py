@@ -30,7 +30,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.attempt import Attempt
 from harness.tracking.runs_folder import RunsFolder
-from tests.support.runs.own_methods import own_method_spec, write_module_method
+from tests.support.runs.custom_methods import custom_method_spec, write_module_method
 
 Planning = Callable[..., Plan]
 DEBUGGED = """import pickle, sys
@@ -59,7 +59,7 @@ def plan_cell(
     def plan(loss: str = "") -> Plan:
         subject = tiny[0]
         if loss:
-            objective = own_method_spec(write_module_method(tmp_path, loss=loss)).objective
+            objective = custom_method_spec(write_module_method(tmp_path, loss=loss)).objective
             subject = replace(subject, objective=objective).canonical()
         probe = replace(tiny[1], subject=run_key(subject))
         cell = replace(two_cells.replicates[0], subject=subject, subject_key=probe.subject)

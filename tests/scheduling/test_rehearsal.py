@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from harness.commands.planning import plan_runs
 from harness.config.expand import expand_table
 from harness.config.rehearsal import shorten_for_rehearsal
 from harness.planning.plan import PlannedRun
 from harness.planning.site import Site
 from harness.scheduling.demand import ResourceDemand
 from harness.scheduling.rehearsal import assign_images, describe_duration
+from harness.study.plans import plan_runs
 
 
 @pytest.fixture

@@ -10,7 +10,8 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
-from harness.planning.plan import Plan, PlannedRun, RunStatus, subject_key
+from harness.planning.plan import Plan, PlannedRun, RunStatus
+from harness.specs.base import subject_key
 
 pytest.importorskip("ray.tune")
 from ray.tune.search import Searcher

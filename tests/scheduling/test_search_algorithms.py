@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.config.search_space import SearchConfig, SearchRange, parse_search_space
+from harness.config.search import SearchConfig, SearchRange, parse_search_space
 from harness.core.errors import ConfigError
 from harness.scheduling.search_algorithms import OPTUNA_PROPOSALS_PER_ROUND, next_combinations
 

@@ -34,21 +34,20 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from PIL import Image
 
-from harness.commands.report import _report_from
-from harness.config.expand import expand_table, expand_table_file
-from harness.config.sweep_file import read_sweep
-from harness.config.sweep_table import sweep_to_table
+from harness.config.expand import expand_experiment, expand_table
+from harness.config.experiment import read_experiment
 from harness.core.errors import UserError
 from harness.core.limited_process import BASE_LIMIT_BYTES, run_with_memory_limit
 from harness.data.preparation.catalogue import READERS, find_reader
 from harness.data.preparation.check_source import check_source
 from harness.data.preparation.convert import ImageConverter
-from harness.data.preparation.prepare import prepare_own_dataset
+from harness.data.preparation.prepare import prepare_custom_dataset
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.images import ALLOWED_FORMATS, encode_image
 from harness.data.storage.dataset_names import dataset_facts
 from harness.data.storage.splits import read_image_list
 from harness.specs.datasets import STAND_IN_SUFFIX
+from harness.study.study import Study
 from harness.tracking.results_file import ResultsFile, _digest, write_results_file
 from tests.support import CHECKOUT, GOLDEN_FOLDER, copy_declarations
 from tests.support.imagenet_parquet import write_stand_in_parquet
@@ -142,7 +141,7 @@ def results(file: str, folder: Path) -> None:
 
 
 def reported(file: str, folder: Path) -> None:
-    _report_from(["5b"], "laptop", 1, str(folder / file))
+    Study("5b", seeds=1, source=folder / file).report()
 
 
 def own_folders(folder: Path) -> None:
@@ -164,7 +163,7 @@ def own_parquet(folder: Path) -> None:
 
 def prepared_own(folder: Path) -> None:
     with tempfile.TemporaryDirectory() as data:
-        prepare_own_dataset(
+        prepare_custom_dataset(
             "mine", Path(data), lambda _: None, [str(one) for one in folder.glob("*.parquet")] or folder
         )
 
@@ -178,14 +177,14 @@ def read_list(folder: Path) -> None:
 
 
 def declared(folder: Path) -> None:
-    (folder / "sweep.yaml").write_text(
-        "sweep: mine\nrecipe: byol_r50_300ep\nseeds: 2\ngrid: {objective.tau_base: [0.9, 0.99]}\n"
+    (folder / "mine.yaml").write_text(
+        "name: mine\nrecipe: byol_r50_300ep\nseeds: 2\ngrid: {objective.tau_base: [0.9, 0.99]}\n"
         "paired:\n  optimizer.base_lr: log:0.1:1:2\nset: {model.projector: [64, 32], model.predictor: [64, 32]}\n"
     )
 
 
 def read_declared(folder: Path) -> None:
-    expand_table_file(*sweep_to_table(*read_sweep(folder / "sweep.yaml")), "laptop")
+    expand_experiment(read_experiment(folder / "mine.yaml"), "laptop")
 
 
 def stand_in(name: str, folder: Path) -> None:

@@ -100,19 +100,21 @@ def test_commands_touch_nothing_outside_the_home(home: Path, capsys: pytest.Capt
     spec.write_text(json.dumps({"kind": "linear", "subject": "../../beside"}))
     before = {path: path.stat().st_mtime_ns for path in home.rglob("*")}
     for words in (
-        ("retire", "../../beside", "--reason", "x"),
+        ("clean", "--retire", "../../beside", "--reason", "x"),
         ("export", "../../beside", "--format", "safetensors"),
         ("import", "model.pth", "--as", "../../x"),
         ("prepare", "../../beside"),
-        ("train", str(spec)),
+        ("worker", str(spec)),
         ("report", "table6", "--profile", f"../../{os.path.relpath(beside / 'profile', '/')}"),
         ("report", "../../beside"),
+        ("run", "byol_r50_300ep", "--name", "../../beside"),
         ("explain", "../../beside:x"),
     ):
         assert main(list(words)) == 2, words
         said = capsys.readouterr().err
         assert said.startswith("harness: "), words
         assert said.count("\n") == 1, words
+        assert "--help" not in said, "the command must get further than the parser"
     assert {path: path.stat().st_mtime_ns for path in home.rglob("*")} == before
 
 

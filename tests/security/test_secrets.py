@@ -33,12 +33,12 @@ COMMANDS = (
     ("explain", "table5b:byol"),
     ("explain", "table5b:byol", "--json"),
     ("run", "table6"),
-    ("sync",),
-    ("sync", "--rebuild"),
-    ("export-results", "results.json"),
-    ("retire", KEY, "--reason", "a test"),
+    ("mlflow", "sync"),
+    ("mlflow", "sync", "--rebuild"),
+    ("export", "results", "--out", "results.json"),
+    ("clean", "--retire", KEY, "--reason", "a test"),
 )
-SYNC = COMMANDS.index(("sync",))
+SYNC = COMMANDS.index(("mlflow", "sync"))
 
 
 @pytest.mark.parametrize(
@@ -88,8 +88,8 @@ def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     monkeypatch.chdir(tmp_path)
-    for verb in ("sync", "export_results"):  # planning every table takes seconds
-        monkeypatch.setattr(f"harness.commands.{verb}.plan_all_tables", lambda _site: [])
+    for module in ("commands.mlflow", "study.export"):  # planning every table takes seconds
+        monkeypatch.setattr(f"harness.{module}.plan_all_tables", lambda _site: [])
     facts = {"commit": "c", "environment": {}, "started_unix_s": time.time()}
     record = Record(key=KEY, kind="pretrain", state="running", spec={}, **facts)
     RunsFolder(tmp_path / "home" / "runs").write(record.with_end("done", time.time(), results={"pretrain.loss": 1.0}))
@@ -130,8 +130,9 @@ def test_successful_commands_print_no_password(
     """Check that no output or file contains the password after successful commands."""
     store = MemoryStore(f"https://user:{SECRET}@mlflow.example/base")
     monkeypatch.setenv("MLFLOW_TRACKING_URI", store.uri)
-    monkeypatch.setattr("harness.commands.results.open_tracking_store", lambda _uri: store)
-    for words in COMMANDS:
+    for module in ("commands.clean", "commands.mlflow", "study.export", "study.plans", "study.saving"):
+        monkeypatch.setattr(f"harness.{module}.open_tracking_store", lambda _uri: store)
+    for words in (*COMMANDS, ("report", "table5b", "--from", store.uri)):
         assert main(list(words)) == 0, words
     said = capfd.readouterr()
     assert "1 of 1 runs sent to https://***@mlflow.example/base" in said.out
@@ -157,7 +158,7 @@ def test_an_address_is_masked_before_a_message_is_truncated(monkeypatch: pytest.
 
 
 def test_the_web_interface_hides_the_password_from_ps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that `harness ui` hides the database address and its password from `ps`, and listens only on loopback.
+    """Check that the web interface hides the database address and its password from `ps`, and listens only on loopback.
 
     The database address must be passed in the environment variable that MLflow reads.
     """
@@ -171,8 +172,8 @@ def test_the_web_interface_hides_the_password_from_ps(tmp_path: Path, monkeypatc
     for name, value in {"HARNESS_HOME": str(tmp_path), "MLFLOW_TRACKING_URI": uri, "MLFLOW_HOST": "0.0.0.0"}.items():
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(subprocess, "Popen", start)
-    monkeypatch.setattr("harness.commands.ui.open_store", lambda _site: MemoryStore())
-    assert main(["ui", "--port", str(free_port())]) == 2
+    monkeypatch.setattr("harness.commands.mlflow.open_tracking_store", lambda _uri: MemoryStore())
+    assert main(["mlflow", "ui", "--port", str(free_port())]) == 2
     ((command, environment),) = started
     assert command[3:6] == ["server", "--host", "127.0.0.1"]
     assert PART not in " ".join(command)

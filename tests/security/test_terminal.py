@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.cli import main
-from harness.commands.output import print_line, print_warning
+from harness.core.notice import print_line, print_notice
 from harness.core.redaction import escape_controls
 from harness.tracking.results_file import FORMAT_VERSION
 
@@ -44,8 +44,8 @@ def test_any_text_is_one_line(text: str) -> None:
 def test_every_way_to_the_terminal(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     """Check that printed lines, warnings and the errors of commands contain no control characters."""
     print_line(f"a.jpg{CLEARS}{FORGES}")
-    print_warning(f"a.jpg{CLEARS}{FORGES}")
-    assert main(["train", str(tmp_path / f"a{CLEARS}{FORGES}.json")]) == 2
+    print_notice(f"a.jpg{CLEARS}{FORGES}")
+    assert main(["worker", str(tmp_path / f"a{CLEARS}{FORGES}.json")]) == 2
     told = capsys.readouterr()
     assert (told.out.count("\n"), told.err.count("\n")) == (1, 2)
     assert "\x1b" not in told.out + told.err

@@ -59,23 +59,24 @@ COMMANDS: dict[str, tuple[str, int, dict[str, str]]] = {
     "pretrain": ("images --epochs 1 --batch 16 --encoder resnet_tiny", 2, NO_RAY),
     "evaluate": ("theirs", 2, NO_RAY),
     "doctor": ("table5b", 1, NO_RAY),
-    "train": ("spec.json", 0, {}),
+    "worker": ("spec.json", 0, {}),
     "plan": ("table5b", 0, {}),
     "status": ("table5b", 0, {}),
     "explain": ("table5b:byol", 0, {}),
-    "settings": ("byol_r50_300ep", 0, {}),
-    "site": ("", 0, {}),
-    "sync": ("", 0, {}),
-    "export-results": ("results.json", 0, {}),
-    "report": ("table5b --from results.json", 0, {}),
-    "paper": ("table5b --from laptop.json.gz", 0, {"HARNESS_ROOT": str(CHECKOUT)}),
-    "compare": ("laptop.json.gz laptop.json.gz table5b", 0, {"HARNESS_ROOT": str(CHECKOUT)}),
+    "config settings": ("byol_r50_300ep", 0, {}),
+    "config experiments": ("", 0, {}),
+    "config site": ("", 0, {}),
+    "mlflow sync": ("", 0, {}),
+    "export results": ("--out results.json", 0, {}),
+    "report": ("table5b own --from results.json", 0, {}),
+    "report --pdf": ("table5b --from laptop.json.gz", 0, {"HARNESS_ROOT": str(CHECKOUT)}),
+    "report --compare": ("laptop.json.gz --from laptop.json.gz table5b", 0, {"HARNESS_ROOT": str(CHECKOUT)}),
     "export": ("table5b:byol", 0, {}),
     "embed": ("table5b:byol images --out features.parquet", 0, {}),
-    "publish": ("table5b:byol --out published", 0, {}),
-    "retire": ("{key} --reason test", 0, {}),
-    "gc": ("--yes", 0, {}),
-    "ui": ("--port {port}", 0, {}),
+    "export --publish": ("table5b:byol --out published", 0, {}),
+    "clean --retire": ("{key} --reason test", 0, {}),
+    "clean": ("--yes", 0, {}),
+    "mlflow ui": ("--port {port}", 0, {}),
 }
 
 
@@ -98,7 +99,7 @@ def run_python(code: str, folder: Path) -> str:
 
 
 def test_no_verb_is_forgotten() -> None:
-    assert COMMANDS.keys() == VERBS.keys()
+    assert {verb.split()[0] for verb in COMMANDS} == VERBS.keys()
 
 
 def test_python_m_harness(tmp_path: Path) -> None:
@@ -116,7 +117,7 @@ def test_python_m_harness(tmp_path: Path) -> None:
 @pytest.mark.server
 @pytest.mark.timeout(1200)
 def test_every_verb(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check every verb and all processes that it starts; an own method in the same folder must still be trained."""
+    """Check every verb and all processes that it starts; a custom method in the same folder must still be trained."""
     checkout = Checkout(tmp_path, epochs=1, cells={"byol": {}})
     folder, script = checkout.elsewhere, tmp_path / "command.py"
     for table in (*checkout.root.glob("*/tables/table*.yaml"), *checkout.root.glob("tables/[tf]*.yaml")):
@@ -137,7 +138,7 @@ def test_every_verb(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (folder / "spec.json").write_text(json.dumps(to_json_value(spec)))
 
     commands = [
-        ([verb, *words.format(key=run_key(spec), port=free_port()).split()], code, variables)
+        ([*verb.split(), *words.format(key=run_key(spec), port=free_port()).split()], code, variables)
         for verb, (words, code, variables) in COMMANDS.items()
     ]
     options = checkout.command() | {"args": [sys.executable, script, json.dumps(commands)]}
@@ -162,10 +163,10 @@ def test_the_functions_for_notebooks(tmp_path: Path, monkeypatch: pytest.MonkeyP
     monkeypatch.delenv("PYTHONSAFEPATH", raising=False)
     evidence, child = plant_modules(Path.cwd()), [sys.executable, "-c", "import multiprocessing"]
 
-    def start_child(*_: object) -> None:
+    def start_child(*_: object, **__: object) -> None:
         raise ConfigError(f"exit code {subprocess.call(child)}")
 
-    monkeypatch.setattr("harness.api.run", start_child)
+    monkeypatch.setattr("harness.study.study.execute_missing", start_child)
     with pytest.raises(ConfigError, match="exit code 0"):
         harness.sweep("byol_r50_300ep", {"objective.tau_base": [0.9]})
     assert evidence.read_text() == ""

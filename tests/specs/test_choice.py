@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from harness.config.expand import expand_table
-from harness.config.table_file import table_ids
+from harness.config.experiment import table_ids
 from harness.specs.choice import ChoiceSpec
 
 

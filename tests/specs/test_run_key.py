@@ -14,8 +14,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.config.expand import expand_table
+from harness.config.experiment import table_ids
 from harness.config.experiment_files import profile_names
-from harness.config.table_file import table_ids
 from harness.core.from_dict import from_dict
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import ObjectiveSpec, PretrainSpec

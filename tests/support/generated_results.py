@@ -8,13 +8,13 @@ from pathlib import Path
 
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.expanded_table import ExpandedTable
-from harness.config.table_file import table_ids
+from harness.config.experiment import table_ids
 from harness.reporting.figures.learning_curves import CurveReader
 from harness.reporting.layouts.figure_yaml import read_figure_layout
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import DirectionCounts

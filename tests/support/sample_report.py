@@ -10,12 +10,12 @@ from typing import Any
 
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.expanded_table import CellReplicate
-from harness.config.table_file import table_ids
+from harness.config.experiment import table_ids
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
-from harness.reporting.page import Report
+from harness.reporting.page import Page
+from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 from harness.specs.run_key import to_json_value
@@ -75,7 +75,7 @@ class InMemoryResults:
         )
 
 
-def sample_report(profile: str = "imagenet", tables: Iterable[str] | None = None, **changes: Any) -> Report:
+def sample_report(profile: str = "imagenet", tables: Iterable[str] | None = None, **changes: Any) -> Page:
     """Build a report of these tables, or of all tables that have a layout."""
     results, built, expansions = InMemoryResults(), [], []
     for name in tables or table_layout_ids():
@@ -95,10 +95,10 @@ def sample_report(profile: str = "imagenet", tables: Iterable[str] | None = None
         "results": results,
         "run_progress": {key: 0.25 + place / (2 * len(running)) for place, key in enumerate(running)},
     }
-    return Report(**fields | changes)
+    return Page(**fields | changes)
 
 
-def find_table(report: Report, name: str) -> Table:
+def find_table(report: Page, name: str) -> Table:
     return next(table for table in report.tables if table.layout.table == name)
 
 

@@ -3,21 +3,29 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
+from harness.config.experiment import EXPERIMENT_FILE
+from harness.config.site_settings import experiments_folder
 from harness.tracking.record import Record
 
 
 def declare(arguments: list[str]) -> None:
-    """Execute a command that plans and saves a sweep, and end it before its first run."""
+    """Execute a command that saves an experiment, and end it before its first run."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("harness.commands.sweep.run", lambda *_: 0)
-        patch.setattr("harness.commands.sweep.examine_own_methods", lambda *_: None)
-        patch.setattr("harness.commands.search.run_search", lambda *_: 0)
-        assert main(arguments) == 0
+        patch.setattr("harness.study.study.check_custom_methods", lambda *_: None)
+        patch.setattr("harness.study.study.announce_request", Mock(side_effect=InterruptedError))
+        with pytest.raises(InterruptedError):
+            main(arguments)
+
+
+def saved_file(name: str) -> Path:
+    return experiments_folder() / name / EXPERIMENT_FILE
 
 
 def finish(write: Callable[..., Record], sweep: str, held_out: dict[str, float]) -> None:

@@ -62,13 +62,17 @@ def test_the_reference_explains_every_option(
     assert not re.search(r"/private|^: None$", page, re.MULTILINE)
     sections = dict(section.split("\n", 1) for section in page.split("### harness ")[1:])
     assert list(sections) == list(VERBS)
+    of_run = re.findall(r"^`(--[\w-]+)", sections["run"], re.MULTILINE)
     for verb, section in sections.items():
         with pytest.raises(SystemExit):
             main([verb, "--help"])
         options = re.findall(r"^  (--[\w-]+)", capsys.readouterr().out, re.MULTILINE)
+        if "(#harness-run)" in section:
+            options = [option for option in options if option not in of_run]
         assert re.findall(r"^`(--[\w-]+)", section, re.MULTILINE) == options
     assert "`--from FILE|ADDRESS`\n" in sections["report"]
-    assert "[docs/methods.md](../methods.md)" in sections["sweep"]
+    assert "[docs/methods.md](../methods.md)" in sections["run"]
+    assert "`sync --rebuild`\n" in sections["mlflow"]
     assert r"FOLDER/\<class>" in sections["prepare"]
 
 

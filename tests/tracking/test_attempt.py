@@ -208,7 +208,7 @@ def test_a_run_fails_if_every_process_dies(
 
 
 def test_a_retired_run_starts_from_scratch(start: Callable[..., Attempt], runs: RunsFolder, record: Make) -> None:
-    """Check that a run discarded by `harness retire` starts again without its old metrics, whose file is kept."""
+    """Check that a retired run starts again without its old metrics, whose file is kept."""
     first = start()
     MetricLog(first.folder / "spool.jsonl").append(1, {"loss": 1.0})
     first.end(record(KEY))

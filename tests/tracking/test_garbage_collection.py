@@ -1,4 +1,4 @@
-"""Check which files `harness gc` may delete."""
+"""Check which files `harness clean` may delete."""
 
 from __future__ import annotations
 
@@ -141,7 +141,7 @@ def test_which_files_are_deleted(runs: RunsFolder, tiny: Tiny, write: Callable[.
 def test_runs_that_no_table_needs_are_listed_separately(
     runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
 ) -> None:
-    """Check that `harness gc` lists runs separately if only another checkout may need them."""
+    """Check that `harness clean` lists runs separately if only another checkout may need them."""
     named, other = write(tiny[0], "done"), write(tiny[1], "done")
     (runs.attempt_folder(other.key) / "checkpoints").mkdir()
     assert list(find_garbage(runs, tmp_path / "ray", {named.key})) == []
@@ -158,7 +158,7 @@ def test_runs_that_no_table_needs_are_listed_separately(
 def test_runs_retired_after_they_finished_are_kept(
     runs: RunsFolder, tiny: Tiny, tmp_path: Path, hold: Callable[[str], Attempt]
 ) -> None:
-    """Check that without `--runs`, `harness gc` keeps finished runs that were retired: they may have taken days."""
+    """Check that without `--runs`, `harness clean` keeps finished runs that were retired: they may have taken days."""
     attempt = hold(run_key(tiny[0]))
     finished = replace(attempt.record, state="done", results={"pretrain.loss": 1.0})
     attempt.end(finished)

@@ -191,5 +191,5 @@ def test_dead_and_silent_servers(monkeypatch: pytest.MonkeyPatch) -> None:
         server.listen()
         silent = check_mlflow(uri)
     for found in (dead, silent):
-        assert (found.state, "harness sync" in found.remedy, "secret" in str(found)) == ("fail", True, False)
+        assert (found.state, "harness mlflow sync" in found.remedy, "secret" in str(found)) == ("fail", True, False)
     assert "timed out" in silent.found

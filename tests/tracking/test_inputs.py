@@ -84,11 +84,11 @@ def test_no_command_shows_the_evaluation_of_an_earlier_encoder(
     assert reported(own_checkout, f"sqlite:///{own_checkout}/home/mlflow.db", "-from-mlflow") == ("", "outdated")
     file = str(own_checkout / "all.json")
     with pytest.MonkeyPatch.context() as patch:  # planning all tables at all profiles would take many seconds
-        patch.setattr("harness.commands.planning.profile_names", lambda: ["laptop"])
-        patch.setattr("harness.commands.planning.table_ids", lambda: ["5b"])
-        assert main(["export-results", file]) == 0
+        patch.setattr("harness.study.plans.profile_names", lambda: ["laptop"])
+        patch.setattr("harness.study.plans.table_ids", lambda: ["5b"])
+        assert main(["export", "results", "--out", file]) == 0
     assert reported(own_checkout, file, "-from-all") == ("", "outdated")
-    assert main(["compare", file, file, "table5b"]) == 2
+    assert main(["report", "table5b", "--from", file, "--compare", file]) == 2
     assert "no results in common" in capsys.readouterr().err
 
     assert main(["explain", "table5b:byol"]) == 0
@@ -138,7 +138,7 @@ def test_an_outdated_encoder_is_not_published(
     """Check that no model card is written for weights that were trained on other images than the card would name."""
     record = finish(BYOL.subject, output="first")
     runs.write(replace(record, inputs=dict.fromkeys(record.inputs, "other images")))
-    assert main(["publish", "table5b:byol", "--out", str(tmp_path / "published")]) == 2
+    assert main(["export", "table5b:byol", "--publish", "--out", str(tmp_path / "published")]) == 2
     assert "table5b:byol is outdated" in capsys.readouterr().err
     assert not (tmp_path / "published").exists()
 
@@ -221,7 +221,7 @@ def test_a_run_that_names_itself_is_outdated(finish: Finish) -> None:
 
 
 def test_gc_keeps_an_outdated_attempt_unless_asked(runs: RunsFolder, finish: Finish, tmp_path: Path) -> None:
-    """Check that only `harness gc --runs` offers a finished attempt that a later attempt has replaced."""
+    """Check that only `harness clean --runs` offers a finished attempt that a later attempt has replaced."""
     record = finish(BYOL.subject, output="first")
     attempts = [runs.run_folder(record.key) / f"attempt-{number}" for number in (1, 2)]
     for attempt in attempts:

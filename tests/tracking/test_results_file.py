@@ -122,7 +122,7 @@ def _changed(content: bytes, old: str, new: str) -> bytes:
             r"results.json:\d+: not valid JSON: .*; export the results again",
         ),
         (lambda content: b"\xff" + content, "results.json: is damaged"),
-        (lambda _: b"[]", "results.json is not a results file; `harness export-results` writes one"),
+        (lambda _: b"[]", "results.json is not a results file; `harness export results` writes one"),
         (lambda _: b"{}", "is not a results file"),
         (
             lambda content: _changed(content, '"form": 1', '"form": 99'),

@@ -1,4 +1,4 @@
-"""Check how `harness retire` removes runs from the tables."""
+"""Check how `harness clean --retire` removes runs from the tables."""
 
 from __future__ import annotations
 

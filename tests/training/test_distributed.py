@@ -15,7 +15,7 @@ from harness.training.batch_plan import BatchPlanError
 from harness.training.distributed import Ranks
 from harness.training.step import train_step
 from tests.support.ranks import run_on_two_ranks
-from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
+from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
 from tests.support.runs.small_pretrainings import (
     BYOL,
     MECHANISMS,
@@ -37,7 +37,7 @@ CASES = {
     "simclr, one group": pretrain_spec(SIMCLR, update=8, statistics=8, epochs=4, precision="float64"),
     "simclr, two groups": pretrain_spec(SIMCLR, update=8, statistics=4, epochs=4, precision="float64"),
     **{name: mechanism_spec(name, epochs=4, precision="float64") for name in MECHANISMS},
-    **{name: own_method_spec(path, epochs=4, precision="float64") for name, path in EXAMPLE_METHODS.items()},
+    **{name: custom_method_spec(path, epochs=4, precision="float64") for name, path in EXAMPLE_METHODS.items()},
 }
 
 

@@ -20,7 +20,7 @@ from harness.training.invariants import CHECK_EVERY, FirstUpdatesCheck, Invarian
 from harness.training.pretraining import Pretraining
 from harness.training.state import TrainingState
 from harness.training.step import train_step
-from tests.support.runs.own_methods import EXAMPLE_METHODS, own_method_spec
+from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
 from tests.support.runs.small_pretrainings import (
     BYOL,
     SIMCLR,
@@ -171,12 +171,12 @@ def test_a_run_stops_if_it_reads_the_wrong_images(digits: Dataset) -> None:
     task.close()
 
 
-def test_the_loss_range_of_an_own_method() -> None:
-    """Check that the loss of an own method must lie in the range that its file declares, and not in BYOL's."""
+def test_the_loss_range_of_an_custom_method() -> None:
+    """Check that the loss of a custom method must lie in the range that its file declares, and not in BYOL's."""
     first = FirstUpdatesCheck(
         lambda _step: np.arange(8),
         Ranks.join(8, 8),
-        build_method(own_method_spec(EXAMPLE_METHODS["vicreg"]), 0, EXAMPLE_METHODS["vicreg"]),
+        build_method(custom_method_spec(EXAMPLE_METHODS["vicreg"]), 0, EXAMPLE_METHODS["vicreg"]),
     )
     for step, loss in enumerate((1e6, -1.0)):
         first.record(step, torch.arange(8), torch.tensor(loss))

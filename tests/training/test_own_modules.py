@@ -21,10 +21,10 @@ from harness.training.pretraining import Pretraining
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support.ranks import run_on_two_ranks
-from tests.support.runs.own_methods import (
+from tests.support.runs.custom_methods import (
     EXAMPLE_METHODS,
+    custom_method_spec,
     example_spec,
-    own_method_spec,
     with_tiny_vit,
     write_module_method,
 )
@@ -72,14 +72,14 @@ def train_split(name: str, statistics: int, is_vit: bool) -> dict[str, Tensor]:
 
 
 def train_in_float64(path: Path) -> dict[str, Tensor]:
-    return train(own_method_spec(path, precision="float64"), path)
+    return train(custom_method_spec(path, precision="float64"), path)
 
 
 def rank_main(_rank: int, local_centre: Path, own_norm: Path) -> dict[Any, Any]:
     """Train every example on one of two ranks, a method whose centre follows this rank alone, and one with a norm."""
     found: dict[Any, Any] = {split: train_split(*split) for split in SPLITS}
     with pytest.raises(invariants.InvariantError) as mistake:
-        train(own_method_spec(local_centre), local_centre)
+        train(custom_method_spec(local_centre), local_centre)
     return found | {"local centre": str(mistake.value), "own norm": train_in_float64(own_norm)}
 
 
@@ -117,7 +117,7 @@ def test_buffers_that_differ_between_processes_end_the_run(two: list[dict[Any, A
 def test_collect_holds_all_groups_in_order(tmp_path: Path) -> None:
     """Check that `after_update` gets a row for each image of an update that passes in two groups."""
     path = write_module_method(tmp_path, loss="z = z + views[0][:, 0, 0, :1] - z.detach()")
-    spec = own_method_spec(path, statistics=4)
+    spec = custom_method_spec(path, statistics=4)
     state = initial_state(spec, method_file=path)
     update(state, spec)
     pixels = noise_groups([spec.data.image_size] * 2, 1, 8, 0, CPU, torch.float32)[0][0][:, 0, 0, 0]
@@ -189,7 +189,7 @@ def test_a_network_in_evaluation_mode_gets_its_batch_unchanged(tmp_path: Path, m
     path = write_module_method(
         tmp_path, init="self.frozen = torch.nn.Tanh()", loss="self.frozen(z); self.frozen(z[:2])"
     )
-    spec = own_method_spec(path)
+    spec = custom_method_spec(path)
     state = initial_state(spec, method_file=path)
     state.method.frozen.eval()
     compilation.compile_networks(state)
@@ -200,7 +200,7 @@ def test_random_numbers_of_a_method_follow_from_the_update(tmp_path: Path, digit
     """Check that a method's draws need no saved generator, because a checkpoint does not hold that of a GPU."""
     path, losses = write_module_method(tmp_path, loss="z = z + torch.randn_like(z)"), []
     for seed in (1, 2):
-        task = Pretraining(own_method_spec(path), digits, Ranks.join(8, 8), method_file=path)
+        task = Pretraining(custom_method_spec(path), digits, Ranks.join(8, 8), method_file=path)
         torch.manual_seed(seed)
         task.update(0, next(task.feed(0)))
         losses.append(task.last_metrics()["loss"])
@@ -215,14 +215,14 @@ def test_a_buffer_in_a_container_of_torch_is_the_methods_own(tmp_path: Path) -> 
         "self.parts.register_buffer('queue', torch.zeros(4))"
     )
     path = write_module_method(tmp_path, init)
-    assert set(initial_state(own_method_spec(path), method_file=path).own_buffers()) == {"centre", "parts.queue"}
+    assert set(initial_state(custom_method_spec(path), method_file=path).own_buffers()) == {"centre", "parts.queue"}
 
 
 def test_a_module_may_move_its_teacher_itself(tmp_path: Path) -> None:
     """Check that a declared teacher need not be a MovingAverage, and that an undeclared one gets its remedy."""
     path = write_module_method(tmp_path, "import copy; self.teacher = copy.deepcopy(encoder).requires_grad_(False)")
     path.write_text(path.read_text().replace("@method()", "@method(target='ema')"))
-    train(own_method_spec(path), path)
+    train(custom_method_spec(path), path)
     write_module_method(tmp_path, "from harness.methods import MovingAverage; self.teacher = MovingAverage(encoder)")
     with pytest.raises(invariants.InvariantError, match='Mine has a MovingAverage; say so with target="ema"'):
-        train(own_method_spec(path), path)
+        train(custom_method_spec(path), path)

@@ -12,10 +12,9 @@ from pathlib import Path
 import yaml
 
 from harness.cli import VERB_GROUPS, add_verb_arguments
-from harness.commands.settings import read_settings
+from harness.commands.config import read_settings
+from harness.config.experiment import EVALUATION_PREFIX, Experiment
 from harness.config.experiment_files import PAPER_PROFILE
-from harness.config.sweep_file import SweepFile
-from harness.config.table_file import EVALUATION_PREFIX
 from harness.core.paths import project_root
 
 EXAMPLE_RECIPE = "byol_r50_300ep"
@@ -36,17 +35,33 @@ def describe_commands() -> Iterator[str]:
     """Yield the lines of a page with every verb of `harness` and its arguments."""
     yield "# Commands of harness\n"
     yield "In a checkout, the program is `.venv/bin/harness`. `harness VERB --help` prints the same about one verb.\n"
+    of_run: list[str] = []
     for title, group in VERB_GROUPS.items():
         yield f"## {title}\n"
         for name, verb in group.items():
             yield f"### harness {name}\n"
             yield f"{_escape(verb.summary[0].upper() + verb.summary[1:])}. For example:\n"
             yield f"```\nharness {name} {verb.example}\n```\n"
-            parser = argparse.ArgumentParser(add_help=False)
+            parser = argparse.ArgumentParser()
             add_verb_arguments(name, parser)
-            # argparse has no public list of a parser's arguments
-            for action in sorted(parser._actions, key=lambda action: bool(action.option_strings)):
-                yield _define(f"`{_format_argument(action)}`", str(action.help) % vars(action))
+            arguments = list(_describe_arguments(parser))
+            if name == "run":
+                of_run = arguments
+            elif of_run[0] in arguments:
+                yield "It takes the targets and modifiers of [`run`](#harness-run).\n"
+                arguments = [argument for argument in arguments if argument not in of_run]
+            yield from arguments
+
+
+def _describe_arguments(parser: argparse.ArgumentParser, prefix: str = "") -> Iterator[str]:
+    # argparse has no public list of a parser's arguments
+    for action in (action for group in parser._action_groups for action in group._group_actions):
+        if isinstance(action, argparse._SubParsersAction):
+            for choice in action._choices_actions:
+                yield _define(f"`{choice.dest}`", str(choice.help))
+                yield from _describe_arguments(action.choices[choice.dest], f"{choice.dest} ")
+        elif action.dest != "help":
+            yield _define(f"`{prefix}{_format_argument(action)}`", str(action.help) % vars(action))
 
 
 def _format_argument(action: argparse.Action) -> str:
@@ -61,11 +76,11 @@ def describe_settings() -> Iterator[str]:
     """Yield the lines of a page with the settings of a pretraining and of each kind of evaluation."""
     yield "# Settings\n"
     yield "These are the names that [sweeps](../sweeps.md) and the cells of a table can change. The values are those at"
-    yield "the paper's scale. `harness settings RECIPE` prints them for any recipe, beside those of your"
+    yield "the paper's scale. `harness config settings RECIPE` prints them for any recipe, beside those of your"
     yield "[profile](../profiles.md).\n"
     yield "## Pretraining\n"
     yield f"The values are those of the recipe `{EXAMPLE_RECIPE}`.\n"
-    settings = read_settings(EXAMPLE_RECIPE, SweepFile.evaluate, PAPER_PROFILE)
+    settings = read_settings(EXAMPLE_RECIPE, Experiment.evaluate, PAPER_PROFILE)
     pretraining = (name for name in settings if not name.startswith(EVALUATION_PREFIX))
     for section, names in groupby(pretraining, lambda name: name.rpartition(".")[0] or "other settings"):
         yield f"### {section}\n"
@@ -83,7 +98,7 @@ def _group_evaluations() -> dict[str, list[str]]:
     """Return the names of the files in experiments/evaluations/ by their kind, beginning with the default's kind."""
     paths = (project_root() / "experiments" / "evaluations").glob("*.yaml")
     names: dict[str, list[str]] = defaultdict(list)
-    for path in sorted(paths, key=lambda path: (path.stem != SweepFile.evaluate, path.stem)):
+    for path in sorted(paths, key=lambda path: (path.stem != Experiment.evaluate, path.stem)):
         names[yaml.safe_load(path.read_text(encoding="utf-8"))["kind"]].append(path.stem)
     return names
 

@@ -27,8 +27,8 @@ from harness.data.preparation.convert import ImageConverter, ProgressCallback
 from harness.data.preparation.journal import JournaledWriter
 from harness.data.preparation.staging import PrintLine, StagingFolders, explain_write_errors, lock_dataset
 from harness.data.raw_files.images import LONGEST_SIDE_PREFIX
+from harness.data.readers.custom import read_own_images
 from harness.data.readers.digits import read_digits
-from harness.data.readers.own import read_own_images
 from harness.data.storage.beton import ENCODINGS, Beton
 from harness.data.storage.dataset_names import check_own_name, command_to_prepare, dataset_facts, is_generated
 from harness.data.storage.manifest import FORMAT_VERSION, Manifest, compute_split_id, save_image_list, size_and_sha256
@@ -41,7 +41,7 @@ from harness.data.storage.prepared_dataset import (
 )
 from harness.data.storage.source import SPLITS, SourceDataset
 from harness.data.storage.splits import balanced_subset, read_image_list
-from harness.specs.datasets import DATASETS, DatasetFacts, register_own_datasets
+from harness.specs.datasets import DATASETS, DatasetFacts, register_custom_datasets
 
 # this text is hashed together with image names to draw balanced subsets; it is the same for every dataset
 SUBSET_SALT = "imagenet-balanced"
@@ -101,7 +101,7 @@ def prepare_dataset(
         return _convert_and_install(name, images, origin, staging, say, skip_broken, progress)
 
 
-def prepare_own_dataset(
+def prepare_custom_dataset(
     name: str,
     directory: Path,
     say: PrintLine,
@@ -120,11 +120,11 @@ def prepare_own_dataset(
     check_own_name(name)
     source, facts = read_own_images(images, lambda line: say(f"{name}: {line}"), no_labels)
     facts = replace(facts, store=f"{LONGEST_SIDE_PREFIX}{longest_side}") if longest_side else facts
-    register_own_datasets(directory)
+    register_custom_datasets(directory)
     if may_rename and (directory / name).exists() and DATASETS.get(name) != facts:
         name = f"{name}-{hashlib.sha256(f'{facts.split_id} {facts.store}'.encode()).hexdigest()[:6]}"
     with lock_dataset(name, directory, say) as staging:
-        register_own_datasets(directory)
+        register_custom_datasets(directory)
         if staging.final.exists() and DATASETS.get(name) != facts:
             problem = f"{staging.final} exists already, and was not prepared from the same images"
             raise DataError(problem, "choose another name, or delete this folder if you no longer need it")

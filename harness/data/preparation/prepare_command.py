@@ -12,15 +12,15 @@ from harness.core.parallel_map import usable_cores
 from harness.core.progress_bar import ProgressBar
 from harness.data.preparation.catalogue import READERS, original_name
 from harness.data.preparation.download import ARCHIVES, download_source
-from harness.data.preparation.prepare import OwnChoices, add_image_list, prepare_dataset, prepare_own_dataset
+from harness.data.preparation.prepare import OwnChoices, add_image_list, prepare_custom_dataset, prepare_dataset
 from harness.data.preparation.staging import PrintLine
 from harness.data.preparation.verify import verify_dataset
 from harness.data.readers import digits
-from harness.data.readers.own import count_possible_images
+from harness.data.readers.custom import count_possible_images
 from harness.data.storage.dataset_names import dataset_facts, full_dataset_name, is_generated
 from harness.data.storage.manifest import MANIFEST_FILE
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.specs.datasets import DATASETS, register_own_datasets
+from harness.specs.datasets import DATASETS, register_custom_datasets
 
 # The memory limit for preparing a dataset from its original files is the sum of three parts. BASE_MEMORY_BYTES is
 # enough to decode the largest allowed image. The memory limit grows by BYTES_PER_CORE for each CPU core, because all
@@ -52,7 +52,7 @@ class PrepareOptions:
 
 def run_prepare_command(dataset: str | None, options: PrepareOptions, directory: Path, say: PrintLine) -> int:
     """Execute `harness prepare`; return 1 if a check finds a problem, and 0 otherwise."""
-    register_own_datasets(directory)
+    register_custom_datasets(directory)
     if dataset is None:
         if options != PrepareOptions():
             raise ConfigError("name the dataset to prepare; `harness prepare` without arguments lists them")
@@ -84,12 +84,12 @@ def prepare_within_memory_limit(
     images = count_possible_images(options.own) if options.own else dataset_facts(name).images("train+valid+test")
     memory_bytes = BASE_MEMORY_BYTES + BYTES_PER_CORE * usable_cores() + BYTES_PER_IMAGE * images
     name = run_with_memory_limit(_prepare_with_progress, *arguments, limit_bytes=memory_bytes, files=files)
-    register_own_datasets(directory)
+    register_custom_datasets(directory)
     return name
 
 
 def _add_list_in_child(name: str, directory: Path, title: str, file: Path, say: PrintLine) -> None:
-    register_own_datasets(directory)  # a child process does not know the user's own datasets yet
+    register_custom_datasets(directory)  # a child process does not know the user's own datasets yet
     add_image_list(name, directory, title, file, say)
 
 
@@ -116,7 +116,9 @@ def _prepare_with_progress(
             prepare_dataset(name, directory, say, source=options.source, skip_broken=options.skip_broken, progress=bar)
             return name
         choices, skips = OwnChoices(options.longest_side, options.no_labels, may_rename), options.skip_broken
-        return prepare_own_dataset(name, directory, say, options.own, choices, skip_broken=skips, progress=bar).dataset
+        return prepare_custom_dataset(
+            name, directory, say, options.own, choices, skip_broken=skips, progress=bar
+        ).dataset
 
 
 def _verify_with_progress(name: str, directory: Path, say: PrintLine) -> int:

@@ -15,8 +15,8 @@ from matplotlib.transforms import ScaledTranslation
 
 from harness.reporting.figures.style import DPI, GREY, MARKERS, PAGE_WIDTH_IN, PALETTE, plain_text, render_images
 from harness.reporting.layouts.table_layout import PaperNumber
+from harness.reporting.marks import MARK_COLUMNS, mark_fields
 from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.marks import MARK_COLUMNS, mark_fields
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 

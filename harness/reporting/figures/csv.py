@@ -6,7 +6,7 @@ import csv
 import io
 
 from harness.reporting.figures.figure_data import FigureData
-from harness.reporting.tables.marks import MARK_COLUMNS, mark_fields
+from harness.reporting.marks import MARK_COLUMNS, mark_fields
 
 _ORIGIN_COLUMNS = ("figure", "panel", "series", "of", "form", "table", "cell", "metric")
 CSV_COLUMNS = (*_ORIGIN_COLUMNS, "x", "y", "low", "high", "status", "run_keys", *MARK_COLUMNS)

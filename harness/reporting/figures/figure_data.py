@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from harness.reporting.layouts.figure_layout import FigureLayout, PanelLayout, PointLayout, SeriesStyle
-from harness.reporting.tables.marks import MarkCounts
+from harness.reporting.marks import MarkCounts
 from harness.reporting.tables.table import Side
 
 

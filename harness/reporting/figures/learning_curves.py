@@ -8,10 +8,10 @@ from dataclasses import dataclass
 from statistics import fmean
 
 from harness.config.expanded_table import ExpandedTable
-from harness.reporting.tables.collect import SeedResult, collect_results
-from harness.reporting.tables.marks import MarkCounts, count_marks
+from harness.reporting.marks import MarkCounts, count_marks
+from harness.reporting.seed_results import SeedResult, collect_results
+from harness.specs.custom_method import TERM_PREFIX
 from harness.specs.datasets import DATASETS
-from harness.specs.own_method import TERM_PREFIX
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.inputs import OUTDATED
 from harness.tracking.metric_log import MetricPoint

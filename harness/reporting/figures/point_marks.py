@@ -9,8 +9,8 @@ from matplotlib.axes import Axes
 from matplotlib.figure import Figure
 
 from harness.reporting.figures.style import GREY
+from harness.reporting.marks import explain_marks, format_marks
 from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.marks import explain_marks, format_marks
 
 FONT_PT, LETTERS_PER_INCH = 6, 19
 

@@ -31,15 +31,14 @@ from harness.reporting.figures.style import (
     render_images,
 )
 from harness.reporting.figures.sweep_parts import collect_baselines, draw_baselines, draw_legend, set_up_setting_axis
-from harness.reporting.layouts.sweep_layout import STOPPED_COLUMN, TRIAL_COLUMN, SweepLayout
-from harness.reporting.layouts.table_layout import Row
+from harness.reporting.layouts.table_layout import STOPPED_COLUMN, TRIAL_COLUMN, Row, TableLayout
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.table import Table
 
 STOPPED_GREY = "0.8"  # the grey of trainings that were stopped
 
 
-def render_search_figure(table: Table, layout: SweepLayout, formats: Sequence[str]) -> dict[str, bytes]:
+def render_search_figure(table: Table, layout: TableLayout, formats: Sequence[str]) -> dict[str, bytes]:
     """Return the figure of a search in each format, by the endings of the file names; nothing without any result."""
     by_cell = {cell: number for (cell, metric), number in table.numbers.items() if metric == layout.held_out_metric}
     trials = [row for row in layout.rows if row["cell"] not in layout.baseline_cells]
@@ -54,7 +53,7 @@ def render_search_figure(table: Table, layout: SweepLayout, formats: Sequence[st
     )
 
 
-def _merge_recipes(rows: list[Row], layout: SweepLayout, by_cell: Mapping[str, CellNumber]) -> tuple[Row, CellNumber]:
+def _merge_recipes(rows: list[Row], layout: TableLayout, by_cell: Mapping[str, CellNumber]) -> tuple[Row, CellNumber]:
     """Return the values of a trial, and the mean score of its recipes with the marks of them all."""
     numbers = [by_cell[str(row["cell"])] for row in rows]
     scores = [number.ours for number in numbers if number.ours is not None]
@@ -67,7 +66,7 @@ def _merge_recipes(rows: list[Row], layout: SweepLayout, by_cell: Mapping[str, C
 
 
 def _draw_search(
-    layout: SweepLayout, numbered_rows: list[tuple[Row, CellNumber]], baselines: Mapping[str, CellNumber]
+    layout: TableLayout, numbered_rows: list[tuple[Row, CellNumber]], baselines: Mapping[str, CellNumber]
 ) -> Figure:
     has_rungs = any(column in row for row, _ in numbered_rows for column in layout.rung_columns)
     has_one_panel = len(layout.axes) == 1 and not has_rungs
@@ -107,7 +106,7 @@ def _draw_scores(axes: Axes, places: list[float], numbers: list[CellNumber]) -> 
     axes.set_title("Trained to the end and evaluated", loc="left")
 
 
-def _draw_rungs(axes: Axes, layout: SweepLayout, places: list[float], rows: list[Row]) -> list[Line2D]:
+def _draw_rungs(axes: Axes, layout: TableLayout, places: list[float], rows: list[Row]) -> list[Line2D]:
     """Draw the accuracies at each rung against the value of the only setting; return the entries of the legend."""
     entries = []
     for rung, column in enumerate(layout.rung_columns):
@@ -136,7 +135,7 @@ def _draw_best_so_far(axes: Axes, scored_rows: list[tuple[Row, float | None]]) -
     axes.grid(True)
 
 
-def _draw_parallel_coordinates(axes: Axes, layout: SweepLayout, scored_rows: list[tuple[Row, float | None]]) -> None:
+def _draw_parallel_coordinates(axes: Axes, layout: TableLayout, scored_rows: list[tuple[Row, float | None]]) -> None:
     """Draw a line for each combination, which crosses an axis for each setting at the setting's value.
 
     The darker a line, the better the score. Trainings without a score, which were stopped, are grey.

@@ -27,8 +27,7 @@ from harness.reporting.figures.style import (
     render_images,
 )
 from harness.reporting.figures.sweep_parts import collect_baselines, draw_baselines, draw_legend, set_up_setting_axis
-from harness.reporting.layouts.sweep_layout import SweepLayout
-from harness.reporting.layouts.table_layout import LabelValue
+from harness.reporting.layouts.table_layout import LabelValue, TableLayout
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.number_text import format_marked_mean, format_our_number
 from harness.reporting.tables.table import Table
@@ -43,7 +42,8 @@ def render_sweep_figure(table: Table, formats: Sequence[str] = SCREEN_FORMATS) -
     Return an empty dictionary if there are no results yet, or nothing with which the only result could be compared.
     """
     layout = table.layout
-    assert isinstance(layout, SweepLayout), "only sweeps have this figure"
+    if layout.has_paper or layout.cell_metrics:  # the paper has its own figures; other metrics share no axis
+        return {}
     if layout.search is not None:
         return render_search_figure(table, layout, formats)
     rows = [row for row in layout.rows if row["cell"] not in layout.baseline_cells]
@@ -68,14 +68,14 @@ def _make_figure(width: float, height: float, numbers: list[CellNumber]) -> Figu
     return figure
 
 
-def _draw_methods(layout: SweepLayout, numbers: list[CellNumber]) -> Figure:
+def _draw_methods(layout: TableLayout, numbers: list[CellNumber]) -> Figure:
     figure = _make_figure(COLUMN_WIDTH_IN, RANKING_AXIS_IN + RANKING_ROW_IN * len(numbers), numbers)
     _draw_ranking(figure.subplots(), layout, numbers)
     return figure
 
 
 def _draw(
-    layout: SweepLayout,
+    layout: TableLayout,
     values: dict[str, list[LabelValue]],
     numbers: list[CellNumber],
     baselines: dict[str, CellNumber],
@@ -112,7 +112,7 @@ def _draw(
     return figure
 
 
-def _draw_ranking(axes: Axes, layout: SweepLayout, numbers: list[CellNumber]) -> None:
+def _draw_ranking(axes: Axes, layout: TableLayout, numbers: list[CellNumber]) -> None:
     """Draw a named point for each result, from top to bottom, with the range of its seeds and its value at the right.
 
     No line joins the points, because there is nothing between two methods.
@@ -155,7 +155,7 @@ def _draw_line(axes: Axes, along: list[LabelValue], numbers: list[CellNumber], s
 
 
 def _draw_heat_map(
-    axes: Axes, layout: SweepLayout, values: dict[str, list[LabelValue]], numbers: list[CellNumber]
+    axes: Axes, layout: TableLayout, values: dict[str, list[LabelValue]], numbers: list[CellNumber]
 ) -> None:
     """Draw a coloured square with its result for each pair of values; pairs without a result stay white."""
     (first, down), (second, along) = values.items()

@@ -12,7 +12,7 @@ from matplotlib.ticker import LogLocator, NullLocator
 
 from harness.config.cells import UNTRAINED_CELL
 from harness.reporting.figures.style import GREY, LOG_AXIS_RATIO, PALETTE, plain_text
-from harness.reporting.layouts.sweep_layout import SweepLayout
+from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.table import Table
@@ -22,13 +22,13 @@ MAX_VALUE_TICKS = 5  # up to this many values of a setting get a tick each
 _BASELINE_DASHES: tuple[Any, ...] = ("--", "-.", (0, (6, 2, 1, 2, 1, 2)), (0, (8, 3)))
 
 
-def collect_baselines(table: Table, layout: SweepLayout) -> dict[str, CellNumber]:
+def collect_baselines(table: Table, layout: TableLayout) -> dict[str, CellNumber]:
     """Return the results of the cells with which the varied ones are compared, if they have any."""
     numbers = {cell: table.numbers.get((cell, layout.metrics[0])) for cell in layout.baseline_cells}
     return {cell: number for cell, number in numbers.items() if number is not None and number.ours is not None}
 
 
-def draw_baselines(axes: Axes, layout: SweepLayout, baselines: Mapping[str, CellNumber]) -> list[Line2D]:
+def draw_baselines(axes: Axes, layout: TableLayout, baselines: Mapping[str, CellNumber]) -> list[Line2D]:
     """Draw a horizontal line for each baseline, and return the lines, which are labelled with name and result."""
     names, lines = layout.cell_names(), []
     for place, (cell, number) in enumerate(baselines.items()):

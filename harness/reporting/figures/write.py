@@ -5,20 +5,16 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from harness.config.yaml_document import YamlDocument
 from harness.core.atomic_write import write_atomically
-from harness.core.from_dict import unknown_name_message
 from harness.reporting.figures.build import build_figure
 from harness.reporting.figures.csv import render_figure_csv
 from harness.reporting.figures.figure_data import FigureData
 from harness.reporting.figures.learning_curves import CurveReader
 from harness.reporting.layouts.figure_layout import FigureLayout
-from harness.reporting.layouts.figure_yaml import read_figure_layout
-from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.tables.table import Table
 
 
-def write_figure(figure: str, tables: Mapping[str, Table], curves: CurveReader, folder: Path) -> list[Path]:
+def write_figure(layout: FigureLayout, tables: Mapping[str, Table], curves: CurveReader, folder: Path) -> list[Path]:
     """Write the files figure<ID>.svg, .png and .csv atomically to `folder`, and return their paths.
 
     `tables` must contain all tables to which the figure refers. If one of the files cannot be created, no file is
@@ -26,33 +22,20 @@ def write_figure(figure: str, tables: Mapping[str, Table], curves: CurveReader, 
     """
     from harness.reporting.figures.paper_figure import render_paper_figure  # noqa: PLC0415  # matplotlib is slow to import
 
-    figure_data = read_figure_data(figure, tables, curves)
+    figure_data = read_figure_data(layout, tables, curves)
     if figure_data is None:
         for suffix in ("svg", "png", "csv"):
-            (folder / f"figure{figure}.{suffix}").unlink(missing_ok=True)
+            (folder / f"figure{layout.figure}.{suffix}").unlink(missing_ok=True)
         return []
     contents = {**render_paper_figure(figure_data), "csv": render_figure_csv(figure_data).encode()}
-    written = {folder / f"figure{figure}.{suffix}": content for suffix, content in contents.items()}
+    written = {folder / f"figure{layout.figure}.{suffix}": content for suffix, content in contents.items()}
     for path, content in written.items():
         write_atomically(path, content)
     return list(written)
 
 
-def read_figure_data(figure: str, tables: Mapping[str, Table], curves: CurveReader) -> FigureData | None:
+def read_figure_data(layout: FigureLayout, tables: Mapping[str, Table], curves: CurveReader) -> FigureData | None:
     """Return everything that a figure shows; None if we have no numbers for it."""
-    layout, document = read_figure_layout(figure)
-    _check_references(layout, document, tables)
     figure_data = build_figure(layout, tables, curves)
     traces = (trace for panel in figure_data.panels for trace in panel.traces)
     return figure_data if any(trace.side == "ours" and trace.has_values for trace in traces) else None
-
-
-def _check_references(figure: FigureLayout, document: YamlDocument, tables: Mapping[str, Table]) -> None:
-    for reference in figure.cell_references():
-        if reference.table not in tables:
-            raise document.error(reference.key, unknown_name_message(reference.table, tables, "table"))
-        cells = [cell for row in tables[reference.table].layout.rows for cell in cells_by_group(row).values()]
-        if reference.cell not in cells:
-            raise document.error(
-                reference.key, unknown_name_message(reference.cell, cells, f"cell of table {reference.table}")
-            )

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from dataclasses import dataclass, field
+from collections.abc import Iterator, Mapping
+from dataclasses import asdict, dataclass, field
 from typing import Literal
 
-from harness.config.own_rows import OWN_INFIX
+from harness.config.experiment_files import map_values
+from harness.core.from_dict import from_dict
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -137,7 +138,7 @@ class FigureLayout:
         epochs: the number of epochs of the paper's pretraining, for panels with learning curves.
         legend: the labels in the order in which the legend shows them; if empty, in the order in which the figure uses
             them.
-        own_series: the label of the series that is repeated for each own row, if the figure shows a single table.
+        custom_series: the label of the series that is repeated for each custom row, if the figure shows a single table.
 
     """
 
@@ -149,16 +150,20 @@ class FigureLayout:
     epochs: int = 300
     legend: tuple[str, ...] = ()
     notes: tuple[str, ...] = field(default_factory=tuple)
-    own_series: str = ""
+    custom_series: str = ""
 
     @property
     def title(self) -> str:
-        """Return what the paper calls the figure; the caption names the own series."""
-        return f"Figure {self.figure.partition(OWN_INFIX)[0]}"
+        """Return what the paper calls the figure; the caption names the custom series."""
+        return f"Figure {self.figure.partition('-')[0]}"
 
     def table_ids(self) -> tuple[str, ...]:
         """Return the ids of the tables to which the figure refers."""
         return tuple(dict.fromkeys(reference.table for reference in self.cell_references()))
+
+    def with_tables(self, ids: Mapping[str, str]) -> FigureLayout:
+        """Return the figure that takes its numbers from other tables; `ids` has the new id for each old one."""
+        return from_dict(FigureLayout, map_values(asdict(self), ["table"], lambda _, table: ids[table]))
 
     def series_styles(self) -> dict[str, SeriesStyle]:
         """Return the colour and marker for each label in the legend, which are the same in all panels.

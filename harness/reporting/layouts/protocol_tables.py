@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import fields
+from collections.abc import Mapping
+from dataclasses import dataclass, field, fields
 
 from harness.config.expand import expand_table
 from harness.config.experiment_files import PAPER_PROFILE
-from harness.reporting.layouts.prepared_datasets import PreparedDatasets
 from harness.specs.views import ViewSpec
 
 ProtocolNumbers = dict[tuple[str, str], float]  # our numbers, by cell and metric
@@ -32,6 +32,22 @@ COUNTED_DATASETS = (
     "places365",
     "flowers",
 )
+
+
+@dataclass(frozen=True)
+class PreparedDatasets:
+    """The information about the datasets on this machine that a report needs.
+
+    Attributes:
+        counts: our numbers for Table 10, by cell and metric.
+        stand_ins: whether the numbers in `counts` are those of generated stand-ins instead of the real datasets.
+        commands: the commands that prepare missing datasets, by table and by the cell whose runs need them.
+
+    """
+
+    counts: Mapping[tuple[str, str], float] = field(default_factory=dict)
+    stand_ins: bool = False
+    commands: Mapping[tuple[str, str], tuple[str, ...]] = field(default_factory=dict)
 
 
 def protocol_cells(table: str) -> tuple[str, ...]:

@@ -1,17 +1,20 @@
-"""Define the layout of a table, as given in tables/table<ID>.yaml: caption, rows, columns and the paper's numbers."""
+"""The layout of a table, from tables/table<ID>.yaml or derived: caption, rows, columns and the paper's numbers."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection
 from dataclasses import dataclass, field
-from typing import ClassVar, Self
 
-from harness.config.sweep_labels import describe_values
-from harness.specs.metrics import METRICS
+from harness.config.custom_rows import CUSTOM_PREFIX
+from harness.config.labels import describe_values
+from harness.config.search import SearchConfig
+from harness.specs.metrics import METRICS, is_test_metric
 
 LabelValue = bool | int | float | str | None
 Row = dict[str, LabelValue | dict[str, str]]
 NO_GROUP = ""  # used in place of the name of a group in tables that have no groups
+# the columns that only the table of a search has; the mean is that of the scores of a trial's recipes
+TRIAL_COLUMN, STOPPED_COLUMN, MEAN_COLUMN = "trial", "stopped", "mean"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,7 +55,7 @@ class BoldRule:
 
 
 @dataclass(frozen=True, kw_only=True)
-class OwnRowLabels:
+class CustomRowLabels:
     """The labels of a row that repeats one of BYOL's with a user's encoder or method.
 
     Attributes:
@@ -95,6 +98,18 @@ class TableLayout:
         quoted: the cells whose numbers the paper quotes from other work.
         citations: for a label or the title of a group, the keys of the works in tables/references.bib that the paper
             cites for it.
+        name, title: what commands and files, and what readers call the table. No file sets these and the following.
+        paper_table: the id of the paper's table whose form this one has, if any.
+        custom_rows: the label of the custom method or encoder in each cell that repeats one of BYOL's.
+        row_names, metric_titles: names for cells and headings for metrics that take the place of the usual ones.
+        cell_metrics: the metrics of those cells that do not have all of the table.
+        axes: the settings that vary independently of each other. Settings that vary together count as one.
+        baseline_cells: the cells with which the varied ones are compared, and the encoders before their training.
+        held_out_metric: the metric by which rows are sorted, the best first; empty if they keep their order.
+        hidden_cells: the cells whose test results are not shown.
+        best_cell: the cell with the best validation score; empty until every cell has its score, and in a search.
+        search, best_table, rung_columns: how a search has chosen the cells, the table that tests the best of them,
+            and the columns with the accuracies by which its trainings were compared.
 
     """
 
@@ -111,48 +126,52 @@ class TableLayout:
     merged: tuple[str, ...] = ()
     settings: dict[str, str] = field(default_factory=dict)
     bold: BoldRule = BoldRule()
-    own_row: OwnRowLabels = OwnRowLabels()
+    custom_row: CustomRowLabels = CustomRowLabels()
     quoted: tuple[str, ...] = ()
     citations: dict[str, tuple[str, ...]] = field(default_factory=dict)
-    # whether this is a table of the papers, and not the table of a sweep
-    has_paper: ClassVar[bool] = True
+    name: str = ""
+    title: str = ""
+    paper_table: str = ""
+    custom_rows: dict[str, str] = field(default_factory=dict)
+    row_names: dict[str, str] = field(default_factory=dict)
+    metric_titles: dict[str, str] = field(default_factory=dict)
+    cell_metrics: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    axes: tuple[str, ...] = ()
+    baseline_cells: tuple[str, ...] = ()
+    held_out_metric: str = ""
+    hidden_cells: tuple[str, ...] = ()
+    best_cell: str = ""
+    search: SearchConfig | None = None
+    best_table: str = ""
+    rung_columns: tuple[str, ...] = ()
+
+    @property
+    def has_paper(self) -> bool:
+        return bool(self.paper_table)
 
     @property
     def shows_paper(self) -> bool:
         """Return whether our numbers stand beside the paper's, as they also do for released encoders."""
         return self.has_paper or bool(self.paper)
 
-    @property
-    def name(self) -> str:
-        """Return the name of the table's files without their endings, which commands also use as the table's name."""
-        return f"table{self.table}"
-
-    @property
-    def title(self) -> str:
-        return f"Table {self.table}"
-
-    def is_version_of(self, tables: Collection[str]) -> bool:
-        """Return whether this is one of these tables, with or without own rows."""
-        return self.table in tables
-
     def compares_group(self, group: str) -> bool:
         """Return whether the columns of a group are the paper's, and so have a place for its numbers."""
-        return self.has_paper
-
-    def with_sorted_rows(self, scores: Callable[[str], Mapping[str, float | None]]) -> Self:
-        """Return the layout with the rows in their final order, which may depend on the results.
-
-        `scores(metric)` returns the mean of our results for each cell; None if a seed has no result yet.
-        """
-        return self
+        return self.has_paper and not group.startswith(CUSTOM_PREFIX)
 
     def shows_result(self, cell: str, metric: str) -> bool:
         """Return whether the table shows our result for a cell and one of its metrics."""
-        return True
+        return metric in self.cell_metrics.get(cell, [metric]) and not (
+            cell in self.hidden_cells and is_test_metric(metric)
+        )
 
     def expects_result(self, cell: str) -> bool:
         """Return whether a cell without a result will get one, so that the notes name it as missing."""
-        return True
+        return not (
+            self.search and any(row["cell"] == cell and row.get(STOPPED_COLUMN) is not None for row in self.rows)
+        )
+
+    def metric_title(self, metric: str) -> str:
+        return self.metric_titles.get(metric) or METRICS[metric].title
 
     def group_metrics(self, group: str) -> tuple[str, ...]:
         own = self.groups[group].metrics if group in self.groups else ()
@@ -165,17 +184,17 @@ class TableLayout:
         paper.
         """
         if not self.groups:
-            return [NumberColumn(NO_GROUP, metric, (METRICS[metric].title,)) for metric in self.metrics]
+            return [NumberColumn(NO_GROUP, metric, (self.metric_title(metric),)) for metric in self.metrics]
         titles = {name: group.title for name, group in self.groups.items()}
         if not any(group.metrics for group in self.groups.values()):
             return [
-                NumberColumn(name, metric, (METRICS[metric].title, title))
+                NumberColumn(name, metric, (self.metric_title(metric), title))
                 for metric in self.metrics
                 for name, title in titles.items()
             ]
         plain = self.metrics_in_footer
         return [
-            NumberColumn(name, metric, (title,) if plain else (title, METRICS[metric].title))
+            NumberColumn(name, metric, (title,) if plain else (title, self.metric_title(metric)))
             for name, title in titles.items()
             for metric in self.group_metrics(name)
         ]
@@ -206,8 +225,9 @@ class TableLayout:
         return short_names
 
     def name_encoders(self, cells: Collection[str]) -> list[str]:
-        """Return readable names for the encoders of the given cells."""
-        return self.short_names(cells)
+        """Return readable names for the encoders of the given cells; a custom one is named once for all its rows."""
+        custom = dict.fromkeys(self.custom_rows[cell] for cell in cells if cell in self.custom_rows)
+        return [*self.short_names([cell for cell in cells if cell not in self.custom_rows]), *custom]
 
     def row_name(self, row: Row) -> str:
         """Return a readable name for a row, such as `BYOL` or `no predictor, target network, β 1`.
@@ -215,6 +235,8 @@ class TableLayout:
         The name is the row's first label if no other row has this label, and otherwise all labels of the row. If a row
         has no labels, its name is the name of its cell.
         """
+        if name := self.row_names.get(str(row.get("cell"))):
+            return name
         first = next(iter(self.columns), "")
         label = row.get(first)
         if isinstance(label, str) and [other_row.get(first) for other_row in self.rows].count(label) == 1:

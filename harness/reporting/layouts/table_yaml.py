@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator
 from dataclasses import fields, is_dataclass, replace
 from typing import Any, get_type_hints
 
-from harness.config.table_file import table_sort_key
+from harness.config.experiment import table_sort_key
 from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
 from harness.core.from_dict import unknown_name_message
 from harness.core.paths import project_root
@@ -34,6 +34,9 @@ def read_table_layout(table: str, cells: tuple[str, ...]) -> TableLayout:
         raise document.error("table", f"is '{layout.table}' in the file of table {table}")
     layout = replace(
         layout,
+        name=f"table{table}",
+        title=f"Table {table}",
+        paper_table=table,
         rows=tuple(_expand_rows(layout, document)),
         quoted=tuple(cell for pattern in layout.quoted for cell in _expand_group_pattern(layout, pattern).values()),
     )

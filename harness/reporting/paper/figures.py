@@ -12,6 +12,7 @@ from harness.reporting.figures.paper_figure import draw_paper_figure
 from harness.reporting.figures.style import COLUMN_WIDTH_IN, PAGE_WIDTH_IN, render_images
 from harness.reporting.figures.sweep_figure import render_sweep_figure
 from harness.reporting.figures.write import read_figure_data
+from harness.reporting.layouts.figure_layout import FigureLayout
 from harness.reporting.tables.table import Table
 
 # Figures are drawn smaller than they are printed, so that their text of 7 pt is printed at 8 pt.
@@ -41,7 +42,7 @@ class PrintedFigure:
 
 
 def print_paper_figures(
-    figures: Iterable[str], tables: Mapping[str, Table], curves: CurveReader, two_columns: bool
+    figures: Iterable[FigureLayout], tables: Mapping[str, Table], curves: CurveReader, two_columns: bool
 ) -> Iterator[PrintedFigure]:
     """Yield those of the papers' figures for which we have results."""
     narrow_in = COLUMN_WIDTH_IN if two_columns else SINGLE_PANEL_WIDTH_IN
@@ -51,10 +52,10 @@ def print_paper_figures(
         data = read_figure_data(figure, tables, curves)
         if data is None:
             continue
-        wide, name = data.layout.columns > 1, f"figure{figure}"
+        wide, name = data.layout.columns > 1, f"figure{figure.figure}"
         draw = partial(draw_paper_figure, data, bare_width_in=(PAGE_WIDTH_IN if wide else narrow_in) / MAGNIFICATION)
         yield PrintedFigure(
-            figure=figure,
+            figure=figure.figure,
             name=name,
             pdf=render_images(draw, name, ("pdf",))["pdf"],
             caption=f"{data.layout.caption}. {data.subtitle}",
@@ -67,7 +68,7 @@ def print_paper_figures(
 def print_sweep_figures(tables: Iterable[Table]) -> Iterator[PrintedFigure]:
     """Yield the figures of those tables that are sweeps with results."""
     for table in tables:
-        if not table.layout.has_paper and (files := render_sweep_figure(table, ("pdf",))):
+        if files := render_sweep_figure(table, ("pdf",)):
             name = table.layout.name
             yield PrintedFigure(figure=name, name=f"sweep-{name}", pdf=files["pdf"], caption=table.caption)
 

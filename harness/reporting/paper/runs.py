@@ -88,7 +88,7 @@ def summarize_runs(expansions: Sequence[ExpandedTable], results: Results) -> Run
 
 
 def choose_baseline(expansions: Sequence[ExpandedTable], finished: Collection[str]) -> CellReplicate | None:
-    """Return the finished pretraining whose settings the report lists: BYOL of Table 5b, an own method, or the first.
+    """Return the finished pretraining whose settings the report lists: BYOL of Table 5b, a custom method, or the first.
 
     Sweeps are left out, because their settings have no counterpart at the paper's scale.
     """
@@ -96,11 +96,11 @@ def choose_baseline(expansions: Sequence[ExpandedTable], finished: Collection[st
         replicate
         for expansion in expansions
         for replicate in expansion.replicates
-        if not expansion.is_sweep and replicate.pretraining and replicate.subject_key in finished
+        if expansion.experiment.has_protocol and replicate.pretraining and replicate.subject_key in finished
     ]
-    own_cells = {cell for expansion in expansions for cell in expansion.own_cells}
+    custom_cells = {cell for expansion in expansions for cell in expansion.custom_cells}
     return min(
-        trained, key=lambda one: ((one.table, one.cell) != BASELINE_CELL, one.cell not in own_cells), default=None
+        trained, key=lambda one: ((one.table, one.cell) != BASELINE_CELL, one.cell not in custom_cells), default=None
     )
 
 

@@ -3,15 +3,14 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import mean
-from typing import Literal
+from typing import Any, Literal
 
 from harness.reporting.layouts.table_layout import PaperNumber
-from harness.reporting.tables.collect import SeedResult
+from harness.reporting.marks import MARK_COLUMNS, MarkCounts
 from harness.reporting.tables.equivalence import Verdict
-from harness.reporting.tables.marks import MarkCounts, count_marks
 
 NumberStatus = Literal["complete", "partial", "pending", "outdated", "failed", "diverged", "quoted"]
 
@@ -55,26 +54,22 @@ class CellNumber:
         return None if self.ours is None or self.paper is None else self.ours - self.paper.mean
 
 
-def aggregate_seeds(cell: str, metric: str, results: list[SeedResult], paper: PaperNumber | None) -> CellNumber:
-    values: dict[int, float] = {}
-    states: list[str] = []
-    for result in results:
-        value = result.value(metric)
-        if value is not None and math.isfinite(value):
-            values[result.seed] = value
-        states.append("not finite" if result.state == "done" and result.seed not in values else result.state)
+def aggregate_seeds(rows: Sequence[Any], paper: PaperNumber | None) -> CellNumber:
+    """Combine the rows that the frame of results has for one cell and metric, as `itertuples` yields them."""
+    values = {row.seed: row.value for row in rows if math.isfinite(row.value)}
+    marks = {name: sum(getattr(row, name) for row in rows) for name in MARK_COLUMNS}
     return CellNumber(
-        cell=cell,
-        metric=metric,
+        cell=rows[0].cell,
+        metric=rows[0].metric,
         ours=mean(values.values()) if values else None,
         half_range=(max(values.values()) - min(values.values())) / 2 if len(values) > 1 else None,
         seeds=len(values),
-        seeds_required=len(results),
+        seeds_required=len(rows),
         paper=paper,
-        status=_status(states),
-        run_keys=tuple(result.evaluation_key for result in results),
+        status=_status(["not finite" if row.state == "done" and row.seed not in values else row.state for row in rows]),
+        run_keys=tuple(row.evaluation_key for row in rows),
         values=values,
-        marks=count_marks(results, [metric]),
+        marks={name: seeds for name, seeds in marks.items() if seeds},
     )
 
 

@@ -2,18 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
-from functools import partial, reduce
+from functools import reduce
 from typing import Any
 
 from harness.config.cells import UNTRAINED_CELL
-from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_size_differences
-from harness.reporting.layouts.prepared_datasets import PreparedDatasets
-from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE, protocol_numbers
+from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_conversions, describe_size_differences
+from harness.reporting.frame import tabulate_results
+from harness.reporting.layouts.experiment_layout import rank_rows
+from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE, PreparedDatasets, protocol_numbers
 from harness.reporting.layouts.table_layout import PaperNumber, TableLayout, cells_by_group
+from harness.reporting.seed_results import PRETRAIN_METRIC_PREFIX, SeedResult
 from harness.reporting.tables.aggregate import CellNumber, NumberStatus, aggregate_seeds
-from harness.reporting.tables.collect import PRETRAIN_METRIC_PREFIX, SeedResult
 from harness.reporting.tables.equivalence import Verdict, judge_equivalence
 from harness.reporting.tables.replacements import (
     describe_evaluation_scale,
@@ -47,11 +49,16 @@ def build_table(
     replicates = expansion.replicates if expansion else ()
     profile = expansion.profile if expansion else profile
     protocol_values = protocol_numbers(layout.table, profile, prepared)
-    layout = layout.with_sorted_rows(partial(_complete_means, collected))
+    seeds = defaultdict[tuple[object, object], list[Any]](list)
     if expansion:
-        layout = replace(layout, notes=(*describe_size_differences(expansion), *layout.notes))
-    if expansion and expansion.note:
-        layout = replace(layout, notes=(expansion.note, *layout.notes))
+        shown = {
+            cell: layout.group_metrics(group) for row in layout.rows for group, cell in cells_by_group(row).items()
+        }
+        frame = tabulate_results(expansion, collected, {UNTRAINED_CELL: layout.metrics, **shown})
+        for seed in frame.itertuples():
+            seeds[seed.cell, seed.metric].append(seed)
+        notes = (expansion.note, *describe_size_differences(expansion), *layout.notes, *describe_conversions(expansion))
+        layout = replace(rank_rows(layout, expansion, frame), notes=tuple(filter(None, notes)))
     conditions: dict[str, tuple[object, ...]] = {}
     for replicate in replicates:
         conditions[replicate.cell] = (*conditions.get(replicate.cell, ()), replicate.condition)
@@ -60,7 +67,7 @@ def build_table(
         paper = layout.paper.get(cell, {}).get(metric)
         if cell in collected:
             cell_replicates = [replicate for replicate in replicates if replicate.cell == cell]
-            number = _number_from_runs(cell, metric, collected[cell], cell_replicates, paper)
+            number = _number_from_runs(cell, metric, seeds[cell, metric], cell_replicates, paper)
             numbers[cell, metric] = replace(number, condition=conditions[cell])
         elif (cell, metric) in protocol_values:
             protocol_number = _number_without_runs(cell, metric, paper, "complete", protocol_values[cell, metric])
@@ -87,7 +94,7 @@ def build_table(
         ),
         used_values=_used_values(layout, replicates),
         scale_note=describe_scale(replicates) or (describe_evaluation_scale(replicates) if layout.has_paper else ""),
-        replaced=notable_replacements_by_method(replicates, expansion.own_cells if expansion else {}),
+        replaced=notable_replacements_by_method(replicates, expansion.custom_cells if expansion else {}),
         same_run_cells=group_equal_cells(
             {cell: tuple(result.evaluation_key for result in seed_results) for cell, seed_results in collected.items()}
         ),
@@ -100,12 +107,6 @@ def build_table(
             for spec in (replicate.subject, *replicate.candidates, replicate.evaluation)
         ),
     )
-
-
-def _complete_means(collected: Mapping[str, list[SeedResult]], metric: str) -> dict[str, float | None]:
-    """Return the mean of all seeds for each cell, or None if a seed has no result."""
-    numbers = (aggregate_seeds(cell, metric, results, None) for cell, results in collected.items())
-    return {number.cell: number.ours if number.seeds == number.seeds_required else None for number in numbers}
 
 
 def _fewer_seeds(expansion: ExpandedTable | None) -> tuple[int, int] | None:
@@ -127,7 +128,7 @@ def _printed_numbers(layout: TableLayout, collected: Mapping[str, list[SeedResul
 
 
 def _number_from_runs(
-    cell: str, metric: str, results: list[SeedResult], replicates: list[CellReplicate], paper: PaperNumber | None
+    cell: str, metric: str, seeds: Sequence[Any], replicates: list[CellReplicate], paper: PaperNumber | None
 ) -> CellNumber:
     """Combine the results of all seeds for one cell and metric, and compare the result with the paper's number.
 
@@ -136,7 +137,7 @@ def _number_from_runs(
     if metric.startswith(PRETRAIN_METRIC_PREFIX) and not any(replicate.pretraining for replicate in replicates):
         return _number_without_runs(cell, metric, paper, "quoted", None)
     number = replace(
-        aggregate_seeds(cell, metric, results, paper),
+        aggregate_seeds(seeds, paper),
         at_paper_scale=all(replicate.at_paper_scale for replicate in replicates),
         stand_in=any(replicate.evaluation.data.stand_in for replicate in replicates),
     )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import csv
 import io
 
-from harness.reporting.tables.marks import MARK_COLUMNS, mark_fields
+from harness.reporting.marks import MARK_COLUMNS, mark_fields
 from harness.reporting.tables.row_labels import all_replacements
 from harness.reporting.tables.table import Table
 

@@ -5,10 +5,9 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator
 
-from harness.reporting.layouts.sweep_layout import SweepLayout
 from harness.reporting.layouts.table_layout import cells_by_group
+from harness.reporting.marks import used_marks
 from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.marks import used_marks
 from harness.reporting.tables.number_text import (
     MISSING_TEXT,
     UNCERTAIN_LEGEND,
@@ -18,7 +17,7 @@ from harness.reporting.tables.number_text import (
 )
 from harness.reporting.tables.row_labels import REPLACED_MARK, replacements_without_column
 from harness.reporting.tables.table import Side, Table, column_sides, visible_rows
-from harness.specs.metrics import METRICS
+from harness.specs.metrics import METRICS, is_test_metric
 
 
 def legend_lines(table: Table) -> list[str]:
@@ -72,7 +71,7 @@ def _mark_lines(ours: list[CellNumber]) -> Iterator[str]:
 
 
 def _label_lines(table: Table) -> Iterator[str]:
-    if isinstance(table.layout, SweepLayout) and table.layout.rung_columns:
+    if table.layout.rung_columns:
         yield "kNN at x %: held-out accuracy after x % of the updates, which decided whether to stop."
     if table.used_values:
         yield "(here X) our runs use X instead."
@@ -92,11 +91,9 @@ def _absence_lines(table: Table, ours: list[CellNumber], of_paper: list[CellNumb
         yield f"{MISSING_TEXT} {', or '.join(dict.fromkeys(reasons))}."
     if any(number.status == "quoted" and number.paper for number in ours):
         yield "Blank: not measured by us."
-    tested = [table.layout.shows_result(cell, metric) for cell in table.cells for metric in table.layout.metrics]
-    if any(tested) and not all(tested) and len({number.metric for number in ours}) > 1:
-        given = isinstance(table.layout, SweepLayout) and table.layout.given_cells
-        yield f"Blank: {'of the trained rows, ' if given else ''}only the best held-out score shows its test result."
-    if isinstance(table.layout, SweepLayout) and table.layout.search is not None:
+    if table.layout.hidden_cells and any(is_test_metric(number.metric) for number in ours):
+        yield "Blank: only a method's best validation score shows its test result."
+    if table.layout.search is not None:
         yield f"The test result of the best combination is in the table {table.layout.best_table}."
 
 

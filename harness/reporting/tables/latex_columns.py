@@ -24,7 +24,7 @@ _ALIGNED = "r@{}l@{}l"  # the digits before the point, the point with its decima
 
 
 @dataclass(frozen=True)
-class SetText:
+class TypesetText:
     """A text in LaTeX, with its estimated size."""
 
     latex: str
@@ -44,9 +44,9 @@ class Column:
     """
 
     titles: tuple[str, ...]
-    headings: tuple[SetText, ...]
+    headings: tuple[TypesetText, ...]
     alignment: str
-    cells: tuple[SetText, ...]
+    cells: tuple[TypesetText, ...]
     width: float
 
     @property
@@ -69,7 +69,7 @@ class TextStyle:
     narrow_headings: bool
     citations: Mapping[str, str]
 
-    def set_text(self, text: str, width: float, alignment: str) -> SetText:
+    def set_text(self, text: str, width: float, alignment: str) -> TypesetText:
         """Return a text in lines of at most `width`; `alignment` holds the arguments of their tabular."""
         lines = wrap_text(text, width, self.label_width)
         escaped, widths = [escape_latex(line) for line in lines], [estimate_width(line) for line in lines]
@@ -81,9 +81,9 @@ class TextStyle:
         widths[-1] += CITATION_WIDTH * citation.count(KEY_PREFIX)
         stacked = "\\\\".join(escaped)
         latex = stacked if len(lines) == 1 else f"\\begin{{tabular}}{alignment}{stacked}\\end{{tabular}}"
-        return SetText(latex, max(widths), len(lines))
+        return TypesetText(latex, max(widths), len(lines))
 
-    def set_heading(self, text: str, width_below: float, alignment: str) -> SetText:
+    def set_heading(self, text: str, width_below: float, alignment: str) -> TypesetText:
         width = max(width_below, 30) if self.narrow_headings else max(width_below, self.label_width)
         return self.set_text(text, width, f"[b]{{@{{}}{alignment}@{{}}}}")
 
@@ -137,7 +137,9 @@ def _align_numbers(titles: tuple[str, ...], cells: tuple[TextCell, ...]) -> Colu
         digits = [escape_latex(whole), escape_latex(f"0{decimals}")[1:]]
         digits = [f"\\textbf{{{part}}}" if cell.bold and part else part for part in digits]
         after = escape_latex(rest).replace(" $\\pm$ ", "\\,$\\pm$\\,")
-        aligned.append(SetText("&".join((*digits, re.sub("^ ", r"\\," if rest[1:2] != "(" else r"\\ ", after))), 0.0))
+        aligned.append(
+            TypesetText("&".join((*digits, re.sub("^ ", r"\\," if rest[1:2] != "(" else r"\\ ", after))), 0.0)
+        )
         factor = _BOLD_FACTOR if cell.bold else 1.0
         own = (
             factor * estimate_width(whole),

@@ -6,10 +6,9 @@ from collections import Counter
 from dataclasses import replace
 from pathlib import Path
 
-from harness.reporting.layouts.sweep_layout import SweepLayout
+from harness.reporting.marks import used_marks
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.latex_text import escape_latex
-from harness.reporting.tables.marks import used_marks
 from harness.reporting.tables.number_text import (
     MISSING_TEXT,
     UNCERTAIN_LEGEND,
@@ -36,7 +35,7 @@ def render_number_macros(table: Table) -> str:
 
     def define(macro: str, cell: str, names: tuple[str, ...], texts: tuple[str, ...]) -> None:
         # a cell that is itself called `best` keeps its name
-        is_best = isinstance(layout, SweepLayout) and cell == layout.best_cell and BEST_CELL not in table.cells
+        is_best = cell == layout.best_cell and BEST_CELL not in table.cells
         for name in (cell, BEST_CELL) if is_best else (cell,):
             arguments = (layout.table, name, *names, *(escape_latex(text or MISSING_TEXT) for text in texts))
             lines.append(f"\\{macro}{{{'}{'.join(arguments)}}}%")
@@ -52,7 +51,7 @@ def render_number_macros(table: Table) -> str:
             define("harnessdefinemarks", cell, (name, "ours"), (ours.marks, _describe_marks(number)))
         if paper.marks:
             define("harnessdefinemarks", cell, (name, "paper"), (paper.marks, UNCERTAIN_LEGEND))
-    if isinstance(layout, SweepLayout):
+    if layout.row_names:
         for row in layout.rows:
             define("harnessdefinelabel", str(row["cell"]), (), (layout.row_name(row),))
     return "\n".join([*lines, ""])

@@ -7,7 +7,7 @@ import unicodedata
 from functools import lru_cache
 
 from harness.core.redaction import escape_controls
-from harness.reporting.tables.marks import MARKS
+from harness.reporting.marks import MARKS
 from harness.reporting.tables.number_text import POWER_OF_TEN
 from harness.reporting.tables.row_labels import REPLACED_MARK
 

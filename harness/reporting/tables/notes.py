@@ -8,15 +8,14 @@ from typing import TYPE_CHECKING, get_args
 
 from harness.config.cells import is_before_training
 from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE, IMAGE_COUNT_TABLE
-from harness.reporting.layouts.sweep_layout import SweepLayout
 from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
+from harness.reporting.marks import explain_marks
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.equivalence import FEW_RUNS, PAPER_MAX_HIDDEN_HALF_RANGE, VerdictName
-from harness.reporting.tables.marks import explain_marks
 from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.row_labels import REPLACED_MARK, replacements_without_column
 from harness.reporting.tables.table import Table
-from harness.specs.metrics import METRICS
+from harness.specs.metrics import METRICS, is_test_metric
 
 if TYPE_CHECKING:  # importing agreement.py would load numpy, which takes long
     from harness.reporting.tables.agreement import RankCorrelation
@@ -33,7 +32,7 @@ def note_sections(table: Table) -> dict[str, list[str]]:
         "How our numbers were made": [
             f"Profile {table.profile_text}.",
             *([table.origin] if table.origin else []),
-            *_sweep_notes(table),
+            *_choice_notes(table),
             *_data_and_settings_notes(table),
             *_tuning_notes(table),
             *_seed_count_notes(table),
@@ -52,20 +51,15 @@ def note_sections(table: Table) -> dict[str, list[str]]:
     return {heading: sentences for heading, sentences in sections.items() if sentences}
 
 
-def _sweep_notes(table: Table) -> Iterator[str]:
-    """Yield a note on the order of a sweep's rows, and on the numbers that its table does not show."""
-    if table.layout.has_paper:
-        return
-    if isinstance(table.layout, SweepLayout) and table.layout.search is not None:
+def _choice_notes(table: Table) -> Iterator[str]:
+    """Yield a note on the test results that the table does not show."""
+    if table.layout.search is not None:
         yield (
-            "Sorted by the score on held-out training images. The test result of the best combination, trained with "
+            "Sorted by the score on the validation split. The test result of the best combination, trained with "
             f"other seeds, is in the table {table.layout.best_table}."
         )
-        return
-    hidden = [cell for cell in table.cells if not table.layout.shows_result(cell, "")]
-    if hidden:
-        when = "" if len(hidden) < len(table.cells) else ", as soon as every cell has its held-out score"
-        yield f"Sorted by the score on held-out training images; only the best cell shows its test result{when}."
+    elif table.layout.hidden_cells and any(map(is_test_metric, table.layout.metrics)):
+        yield "Each method shows only the test result of its best cell on the validation split, once all have a score."
 
 
 def _data_and_settings_notes(table: Table) -> Iterator[str]:

@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
+from harness.reporting.marks import format_marks
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.equivalence import VerdictName
-from harness.reporting.tables.marks import format_marks
 from harness.specs.metrics import METRICS
 
 MAX_HIDDEN_HALF_RANGE = 0.25  # half-ranges up to 0.25 points are not printed, as in the paper

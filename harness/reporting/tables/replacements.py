@@ -6,20 +6,20 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
+from harness.config.custom_rows import CustomCell
 from harness.config.expanded_table import CellReplicate, ReplacedSetting, describe_training
-from harness.config.own_rows import OwnCell
 
 
 def notable_replacements_by_method(
-    replicates: Iterable[CellReplicate], own_cells: Mapping[str, OwnCell]
+    replicates: Iterable[CellReplicate], custom_cells: Mapping[str, CustomCell]
 ) -> dict[str, tuple[ReplacedSetting, ...]]:
-    """Return the notable changes, for which the cells of an own method are compared only with each other.
+    """Return the notable changes, for which the cells of a custom method are compared only with each other.
 
     Otherwise a method's recipe would put marks on the paper's rows; the notes say what the profile has made of it.
     """
     groups: defaultdict[str, list[CellReplicate]] = defaultdict(list)
     for replicate in replicates:
-        own = own_cells.get(replicate.cell)
+        own = custom_cells.get(replicate.cell)
         groups[own.row if own and own.method else ""].append(replicate)
     return {cell: changed for group in groups.values() for cell, changed in notable_replacements(group).items()}
 

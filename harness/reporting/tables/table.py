@@ -75,7 +75,7 @@ class Table:
     @property
     def used_for_tuning(self) -> bool:
         """Return whether the profile was tuned on this table, so that agreement with the paper says less."""
-        return self.layout.is_version_of(self.tuned_on or ())
+        return self.layout.paper_table in (self.tuned_on or ())
 
     @property
     def caption(self) -> str:

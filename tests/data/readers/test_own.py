@@ -12,7 +12,7 @@ from torchvision.datasets import ImageFolder
 
 from harness.core.errors import DataError
 from harness.data.raw_files.synthetic import encode_png, write_file
-from harness.data.readers.own import read_own_images
+from harness.data.readers.custom import read_own_images
 from harness.data.storage.source import SourceDataset
 from tests.data.test_own_images import CLASSES, FILES, by_hash, shard
 

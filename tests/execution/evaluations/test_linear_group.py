@@ -411,7 +411,7 @@ def test_an_evaluation_with_other_views_is_left_alone(runs: RunsFolder, place: R
 def test_a_retired_companion_starts_from_scratch(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, alone: Callable[[LinearSpec], Record]
 ) -> None:
-    """Check that a run removed by `harness retire` keeps its old files when it is trained again with another run."""
+    """Check that a retired run keeps its old files when it is trained again with another run."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
     before = execute_run(keys[1], place)
     runs.write(replace(before, state="retired", error="a mistake"))

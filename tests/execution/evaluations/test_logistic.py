@@ -146,14 +146,14 @@ def test_an_encoder_with_nan_weights_has_diverged(
 
 @pytest.mark.slow
 def test_a_killed_evaluation_resumes(runs: RunsFolder, place: RunContext, data: Path, tmp_path: Path) -> None:
-    """Check that `harness train`, killed while it fits classifiers and started again, ends with the same results."""
+    """Check that `harness worker`, killed while it fits classifiers and started again, ends with the same results."""
     spec = logistic(count=60)
     undisturbed = ended(runs, place, spec)
     home, file = tmp_path / "home", tmp_path / "spec.json"
     file.write_text(json.dumps(to_json_value(spec)))
     write_spec(RunsFolder(home / "runs"), SUBJECT)
     begun = RunsFolder(home / "runs")
-    command = [sys.executable, "-m", "harness", "train", str(file), "--home", str(home), "--data", str(data)]
+    command = [sys.executable, "-m", "harness", "worker", str(file), "--home", str(home), "--data", str(data)]
     with Child(command, stdout=subprocess.DEVNULL) as process:
         process.until(
             lambda: len(MetricLog(begun.attempt_folder(undisturbed.key) / "spool.jsonl").read()) >= 3, every_s=0.002

@@ -53,7 +53,7 @@ def test_a_changed_encoder_fails_its_evaluation(runs: RunsFolder, place: RunCont
     record = runs.read(key)
     assert record is not None
     assert record.state == "failed"
-    assert f"harness retire {tiny[1].subject}" in str(record.error)
+    assert f"harness clean --retire {tiny[1].subject}" in str(record.error)
 
 
 @pytest.mark.slow

@@ -45,11 +45,11 @@ def checkpoints(folder: Path) -> list[str]:
 
 @pytest.mark.slow
 def test_sigterm_during_the_training(tiny: Tiny, data: Path, tmp_path: Path) -> None:
-    """Check that `harness train` exits with 143 on SIGTERM, and that the run can then be completed."""
+    """Check that `harness worker` exits with 143 on SIGTERM, and that the run can then be completed."""
     spec = replace(tiny[0], schedule=replace(tiny[0].schedule, epochs=UPDATES // 20))
     (tmp_path / "spec.json").write_text(json.dumps(to_json_value(spec)))
     runs, key = RunsFolder(tmp_path / "home" / "runs"), run_key(spec)
-    words = ["train", str(tmp_path / "spec.json"), "--home", str(tmp_path / "home"), "--data", str(data)]
+    words = ["worker", str(tmp_path / "spec.json"), "--home", str(tmp_path / "home"), "--data", str(data)]
     command = [sys.executable, "-m", "harness", *words]
 
     with Child(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from harness.config.expand import declared_cell_ids
-from harness.config.table_file import table_ids
+from harness.config.experiment import table_ids
 from harness.core.errors import ConfigError
 from harness.reporting.claims.claims_yaml import read_claims
 from harness.reporting.claims.evidence import collect_evidence

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.config.expand import declared_cell_ids, expand_table
-from harness.config.table_file import table_ids
+from harness.config.experiment import table_ids
 from harness.reporting.claims.claim import Claim
 from harness.reporting.claims.claims_yaml import read_claims
 from harness.reporting.claims.comparisons import (
@@ -27,8 +27,8 @@ from harness.reporting.claims.evidence import Evidence, collect_evidence
 from harness.reporting.claims.judge import judge_claim
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
+from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.table import Table
 from tests.support.generated_results import GeneratedResults
 

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.config.table_file import read_table_file
+from harness.config.experiment import read_table
 from harness.reporting.figures.build import build_figure
 from harness.reporting.figures.csv import render_figure_csv
 from harness.reporting.figures.figure_data import FigureData, Trace
@@ -245,7 +245,7 @@ def test_the_csv_has_a_row_for_each_mark(figure: str) -> None:
         assert row["y"] == "" if mark.y is None else float(row["y"]) == pytest.approx(mark.y, rel=1e-11)
         if trace.side == "ours" and mark.y is not None:
             assert re.fullmatch(r"([0-9a-f]{16} ?)+", row["run_keys"])
-            lacks_a_seed = trace.form != "ring" and len(read_table_file(mark.table)[0].seeds) > 2
+            lacks_a_seed = trace.form != "ring" and len(read_table(mark.table).seeds) > 2
             assert mark.status == ("partial" if lacks_a_seed else "complete")
         if trace.side == "paper":
             assert row["run_keys"] == row["status"] == ""

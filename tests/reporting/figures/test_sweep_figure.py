@@ -9,9 +9,9 @@ import pytest
 from matplotlib.figure import Figure
 from matplotlib.text import Text
 
-from harness.config.search_space import SearchConfig
+from harness.config.search import SearchConfig
 from harness.reporting.figures.sweep_figure import render_sweep_figure
-from harness.reporting.layouts.sweep_layout import TRIAL_COLUMN, SweepLayout
+from harness.reporting.layouts.table_layout import TRIAL_COLUMN, TableLayout
 from harness.reporting.tables.table import Table
 
 TOP1 = "linear_imagenet.top1"
@@ -26,7 +26,7 @@ def drawn_texts(table: Table, form: str, label: str, monkeypatch: pytest.MonkeyP
         texts.extend(text.get_text() for text in figure.findobj(Text))
 
     monkeypatch.setattr(Figure, "savefig", collect_texts)
-    layout = SweepLayout(
+    layout = TableLayout(
         table="mine",
         caption=label,
         metrics=(TOP1,),
@@ -37,9 +37,7 @@ def drawn_texts(table: Table, form: str, label: str, monkeypatch: pytest.MonkeyP
         paper={},
         source="",
         axes=("a",) if form == "line" else ("a", "b"),
-        baseline_cells=(),
         held_out_metric=TOP1,
-        tested_cells=None,
         search=SearchConfig(over={}, trials=8) if form == "search" else None,
     )
     assert render_sweep_figure(replace(table, layout=layout))

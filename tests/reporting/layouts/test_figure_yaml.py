@@ -6,8 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from harness.config.expand import declared_cell_ids
 from harness.core.errors import ConfigError
-from harness.reporting.layouts.figure_yaml import figure_ids, read_figure_layout
+from harness.reporting.layouts.figure_yaml import check_references, figure_ids, read_figure_layout
+from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.metrics import METRICS
 
 GOOD = """figure: t
@@ -103,3 +105,12 @@ def test_an_empty_panel_is_refused(told: Path) -> None:
     told.write_text(GOOD.split("    series:", maxsplit=1)[0])
     with pytest.raises(ConfigError, match=r"panels\[0\]: must have either series or curves"):
         read_figure_layout("t")
+
+
+def test_an_unknown_table_or_cell_is_reported() -> None:
+    """Check that an unknown table or cell in a figure's file is reported with its line."""
+    other = read_table_layout("20", declared_cell_ids("20"))
+    with pytest.raises(ConfigError, match=r"tables/figure3b.yaml:\d+: .*: unknown table '17'"):
+        check_references(*read_figure_layout("3b"), {"20": other})
+    with pytest.raises(ConfigError, match=r"figure3b.yaml:\d+: .*against: unknown cell of table 17 'byol_baseline'"):
+        check_references(*read_figure_layout("3b"), {"17": other})

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from harness.config.expand import declared_cell_ids
-from harness.config.table_file import table_ids
+from harness.config.experiment import table_ids
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 
 

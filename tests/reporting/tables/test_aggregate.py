@@ -6,16 +6,18 @@ import math
 from collections.abc import Callable
 
 import numpy as np
+import pandas as pd
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.config.expand import declared_cell_ids, expand_table
+from harness.reporting.frame import COLUMNS, tabulate_seed
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
-from harness.reporting.tables.aggregate import aggregate_seeds
+from harness.reporting.seed_results import SeedResult, collect_results
+from harness.reporting.tables.aggregate import CellNumber, aggregate_seeds
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import SeedResult, collect_results
 from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.table import Table
 from harness.tracking.store import TrackedRun
@@ -35,11 +37,14 @@ def _seed(subject: str | None, evaluation: str | None, value: float | None = Non
     )
 
 
+def _aggregate(seeds: list[SeedResult], paper: PaperNumber | None) -> CellNumber:
+    frame = pd.DataFrame([tabulate_seed("t", "c", seed, TOP1) for seed in seeds], columns=COLUMNS)
+    return aggregate_seeds(list(frame.astype({"value": float}).itertuples()), paper)
+
+
 def test_mean_and_half_range() -> None:
     """Check the paper's convention: mean of the seeds, and half the difference between largest and smallest."""
-    number = aggregate_seeds(
-        "c", TOP1, [_seed("done", "done", v, s) for s, v in enumerate((70.0, 71.0, 70.2))], PaperNumber(mean=70.9)
-    )
+    number = _aggregate([_seed("done", "done", v, s) for s, v in enumerate((70.0, 71.0, 70.2))], PaperNumber(mean=70.9))
     assert number.ours == pytest.approx(70.4)
     assert number.half_range == pytest.approx(0.5)
     assert number.delta == pytest.approx(-0.5)
@@ -49,7 +54,7 @@ def test_mean_and_half_range() -> None:
 
 def test_a_single_seed_has_no_half_range() -> None:
     """Check that half the range of the seeds is undefined for a single seed, instead of 0."""
-    number = aggregate_seeds("c", TOP1, [_seed("done", "done", 70.0)], None)
+    number = _aggregate([_seed("done", "done", 70.0)], None)
     assert (number.ours, number.half_range, number.delta, number.status) == (70.0, None, None, "complete")
 
 
@@ -75,25 +80,23 @@ def test_status(seeds: list[tuple[str | None, str | None]], status: str, finishe
     Unfinished and failed seeds are left out of a cell's mean. A diverged seed counts with the accuracy of random
     guessing, which is 50 % for two classes.
     """
-    number = aggregate_seeds(
-        "c", TOP1, [_seed(s, e, 50.0 if e == "done" else None, n) for n, (s, e) in enumerate(seeds)], None
-    )
+    number = _aggregate([_seed(s, e, 50.0 if e == "done" else None, n) for n, (s, e) in enumerate(seeds)], None)
     assert (number.status, number.seeds, number.seeds_required) == (status, finished, len(seeds))
     assert number.ours == (50.0 if finished else None)
 
 
 def test_the_result_of_a_failed_run_is_ignored() -> None:
     """Check that a result left by a failed run is ignored."""
-    assert aggregate_seeds("c", TOP1, [_seed("done", "failed", 50.0)], None).ours is None
+    assert _aggregate([_seed("done", "failed", 50.0)], None).ours is None
 
 
 @pytest.mark.parametrize("value", [math.nan, math.inf, -math.inf, None])
 def test_a_seed_without_a_finite_number_is_left_out(value: float | None) -> None:
     """Check that a seed without a finite number is left out of the mean and makes the cell `failed`."""
-    number = aggregate_seeds("c", TOP1, [_seed("done", "done", v, s) for s, v in enumerate((70.0, value, 71.0))], None)
+    number = _aggregate([_seed("done", "done", v, s) for s, v in enumerate((70.0, value, 71.0))], None)
     assert (number.ours, number.half_range, number.values) == (70.5, 0.5, {0: 70.0, 2: 71.0})
     assert (number.status, number.seeds, number.seeds_required, number.marks["not_finite"]) == ("failed", 2, 3, 1)
-    alone = aggregate_seeds("c", TOP1, [_seed("done", "done", value)], PaperNumber(mean=72.5))
+    alone = _aggregate([_seed("done", "done", value)], PaperNumber(mean=72.5))
     assert (alone.ours, alone.half_range, alone.delta, alone.status, alone.marks["not_finite"]) == (
         None,
         None,
@@ -110,7 +113,7 @@ VALUES = st.none() | st.floats(0, 100) | st.sampled_from([math.nan, math.inf, -m
 @given(st.lists(st.tuples(STATES, STATES, VALUES), min_size=1, max_size=6))
 def test_any_combination_of_seeds(told: list[tuple[str | None, str | None, float | None]]) -> None:
     """Check mean, range and status of any combination of seeds against a simple calculation."""
-    number = aggregate_seeds("c", TOP1, [_seed(s, e, v, n) for n, (s, e, v) in enumerate(told)], None)
+    number = _aggregate([_seed(s, e, v, n) for n, (s, e, v) in enumerate(told)], None)
     counted, finished = {}, True
     for seed, (subject, evaluation, value) in enumerate(told):
         worst = next((state for state in (evaluation, subject) if state in ("failed", "diverged")), evaluation)

@@ -8,11 +8,11 @@ from dataclasses import replace
 
 import pytest
 
-from harness.config.table_file import table_ids
+from harness.config.experiment import table_ids
 from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.reporting.marks import MARKS
 from harness.reporting.tables.footer import legend_lines
 from harness.reporting.tables.markdown import render_markdown
-from harness.reporting.tables.marks import MARKS
 from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.table import Table
 

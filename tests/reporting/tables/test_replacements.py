@@ -11,8 +11,8 @@ from harness.config.expand import declared_cell_ids, expand_table
 from harness.reporting.layouts.figure_yaml import read_figure_layout
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.collect import collect_results
 from harness.reporting.tables.replacements import notable_replacements
 from harness.reporting.tables.row_labels import format_row_labels
 from harness.reporting.tables.table import Table, visible_rows

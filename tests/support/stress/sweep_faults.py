@@ -121,7 +121,7 @@ class DisturbedSweep:
         self._tell("both sweeps have ended well" if len(self._drivers) > 1 else "the sweep has ended well")
         for starting in self._starting.values():
             starting.result()
-        sent = self._checkout.harness("sync", **self._variables)
+        sent = self._checkout.harness("mlflow", "sync", **self._variables)
         assert sent.returncode == 0, sent.stdout + sent.stderr
         self._tell(sent.stdout.strip())
 

@@ -30,10 +30,10 @@ def assert_same_outcome(disturbed: Checkout, undisturbed: Checkout, uri: str, sa
     while left := list(processes_of_home(disturbed.home)):
         assert time.monotonic() < ends, [Path(f"/proc/{pid}/cmdline").read_text() for pid in left]
         time.sleep(0.5)
-    cleared = disturbed.harness("gc", "--yes")  # a killed driver leaves Ray's files behind
+    cleared = disturbed.harness("clean", "--yes")  # a killed driver leaves Ray's files behind
     assert cleared.returncode == 0, cleared.stdout + cleared.stderr
     assert list((disturbed.home / "ray").iterdir()) == []
-    say("no lease, no half-written file, no process is left, and after `harness gc` nothing of Ray's")
+    say("no lease, no half-written file, no process is left, and after `harness clean` nothing of Ray's")
 
 
 def processes_of_home(home: Path) -> Iterator[int]:

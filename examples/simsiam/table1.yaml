@@ -1,0 +1,18 @@
+# A table of another paper: harness run examples/simsiam/table1.yaml
+name: simsiam-table1
+caption: Effect of SimSiam's prediction MLP
+recipe: recipe.yaml
+cells:
+  - {id: baseline, method: ../methods/simsiam.py, set: {objective.settings.constant_predictor_rate: false}}
+  - {id: no_predictor, method: ../methods/simsiam.py, set: {objective.settings.predict: false}}
+  - {id: fixed_predictor, method: ../methods/simsiam.py, set: {optimizer.predictor_multiplier: 0.0}}
+  - {id: constant_rate, method: ../methods/simsiam.py}
+labels:
+  baseline: Baseline, cosine decay
+  no_predictor: No predictor
+  fixed_predictor: Fixed random predictor
+  constant_rate: Predictor's rate not decayed
+published: {baseline: 67.7, no_predictor: 0.1, fixed_predictor: 1.5, constant_rate: 68.1}
+source: Chen and He 2021 (arXiv 2011.10566), Table 1
+notes:
+  - Our linear probe is that of the BYOL paper (SGD, 80 epochs). Chen and He train theirs with LARS for 90 epochs.

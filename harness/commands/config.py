@@ -1,0 +1,108 @@
+"""`harness config`: list the settings of a recipe or of this site, or the saved experiments."""
+
+from __future__ import annotations
+
+import json
+import textwrap
+from argparse import ArgumentParser
+from operator import attrgetter
+
+from harness.commands.arguments import add_profile
+from harness.commands.output import print_table, text_table
+from harness.config.expand import expand_experiment
+from harness.config.experiment import EVALUATION_PREFIX, Experiment, find_experiment, saved_names
+from harness.config.experiment_files import PAPER_PROFILE, short_name
+from harness.config.setting_names import find_settings
+from harness.config.site_settings import SITE_VARIABLES, read_site_settings
+from harness.core.errors import ConfigError
+from harness.core.from_dict import unknown_name_message
+from harness.core.notice import print_line
+from harness.core.redaction import mask_secrets
+from harness.planning.site import read_site
+from harness.specs.meanings import list_settings
+
+LINE_WIDTH = 100
+
+
+def add_arguments(verb: ArgumentParser) -> None:
+    subjects = verb.add_subparsers(required=True)
+    subjects.add_parser("experiments", help="list the saved experiments").set_defaults(command=list_experiments)
+    site = subjects.add_parser("site", help="show the settings of this site and where each is set")
+    site.add_argument("key", nargs="?", metavar="KEY", help="print only this value: home, data, tracking_uri ...")
+    site.set_defaults(command=show_site)
+    parser = subjects.add_parser("settings", help="list the settings of a recipe, with their values and meanings")
+    add_profile(parser)
+    parser.add_argument("recipe", metavar="RECIPE", help="a recipe such as byol_r50_300ep")
+    parser.add_argument("word", nargs="?", metavar="WORD", help="only the settings for this word, such as lr or views")
+    parser.add_argument(
+        "--evaluate", default=Experiment.evaluate, metavar="NAME", help="the evaluation (default: %(default)s)"
+    )
+    parser.set_defaults(command=settings)
+
+
+def settings(recipe: str, word: str | None, evaluate: str, profile: str) -> int:
+    """Print each setting by the name that sweeps use, with its value at the paper's scale and at the profile."""
+    paper, here = (read_settings(recipe, evaluate, scale) for scale in (PAPER_PROFILE, profile))
+    names = list(here)
+    if word is not None:
+        names = list(dict.fromkeys((*find_settings(word, names), *(name for name in names if word in name))))
+        if not names:
+            raise ConfigError(
+                f"no setting of {recipe} matches '{word}'", f"`harness config settings {recipe}` lists all"
+            )
+    name_width, value_width = max(map(len, ["setting", *names])), max(len(paper[name][0]) for name in names)
+    value_width = max(value_width, len("paper"))
+    print_line(f"{'setting':{name_width}}  {'paper':{value_width}}  {profile}")
+    for name in names:
+        value, meaning = here[name]
+        print_line(f"{name:{name_width}}  {paper[name][0]:{value_width}}  {value}")
+        for line in textwrap.wrap(meaning, LINE_WIDTH, initial_indent="    ", subsequent_indent="    "):
+            print_line(line)
+    return 0
+
+
+def read_settings(recipe: str, evaluate: str, profile: str) -> dict[str, tuple[str, str]]:
+    """Return the value, written as it can be typed, and the meaning of each setting by its name."""
+    experiment = Experiment(recipe=recipe, evaluate=evaluate, origins={"": "RECIPE", "evaluate": "--evaluate"})
+    replicate = expand_experiment(experiment, profile).replicates[0]
+    return {
+        f"{prefix}{name}": (json.dumps(attrgetter(name)(spec), default=vars).replace('"', ""), meaning)
+        for prefix, spec in (("", replicate.subject), (EVALUATION_PREFIX, replicate.evaluation_config))
+        if spec is not None
+        for name, meaning in list_settings(type(spec)).items()
+    }
+
+
+def show_site(key: str | None) -> int:
+    """Print every setting and where it was set.
+
+    If a key is given, print only the value of that setting, for use in scripts.
+    """
+    site, settings_by_name = read_site(), read_site_settings()
+    if key is not None and key not in SITE_VARIABLES:
+        raise ConfigError(unknown_name_message(key, SITE_VARIABLES, "setting"))
+    values = {name: "" if (value := getattr(site, name)) is None else str(value) for name in SITE_VARIABLES}
+    if key is not None:
+        print_line(values[key])
+        return 0
+    for name, value in values.items():
+        by = settings_by_name[name].origin if name in settings_by_name else "default"
+        print_line(f"{name:13} {mask_secrets(value) or '-'}  ({by})")
+    return 0
+
+
+def list_experiments() -> int:
+    """Print the name, rows and varied settings of each saved experiment."""
+    table = text_table(["experiment", "rows", "varied"], ["seeds"])
+    for one in map(find_experiment, saved_names()):
+        rows = [
+            *([f"table{one.table}"] if one.table else (cell.id for cell in one.cells)),
+            *one.trained_methods,
+            *one.encoders,
+        ]
+        table.add_row(one.name, ", ".join(map(short_name, rows)), ", ".join(one.varied), str(len(one.seeds)))
+    if table.rows:
+        print_table(table)
+    else:
+        print_line("none is saved yet; `harness run byol_r50_300ep --grid objective.tau_base=0.9,0.99` makes one")
+    return 0

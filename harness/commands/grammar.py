@@ -1,0 +1,135 @@
+"""The targets and modifiers that `run`, `plan`, `rehearse`, `doctor`, `status` and `report` all take."""
+
+from __future__ import annotations
+
+import math
+import re
+from argparse import Action, ArgumentError, ArgumentParser, Namespace
+from collections.abc import Mapping
+from typing import Any
+
+import yaml
+
+from harness.commands.arguments import add_profile, non_negative_hours, positive_int
+from harness.config.search import NUMBER_PATTERN
+from harness.core.errors import ConfigError
+from harness.core.notice import Say, print_notice
+from harness.study.study import Study
+
+TARGETS_HELP = (
+    "tables (table5b or 5b; table14 for all its parts; `tables` for all; no-table9 to leave one out), figures "
+    "(figure3a; `figures`), recipes (byol_r50_300ep), YAML files, or names of saved experiments"
+)
+
+
+class _AddRow(Action):
+    """Collects methods or encoders, and remembers the last one for a `--label` that follows it."""
+
+    def __call__(self, _parser: ArgumentParser, options: Namespace, row: object, _option: str | None = None) -> None:
+        vars(options).update({self.dest: [*(getattr(options, self.dest) or ()), row], "last_row": row})
+
+
+class _AddLabel(Action):
+    def __call__(self, _parser: ArgumentParser, options: Namespace, typed: object, _option: str | None = None) -> None:
+        name, equals, text = str(typed).partition("=")
+        if not equals:
+            name, text = vars(options).get("last_row", ""), name
+        if not name:
+            raise ArgumentError(self, "must be NAME=TEXT, or follow the --encoder or --method whose row it names")
+        options.labels = {**(options.labels or {}), name.strip(): text.strip()}
+
+
+class AddSetting(Action):
+    """Collects the value of each setting for `--set`, and otherwise its values or a range such as `log:0.01:1:5`."""
+
+    def __call__(self, _parser: ArgumentParser, options: Namespace, typed: object, option: str | None = None) -> None:
+        (setting, _, text), known = str(typed).partition("="), getattr(options, self.dest) or {}
+        if not (setting and text):
+            raise ArgumentError(self, f"must be SETTING=VALUES, such as objective.tau_base=0.9,0.99, not {typed!r}")
+        if setting in known:
+            raise ConfigError(f"{option} {setting}: is given twice; list all values once, separated by commas")
+        try:
+            values = [_parse_number(value) for value in yaml.safe_load(f"[{text}]")]
+        except yaml.YAMLError:
+            raise ConfigError(f"{option} {setting}={text}: must be values separated by commas") from None
+        value = text if ":" in text else values[0] if self.dest == "set" and len(values) == 1 else values
+        setattr(options, self.dest, known | {setting: value})
+
+
+def _parse_number(value: Any) -> Any:
+    """Convert numbers such as 1e-3, which YAML reads as text; return everything else unchanged."""
+    if isinstance(value, float) and not math.isfinite(value):
+        return str(value)  # which no numeric setting accepts
+    return float(value) if isinstance(value, str) and re.fullmatch(NUMBER_PATTERN, value) else value
+
+
+def add_study_arguments(parser: ArgumentParser) -> None:
+    """Add the arguments of `Study`."""
+    parser.add_argument("targets", nargs="*", metavar="TARGET", help=TARGETS_HELP)
+    add_profile(parser)
+    parser.add_argument(
+        "--cell",
+        type=lambda text: list(filter(None, text.split(","))),
+        action="extend",
+        default=[],
+        metavar="CELL[,CELL]",
+        help="only these cells, such as byol or 'byol_*,simclr'; reports always include all cells",
+    )
+
+    add = parser.add_argument_group("modifiers, which change any target").add_argument
+    add(
+        "--set",
+        action=AddSetting,
+        metavar="SETTING=VALUE",
+        help="a new value for all runs, such as schedule.epochs=100 or evaluate.epochs=20",
+    )
+    add(
+        "--grid",
+        action=AddSetting,
+        metavar="SETTING=VALUES",
+        help="values to try, such as 0.9,0.99 or log:0.1:1:5; several give all combinations",
+    )
+    add("--paired", action=AddSetting, metavar="SETTING=VALUES", help="values that belong together, in order")
+    add("--method", action=_AddRow, help="a row for byol, simclr, a recipe or a .py file (docs/methods.md); repeatable")
+    add("--encoder", action=_AddRow, help="a row for a trained encoder, such as facebook/dinov2-small; repeatable")
+    add("--data", metavar="FOLDER|DATASET", help="the images for training and evaluation")
+    add("--evaluate-on", metavar="FOLDER|DATASET", help="other images for the evaluation")
+    add("--evaluate", metavar="NAME|FILE", help="the evaluation, or none (default: linear_imagenet, a linear probe)")
+    add("--seeds", type=positive_int, metavar="N", help="number of seeds; in a search, those of its winner")
+    add(
+        "--first-seed", type=int, metavar="N", help="count seeds from N, to choose settings on seeds that no table uses"
+    )
+    add("--paper-scale", dest="values", action="store_const", const="paper", help="let the profile convert your values")
+    add("--test", choices=["chosen", "all"], help="test results of each method's best cell (default), or of all")
+    add("--name", help="of the experiment (default: made from the other arguments)")
+    add(
+        "--label",
+        dest="labels",
+        action=_AddLabel,
+        metavar="[NAME=]TEXT",
+        help="what tables call a setting, method, cell or metric, or the --method or --encoder before it",
+    )
+    add("--caption", metavar="TEXT", help="the caption of the table")
+
+    add = parser.add_argument_group("modifiers that search for the best values").add_argument
+    add(
+        "--over",
+        action=AddSetting,
+        metavar="SETTING=RANGE",
+        help="such as log:0.05:1, linear:0:0.5, int:10:50, 1-log:0.001:0.1, or a list of values",
+    )
+    add("--trials", type=positive_int, metavar="N", help="combinations to try (default: 20)")
+    add("--budget-gpu-hours", type=non_negative_hours, metavar="H", help="instead: as many as H device-hours pay for")
+    add("--budget-hours", type=non_negative_hours, metavar="H", help="begin no trainings after H hours of wall time")
+    add("--metric", help="what trainings are compared by: knn.valid.top1 (default) or knn.valid.top5")
+    add("--scheduler", choices=["asha", "median", "none"], help="Ray Tune's rule for early stops (default: asha)")
+    add("--algorithm", choices=["random", "optuna"], help="how combinations are chosen (default: random)")
+
+
+def make_study(arguments: Mapping[str, Any], say: Say = print_notice) -> Study:
+    """Return the study for parsed arguments; by default, its progress goes to stderr, so that JSON stays valid."""
+    return Study(**{name: value for name, value in arguments.items() if name != "last_row"}, say=say)
+
+
+def has_target(arguments: Mapping[str, Any]) -> bool:
+    return any(arguments[name] for name in ("targets", "method", "encoder"))

@@ -1,0 +1,130 @@
+"""`harness mlflow`: send the runs to MLflow, or show them in its web interface."""
+
+from __future__ import annotations
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+import time
+from argparse import ArgumentParser
+
+from harness.commands.arguments import positive_int
+from harness.core.errors import ConfigError
+from harness.core.notice import print_line, print_notice
+from harness.core.redaction import mask_secrets
+from harness.planning.site import Site, read_site
+from harness.study.plans import plan_all_tables
+from harness.study.saving import pack_definitions
+from harness.tracking.local_store import open_tracking_store
+from harness.tracking.mlflow_view import runs_view_url, save_runs_view
+from harness.tracking.results import mlflow_runs_url
+from harness.tracking.store import ARTIFACTS_FOLDER, TrackingError
+from harness.tracking.sync import sync_cached
+
+HOST = "127.0.0.1"  # other machines cannot reach this address, because the web interface has no password
+
+
+def add_arguments(parser: ArgumentParser) -> None:
+    actions = parser.add_subparsers(required=True)
+    show = actions.add_parser("ui", help="show the runs in MLflow's web interface")
+    show.add_argument("--port", type=positive_int, default=5000, metavar="N", help="default: %(default)s")
+    show.set_defaults(command=ui)
+    sync = actions.add_parser("sync", help="send all records and metrics to MLflow")
+    sync.add_argument("--rebuild", action="store_true", help="replace MLflow's copy of every run in HARNESS_HOME")
+    sync.add_argument("--verify", action="store_true", help="compare every run with MLflow, even among thousands")
+    sync.set_defaults(command=sync_all)
+
+
+def sync_all(rebuild: bool, verify: bool) -> int:
+    """Send the records and metrics of all runs to MLflow; repeating the command does no harm."""
+    site = read_site()
+    store, keys, thorough = open_tracking_store(site.tracking_uri), site.runs.keys(), rebuild or verify
+    try:
+        sent, known = ([], {}) if thorough else sync_cached(site.runs, store, keys, {}, print_notice)
+        if sent or thorough:  # only now find the tables of the runs, because planning all tables takes seconds
+            plans = plan_all_tables(site)
+            tags = {key: of_run for plan in plans for key, of_run in plan.mlflow_tags().items()}
+            definitions = pack_definitions(expansion for plan in plans for expansion in plan.expansions)
+            again = sync_cached(
+                site.runs, store, sorted(known) or keys, tags, print_notice, rebuild, verify, definitions=definitions
+            )
+            sent = sent or again[0]
+    except TrackingError as error:
+        raise ConfigError(f"{error}; nothing is lost, repeat the command when MLflow answers again") from None
+    print_line(f"{len(sent)} of {len(keys)} runs sent to {mask_secrets(site.tracking_uri)}")
+    return 0
+
+
+def ui(port: int) -> int:
+    """Start MLflow's web interface, print the address of the page that lists the runs, and wait for Ctrl-C.
+
+    If the site uses an MLflow server, start nothing, and print the address of the server's page.
+    """
+    site = read_site()
+    is_server = site.tracking_uri.startswith(("http://", "https://"))
+    if not is_server:
+        _check_port_is_free(port)
+        print_line("starting MLflow ...")
+    store, address = (
+        open_tracking_store(site.tracking_uri),
+        mask_secrets(site.tracking_uri) if is_server else f"http://{HOST}:{port}",
+    )
+    try:
+        experiment = store.experiment_id()
+    except TrackingError as error:
+        raise ConfigError(str(error), "`harness doctor` says how to fix this") from None
+    try:
+        save_runs_view(store)
+        page = runs_view_url(address, experiment)
+    except TrackingError as error:  # an account may be allowed only to read
+        print_notice(f"{error}; the page opens with MLflow's own columns")
+        page = mlflow_runs_url(address, experiment)
+    if is_server:
+        print_line(f"MLflow shows the runs at {page}")
+    else:
+        _serve(site, port, f"MLflow shows the runs at {page} until Ctrl-C")
+    return 0
+
+
+def _check_port_is_free(port: int) -> None:
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)  # a port is free as soon as its server has ended
+        try:
+            probe.bind((HOST, port))
+        except (OSError, OverflowError) as error:
+            reason = getattr(error, "strerror", error)
+            raise ConfigError(f"port {port} cannot be used ({reason}); choose another with --port") from None
+
+
+def _serve(site: Site, port: int, ready: str) -> None:
+    """Run MLflow's web interface until Ctrl-C or SIGTERM; print `ready` when the interface can be opened."""
+    command = [sys.executable, "-m", "mlflow", "server", "--host", HOST, "--port", str(port), "--workers", "1"]
+    environment = {
+        **os.environ,
+        "MLFLOW_BACKEND_STORE_URI": site.tracking_uri,  # `ps` would show the password of a database in an argument
+        "MLFLOW_ARTIFACTS_DESTINATION": str(site.home / ARTIFACTS_FOLDER),
+        "MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false",
+        "UVICORN_APP_DIR": os.devnull,  # MLflow's web server imports from this folder, by default the working folder
+    }
+    signal.signal(signal.SIGTERM, signal.default_int_handler)
+    with tempfile.TemporaryFile() as log, subprocess.Popen(command, env=environment, stdout=log, stderr=log) as server:
+        try:
+            while server.poll() is None and not _is_listening(port):
+                time.sleep(0.1)
+            if server.poll() is None:
+                print_line(ready)
+            server.wait()
+        except KeyboardInterrupt:
+            server.terminate()
+            return
+        log.seek(0)
+        *_, reason = log.read().decode(errors="replace").splitlines() or ["no reason given"]
+        raise ConfigError(f"MLflow's web interface has ended: {mask_secrets(reason)}")
+
+
+def _is_listening(port: int) -> bool:
+    with socket.socket() as probe:
+        return probe.connect_ex((HOST, port)) == 0

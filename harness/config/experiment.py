@@ -1,0 +1,372 @@
+"""An experiment: which runs a table needs. A paper's table, a sweep and a search are all this one value."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import os
+import re
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import asdict, dataclass, field, fields, replace
+from pathlib import Path
+from typing import Any, Literal
+
+import yaml
+
+from harness.config.experiment_files import (
+    experiment_file_names,
+    folder_for_kind,
+    is_file_name,
+    map_values,
+    read_experiment_file,
+    short_name,
+)
+from harness.config.search import SearchConfig
+from harness.config.site_settings import experiments_folder
+from harness.config.yaml_document import YamlDocument
+from harness.core.errors import ConfigError
+from harness.core.from_dict import StructureError, from_dict, unknown_name_message
+from harness.core.paths import display_path
+from harness.core.redaction import escape_controls
+
+EVALUATION_PREFIX = "evaluate."  # prefix of settings that belong to the evaluation
+NO_EVALUATION = "none"
+DEFAULT_RECIPE = "byol_r50_300ep"
+BUILT_IN_METHODS = ("byol", "simclr")
+EXPERIMENT_FILE = "experiment.yaml"  # in the folder of a saved experiment
+ENCODER_KEYS = ("encoders", "imported", "encoder", "weights")  # the last parts of the keys that name encoders
+MAX_SEEDS = 1000  # more can only be a typing mistake
+MAX_NAME_LENGTH = 100
+_NAME = re.compile(rf"[A-Za-z0-9][A-Za-z0-9_.+-]{{0,{MAX_NAME_LENGTH - 1}}}")
+
+
+@dataclass(frozen=True, kw_only=True)
+class CellEntry:
+    """An entry under `cells:` in a table's file; with a `grid`, it defines a cell for each combination of values.
+
+    Attributes:
+        set: new values for settings of the recipe, by dotted key.
+        grid: a list of values for each dotted key; a key that begins with `evaluate.` changes the evaluation.
+        evaluate: new values for settings of the evaluation, by dotted key.
+        evaluation: the name of the evaluation, if it is not the table's usual one; `none` if the cell only shows
+            metrics of the training.
+        untrained: whether to evaluate the recipe's encoder with its initial weights, without training it.
+        imported: a trained encoder, which is evaluated instead of training the recipe.
+        seeds: the number of seeds to use, starting with the table's first seed; None for all seeds.
+        method: `byol`, `simclr`, or the Python file of a custom method, which changes the recipe.
+        varied: whether the experiment's `grid` and `paired` apply; if not, the cell is a baseline for the others.
+
+    """
+
+    id: str
+    set: dict[str, Any] = field(default_factory=dict)
+    grid: dict[str, tuple[Any, ...]] = field(default_factory=dict)
+    evaluate: dict[str, Any] = field(default_factory=dict)
+    evaluation: str | None = None
+    recipe: str | None = None
+    untrained: bool = False
+    imported: str | None = None
+    seeds: int | None = None
+    method: str | None = None
+    varied: bool = True
+
+
+@dataclass(frozen=True, kw_only=True)
+class Experiment:
+    """The content of an experiment's YAML file, which may begin with `extends:` and a table or another file.
+
+    Its rows are `cells`, `methods` and `encoders`. `set`, `data` and the combinations of `grid` and `paired` change
+    every row that has these settings. The names of settings of the evaluation begin with `evaluate.`.
+
+    Attributes:
+        name: what commands and files call it; by default, the name of its file.
+        table: the id of the paper's table whose layout, numbers and shortcuts apply.
+        recipe, evaluate: a name in experiments/recipes and experiments/evaluations, or a path; `evaluate` may be
+            `none`.
+        seeds: a list, or in a file their number.
+        seeds_of: whether each seed gives a new pretraining (`subject`), whose evaluation has seed 0, or only a new
+            evaluation (`evaluation`) of the pretraining with seed 0.
+        cells: rows with settings of their own. Like recipes, they are at the paper's scale, which profiles convert.
+        methods: `byol`, `simclr`, recipes, or Python files of custom methods, which change `recipe`.
+        encoders: trained encoders, which are only evaluated.
+        data, evaluate_on: a dataset for training and evaluation, and one for the evaluation only.
+        grid: for each setting, a list of values or a range such as `log:0.01:1:5`.
+        paired: lists or ranges of the same length, whose first values belong together, and so on.
+        values: whether `set`, `grid` and `paired` are used as they are (`profile`), or are converted by the profile
+            (`paper`). With `recipe`, the profile converts nothing at all.
+        test: whether each row shows the test result of only its best combination (`chosen`), or of `all`.
+        search: how the values in `paired` are chosen, if the user does not list them.
+        best_of: the search whose best combination this experiment tests.
+        labels: what tables and figures call settings, values, methods, encoders, cells and metrics.
+        caption: what the table shows; the epochs, data and evaluation are always added to it.
+        published, source: the test result that somebody has published for each cell, and where.
+        custom_cells: the cells of BYOL that `methods` and `encoders` repeat, the cheapest first, and the ids that they
+            get. A `*` at the end stands for the rest of an id, and `{custom}` for the encoder or method.
+        custom_needs_method: whether these cells differ in their pretraining, so that a trained encoder does not fit.
+        custom_fixed: the settings that a method's recipe cannot change in them, besides dataset and epochs.
+        seed_count: how many seeds are requested this time; it is not part of the file.
+        origins: the file and line, or the option, that each dotted key comes from.
+
+    """
+
+    name: str = ""
+    table: str = ""
+    question: str = ""
+    recipe: str = ""
+    evaluate: str = "linear_imagenet"
+    seeds: tuple[int, ...] = (0,)
+    seeds_of: Literal["subject", "evaluation"] = "subject"
+    cells: tuple[CellEntry, ...] = ()
+    methods: tuple[str, ...] = ()
+    encoders: tuple[str, ...] = ()
+    data: str | None = None
+    evaluate_on: str | None = None
+    set: dict[str, Any] = field(default_factory=dict)
+    grid: dict[str, Any] = field(default_factory=dict)
+    paired: dict[str, Any] = field(default_factory=dict)
+    values: Literal["profile", "paper", "recipe"] = "profile"
+    test: Literal["chosen", "all"] = "chosen"
+    search: SearchConfig | None = None
+    best_of: str | None = None
+    labels: dict[str, str] = field(default_factory=dict)
+    caption: str = ""
+    notes: tuple[str, ...] = ()
+    published: dict[str, float] = field(default_factory=dict)
+    source: str = ""
+    custom_cells: dict[str, str] = field(default_factory=dict)
+    custom_needs_method: bool = False
+    custom_fixed: tuple[str, ...] = ()
+    seed_count: int | None = field(default=None, compare=False)
+    origins: dict[str, str] = field(default_factory=dict, compare=False, repr=False)
+
+    @property
+    def id(self) -> str:
+        """Return the name as CSV files, LaTeX and MLflow's tags have it: `5b` for `table5b`."""
+        return self.name.removeprefix("table")
+
+    @property
+    def is_packaged(self) -> bool:
+        """Return whether this is a table of the papers as it comes, which need not be saved."""
+        return self.name == f"table{self.table}"
+
+    @property
+    def has_runs(self) -> bool:
+        return bool(self.recipe or self.cells or self.methods or self.encoders)
+
+    @property
+    def varied(self) -> tuple[str, ...]:
+        """Return the settings that have several values."""
+        return tuple(dict.fromkeys((*self.grid, *self.paired, *(self.search.over if self.search else ()))))
+
+    @property
+    def trained_methods(self) -> tuple[str, ...]:
+        """Return the recipes and Python files that get a row; so does `recipe`, if nothing else builds on it."""
+        methods = [find_recipe(method, self.recipe) for method in self.methods]
+        is_used = not self.recipe or self.cells or self.recipe in methods or any(map(is_method_file, methods))
+        return tuple(dict.fromkeys(methods if is_used else [self.recipe, *methods]))
+
+    @property
+    def has_protocol(self) -> bool:
+        """Return whether the rows stand for published ones, so that every departure from them has to be marked."""
+        only_evaluates = not (self.trained_methods or self.set or self.data or self.evaluate_on)
+        return bool(self.cells or self.published or only_evaluates) and not self.varied
+
+    def select_seeds(self, count: int | None) -> tuple[int, ...]:
+        """Return the first `count` seeds; if there are fewer, the numbers after the largest follow."""
+        if count is None:
+            return self.seeds
+        if not (isinstance(count, int) and 1 <= count <= MAX_SEEDS):
+            raise ConfigError(f"SEEDS={count}: must be 1 to {MAX_SEEDS}")
+        return (*self.seeds, *range(max(self.seeds) + 1, max(self.seeds) + count))[:count]
+
+    def where(self, key: str) -> str:
+        """Return the file and line, or the option, of a dotted key or else of the nearest section around it."""
+        while key and key not in self.origins:
+            key = key[: max(key.rfind("."), key.rfind("["), 0)]
+        return self.origins.get(key, self.name)
+
+    def error(self, key: str, problem: str) -> ConfigError:
+        where = self.where(key)
+        named = key.partition(".")[2] if where.startswith("--") else key  # an option is the name of its section
+        return ConfigError(": ".join(filter(None, (where, named, problem))))
+
+    def extend(self, changes: Mapping[str, Any], origins: Mapping[str, str]) -> Experiment:
+        """Return the experiment with the keys of a file: rows and notes are appended, and mappings are updated."""
+        first = len(self.cells)
+        moved = {re.sub(r"(?<=^cells\[)\d+", lambda n: str(first + int(n[0])), key): at for key, at in origins.items()}
+        blamed, changes = replace(self, origins={**self.origins, **origins}), dict(changes)
+        known = [one.name for one in fields(self) if one.compare]
+        for key in (key for key in changes if key not in known):
+            raise blamed.error(str(key), unknown_name_message(key, ["extends", *known]))
+        if type(changes.get("seeds")) is int:
+            changes["seeds"] = list(range(min(changes["seeds"], MAX_SEEDS + 1)))
+        if self.search and isinstance(search := changes.get("search"), dict):
+            budget = {"budget_gpu_hours": None} if "trials" in search else {}  # a number of trials replaces a budget
+            changes["search"] = asdict(self.search) | budget | search
+        try:
+            parsed = from_dict(Experiment, changes)
+        except StructureError as error:
+            raise blamed.error(error.key, error.problem) from None
+        merged = {key: getattr(parsed, key) for key in changes}
+        for key, new in merged.items():
+            if isinstance(new, dict):
+                merged[key] = getattr(self, key) | new
+            elif key in ("cells", "methods", "encoders", "notes"):
+                merged[key] = (*getattr(self, key), *(one for one in new if one not in getattr(self, key)))
+        return replace(self, **merged, origins={**self.origins, **moved})
+
+    def to_dict(self) -> dict[str, Any]:
+        """Return the content of the experiment's file, without what is the default or follows from its table."""
+        base = find_base(self) or Experiment()
+        data = {"extends": base.name} if base.name else {}
+        cells = [_differences(cell, CellEntry(id="")) for cell in self.cells[len(base.cells) :]]
+        data |= _differences(replace(self, cells=base.cells), base) | ({"cells": cells} if cells else {})
+        return dict(json.loads(json.dumps(data, default=asdict)))
+
+
+def _differences(value: Any, usual: Any) -> dict[str, Any]:
+    names = (one.name for one in fields(value) if one.compare)
+    return {name: getattr(value, name) for name in names if getattr(value, name) != getattr(usual, name)}
+
+
+def format_yaml(data: Mapping[str, Any]) -> str:
+    return yaml.safe_dump(data, sort_keys=False, default_flow_style=False, width=120, allow_unicode=True)
+
+
+def check_experiment(experiment: Experiment) -> None:
+    """Raise ConfigError if keys contradict each other; settings are checked when the runs are derived."""
+    seeds, search = experiment.seeds, experiment.search
+    if not 1 <= len(seeds) <= MAX_SEEDS or len(set(seeds)) < len(seeds) or min(seeds) < 0:
+        raise experiment.error("seeds", "must list one or more distinct whole numbers, each at least 0")
+    if not experiment.has_runs:
+        raise experiment.error("", "is no experiment; it needs `recipe`, `methods`, `encoders`, `cells` or `extends`")
+    if (experiment.table or experiment.custom_cells) and not experiment.cells:
+        raise experiment.error("cells", "must declare at least one cell")
+    if experiment.evaluate == NO_EVALUATION and (search or experiment.encoders or experiment.evaluate_on):
+        problem = f"{NO_EVALUATION} leaves no score for a search, for imported encoders or for labelled images"
+        raise experiment.error("evaluate", f"{problem}; name an evaluation")
+    if search and experiment.grid:
+        raise experiment.error("grid", "a search chooses its values itself; list these with --over too")
+    if experiment.published and not experiment.source:
+        raise experiment.error("published", "needs `source`, which says where these numbers are printed")
+    texts = {f"labels.{name}": text for name, text in experiment.labels.items()}
+    texts |= {"caption": experiment.caption, "source": experiment.source, "notes": " ".join(experiment.notes)}
+    for key, text in (texts | {"methods": " ".join(experiment.methods)}).items():
+        if escape_controls(text) != text or "\n" in text:
+            raise experiment.error(key, "must be one line without control characters")
+
+
+def check_experiment_name(experiment: Experiment) -> None:
+    """Raise ConfigError if the name of a custom experiment cannot be a folder's, or would hide another target."""
+    name = experiment.name
+    if not _NAME.fullmatch(name) or is_file_name(name):
+        raise experiment.error("name", f"'{name}' must be a short word of letters, digits and _ . + -")
+    if _is_reserved(name) and not (experiment.table and name.startswith(f"table{experiment.table}-")):
+        raise experiment.error("name", f"'{name}' is the name of a table, figure or recipe; choose another name")
+
+
+def _is_reserved(name: str) -> bool:
+    is_id = name.isdigit() or name.partition("-")[0] in table_ids()
+    return is_id or name.startswith(("table", "figure")) or name in ("results", *experiment_file_names("recipes"))
+
+
+def is_method_file(reference: str) -> bool:
+    return reference.endswith(".py")
+
+
+def find_recipe(method: str, like: str) -> str:
+    """Return the recipe of a built-in method that matches the recipe `like`; any other method stays as it is."""
+    if method not in BUILT_IN_METHODS:
+        return method
+    matching, usual = (f"{method}_{recipe.partition('_')[2]}" for recipe in (like, DEFAULT_RECIPE))
+    return matching if matching in experiment_file_names("recipes") else usual
+
+
+def read_experiment(path: Path, extending: Collection[Path] = ()) -> Experiment:
+    """Read the file of an experiment; `extending` are the files whose `extends` has led to it."""
+    document = read_experiment_file("tables", str(path))
+    data, base = dict(document.data), Experiment()
+    if (parent := data.pop("extends", None)) is not None:
+        if not is_file_name(parent):
+            base = read_table(str(parent).removeprefix("table"), document.where("extends"))
+        elif Path(parent) in extending:
+            raise document.error("extends", "the experiment would extend itself")
+        else:
+            base = read_experiment(Path(parent), [*extending, document.path])
+
+    def locate(_key: str, reference: str) -> str:
+        file = document.path.parent / reference
+        return display_path(file) if reference and os.path.exists(file) else reference
+
+    if path.parent.parent != experiments_folder():  # a saved experiment has the names of imports and datasets
+        data = map_values(data, (*ENCODER_KEYS, "data", "evaluate_on"), locate)
+    stem = short_name(path)
+    experiment = _extend_by_file(base, {"name": f"my-{stem}" if _is_reserved(stem) else stem, **data}, document)
+    check_experiment_name(experiment)
+    return experiment
+
+
+def read_table(table: str, where: str | None = None) -> Experiment:
+    """Read a table of the papers from experiments/tables; `where` is the place that names it."""
+    document = read_experiment_file("tables", f"table{table}", where)
+    experiment = _extend_by_file(Experiment(name=f"table{table}"), document.data, document)
+    if experiment.table != table:
+        raise document.error("table", f"must be {table} in this file, not '{experiment.table}'")
+    return experiment
+
+
+def _extend_by_file(base: Experiment, data: Mapping[str, Any], document: YamlDocument) -> Experiment:
+    file = display_path(document.path)
+    experiment = base.extend(data, {key: f"{file}:{line}" for key, line in document.lines.items()})
+    check_experiment(experiment)
+    return experiment
+
+
+def find_base(experiment: Experiment) -> Experiment | None:
+    """Return the paper's table whose cells, recipe and evaluation an experiment has, perhaps with further cells."""
+    if experiment.is_packaged or not experiment.table:
+        return experiment if experiment.table else None
+    base = read_table(experiment.table, experiment.where("table"))
+    shared = (experiment.cells[: len(base.cells)], experiment.recipe, experiment.evaluate)
+    return base if shared == (base.cells, base.recipe, base.evaluate) else None
+
+
+def find_experiment(name: str) -> Experiment:
+    """Return a saved experiment or a table of the papers, by its name or id."""
+    return read_saved(name) or read_saved(f"table{name}") or read_table(name.removeprefix("table"))
+
+
+def read_saved(name: str) -> Experiment | None:
+    """Return the experiment that is saved under a name; its folder may be the copy of another."""
+    path = experiments_folder() / name / EXPERIMENT_FILE
+    return replace(read_experiment(path), name=name) if _NAME.fullmatch(name) and os.path.isfile(path) else None
+
+
+def saved_names() -> list[str]:
+    return sorted(path.parent.name for path in experiments_folder().glob(f"*/{EXPERIMENT_FILE}"))
+
+
+def numbered_names(name: str) -> Iterator[str]:
+    """Yield those of `name`, `name-2`, `name-3` and so on that are saved, and last the first that is not."""
+    saved, stem = saved_names(), name[: MAX_NAME_LENGTH - 5]
+    yield from sorted((one for one in saved if one == name or re.fullmatch(rf"{re.escape(stem)}-\d+", one)), key=len)
+    names = itertools.chain([name], (f"{stem}-{number}" for number in itertools.count(2)))
+    yield next(one for one in names if one not in saved)
+
+
+def name_best(search: str) -> str:
+    """Return the name of the experiment that tests the best combination of a search; it is never another's."""
+    names = numbered_names(f"{search[: MAX_NAME_LENGTH - 10]}-best")
+    return next(name for name in names if (saved := read_saved(name)) is None or saved.best_of == search)
+
+
+def table_ids() -> list[str]:
+    """Return the ids of all declared tables in the paper's order, such as `5b` for table5b.yaml."""
+    folder = folder_for_kind("tables")
+    return sorted((path.stem.removeprefix("table") for path in folder.glob("table*.yaml")), key=table_sort_key)
+
+
+def table_sort_key(table: str) -> tuple[bool, list[tuple[int, str]]]:
+    """Return a sort key that puts 5b before 14a, and tables that do not start with a number last."""
+    parts = [(int(part), "") if part.isdigit() else (0, part) for part in re.findall(r"\d+|\D+", table)]
+    return not table[:1].isdigit(), parts

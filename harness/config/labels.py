@@ -1,0 +1,162 @@
+"""Name the rows and settings of an experiment: by the user's labels, or else by what differs between the rows."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+from harness.config.backbone_settings import DEFINITION, ENCODER, WEIGHTS
+from harness.config.cells import DeclaredCell, is_before_training
+from harness.config.encoder_descriptions import read_description
+from harness.config.experiment import EVALUATION_PREFIX, Experiment, find_recipe
+from harness.config.experiment_files import is_file_name, short_name
+
+SettingLabel = bool | int | float | str | None
+METHOD_COLUMN = "method"  # the column that names recipes, own methods and imported encoders
+MAX_DISTINGUISHING_SETTINGS = 2  # how many settings a name lists to tell two recipes of one method apart
+# the settings after which recipes are named; the others only follow from them
+_MAIN_SETTINGS = ("data.dataset", "model.encoder", "schedule.epochs", "schedule.update_batch")
+# the methods of the recipes, by the first word of a recipe's name
+METHOD_TITLES = {"byol": "BYOL", "simclr": "SimCLR", "raft": "BYOL in RAFT's setup", "supervised": "Supervised"}
+_SCALE_WORD = re.compile(r"r\d+|\d+ep")  # in the name of a recipe, its network or its epochs
+# the settings whose names do not read well as words
+_SETTING_TITLES = {
+    "objective.tau_base": "τ base",
+    "objective.beta": "β",
+    "objective.name": "Objective",
+    "optimizer.base_lr": "Base learning rate",
+    "optimizer.name": "Optimizer",
+    "schedule.update_batch": "Batch size",
+    "schedule.warmup_epochs": "Warm-up epochs",
+    "model.norm": "Normalization",
+}
+
+
+def title_settings(experiment: Experiment, settings: Iterable[str]) -> dict[str, str]:
+    """Return a heading for each setting; settings whose headings would be equal keep their full names."""
+    derived = {}
+    for setting in settings:
+        words = "evaluation " * setting.startswith(EVALUATION_PREFIX) + setting.rpartition(".")[2].replace("_", " ")
+        derived[setting] = _SETTING_TITLES.get(setting, words[:1].upper() + words[1:])
+    uses = Counter(derived.values())
+    return {name: experiment.labels.get(name, title if uses[title] == 1 else name) for name, title in derived.items()}
+
+
+def title_row(experiment: Experiment, cell: DeclaredCell) -> str:
+    """Return what a cell is called without its varied settings; a variant of a recipe is `BYOL, optimal predictor`."""
+    method, *words = cell.row.split("_")
+    derived = cell.row.replace("_", " ")
+    if cell.imported and cell.row == short_name(cell.imported):
+        derived = read_description(cell.imported).title
+    elif method in METHOD_TITLES and (cell.row == cell.recipe or not words):
+        variant = " ".join(word for word in words if not _SCALE_WORD.fullmatch(word))
+        derived = ", ".join(filter(None, (METHOD_TITLES[method], variant)))
+    if find_recipe(method, experiment.recipe) == cell.row:  # `simclr` stands for this recipe
+        derived = experiment.labels.get(method, derived)
+    return experiment.labels.get(cell.row, derived)
+
+
+def read_row_values(
+    experiment: Experiment, cells: Iterable[DeclaredCell], used: Mapping[str, Mapping[str, Any]]
+) -> dict[str, dict[str, SettingLabel]]:
+    """Return for each cell its method and the values of the varied settings; `used` has the settings of its runs."""
+    labels, cells = experiment.labels, [cell for cell in cells if not is_before_training(cell.name)]
+    titles = {cell.row: title_row(experiment, cell) for cell in cells}
+    titles |= _tell_methods_apart(experiment, titles, {one.row: used[one.name] for one in cells if not one.imported})
+    rows: dict[str, dict[str, SettingLabel]] = {}
+    for cell in cells:
+        # a setting that names a file, such as `data.views`, is not among the settings of the runs
+        typed = {
+            name: value
+            for name, value in cell.combination.items()
+            if name in cell.recipe_changes or name.startswith(EVALUATION_PREFIX)
+        }
+        values = {name: value_to_label(used[cell.name].get(name, typed.get(name))) for name in experiment.varied}
+        if ENCODER in typed and f"{DEFINITION}.kind" in used[cell.name]:  # two files may build networks of one class
+            values[ENCODER] = value_to_label(typed[ENCODER])
+        if weights := typed.get(WEIGHTS):
+            values[WEIGHTS] = labels.get(short_name(weights), read_description(str(weights)).title)
+        rows[cell.name] = {
+            METHOD_COLUMN: labels.get(cell.name, titles[cell.row]) if cell.trial else titles[cell.row],
+            **{name: labels.get(value, value) if isinstance(value, str) else value for name, value in values.items()},
+        }
+    return rows
+
+
+def _tell_methods_apart(
+    experiment: Experiment, titles: Mapping[str, str], settings: Mapping[str, Mapping[str, Any]]
+) -> dict[str, str]:
+    """Return the title of each recipe or custom method, with the main settings in which it differs from any other.
+
+    Equal titles without such a difference get the first of the other settings in which their runs differ.
+    """
+    titles = {name: titles[name] for name in settings}
+    names, varied = {}, experiment.varied
+    for name, title in titles.items():
+        own, namesakes = settings[name], [settings[other] for other in titles if titles[other] == title]
+        differing = [key for key in own if key not in varied and any(other.get(key) != own[key] for other in namesakes)]
+        fixed = [key for key in _MAIN_SETTINGS if key in own and key not in varied]
+        main = [key for key in fixed if any(other.get(key) != own[key] for other in settings.values())]
+        shown = title_settings(experiment, (main or differing)[:MAX_DISTINGUISHING_SETTINGS])
+        details = describe_values({heading: value_to_label(own[key]) for key, heading in shown.items()})
+        names[name] = f"{title} ({details})" if details else title
+    uses = Counter(names.values())
+    return {name: title if uses[title] == 1 else f"{titles[name]} ({name})" for name, title in names.items()}
+
+
+def name_cells(
+    experiment: Experiment, cells: Sequence[DeclaredCell], rows: Mapping[str, Mapping[str, SettingLabel]]
+) -> dict[str, str]:
+    """Return names that can be understood without the table, such as `BYOL, τ base 0.9`, given `read_row_values`."""
+    titles, names = title_settings(experiment, experiment.varied), {}
+    has_several = len({cell.row for cell in cells if cell.name in rows}) > 1
+    for cell in cells:
+        if row := rows.get(cell.name):
+            is_named = not cell.trial or cell.name in experiment.labels
+            values = "" if is_named else describe_values({title: row[setting] for setting, title in titles.items()})
+            method = row[METHOD_COLUMN] if has_several or cell.imported or not values else ""
+            names[cell.name] = ", ".join(str(part) for part in (method, values) if part)
+        else:
+            weights = cell.recipe_changes[WEIGHTS].value if WEIGHTS in cell.recipe_changes else None
+            title = f"Before: {read_description(str(weights)).title}" if weights else "Untrained encoder"
+            names[cell.name] = experiment.labels.get(cell.name, title)
+    return names
+
+
+def describe_values(values: Mapping[str, Any]) -> str:
+    """Return headings with their values as words inside a sentence: `base learning rate 0.2, no predictor`."""
+    parts = []
+    for heading, value in values.items():
+        title = lower_heading(heading)
+        parts.append(
+            f"no {title}" if value is None or value is False else title if value is True else f"{title} {value}"
+        )
+    return ", ".join(parts)
+
+
+def lower_heading(heading: str) -> str:
+    """Return a heading as it is written inside a sentence; abbreviations keep their capitals."""
+    return heading[0].lower() + heading[1:] if heading[1:2].islower() else heading
+
+
+def value_to_label(value: Any) -> SettingLabel:
+    """Return the value of a setting as a table or caption shows it."""
+    if isinstance(value, float):
+        return _round_for_label(value)
+    if value is None or isinstance(value, bool | int | str):
+        return short_name(value) if is_file_name(value) else value
+    return str([_round_for_label(item) if isinstance(item, float) else item for item in value])
+
+
+def _round_for_label(value: float) -> float:
+    """Round a value that a profile has converted, such as 10 / 3, to four digits; keep one that looks typed.
+
+    A value near 1, such as a decay rate, keeps as many digits as its distance from 1 needs.
+    """
+    exact = float(f"{value:.12g}")  # without the rounding errors of the conversion
+    if exact == float(f"{value:.8g}"):
+        return exact
+    shorter = (float(f"{value:.{digits}g}") for digits in range(4, 12))
+    return next((short for short in shorter if abs(short - value) <= 0.005 * abs(1 - value)), exact)

@@ -1,0 +1,164 @@
+"""The method of a user who has written a loss function or a module in a Python file; docs/methods.md explains how."""
+
+from __future__ import annotations
+
+import sys
+import traceback
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from harness.config.method_file import check_required_packages, read_method_copy
+from harness.core.errors import CustomCodeError, UserError, classify_custom_error, first_line
+from harness.methods.ablations import Ablation
+from harness.methods.base import Method, Outputs
+from harness.models.encoder import Encoder
+from harness.models.foreign_norm import adopt_batch_norms
+from harness.specs.custom_method import TERM_PREFIX, range_limits
+from harness.specs.pretraining import PretrainSpec
+
+_SET_BY_THE_TRAINING = ("step", "total", "offset", "outputs")  # attributes of every `Method`
+
+
+def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Method:
+    """Execute the copy of a method's file in the folder of a run, and create the method that it defines."""
+    identity = spec.objective.method
+    assert identity is not None, "built-in methods have no file"
+    source = read_method_copy(path, identity.sha256)
+    check_required_packages(source, path)
+    module = ModuleType(f"custom_method_{identity.sha256}")
+    sys.modules[module.__name__] = module  # dataclasses look for the module of a class
+    with _own_errors(path):
+        exec(compile(source, str(path), "exec"), vars(module))  # noqa: S102  # the user wants to execute this file
+        defined = getattr(module, identity.name)
+        if not isinstance(defined, type):
+            method = _with_checks(LossFunction, path)(spec, encoder, defined, path)
+        elif issubclass(defined, Method):
+            method = _with_checks(defined, path)(spec, encoder, **spec.objective.settings)
+        else:
+            raise CustomCodeError(f"{path}: {identity.name} must be a subclass of harness.methods.Method")
+    if not any(isinstance(part, Encoder) for part in method.modules()):
+        raise CustomCodeError(f"{path}: {identity.name} holds no encoder", "keep it with `self.encoder = encoder`")
+    for name in _SET_BY_THE_TRAINING:  # a setting that is kept under such a name would be lost without an error
+        if repr(getattr(method, name)) != repr(getattr(Method(), name)):
+            problem = f"{path}: {identity.name} sets `self.{name}`, which the training overwrites"
+            raise CustomCodeError(problem, "choose another name")
+    adopt_batch_norms(method, identity.name)  # those in its heads, too, must share their statistics between processes
+    method.name, method.declared_range = identity.name, range_limits(identity.loss_range)
+    return method
+
+
+def _with_checks(cls: type[Method], path: Path) -> type[CheckedMethod]:
+    """Return a subclass whose methods pass through those of `CheckedMethod`; its parameters keep their names."""
+    return type(cls.__name__, (CheckedMethod, cls), {"method_file": path, "__module__": cls.__module__})
+
+
+class CheckedMethod(Method):
+    """Stands in front of a user's method: explains its errors, and completes what its loss returns."""
+
+    method_file: Path
+    declared_range: tuple[float, float]
+
+    def __init__(self, *args: Any, **settings: Any) -> None:
+        super().__init__(*args, **settings)
+
+    def loss(self, *views: Tensor) -> tuple[Tensor, Outputs]:
+        """Return the loss, with its terms and with the outputs that the learning curves need.
+
+        Unless the method names them, the representations are the first outputs of its encoder, and the projections are
+        the representations.
+        """
+        encoded: list[Tensor] = []
+        hook = self.encoder.register_forward_hook(lambda _encoder, _images, features: encoded.append(features.detach()))
+        with hook, _own_errors(self.method_file):
+            loss, named = _split_result(super().loss(*views), views[0].device, self.method_file)
+        images = len(views[0])
+        outputs = {name: tensor for name, tensor in named.items() if tensor.ndim}
+        outputs |= {TERM_PREFIX + name: tensor[None] for name, tensor in named.items() if not tensor.ndim}
+        if "representations" not in outputs:
+            if not encoded:
+                remedy = "return its features for the first view beside the loss, as {'representations': features}"
+                raise CustomCodeError(f"{self.method_file}: the loss does not call the encoder", remedy)
+            outputs["representations"] = encoded[0][:images].to(views[0].dtype)
+        outputs.setdefault("projections", outputs["representations"])
+        for name in ("representations", "projections"):
+            if outputs[name].ndim != 2 or len(outputs[name]) != images:
+                problem = f"must have a row for each of the {images} images, not the shape {tuple(outputs[name].shape)}"
+                raise CustomCodeError(f"{self.method_file}: '{name}' {problem}")
+        return loss, outputs
+
+    def after_update(self, step: int, total: int) -> None:
+        with torch.no_grad(), _own_errors(self.method_file):
+            super().after_update(step, total)
+
+    def metrics(self) -> dict[str, float]:
+        """Add each term of the loss, as its mean over the groups and processes of the last update."""
+        terms = {name: float(self.collect(name).mean()) for name in self.outputs if name.startswith(TERM_PREFIX)}
+        with _own_errors(self.method_file):
+            return {name: float(value) for name, value in super().metrics().items()} | terms
+
+    def loss_range(self) -> tuple[float, float]:
+        return self.declared_range
+
+
+class LossFunction(Ablation):
+    """The short form of a custom method: BYOL's networks with a user's function as their loss."""
+
+    def __init__(self, spec: PretrainSpec, encoder: Encoder, function: Any, path: Path) -> None:
+        super().__init__(spec, encoder)
+        self._function, self._path = function, path
+        self._terms: Outputs = {}  # on their way from `compare` to `loss`
+
+    def loss(self, view1: Tensor, view2: Tensor) -> tuple[Tensor, Outputs]:
+        loss, outputs = super().loss(view1, view2)
+        terms, self._terms = self._terms, {}
+        return loss, terms | outputs
+
+    def compare(self, p1: Tensor, p2: Tensor, t1: Tensor, t2: Tensor) -> Tensor:
+        """Return the loss of all images that share batch statistics, which is the same in all of their processes.
+
+        In the backward pass, `gather` adds up the gradients of all processes, and the training then averages the
+        gradients of the parameters. The result is the gradient of this loss, whatever the number of processes.
+        """
+        with_targets = self.objective.predictor or self.objective.target != "online"
+        arguments = [self.gather(view) for view in ((p1, p2, t1, t2) if with_targets else (p1, p2))]
+        result = self._function(*arguments, **self.objective.settings)
+        loss, self._terms = _split_result(result, p1.device, self._path)
+        return loss
+
+
+def _split_result(result: object, device: torch.device, path: Path) -> tuple[Tensor, Outputs]:
+    """Return the loss and the named tensors that a user's code returned; raise CustomCodeError for anything else."""
+    loss, named = result if isinstance(result, tuple) and len(result) == 2 else (result, {})
+    if not (isinstance(loss, Tensor) and loss.ndim == 0 and loss.device == device and loss.requires_grad):
+        returned = type(loss).__name__
+        if isinstance(loss, Tensor):
+            gradient = "a" if loss.requires_grad else "no"
+            returned = f"a tensor of shape {tuple(loss.shape)} on {loss.device} with {gradient} gradient"
+        raise CustomCodeError(f"{path}: the loss must be a scalar on {device} with a gradient, not {returned}")
+    if not isinstance(named, dict) or not all(
+        isinstance(name, str) and name.isidentifier() and isinstance(tensor, Tensor) for name, tensor in named.items()
+    ):
+        raise CustomCodeError(f"{path}: beside the loss, return only tensors by name, such as {{'my_term': term}}")
+    return loss, named
+
+
+@contextmanager
+def _own_errors(path: Path) -> Iterator[None]:
+    """Name only the lines of the method's file when an error is raised there, and not those of torch."""
+    try:
+        yield
+    except (torch.OutOfMemoryError, torch.distributed.DistError, UserError):  # the training explains these errors
+        raise
+    except Exception as error:
+        frames = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.filename == str(path)]
+        if not frames and not isinstance(error, NotImplementedError | TypeError):  # the last two: a wrong signature
+            raise
+        lines = ", ".join(f"line {frame.lineno} ({frame.line})" for frame in frames)
+        parts = (str(path), lines, type(error).__name__, first_line(error))
+        raise classify_custom_error(error)(": ".join(filter(None, parts))) from error

@@ -1,0 +1,176 @@
+"""Add the rows of the user's encoders and methods to the layout of a table or figure of the paper."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
+from pathlib import Path
+
+from harness.config.custom_rows import CUSTOM_PREFIX, CustomCell, RowMethod
+from harness.config.expanded_table import CellReplicate, ExpandedTable
+from harness.core.redaction import escape_controls
+from harness.core.wording import join_words
+from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS, FigureLayout, SeriesLayout
+from harness.reporting.layouts.table_layout import ColumnGroup, Row, TableLayout, cells_by_group
+from harness.specs.custom_method import METHOD_SETTINGS_KEY
+
+_HASH_DIGITS = 16  # as in the name of the folder that holds the copy of a method's file
+
+
+def add_custom_rows(layout: TableLayout, expansion: ExpandedTable) -> TableLayout:
+    """Return the paper's layout with the experiment's methods and encoders.
+
+    A custom row ends the group of rows in which BYOL's stands, and a custom group of columns follows the paper's.
+    """
+    custom_cells = expansion.custom_cells
+    replicates = [one for one in expansion.replicates if one.cell in custom_cells]
+    rows, groups = list(layout.rows), dict(layout.groups)
+    notes: list[str] = []
+    titles = [group.title for group in groups.values()]
+    labels = _label_distinctly(custom_cells, [*titles, *(row.get(layout.custom_row.name_in) for row in rows)])
+    grouping = [column for column in layout.merged if column != layout.custom_row.name_in]
+    methods = {cell.row: cell.method for cell in custom_cells.values()}
+    for name, label in labels.items():
+        new_cells, method = _map_repeated_cells(custom_cells, name), methods[name]
+        first = next(one for one in replicates if custom_cells[one.cell].row == name)
+        notes += map(escape_controls, _describe_method(label, method, first)) if method else []
+        notes += [_describe_encoder(label)] if first.subject.is_imported else []
+        if layout.custom_row.as_column:
+            groups[CUSTOM_PREFIX + name] = ColumnGroup(title=label)
+            rows = [_add_cell(row, CUSTOM_PREFIX + name, new_cells) for row in rows]
+            continue
+        has_byols_encoder = not (first.subject.is_imported or (method and method.encoder))
+        for row in _repeat_rows(layout, new_cells, label, has_byols_encoder):
+            alike = (n for n, other in enumerate(rows) if all(other.get(key) == row.get(key) for key in grouping))
+            rows.insert(max(alike, default=len(rows)) + 1, row)
+    with_recipe = [name for name, method in methods.items() if method and method.has_recipe]
+    notes += [layout.custom_row.method_note] if with_recipe and layout.custom_row.method_note else []
+    subjects = (f"{label} with its own recipe" if name in with_recipe else label for name, label in labels.items())
+    same = "the same for" if expansion.experiment.methods else "the same evaluation of"
+    return replace(
+        layout,
+        title=f"{layout.title} with {join_words(labels.values())}",
+        caption=f"{layout.caption.removesuffix('.')}, and {same} {join_words(subjects)}",
+        rows=tuple(rows),
+        groups=groups,
+        notes=(*notes, *layout.notes),
+        custom_rows={name: labels[cell.row] for name, cell in custom_cells.items()},
+    )
+
+
+def _label_distinctly(custom_cells: Mapping[str, CustomCell], others: Iterable[object]) -> dict[str, str]:
+    """Return the label of each custom row by its name.
+
+    A label that is among `others`, or that two rows have, gets the row's name, and so no citation. A method that brings
+    its own encoder gets the name of this encoder, because the paper's captions name a ResNet.
+    """
+    cells = {cell.row: cell for cell in custom_cells.values()}
+    taken, labels = [*others, *(cell.label for cell in cells.values())], {}
+    for name, cell in cells.items():
+        remarks = [cell.method.encoder] if cell.method and cell.method.encoder else []
+        if taken.count(cell.label) > 1:
+            remarks.append(name if name != cell.label else "custom" if cell.method else "imported")
+        labels[name] = f"{cell.label} ({', '.join(remarks)})" if remarks else cell.label
+    return labels
+
+
+def _map_repeated_cells(custom_cells: Mapping[str, CustomCell], row: str) -> dict[str, str]:
+    """Map the cells of BYOL to those that repeat them in one custom row."""
+    return {cell.repeats: name for name, cell in custom_cells.items() if cell.row == row}
+
+
+def _describe_encoder(label: str) -> str:
+    return (
+        f"{label} is evaluated like BYOL's encoder, but may differ from it in size and in the data of its pretraining; "
+        "the paper has no numbers for it."
+    )
+
+
+def _describe_method(label: str, method: RowMethod, replicate: CellReplicate) -> Iterator[str]:
+    """Yield which code has run, and how its training differs from BYOL's, in its file and at this profile."""
+    code, settings = method.changes["objective.method"], method.changes[METHOD_SETTINGS_KEY]
+    values = f", with {', '.join(f'{name} {value}' for name, value in settings.items())}" if settings else ""
+    origin = f"{code['name']} in {Path(method.file).name} (SHA-256 {code['sha256'][:_HASH_DIGITS]})"
+    yield f"{label} is {origin}{values}; the paper has no numbers for it."
+    if method.has_recipe:
+        here = {one.setting: one.here for one in replicate.replaced}
+        recipe = (_describe_setting(name, value, here) for name, value in method.recipe.items() if value is not None)
+        yield f"{label} is evaluated like BYOL, but pretrained with its own recipe: {', '.join(recipe)}."
+    else:
+        yield f"{label} is pretrained and evaluated like BYOL."
+    if method.overruled:
+        yield f"The table decides {join_words(method.overruled)}, not the recipe of {label}."
+
+
+def _describe_setting(name: str, value: object, here: Mapping[str, object]) -> str:
+    """Return a setting of a recipe with what a profile has made of it: `schedule.update_batch 256 (here 128)`."""
+    if name in here:
+        used = here[name]
+        return f"{name} {value} (here {f'{used:g}' if isinstance(used, float) else used})"
+    parts = dict.fromkeys(setting.rpartition(".")[2] for setting in here if setting.startswith(f"{name}."))
+    return f"{name} {value} (here with other {join_words(parts)})" if parts else f"{name} {value}"
+
+
+def _add_cell(row: Row, group: str, new_cells: Mapping[str, str]) -> Row:
+    """Return a row in which `group` has the cell that repeats BYOL's cell of this row."""
+    cells = cells_by_group(row)
+    (of_byol,) = new_cells.keys() & cells.values()
+    return {**row, "cells": cells | {group: new_cells[of_byol]}}
+
+
+def _repeat_rows(
+    layout: TableLayout, new_cells: Mapping[str, str], label: str, has_byols_encoder: bool
+) -> Iterator[Row]:
+    """Yield a row for each row of BYOL; `new_cells` maps the cells of BYOL to those that repeat them.
+
+    The labels that describe BYOL's encoder and its data also hold for a method that trains the same encoder.
+    """
+    name_in = layout.custom_row.name_in
+    kept = [column for column in layout.columns if column != "method"] if has_byols_encoder else layout.custom_row.keep
+    for row in layout.rows:
+        cells = {group: new_cells[cell] for group, cell in cells_by_group(row).items() if cell in new_cells}
+        if cells:
+            repeated: Row = {column: row.get(column) for column in kept}
+            repeated[name_in] = f"{label}, {row[name_in]}" if name_in in repeated else label
+            if layout.groups:
+                repeated["cells"] = cells
+            else:
+                (repeated["cell"],) = cells.values()
+            yield repeated
+
+
+def add_custom_series(layout: FigureLayout, custom_cells: Mapping[str, CustomCell]) -> FigureLayout:
+    """Return the layout of a figure that repeats BYOL's series for each custom row of its table.
+
+    Series for which no colour is left share the last one, and those for which no marker is left are only named.
+    """
+    styles = layout.series_styles()
+    labels = list(_label_distinctly(custom_cells, styles).items())
+    free_markers, free_colours = MAX_MARKERS - len(styles), MAX_COLOURS - len({one.colour for one in styles.values()})
+    drawn, left_out = dict(labels[:free_markers]), [label for _, label in labels[free_markers:]]
+    colours = list(drawn.values())[:free_colours]
+    panels = []
+    for panel in layout.panels:
+        own = [
+            _repeat_series(
+                series, _map_repeated_cells(custom_cells, row), label, label if label in colours else colours[-1]
+            )
+            for series in panel.series
+            if series.label == layout.custom_series
+            for row, label in drawn.items()
+        ]
+        panels.append(replace(panel, series=(*panel.series, *own)))
+    return replace(
+        layout,
+        caption=f"{layout.caption}, with {join_words(drawn.values())}",
+        panels=tuple(panels),
+        legend=(*styles, *drawn.values()),
+        notes=(*layout.notes, *([f"Only in the table: {join_words(left_out)}."] if left_out else [])),
+        custom_series="",
+    )
+
+
+def _repeat_series(series: SeriesLayout, new_cells: Mapping[str, str], label: str, colour: str) -> SeriesLayout:
+    points = tuple(replace(point, cell=new_cells[point.cell]) for point in series.points if point.cell)
+    against = new_cells[series.against] if series.against else None
+    return replace(series, label=label, colour=colour, points=points, against=against)

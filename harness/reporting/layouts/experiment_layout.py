@@ -1,0 +1,335 @@
+"""Lay out the table of an experiment: in the form of the paper's table, or else by its methods and varied settings."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from typing import TYPE_CHECKING
+
+from harness.config.cells import UNTRAINED_CELL, is_before_training
+from harness.config.encoder_descriptions import read_description
+from harness.config.expand import declared_cell_ids
+from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_training
+from harness.config.experiment import EVALUATION_PREFIX, Experiment, find_base, name_best, read_table
+from harness.config.experiment_files import short_name
+from harness.config.labels import (
+    METHOD_COLUMN,
+    describe_values,
+    lower_heading,
+    title_row,
+    title_settings,
+    value_to_label,
+)
+from harness.config.profile import LENGTH_RULES
+from harness.config.search import RUNG_FRACTIONS, RUNG_METRICS, SearchConfig, find_rung_accuracies
+from harness.core.from_dict import unknown_name_message
+from harness.core.wording import join_words
+from harness.reporting.frame import list_hidden_cells, score_cells, score_trials
+from harness.reporting.layouts.custom_rows import add_custom_rows
+from harness.reporting.layouts.table_layout import (
+    MEAN_COLUMN,
+    STOPPED_COLUMN,
+    TRIAL_COLUMN,
+    PaperNumber,
+    Row,
+    TableLayout,
+)
+from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.specs.metrics import METRICS, is_test_metric
+from harness.specs.pretraining import PretrainSpec
+from harness.tracking.record import FINISHED_STATES
+from harness.tracking.results import Results
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+# the files of the encoders that BYOL's authors have released, with the table and cell of their published results
+RELEASED_ENCODER_CELLS = {"pretrain_res50x1.pkl": ("1a", "byol"), "pretrain_res200x2.pkl": ("1b", "byol_200x2")}
+# what captions call the evaluations, by their names or by the first part of the names of their metrics
+_EVALUATION_TITLES = {
+    "transfer_linear": "logistic regression",
+    "linear": "linear evaluation",
+    "knn": "nearest neighbours",
+    "semi": "semi-supervised fine-tuning",
+    "finetune": "fine-tuning",
+    "pretrain": "no evaluation",
+}
+# what the table of a sweep without an evaluation shows; supervised training has only the last
+TRAINING_METRICS = ("pretrain.effective_rank", "pretrain.spread", "pretrain.loss")
+# the settings of which every caption states the values, in words of its own
+_STATED_SETTINGS = ("model.encoder", "model.weights", "data.image_size", "schedule.epochs")
+# the settings that a caption leaves out if they are set to the value of another one
+_USUALLY_EQUAL = {"schedule.statistics_batch": "schedule.update_batch", "evaluate.data.image_size": "data.image_size"}
+
+
+def build_layout(expansion: ExpandedTable) -> TableLayout:
+    """Return the layout of an experiment's table; raise ConfigError if a label or a published number has no place."""
+    experiment, labels = expansion.experiment, expansion.experiment.labels
+    layout = _adapt_papers_layout(expansion) or _derive_layout(expansion)
+    cells = expansion.declared.values()
+    texts = [value_to_label(value) for cell in cells for value in cell.combination.values() if isinstance(value, str)]
+    rows = [
+        *expansion.cells,
+        *(cell.row for cell in cells),
+        *map(short_name, (*experiment.methods, *experiment.encoders)),
+    ]
+    known = dict.fromkeys([*layout.columns, *experiment.set, *layout.metrics, *texts, *rows, UNTRAINED_CELL])
+    for section, names in (("labels", known), ("published", {cell.row for cell in cells})):
+        for name in (name for name in getattr(experiment, section) if name not in names):
+            raise experiment.error(f"{section}.{name}", unknown_name_message(name, names, "name"))
+    published = {
+        one.cell: {one.test_metric: PaperNumber(mean=experiment.published[one.cell])}
+        for one in expansion.replicates
+        if one.cell in experiment.published and experiment.has_protocol
+    }
+    return replace(
+        layout,
+        table=experiment.id,
+        name=experiment.name,
+        columns={column: labels.get(column, title) for column, title in layout.columns.items()},
+        metric_titles=layout.metric_titles | {metric: labels[metric] for metric in layout.metrics if metric in labels},
+        paper=layout.paper | published,
+        source="; ".join(filter(None, (layout.source, experiment.source if published else ""))),
+        notes=(*layout.notes, *experiment.notes, *_describe_exceptions(expansion)),
+    )
+
+
+def _describe_exceptions(expansion: ExpandedTable) -> Iterator[str]:
+    """Yield the trained rows that lack a setting which the caption states for the whole table."""
+    trained = [cell for cell in expansion.declared.values() if not (cell.imported or cell.untrained)]
+    for setting in (name for name in expansion.experiment.set if not name.startswith(EVALUATION_PREFIX)):
+        changes = {cell.row: cell.recipe_changes.get(setting) for cell in trained}
+        if rows := [row for row, change in changes.items() if not change or change.origin != "experiment"]:
+            yield f"The value of {setting} does not apply to {join_words(rows)}."
+
+
+def _adapt_papers_layout(expansion: ExpandedTable) -> TableLayout | None:
+    """Return the layout of the paper's table with what an experiment adds and changes; None if it does not fit."""
+    experiment, base = expansion.experiment, find_base(expansion.experiment)
+    if base is None or experiment.varied:
+        return None
+    cells = declared_cell_ids(base.table)
+    layout = read_table_layout(base.table, cells)
+    added = [cell for cell in expansion.cells if cell not in {*cells, *expansion.custom_cells, UNTRAINED_CELL}]
+    if added and layout.groups:
+        return None
+    first, labels = next(iter(layout.columns)), {cell: cell.replace("_", " ") for cell in added} | experiment.labels
+    rows = [*layout.rows, *(Row(cell=cell) for cell in added)]
+    custom = {cell.row for cell in expansion.custom_cells.values()}  # such a row may be named like one of the paper
+    rows = [
+        {**row, first: labels[cell]} if (cell := str(row.get("cell"))) in labels.keys() - custom else row
+        for row in rows
+    ]
+    layout = replace(layout, rows=tuple(rows), caption=experiment.caption or layout.caption)
+    layout = add_custom_rows(layout, expansion) if expansion.custom_cells else layout
+    if changes := describe_changes(experiment):
+        note = f"Changed from the paper's table: {changes}. The paper's numbers are those without this change."
+        caption = f"{layout.caption.removesuffix('.')}, changed to {changes}"
+        layout = replace(layout, title=f"{layout.title}, changed", caption=caption, notes=(note, *layout.notes))
+    return layout
+
+
+def describe_changes(experiment: Experiment) -> str:
+    """Return what an experiment sets in all its cells, such as `epochs 100`."""
+    titles = title_settings(experiment, experiment.set)
+    datasets = {"dataset": experiment.data, "evaluation dataset": experiment.evaluate_on}
+    values = {title: value_to_label(experiment.set[name]) for name, title in titles.items()}
+    return describe_values({title: name for title, name in datasets.items() if name} | values)
+
+
+def _derive_layout(expansion: ExpandedTable) -> TableLayout:
+    """Return a layout with a row for each cell, whose labels are the values that the runs really use."""
+    experiment, search, values = expansion.experiment, expansion.experiment.search, expansion.row_values
+    cells, titles = [expansion.declared[cell] for cell in values], title_settings(experiment, experiment.varied)
+    # a table needs at least one column with labels
+    if len({cell.row for cell in cells}) > 1 or cells[0].imported or not titles or experiment.labels.keys() & values:
+        titles = {METHOD_COLUMN: "Encoder" if all(cell.imported for cell in cells) else "Method", **titles}
+    rows: list[Row] = [{"cell": cell, **row} for cell, row in values.items()]
+    axes, rungs = (*experiment.grid, *list(experiment.paired)[:1]), _title_rungs(search)
+    varies_several = len(expansion.group_cells("row")) > 1
+    if search:
+        stopped = {one.cell: expansion.stopped_trainings.get(one.subject_key) for one in expansion.replicates}
+        for row, cell in zip(rows, cells, strict=True):
+            row.update({TRIAL_COLUMN: cell.trial or None, STOPPED_COLUMN: stopped[cell.name]})
+        axes, titles = tuple(experiment.paired), {TRIAL_COLUMN: "Trial", **titles, **rungs}
+        # without rungs, only the end of the budget stops a training
+        titles |= {STOPPED_COLUMN: "Stopped at update"} if rungs or expansion.stopped_trainings else {}
+        titles |= {MEAN_COLUMN: "Mean of the trial"} if varies_several else {}
+    elif varies_several:
+        axes = (METHOD_COLUMN, *axes)
+    names, untrained = expansion.name_all_cells(), tuple(filter(is_before_training, expansion.cells))
+    rows += [{"cell": cell, next(iter(titles)): names[cell]} for cell in untrained]
+
+    of_cells = {replicate.cell: _choose_metrics(experiment, replicate) for replicate in expansion.replicates}
+    metrics = tuple(dict.fromkeys(metric for of_cell in of_cells.values() for metric in of_cell))
+    validated = [metric for metric in metrics if ".valid." in metric]
+    paper, source = _find_released_numbers(expansion)
+    return TableLayout(
+        table=experiment.id,
+        title=f"{'Search' if search else 'Sweep' if experiment.varied else 'Experiment'} {experiment.name}",
+        caption=_write_caption(expansion),
+        metrics=metrics,
+        columns=titles,
+        rows=tuple(rows),
+        paper=paper,
+        source=source,
+        row_names=names,
+        metric_titles={one: f"{METRICS[one].title}, test" for one in metrics if validated and is_test_metric(one)},
+        cell_metrics={cell: of_cell for cell, of_cell in of_cells.items() if of_cell != metrics},
+        axes=axes,
+        baseline_cells=(*(cell.name for cell in cells if axes and not cell.trial), *untrained),
+        held_out_metric=validated[0] if len(validated) == 1 else "",
+        search=search,
+        best_table=name_best(experiment.name) if search else "",
+        rung_columns=tuple(rungs),
+    )
+
+
+def _choose_metrics(experiment: Experiment, replicate: CellReplicate) -> tuple[str, ...]:
+    """Return the metrics that a cell shows. Listed cells are not ranked, so they need no validation score."""
+    validated, tested = replicate.validation_metric, replicate.test_metric
+    if not tested:
+        is_supervised = replicate.pretraining and replicate.pretraining.objective.name == "supervised"
+        return TRAINING_METRICS[-1:] if is_supervised else TRAINING_METRICS
+    if not validated and (experiment.search or (experiment.varied and experiment.test == "chosen")):
+        problem = f"{tested} has no score on a validation split, so there is nothing to choose by"
+        raise experiment.error("evaluate", f"{problem}; show all test results of a grid with --test all")
+    if not validated or (experiment.cells and not experiment.varied):
+        return (tested,)
+    return (validated,) if experiment.search else (validated, tested)
+
+
+def rank_rows(layout: TableLayout, expansion: ExpandedTable, frame: pd.DataFrame) -> TableLayout:
+    """Return a layout whose rows are sorted by their validation scores, and which knows the winners."""
+    layout = replace(layout, hidden_cells=tuple(sorted(list_hidden_cells(expansion, frame))))
+    if not layout.held_out_metric:
+        return layout
+    scores = score_cells(expansion, frame)
+    # the untrained encoder is no candidate, so it is last whatever its score
+    untrained = [row for row in layout.rows if is_before_training(row["cell"])]
+    rows = [row for row in layout.rows if row not in untrained]
+    if MEAN_COLUMN in layout.columns:
+        means = score_trials(expansion, frame)
+        scores = {name: means[cell.trial] for name, cell in expansion.declared.items() if cell.trial in means}
+        rows = [
+            {**row, MEAN_COLUMN: round(scores[cell], 2) if (cell := str(row["cell"])) in scores else None}
+            for row in rows
+        ]
+
+    def rank(row: Row) -> tuple[object, ...]:
+        if (score := scores.get(str(row["cell"]))) is not None:
+            return (score,)
+        # without a score, the trainings that a search has stopped last are the best
+        at_rungs = [row[column] for column in reversed(layout.rung_columns) if column in row]
+        return -math.inf, len(at_rungs), at_rungs, row.get(STOPPED_COLUMN) is None, row.get(STOPPED_COLUMN) or 0
+
+    rows.sort(key=rank, reverse=True)
+    is_decided = not layout.search and all(row["cell"] in scores for row in rows)
+    return replace(layout, rows=(*rows, *untrained), best_cell=str(rows[0]["cell"]) if is_decided else "")
+
+
+def add_rung_scores(layout: TableLayout, expansion: ExpandedTable, results: Results) -> TableLayout:
+    """Return the layout with the accuracy of each training at each rung; that of any other table is unchanged.
+
+    Only trainings that are finished or stopped have accuracies, because the curves of others may be outdated. If
+    another table has continued a stopped training, the search has never seen the later accuracies, which are left out.
+    """
+    if layout.search is None:
+        return layout
+    name, scores = RUNG_METRICS[layout.search.metric], {}
+    stored = results.find(expansion.subjects())
+    for replicate in expansion.replicates:
+        key, stopped_at = replicate.subject_key, expansion.stopped_trainings.get(replicate.subject_key)
+        is_finished = key in stored and stored[key].state in FINISHED_STATES
+        if replicate.pretraining is None or (stopped_at is None and not is_finished):
+            continue
+        points = [(point.step, point.metrics[name]) for point in results.curve(key) if name in point.metrics]
+        reached = find_rung_accuracies(points, int(replicate.pretraining.updates), layout.search)
+        seen = [round(accuracy, 1) for update, accuracy in reached if stopped_at is None or update <= stopped_at]
+        scores[replicate.cell] = dict(zip(layout.rung_columns, seen, strict=False))
+    return replace(layout, rows=tuple({**row, **scores.get(str(row["cell"]), {})} for row in layout.rows))
+
+
+def _title_rungs(search: SearchConfig | None) -> dict[str, str]:
+    """Return the columns for the rungs of a search, with their headings."""
+    if search is None:
+        return {}
+    accuracy = "kNN top-5" if search.metric.endswith("top5") else "kNN"
+    parts = enumerate(RUNG_FRACTIONS[search.scheduler], 1)
+    return {f"rung{number}": f"{accuracy} at {100 * fraction:.0f} %" for number, fraction in parts}
+
+
+def _find_released_numbers(expansion: ExpandedTable) -> tuple[dict[str, dict[str, PaperNumber]], str]:
+    """Return the paper's numbers for released encoders whose evaluation is the paper's, and where they are printed."""
+    paper, sources = {}, []
+    for cell in expansion.declared.values() if expansion.experiment.has_protocol else ():
+        file = read_description(cell.imported).source.get("file") if cell.imported else None
+        table, of_paper = RELEASED_ENCODER_CELLS.get(file or "", ("", ""))
+        if table and read_table(table).evaluate == cell.evaluation_name and not cell.evaluation_changes:
+            layout = read_table_layout(table, declared_cell_ids(table))
+            paper[cell.name] = layout.paper[of_paper]
+            sources.append(layout.source)
+    return paper, "; ".join(dict.fromkeys(sources))
+
+
+def _write_caption(expansion: ExpandedTable) -> str:
+    """Return what is compared, followed by the training and evaluation, which a user's caption cannot hide."""
+    experiment, fixed, used = expansion.experiment, expansion.experiment.set, expansion.cell_settings
+    cells = [expansion.declared[cell] for cell in expansion.row_values]
+    replicates = [one for one in expansion.replicates if not is_before_training(one.cell)]
+    evaluations = {expansion.declared[one.cell].evaluation_name: one.test_metric or "pretrain" for one in replicates}
+    evaluation = join_words(
+        _EVALUATION_TITLES.get(name)
+        or _EVALUATION_TITLES.get(re.split("[_.]", metric)[0], short_name(name).replace("_", " "))
+        for name, metric in evaluations.items()
+    )
+    if pretrainings := [replicate.pretraining for replicate in replicates if replicate.pretraining]:
+        setup = [_describe_encoders(experiment, pretrainings), describe_training(pretrainings, replicates), evaluation]
+    else:
+        setup = [f"{evaluation} on {replicates[0].evaluation.data.dataset}"]
+    repeated = [name for name, other in _USUALLY_EQUAL.items() if fixed.get(name) == fixed.get(other)]
+    changed = title_settings(experiment, (name for name in fixed if name not in (*_STATED_SETTINGS, *repeated)))
+    setup.append(
+        describe_values(
+            {title: value_to_label(used[cells[0].name].get(name, fixed[name])) for name, title in changed.items()}
+        )
+    )
+    # the profile varies these together with the length of the trainings, which no column shows
+    if followers := [
+        setting
+        for setting in LENGTH_RULES.values()
+        if not any(f"{setting}.".startswith(f"{name}.") for name in experiment.varied)
+        if any(len({used[cell].get(setting) for cell in row} - {None}) > 1 for row in expansion.group_cells("row"))
+    ]:
+        setup.append(f"{_join_titles(experiment, followers)} adapted to the number of updates")
+
+    titles = {cell.row: "imported encoders" if cell.imported else title_row(experiment, cell) for cell in cells}
+    main = dict.fromkeys(titles[cell.row] for cell in [cell for cell in cells if cell.trial] or cells[:1])
+    subject = f"the cells of Table {experiment.table}" if experiment.table else join_words(main)
+    varied = _join_titles(experiment, experiment.varied)
+    if experiment.search:
+        topic = f"Search for the best {varied} of {subject}"
+    elif experiment.best_of:
+        topic = f"{subject} with the best {varied} of a search, trained with other seeds"
+    else:
+        topic = f"Effect of {varied} on {subject}" if varied else subject
+    if not experiment.table and (others := dict.fromkeys(title for title in titles.values() if title not in main)):
+        topic += f"{',' * bool(varied)} compared with {join_words(others)}"
+    topic = topic[0].upper() + topic[1:] if cells[0].imported or experiment.table else topic
+    return f"{experiment.caption.rstrip('. ') or topic} ({', '.join(filter(None, setup))})"
+
+
+def _join_titles(experiment: Experiment, settings: Iterable[str]) -> str:
+    return join_words(map(lower_heading, title_settings(experiment, settings).values()))
+
+
+def _describe_encoders(experiment: Experiment, pretrainings: Sequence[PretrainSpec]) -> str:
+    """Return the networks and image sizes that are really trained, which a profile may have replaced."""
+    models = [spec.model for spec in pretrainings]
+    encoders = dict.fromkeys(model.encoder + f" x{model.width}" * (model.width > 1) for model in models)
+    sizes = sorted({spec.data.image_size for spec in pretrainings})
+    weights = experiment.set.get("model.weights")
+    start = f" continued from {read_description(str(weights)).title}" if weights else ""
+    return f"{join_words(encoders)}{start} at {join_words([str(size) for size in sizes])} px"

@@ -1,0 +1,1 @@
+"""The application: `Study` plans, rehearses, runs and reports experiments, for the command line and for Python."""

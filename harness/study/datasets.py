@@ -1,0 +1,90 @@
+"""Find out which datasets the selected tables need, and prepare those that can be generated."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+
+from harness.config.profile import read_profile
+from harness.core.errors import DataError
+from harness.core.notice import Say, print_notice
+from harness.core.wording import pluralize
+from harness.planning.plan import Plan
+from harness.planning.site import Site
+from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS, IMAGE_COUNT_TABLE, PreparedDatasets
+from harness.specs.datasets import DATASETS, MANIFEST, STAND_IN_SUFFIX
+
+
+def table10_datasets(tables: Iterable[str], profile: str) -> dict[str, str]:
+    """Map each cell of Table 10 to the dataset whose images it counts; return {} if Table 10 is not requested."""
+    ending = STAND_IN_SUFFIX if read_profile(profile)[0].stand_ins else ""
+    return {name: name + ending for name in COUNTED_DATASETS} if IMAGE_COUNT_TABLE in tables else {}
+
+
+def inspect_datasets(tables: Iterable[str], profile: str, site: Site, plan: Plan | None) -> PreparedDatasets:
+    """Return the number of images in each dataset of Table 10, and the commands that prepare the missing datasets.
+
+    `plan` contains the runs of the tables; it is None if the results come from an exported file or an MLflow server.
+    """
+    counted = table10_datasets(tables, profile)
+    missing = plan.missing if plan else ()
+    if not (counted or missing):
+        return PreparedDatasets()
+    from harness.data.preparation import inventory  # noqa: PLC0415  # imports readers and numpy
+    from harness.data.storage.dataset_names import command_to_prepare  # noqa: PLC0415  # imports numpy
+
+    counts: dict[tuple[str, str], float] = {}
+    commands: dict[tuple[str, str], tuple[str, ...]] = {}
+    for cell, name in counted.items():
+        split_counts = inventory.count_images(name, site.data)
+        counts |= {(cell, f"split.{split}"): float(count) for split, count in split_counts.items()}
+        if not split_counts:
+            commands[IMAGE_COUNT_TABLE, cell] = (command_to_prepare(name),)
+    lacking = inventory.find_missing_datasets({run.dataset for run in missing}, site.data)
+    for run in missing:
+        for name in run.cells if run.dataset in lacking else ():
+            table, _, cell = name.removeprefix("table").partition(":")
+            known = commands.get((table, cell), ())
+            commands[table, cell] = tuple(dict.fromkeys((*known, command_to_prepare(run.dataset))))
+    return PreparedDatasets(counts, any(name.endswith(STAND_IN_SUFFIX) for name in counted.values()), commands)
+
+
+def warn_of_missing_datasets(plan: Plan, site: Site) -> None:
+    """Tell the user how many cells of a plan wait for datasets, and which commands prepare these datasets."""
+    waiting = inspect_datasets((), plan.profile, site, plan).commands
+    if waiting:
+        commands = ", ".join(sorted({command for commands in waiting.values() for command in commands}))
+        print_notice(f"the data of {pluralize(len(waiting), 'cell')} is not prepared here; run {commands}")
+
+
+def ensure_datasets(plan: Plan, counted: Collection[str], site: Site, say: Say) -> Plan:
+    """Prepare the datasets of the missing runs; return the plan without the runs whose dataset is missing.
+
+    Generated datasets are written when they are first needed. Runs that wait for a dataset that the user has to provide
+    are left out with a warning. Raises DataError if this is true of every pretraining.
+    """
+    wanted = {run.dataset for run in plan.missing}
+    if not (wanted or counted):
+        return plan
+    from harness.data.preparation import inventory, prepare_command  # noqa: PLC0415  # imports readers and numpy
+
+    absent = inventory.find_missing_datasets(wanted, site.data)
+    if plan.all_pretrainings_wait_for(absent):
+        raise absent[min(run.dataset for run in plan.missing if run.spec.is_pretraining)]
+    prepare_command.generate_missing_datasets({*wanted, *counted}, site.data, say)
+    _warn_of_absent_datasets(absent, site)
+    runnable = plan.without_datasets(absent)
+    inventory.require_image_lists({(run.dataset, run.spec.training_split) for run in runnable.missing}, site.data)
+    return runnable
+
+
+def _warn_of_absent_datasets(absent: Mapping[str, DataError], site: Site) -> None:
+    """Name the public datasets that were never prepared in one line; any other problem gets a line of its own."""
+    public = [name for name in absent if name in DATASETS and not DATASETS[name].is_own]
+    never = [name for name in public if not (site.data / name / MANIFEST).exists()]
+    together = never if len(never) > 1 else []
+    if together:
+        problem = f"{', '.join(together)} have not been prepared in {site.data}, so their runs are left out"
+        print_notice(f"{problem}; for each that you want, run `harness prepare NAME --source FOLDER`")
+    for name, why in absent.items():
+        if name not in together:
+            print_notice(f"{why}; runs that need it are left out")

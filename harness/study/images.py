@@ -1,0 +1,100 @@
+"""Prepare the folders of images that `--data` and `harness pretrain` name."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Collection
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+
+from harness.core.errors import DataError
+from harness.core.notice import Say, print_notice
+from harness.data.preparation.prepare_command import (
+    PrepareOptions,
+    generate_missing_datasets,
+    prepare_within_memory_limit,
+)
+from harness.data.storage.beton import Beton
+from harness.data.storage.prepared_dataset import Dataset, open_dataset
+from harness.specs.datasets import DATASETS, STAND_IN_SUFFIX, register_custom_datasets
+
+# For views of 224 pixels, images are stored about as large as those of ImageNet. Decoding a photograph of a camera
+# for every view would keep the GPU waiting.
+STORED_SIDE = 500
+LARGEST_SIZE = 224  # of views, in pixels
+
+
+class PreparedImages(NamedTuple):
+    """The datasets for pretraining and for evaluation, with the median shorter side of the former."""
+
+    dataset: str
+    labelled: str | None
+    shorter_side: float
+
+
+def list_named_datasets(directory: Path) -> set[str]:
+    """Return the datasets that `--data` prefers to a folder of the same name: all but our own copies of folders."""
+    register_custom_datasets(directory)
+    return {name for name, one in DATASETS.items() if not one.is_own or one.store != f"longest-side-{STORED_SIDE}"}
+
+
+def prepare_images(
+    images: str, labelled: str | None, view_size: int | None, directory: Path, say: Say, datasets: Collection[str] = ()
+) -> PreparedImages:
+    """Prepare both sets of images; if they are the same, the test images are left out of the pretraining.
+
+    A word in `datasets` never means a folder.
+    """
+    register_custom_datasets(directory)
+    for word in filter(None, (images, labelled)):
+        if not (os.path.isdir(word) or word.endswith(".parquet") or word in DATASETS):
+            remedy = "name a folder of images, parquet files, or a dataset that `harness prepare` lists"
+            raise DataError(f"there is no folder and no dataset {word}", remedy)
+    side = STORED_SIDE * max(view_size or 0, LARGEST_SIZE) // LARGEST_SIZE
+    tested = _open_images(labelled, side, directory, say, datasets, no_labels=False) if labelled else None
+    if tested and not tested.classes:
+        raise DataError(
+            f"{labelled}: these images have no labels to evaluate on",
+            "put them in a folder for each class, name others with --evaluate-on, or evaluate nothing",
+        )
+    if tested and labelled and os.path.realpath(labelled) == os.path.realpath(images):
+        trained = tested
+    else:
+        trained = _open_images(images, side, directory, say, datasets, no_labels=True)
+    training = Beton(trained.beton_path("train"))
+    if tested and tested is not trained and (seen := Beton(tested.beton_path("test")).count_shared_images(training)):
+        problem = f"{seen} test images of {labelled} are also in {images}, so the encoder sees them, without labels"
+        print_notice(f"{problem}; name the same folder twice to leave them out")
+    shorter_side = float(np.median(np.minimum(training.heights, training.widths)))
+    return PreparedImages(trained.manifest.dataset, tested.manifest.dataset if tested else None, shorter_side)
+
+
+def _open_images(
+    word: str, side: int, directory: Path, say: Say, datasets: Collection[str], no_labels: bool
+) -> Dataset:
+    """Open the dataset that a folder, a pattern of parquet files or a name stands for, after preparing it."""
+    is_folder = os.path.isdir(word) and word not in datasets
+    if not is_folder and word in DATASETS:
+        generate_missing_datasets([word], directory, say)
+        return open_dataset(word, directory)
+    options = PrepareOptions(
+        imagefolder=Path(word) if is_folder else None,
+        parquet=None if is_folder else [word],
+        longest_side=side,
+        skip_broken=True,
+        no_labels=no_labels,
+    )
+    name = prepare_within_memory_limit(_name_dataset(word), options, directory, say, may_rename=True)
+    return open_dataset(name, directory)
+
+
+def _name_dataset(word: str) -> str:
+    """Return a name for the images of a folder or a pattern that no public dataset has."""
+    path = Path(os.path.abspath(word))
+    stem = path.name.removesuffix(".parquet") if os.path.exists(word) else path.parent.name
+    name = re.sub(r"[^A-Za-z0-9_.-]+", "-", stem).strip("_.-")[:60] or "images"
+    is_public = name.endswith(STAND_IN_SUFFIX) or (name in DATASETS and not DATASETS[name].is_own)
+    return f"{name}-own" if is_public else name

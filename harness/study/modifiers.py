@@ -1,0 +1,248 @@
+"""Make an experiment from a target, such as a table, a recipe or a file, and from modifiers such as `--set`."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import Any, Literal, TypedDict
+
+from harness.config.backbone_settings import ENCODER, IMPORT_PREFIX, WEIGHTS
+from harness.config.encoder_descriptions import FILE_ENDINGS
+from harness.config.experiment import (
+    BUILT_IN_METHODS,
+    ENCODER_KEYS,
+    MAX_NAME_LENGTH,
+    NO_EVALUATION,
+    Experiment,
+    check_experiment,
+    check_experiment_name,
+    is_method_file,
+    read_experiment,
+)
+from harness.config.experiment_files import (
+    experiment_file_names,
+    is_file_name,
+    locate_files,
+    map_values,
+    read_experiment_file,
+    short_name,
+)
+from harness.config.search import parse_search_space
+from harness.config.site_settings import data_folder
+from harness.core.errors import ConfigError
+from harness.core.from_dict import from_dict, unknown_name_message
+from harness.core.notice import Say, print_notice
+from harness.specs.backbone import TIMM_PREFIX
+from harness.specs.pretraining_checks import ENCODER_NAMES
+from harness.study.encoders import names_own_run, resolve_encoder, resolve_encoders
+
+_SEARCH_KEYS = ("over", "trials", "budget_gpu_hours", "budget_hours", "metric", "scheduler", "algorithm")
+_NAMES_LENGTH = 40  # if the names of several rows are longer, the name of their experiment only counts them
+_OPTIONS = {"methods": "--method", "encoders": "--encoder", "labels": "--label", "values": "--paper-scale"}
+_FILES_TO_WRITE = {
+    "method": "`@method()` above `class {0}(Method): ...`, both from harness.methods, to mine.py",
+    "encoder": "`def build_encoder(): return {0}(...)`, and `def load_weights(encoder): ...` to mine.py",
+}
+Reference = str | os.PathLike[str]
+
+
+class Modifiers(TypedDict, total=False):
+    """What changes a target, named like the options of `harness run`; `Experiment` and `SearchConfig` explain them."""
+
+    set: Mapping[str, Any]
+    grid: Mapping[str, Iterable[Any] | str]
+    paired: Mapping[str, Iterable[Any] | str]
+    over: Mapping[str, Iterable[Any] | str]
+    method: Reference | Sequence[Reference]
+    encoder: Reference | Sequence[Reference]
+    data: Reference
+    evaluate_on: Reference
+    evaluate: Reference
+    seeds: int | None
+    first_seed: int
+    values: Literal["profile", "paper", "recipe"]
+    test: Literal["chosen", "all"]
+    name: str
+    labels: Mapping[str, str]
+    caption: str
+    trials: int
+    budget_gpu_hours: float
+    budget_hours: float
+    metric: str
+    scheduler: Literal["asha", "median", "none"]
+    algorithm: Literal["random", "optuna"]
+
+
+def to_plain(value: Any, key: str) -> Any:
+    """Convert paths, arrays and other collections to what YAML has; raise ConfigError for objects such as modules."""
+    if isinstance(value, Mapping):
+        return {name: to_plain(item, key) for name, item in value.items()}
+    if callable(value):
+        file = _FILES_TO_WRITE["method" if key == "method" else "encoder"]
+        name = getattr(value, "__name__", type(value).__name__)
+        raise ConfigError(
+            f"{key}: workers and run keys need a file, not the object {name}",
+            f"write {file.format(name)}, and pass its path",
+        )
+    value = (
+        os.fspath(value) if isinstance(value, os.PathLike) else value.tolist() if hasattr(value, "tolist") else value
+    )
+    return (
+        [to_plain(item, key) for item in value] if isinstance(value, Iterable) and not isinstance(value, str) else value
+    )
+
+
+def parse_modifiers(modifiers: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the modifiers that were given as the keys of an experiment's file, with absolute paths."""
+    for key in (key for key in modifiers if key not in Modifiers.__annotations__):
+        raise ConfigError(unknown_name_message(key, Modifiers.__annotations__, "modifier"))
+    changes = {key: plain for key, value in modifiers.items() if (plain := to_plain(value, key)) not in (None, [], {})}
+    for key in changes.keys() & {"method", "encoder"}:
+        named = changes.pop(key)
+        changes[f"{key}s"] = named if isinstance(named, list) else [named]
+    known = (*BUILT_IN_METHODS, *experiment_file_names("recipes"))
+    for method in (one for one in changes.get("methods", ()) if not is_file_name(one) and one not in known):
+        raise ConfigError(f"--method: there is no method {method}", "name byol, simclr, a recipe or a .py file")
+    if {"trials", "budget_gpu_hours"} <= changes.keys():
+        raise ConfigError("--trials and --budget-gpu-hours both say how many combinations are tried", "give one")
+    if search := {key: changes.pop(key) for key in _SEARCH_KEYS if key in changes}:
+        changes["search"] = search
+    return dict(locate_files(changes, Path()))
+
+
+def read_target_file(path: str, profile: str, say: Say) -> Experiment:
+    """Return the experiment in a YAML file, or one that trains the recipe in this file."""
+    if is_method_file(path):
+        raise ConfigError(f"{path} is no target", "name it with --method or --encoder")
+    *_, root = documents = [read_experiment_file("recipes", path)]
+    while is_file_name(base := root.data.get("extends")) and all(str(one.path) != base for one in documents):
+        documents.append(root := read_experiment_file("recipes", str(base), root.where("extends")))
+    if root.data.keys() & {"recipe_version", "objective"} or base in experiment_file_names("recipes"):
+        return Experiment(recipe=os.path.abspath(path))
+    if not root.data.keys() & {"extends", "recipe", "methods", "encoders", "cells"}:
+        raise root.error(
+            "", "is no experiment and no recipe; it needs `recipe`, `methods`, `encoders`, `cells` or `extends`"
+        )
+    experiment = read_experiment(Path(path))
+    imported = import_inputs(asdict(replace(experiment, origins={})), profile, say)
+    return replace(from_dict(Experiment, imported), origins=experiment.origins)
+
+
+def import_inputs(data: Mapping[str, Any], profile: str, say: Say) -> dict[str, Any]:
+    """Return the keys of an experiment with the names of imports and datasets in place of files and folders.
+
+    Run keys depend on their content, so even a plan has to import them. A later change of a file reaches no experiment.
+    """
+    names = {one: found.name for one, found in resolve_encoders(data.get("encoders", ()), profile).items()}
+    has_weights = any(WEIGHTS in data.get(section, ()) for section in ("set", "grid", "paired"))
+
+    def resolve(key: str, reference: str) -> str:
+        if key not in ("encoders", "imported", ENCODER, WEIGHTS):
+            return reference
+        if key == ENCODER and not _needs_import(reference):
+            if reference.startswith(TIMM_PREFIX) and "." in reference and not has_weights:
+                print_notice(
+                    f"{ENCODER}={reference} starts with random weights; {WEIGHTS}={reference} continues from its own"
+                )
+            return reference
+        name = names[reference] = names.get(reference) or resolve_encoder(reference, profile).name
+        return f"{IMPORT_PREFIX}{name}" if key == ENCODER and name in ENCODER_NAMES else name
+
+    resolved: dict[str, Any] = map_values(data, ENCODER_KEYS, resolve)
+    if "encoders" in data:
+        resolved["encoders"] = list(dict.fromkeys(resolved["encoders"]))
+    if labels := data.get("labels"):
+        by_file = {Path(reference).name: name for reference, name in names.items()} | names
+        resolved["labels"] = {
+            by_file.get(key) or (short_name(key) if is_file_name(key) else key): text for key, text in labels.items()
+        }
+    images, labelled = data.get("data"), data.get("evaluate_on")
+    if any(one and (os.path.isdir(one) or "/" in one or one.endswith(".parquet")) for one in (images, labelled)):
+        from harness.study.images import list_named_datasets, prepare_images  # noqa: PLC0415  # imports the readers
+
+        if {images, labelled} - {None} <= (datasets := list_named_datasets(data_folder())):
+            return resolved
+        tested = labelled or (None if data.get("evaluate") == NO_EVALUATION else images)
+        prepared = prepare_images(images or str(labelled), tested, None, data_folder(), say, datasets)
+        resolved |= ({"data": prepared.dataset} if images else {}) | (
+            {"evaluate_on": prepared.labelled} if labelled else {}
+        )
+    return resolved
+
+
+def _needs_import(reference: str) -> bool:
+    """Return whether a value of `model.encoder` has the form of a file, a model on the hub or one of our runs."""
+    is_path = os.path.exists(reference)
+    if reference in ENCODER_NAMES or (reference.startswith((TIMM_PREFIX, IMPORT_PREFIX)) and not is_path):
+        return False
+    return is_path or "/" in reference or bool(FILE_ENDINGS.search(reference)) or names_own_run(reference)
+
+
+def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experiment:
+    """Return a target with the result of `parse_modifiers`, under a name that says what has changed."""
+    changes = dict(changes)
+    count, first_seed = changes.pop("seeds", target.seed_count), changes.pop("first_seed", None)
+    origins = {}
+    for key, value in changes.items():
+        origins[key] = option = _OPTIONS.get(key, f"--{key.replace('_', '-')}")
+        origins |= (
+            {f"{key}.{name}": f"--{name}" if key == "search" else option for name in value}
+            if isinstance(value, dict)
+            else {}
+        )
+    if first_seed is not None:
+        if first_seed < 0:
+            raise ConfigError(f"--first-seed: must be 0 or more, not {first_seed}")
+        changes["seeds"] = [first_seed + seed for seed in range(len(target.seeds))]
+    if target.name and not (target.cells or target.methods) and "methods" in changes:
+        target = replace(target, methods=target.trained_methods)  # a further method takes no row away
+    if "over" in changes.get("search", ()) and target.search:
+        target = replace(target, paired={})
+    if "paired" in changes and (target.search or "search" in changes):
+        raise ConfigError("--paired: a search chooses its values itself", "list them with --over")
+    experiment = target.extend(changes, origins)
+    if search := experiment.search:
+        parse_search_space(search.over)
+        experiment = replace(experiment, search=replace(search, seeds=count or search.seeds))
+    else:
+        seeds = experiment.seeds if experiment.table else max(experiment.seeds, experiment.select_seeds(count), key=len)
+        experiment = replace(experiment, seeds=seeds, seed_count=count)
+    if changes or not target.name:
+        check_experiment(experiment)
+        experiment = replace(experiment, name=changes.get("name") or _name_experiment(target, experiment))
+        check_experiment_name(experiment)
+    return experiment
+
+
+def _name_experiment(target: Experiment, changed: Experiment) -> str:
+    """Return the name of a target, followed by what modifiers have changed: `table5b-epochs100`, `table3-with-mine`."""
+    rows = [
+        short_name(one)
+        for one in (*changed.methods, *changed.encoders)
+        if one not in (*target.methods, *target.encoders)
+    ]
+    if len("-and-".join(rows)) > _NAMES_LENGTH and len(rows) > 1:
+        rows = [f"{len(rows)}-{'rows' if changed.methods else 'encoders'}"]
+    if target.name:
+        added = re.sub(r"[^A-Za-z0-9]+", "-", "-and-".join(sorted(rows)))[:_NAMES_LENGTH].strip("-")
+        parts = [target.name, *(["with", added] if rows and target.table else [])]
+    else:
+        parts = [short_name(target.recipe) if target.recipe else "compare" if changed.methods else "evaluate", *rows]
+    parts += [
+        short_name(getattr(changed, key))
+        for key in ("data", "evaluate_on", "evaluate")
+        if getattr(changed, key) != getattr(target, key)
+    ]
+    parts += [
+        short_name(name.rpartition(".")[2]) + "_" * isinstance(new, str) + short_name(new)
+        for name, new in changed.set.items()
+        if (name, new) not in target.set.items()
+    ]
+    parts += [short_name(name.rpartition(".")[2]) for name in changed.varied if name not in target.varied]
+    parts += ["search"] if changed.search and not target.search else []
+    if len(parts) == 1 and (target.is_packaged or not target.name):  # their own names are taken
+        parts.append("changed" if target.name else "run")
+    return "-".join(parts)[:MAX_NAME_LENGTH]

@@ -1,0 +1,246 @@
+"""Plan the runs of experiments from the records at this site, and estimate what they cost."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+
+from harness.config.expand import expand_experiment
+from harness.config.expanded_table import ExpandedTable, describe_conversions, describe_size_differences, list_shortcuts
+from harness.config.experiment import read_table, table_ids
+from harness.config.experiment_files import PAPER_PROFILE, profile_names
+from harness.config.profile import read_profile
+from harness.core.notice import Say, print_notice
+from harness.core.units import format_bytes, format_rough_duration
+from harness.core.wording import pluralize
+from harness.monitoring.progress import name_runs
+from harness.planning.budget import BudgetSelection, TableRuns
+from harness.planning.cost_model import DEFAULT_CORES_A_GPU, MachineSpeeds, Speed, estimate_cost
+from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
+from harness.planning.gpu_sharing import with_gpu_sharing
+from harness.planning.gpus import find_local_machine
+from harness.planning.machines import Machine, find_machine
+from harness.planning.plan import Plan, PlannedRun, make_plan, total_device_hours
+from harness.planning.site import Site
+from harness.planning.throughput import find_gpu, measured_speeds
+from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, first_table_hours, wall_hours
+from harness.specs.costs import WorkloadShape
+from harness.study.saving import list_started, pack_definitions
+from harness.tracking.local_store import open_tracking_store
+from harness.tracking.record import RecordError
+from harness.tracking.results import Results, read_results
+from harness.tracking.runs_folder import RunsFolder
+
+NOTABLE_DISK_BYTES = 1e9  # a sweep that needs less does not mention the disk
+
+
+@dataclass(frozen=True)
+class Estimate:
+    """What a study costs. `todo` has the missing runs in their order; with a budget, only those that it pays for."""
+
+    plan: Plan
+    expansions: Sequence[ExpandedTable]
+    tables: tuple[TableRuns, ...]
+    purchase: BudgetSelection | None
+    cluster: GpuAllocation | None
+    todo: tuple[PlannedRun, ...]
+    shortcut_savings: dict[str, float]  # the device-hours that each shortcut saves, by its name
+
+    @property
+    def device_hours(self) -> float:
+        return total_device_hours(self.todo)
+
+    @property
+    def wall_hours(self) -> float:
+        """Return the hours until the last run has ended, on the cluster or else on one device."""
+        return wall_hours(self.todo, self.cluster or SINGLE_DEVICE)
+
+    @property
+    def first_table_hours(self) -> float | None:
+        """Return the hours until every cell has its first seed; None if that is now, or only at the end."""
+        return first_table_hours(self.todo, self.cluster or SINGLE_DEVICE)
+
+    @property
+    def notes(self) -> list[str]:
+        """Return what the profile has replaced in custom experiments, and where image sizes differ."""
+        return [
+            f"{one.name}: {note}"
+            for one in self.expansions
+            for note in (*describe_conversions(one), *describe_size_differences(one))
+        ]
+
+    def __repr__(self) -> str:
+        plan, (pretrainings, evaluations) = self.plan, count_kinds(self.plan)
+        return (
+            f"{pluralize(pretrainings, 'pretraining')} and {pluralize(evaluations, 'evaluation')} "
+            f"({plan.runs_saved_by_sharing} saved by sharing); "
+            f"{count_finished(plan.runs)} finished, {len(plan.missing)} to run: "
+            f"{format_hours(total_device_hours(plan.missing))} {plan.speeds.machine.device} hours{_speed_basis(plan)}"
+        )
+
+
+def plan_runs(
+    expansions: Sequence[ExpandedTable], profile: str, site: Site, gpu: str | None = None, measured: bool = True
+) -> Plan:
+    """Plan the runs of the tables, and estimate their costs on the GPU `gpu`, or by default on the profile's machine.
+
+    With `measured`, the estimates use the measured speeds of finished runs. Without `measured`, only the records of the
+    tables' own runs are read.
+    """
+    file, document = read_profile(profile)
+    machine = find_gpu(gpu, site.runs) if gpu else find_machine(file.machine, document.where("machine"))
+    if not gpu and expansions and all(expansion.ignores_profile for expansion in expansions):
+        machine = find_real_machine(site)
+    speeds = measured_speeds(site.runs, machine) if measured else {}
+    plan = make_plan(expansions, site.runs, MachineSpeeds(machine, speeds, site.threads or DEFAULT_CORES_A_GPU))
+    for run in plan.runs:
+        if run.status == "unreadable":
+            _warn_of_unreadable_record(run.key, site)
+    return with_gpu_sharing(plan, site.gpu_share)
+
+
+def find_real_machine(site: Site) -> Machine:
+    """Return the GPU or CPU that executes the runs of a site; an A100 stands for a GPU whose type is not known."""
+    return (find_local_machine() if site.is_local else None) or find_machine("a100", "the default GPU")
+
+
+def price_on_machine(plan: Plan, machine: Machine, site: Site) -> Plan:
+    """Return a plan with the costs of its runs on another machine."""
+    if machine == plan.speeds.machine:
+        return plan
+    speeds = MachineSpeeds(machine, measured_speeds(site.runs, machine), plan.speeds.cores_a_gpu)
+    runs = tuple(replace(run, cost=estimate_cost(run.spec, plan.specs, speeds)) for run in plan.runs)
+    return with_gpu_sharing(replace(plan, runs=runs, speeds=speeds), site.gpu_share)
+
+
+def estimate_shortcut_savings(plan: Plan, expansions: Sequence[ExpandedTable], site: Site) -> dict[str, float]:
+    """Return for each shortcut of the planned tables how many more device-hours they would need without it."""
+    savings = {}
+    for name in list_shortcuts(replicate for expansion in expansions for replicate in expansion.replicates):
+        dearer = make_plan([expansion.without_shortcut(name) for expansion in expansions], site.runs, plan.speeds)
+        dearer_hours = total_device_hours(with_gpu_sharing(dearer, site.gpu_share).missing)
+        savings[name] = dearer_hours - total_device_hours(plan.missing)
+    return savings
+
+
+def warn_of_changed_code(plan: Plan) -> None:
+    """Warn the user about finished runs that were computed by code that has changed since then."""
+    if named := name_runs([run for run in plan.runs if run.other_code]):
+        remedy = "`harness run ... --redo-changed` repeats these runs"
+        print_notice(f"{named}: computed, at least in part, by code that has changed since then; {remedy}")
+
+
+def warn_of_outdated_runs(plan: Plan) -> None:
+    """Warn the user about finished runs whose inputs have changed, and say what becomes of them."""
+    if named := name_runs([run for run in plan.runs if run.status == "outdated"]):
+        problem = "outdated, because an encoder, a candidate or a dataset that was used has changed or is gone"
+        print_notice(f"{named}: {problem}; `harness run` brings these runs up to date, and keeps the old attempts")
+
+
+def _warn_of_unreadable_record(key: str, site: Site) -> None:
+    """Warn the user about a record that cannot be read; its run is left out, and all other runs continue."""
+    try:
+        site.runs.read(key)
+    except RecordError as error:
+        print_notice(str(error))
+
+
+def plan_all_tables(site: Site) -> list[Plan]:
+    """Plan every table at the scale of every profile, with the declared seeds and all other seeds of existing runs.
+
+    Custom experiments are planned for the profiles at which they have been started.
+    """
+    seeds = _recorded_seeds(site.runs)
+    plans = []
+    for profile in profile_names():
+        experiments = (*map(read_table, table_ids()), *list_started(profile))
+        expansions = [expand_experiment(experiment, profile, also=seeds) for experiment in experiments]
+        plans.append(plan_runs(expansions, profile, site, measured=False))
+    return plans
+
+
+def _recorded_seeds(runs: RunsFolder) -> set[int]:
+    """Return the seeds of all runs that ever started; users may have requested more seeds than a table declares."""
+    seeds = set()
+    for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
+        with suppress(RecordError):
+            record = runs.read(key)
+            seed = record.spec.get("seed") if record else None
+            seeds |= {seed} if isinstance(seed, int) else set()
+    return seeds
+
+
+def count_finished(runs: Sequence[PlannedRun]) -> int:
+    return sum(run.finished for run in runs)
+
+
+def expected_speeds(plan: Plan) -> dict[WorkloadShape, Speed]:
+    """Return the expected speed of the missing runs, for each combination of kind, encoder and image size."""
+    return {form: plan.speeds.speed(form) for form in sorted({run.cost.shape for run in plan.missing})}
+
+
+def count_kinds(plan: Plan) -> tuple[int, int]:
+    """Return the number of pretrainings and the number of evaluations in a plan."""
+    evaluations = sum(not run.spec.is_pretraining for run in plan.runs)
+    return len(plan.runs) - evaluations, evaluations
+
+
+def announce_work(plan: Plan, say: Say, with_ray: bool = True) -> None:
+    """Say in a few words which runs a command is going to execute, and how long this takes."""
+    todo, expansions = plan.missing, plan.expansions
+    stops_early = any(one.experiment.search and one.experiment.search.scheduler != "none" for one in expansions)
+    pretrainings = sum(run.spec.is_pretraining for run in todo)
+    finished = f" ({pluralize(done, 'run')} finished before)" if (done := count_finished(plan.runs)) else ""
+    ignores_profile = bool(expansions) and all(expansion.ignores_profile for expansion in expansions)
+    scale = "" if ignores_profile else f" at the profile {plan.profile}"
+    say(
+        f"to do: {pluralize(pretrainings, 'pretraining')} and {pluralize(len(todo) - pretrainings, 'evaluation')}"
+        f"{scale}{finished}"
+    )
+    if not todo:
+        return
+    duration = format_rough_duration(3600 * total_device_hours(todo))
+    stops = "; less if trainings are stopped early" if stops_early else ""
+    is_on_cpu = plan.speeds.machine.memory_gb is None
+    start = ", plus a few minutes to start Ray and compile the loader" if is_on_cpu and with_ray else ""
+    say(f"time: about {duration} on one {plan.speeds.machine.device}{_speed_basis(plan)}{start}{stops}")
+    if (peak := peak_disk_bytes(todo, SINGLE_DEVICE)) >= NOTABLE_DISK_BYTES:
+        say(f"disk: {format_bytes(peak)}, of which {format_bytes(kept_disk_bytes(todo))} are kept")
+
+
+def _speed_basis(plan: Plan) -> str:
+    """Return a note that says whether the estimated hours are based on measured or on assumed speeds."""
+    speeds = expected_speeds(plan).values()
+    measured, assumed = sum(speed.runs for speed in speeds), any(not speed.runs for speed in speeds)
+    if not measured:
+        # the assumption is a fraction of a fast core's peak; a Xeon with 2.0 GHz took 1.4 to 2 times as long
+        caution = "; a slow core takes twice as long" if plan.speeds.machine.memory_gb is None else ""
+        return f" (assumed speed{caution})" if assumed else ""
+    return f" (measured on {pluralize(measured, 'run')}{', partly assumed' if assumed else ''})"
+
+
+def format_hours(value: float) -> str:
+    """Format a number of hours with two decimals, or with two significant digits if it is below 1."""
+    return f"{value:.2f}" if abs(value) >= 1 or value == 0 else f"{value:#.2g}"
+
+
+def advise_on_stand_ins(expansions: Sequence[ExpandedTable], say: Say) -> None:
+    """Say how custom rows get numbers on real data."""
+    has_methods = any(cell.method for expansion in expansions for cell in expansion.custom_cells.values())
+    subject = "a method" if has_methods else "an encoder"
+    if any(one.evaluation.data.stand_in for table in expansions if table.custom_cells for one in table.replicates):
+        say(
+            f"stand-in data: the profile {expansions[0].profile} uses small generated stand-ins, whose numbers say "
+            f"nothing about {subject}. For the real datasets that you have prepared, add --profile {PAPER_PROFILE}"
+        )
+
+
+def read_planned_results(plan: Plan, site: Site, *, sync: bool) -> Results:
+    """Return the results of a plan's runs; with `sync`, MLflow first gets what is new."""
+    # for unreadable records, `plan_runs` has already printed a warning
+    keys = [run.key for run in plan.runs if run.status != "unreadable"]
+    keys += [key for expansion in plan.expansions for key in expansion.stopped_trainings]
+    store = open_tracking_store(site.tracking_uri)
+    tags, definitions = (plan.mlflow_tags(), pack_definitions(plan.expansions)) if sync else (None, None)
+    return read_results(site.runs, keys, store, tags=tags, definitions=definitions, warn=print_notice)

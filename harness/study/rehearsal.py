@@ -1,0 +1,126 @@
+"""A dry run: execute a few updates of each form of run that a study needs, and collect the problems."""
+
+from __future__ import annotations
+
+import fcntl
+import shutil
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+
+from harness.config.expanded_table import ExpandedTable
+from harness.config.rehearsal import map_short_to_full_keys, shorten_for_rehearsal
+from harness.core.errors import ConfigError
+from harness.core.notice import Say
+from harness.core.wording import pluralize
+from harness.execution.context import KILLED_FILE
+from harness.monitoring.progress import describe_notes, run_title
+from harness.planning.gpus import ClusterGpus
+from harness.planning.plan import Plan
+from harness.planning.site import Site, check_site_writable, check_tables_writable
+from harness.reporting.seed_results import collect_results
+from harness.reporting.tables.build import build_table
+from harness.reporting.tables.write import write_table
+from harness.scheduling.demand import RehearsedRuns
+from harness.specs.backbone import find_import_key
+from harness.study.datasets import ensure_datasets
+from harness.study.plans import plan_runs, read_planned_results
+from harness.study.report import report_folder
+from harness.study.running import check_custom_methods, describe_failures
+from harness.study.selection import Selection
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import FEATURES_FOLDER, RECORD_FILE, RunsFolder
+
+
+@dataclass(frozen=True)
+class Rehearsal:
+    """The problems that a rehearsal has found, its short runs with their records, and the GPUs that it has seen."""
+
+    problems: list[str]
+    plan: Plan = field(repr=False)
+    records: dict[str, Record] = field(repr=False)
+    gpus: ClusterGpus = field(repr=False)
+
+
+def rehearse_runs(selection: Selection, real: Site, say: Say) -> Rehearsal:
+    """Execute short runs with the resources of the full ones, in a home of their own, and write their tables."""
+    profile, site, folder = selection.profile, real.rehearsal, report_folder(f"{selection.profile}-rehearsal")
+    check_site_writable(real)
+    check_tables_writable(folder)
+    once = [
+        replace(
+            one, seeds=one.seeds[:1], replicates=tuple(each for each in one.replicates if each.seed == one.seeds[0])
+        )
+        for one in selection.requested
+    ]
+    short = shorten_for_rehearsal(once)
+    with _rehearsal_lock(site):
+        plan = _reset_and_plan(short, profile, site, real.runs)
+        check_custom_methods(plan, site, say)
+        say(f"rehearsing {pluralize(len(plan.runs), 'form')} of run for a few updates each; records in {site.home}")
+        whole = [replace(one, stopped_trainings={}) for one in selection.requested]
+        runs = RehearsedRuns(plan_runs(whole, profile, real), map_short_to_full_keys(short, once))
+        problems, gpus = _execute_short_runs(plan, runs, site, say)
+        results = read_planned_results(plan, site, sync=True)
+        for expansion in (one for one in short if one.table in selection.tables):
+            write_table(
+                build_table(selection.layouts[expansion.table], expansion, collect_results(expansion, results)), folder
+            )
+        records = site.runs.read_all(run.key for run in plan.runs)
+        for key in records:
+            _delete_large_files(site.runs, key)
+    return Rehearsal(problems, plan, records, gpus)
+
+
+@contextmanager
+def _rehearsal_lock(site: Site) -> Iterator[None]:
+    site.home.mkdir(parents=True, exist_ok=True)
+    with (site.home / "lock").open("w") as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            raise ConfigError(f"another rehearsal is running in {site.home}; wait until it ends") from None
+        yield
+
+
+def _reset_and_plan(short: Sequence[ExpandedTable], profile: str, site: Site, real: RunsFolder) -> Plan:
+    """Delete earlier results of the short runs, link to the imported encoders, and plan the short runs."""
+    plan = plan_runs(short, profile, site, measured=False)
+    for key in plan.keys():  # noqa: SIM118  # a plan is not a mapping
+        shutil.rmtree(site.runs.run_folder(key), ignore_errors=True)
+    for file in (*site.home.glob("mlflow.db*"), site.home / KILLED_FILE):
+        file.unlink(missing_ok=True)
+    for key in filter(None, {find_import_key(subject) for subject in plan.subjects.values()}):
+        if real.attempt_folder(key).is_dir():
+            shutil.rmtree(site.runs.run_folder(key), ignore_errors=True)
+            site.runs.attempt_folder(key).mkdir(parents=True)
+            for file in real.attempt_folder(key).iterdir():  # the weights, and the definition of a foreign network
+                if file.is_file() and file.name != RECORD_FILE:
+                    (site.runs.attempt_folder(key) / file.name).symlink_to(file)
+    return plan_runs(short, profile, site, measured=False)
+
+
+def _execute_short_runs(plan: Plan, runs: RehearsedRuns, site: Site, say: Say) -> tuple[list[str], ClusterGpus]:
+    """Execute the short runs with the resources of the full runs; return the problems, and the GPUs of the cluster."""
+    ready = ensure_datasets(plan, (), site, say)
+    lacking = {run.key for run in plan.missing} - {run.key for run in ready.missing}
+    problems = [f"{run_title(run)}: its data is not prepared" for run in plan.runs if run.key in lacking]
+    if not ready.missing:
+        return problems, ClusterGpus(0)
+    from harness.scheduling.driver import execute_plan  # noqa: PLC0415  # imports Ray
+
+    outcome = execute_plan(ready, site, say, runs)
+    records = site.runs.read_all(run.key for run in ready.missing)
+    problems += describe_failures(outcome, records, site)
+    recorded = [(run, records[run.key]) for run in ready.missing if run.key in records]
+    problems += describe_notes((run, note) for run, record in recorded for note in record.notes)
+    problems += [f"{run_title(run)}: {record.error}" for run, record in recorded if record.state == "diverged"]
+    return problems, outcome.gpus
+
+
+def _delete_large_files(runs: RunsFolder, key: str) -> None:
+    """Delete the large files of a rehearsed run, and keep the small ones, from which `harness plan` reads speeds."""
+    for name in ("checkpoints", FEATURES_FOLDER):
+        shutil.rmtree(runs.attempt_folder(key) / name, ignore_errors=True)
+    for file in runs.attempt_folder(key).glob("*.safetensors"):
+        file.unlink()

@@ -1,0 +1,294 @@
+"""Build the tables of a study from results, and write them with their figures, as files, a page or a PDF report."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+
+from harness.config.expanded_table import ExpandedTable
+from harness.core.atomic_write import write_atomically, write_user_file
+from harness.core.errors import ConfigError, UserError
+from harness.core.paths import output_root
+from harness.core.wording import pluralize
+from harness.planning.site import check_tables_writable
+from harness.reporting.claims.claims_yaml import read_claims
+from harness.reporting.claims.evidence import collect_evidence
+from harness.reporting.claims.judge import count_table_judgements, judge_claim
+from harness.reporting.figures.learning_curves import CurveReader
+from harness.reporting.figures.write import write_figure
+from harness.reporting.layouts.experiment_layout import add_rung_scores
+from harness.reporting.layouts.protocol_tables import PreparedDatasets
+from harness.reporting.layouts.table_layout import cells_by_group
+from harness.reporting.marks import explain_marks, used_marks
+from harness.reporting.page import FigureFile, Page, write_page
+from harness.reporting.paper.runs import summarize_runs
+from harness.reporting.seed_results import collect_results
+from harness.reporting.tables.aggregate import CellNumber
+from harness.reporting.tables.agreement import measure_rank_agreement
+from harness.reporting.tables.build import build_table
+from harness.reporting.tables.markdown import escape_markdown, render_markdown
+from harness.reporting.tables.number_text import format_marked_mean, format_our_number, format_paper_number
+from harness.reporting.tables.table import Table
+from harness.reporting.tables.write import NOTES_SUFFIX, write_table
+from harness.specs.metrics import METRICS
+from harness.study.saving import experiment_folder
+from harness.study.selection import Selection, list_requested_cells
+from harness.tracking.record import FINISHED_STATES
+from harness.tracking.results import Results
+
+
+@dataclass
+class Report:
+    """The tables of a study by their ids, the files that were written, and the lines that commands print."""
+
+    tables: dict[str, Table]
+    files: list[Path] = field(default_factory=list)
+    lines: list[str] = field(default_factory=list)
+
+    def __repr__(self) -> str:
+        return "\n".join(self.lines)
+
+    def add_files(self, what: str, paths: Sequence[Path]) -> None:
+        """Add files and a line that names them; those that differ only in their endings read `table5b.{csv,md}`."""
+        root, endings = output_root(), dict[str, list[str]]()
+        for path in paths:
+            # both a name and an ending may contain dots, as in resnet50.tv_in1k.tabular.tex
+            stem = min((other.stem for other in paths if path.name.startswith(f"{other.stem}.")), key=len)
+            folder = path.parent.relative_to(root) if path.is_relative_to(root) else path.parent
+            endings.setdefault(str(folder / stem), []).append(path.name.removeprefix(f"{stem}."))
+        names = (f"{stem}.{{{','.join(ends)}}}" if ends[1:] else f"{stem}.{ends[0]}" for stem, ends in endings.items())
+        self.files += paths
+        self.lines += [f"{what}: {', '.join(names)}"] if paths else []
+
+
+def report_folder(name: str) -> Path:
+    return output_root() / "tables" / "built" / name
+
+
+def find_folders(selection: Selection, variant: str) -> dict[str, Path]:
+    """Return the folder of each table for a profile; what is named after a paper's table lies beside the original."""
+    return {
+        name: report_folder(variant) if one.name.startswith("table") else experiment_folder(one, variant)
+        for name, one in selection.experiments.items()
+    }
+
+
+def build_tables(
+    selection: Selection, results: Results, prepared: PreparedDatasets, origin: str = ""
+) -> dict[str, Table]:
+    """Return the tables by id, with the numbers of all runs that have finished so far, compared with the paper."""
+    expansions, claims, tables = _shown_runs(selection, results), read_claims(), {}
+    for name, layout in selection.layouts.items():
+        expansion = expansions.get(name)
+        scored = add_rung_scores(layout, expansion, results) if expansion else layout
+        if expansion and (expansion.experiment.methods or expansion.experiment.encoders):
+            cells = (cell for row in layout.rows for cell in cells_by_group(row).values())
+            scored = replace(
+                scored, quoted=tuple(cell for cell in cells if cell not in {*expansion.cells, *layout.custom_rows})
+            )
+        collected = collect_results(expansion, results) if expansion else {}
+        table = replace(build_table(scored, expansion, collected, selection.profile, prepared), origin=origin)
+        if any(number.values for number in table.numbers.values()):
+            agreements = tuple(measure_rank_agreement(table.numbers.values()))
+            table = replace(table, agreements=agreements, claim_counts=count_table_judgements(claims, table))
+        tables[name] = table
+    return tables
+
+
+def _shown_runs(selection: Selection, results: Results) -> dict[str, ExpandedTable]:
+    """Return the experiments without those cells that nobody has asked for, and for which we have no result."""
+    shown = {expansion.table: expansion for expansion in selection.expansions}
+    for name, expansion in shown.items():
+        if len(cells := list_requested_cells(expansion)) < len(expansion.cells):
+            collected = collect_results(expansion, results).items()
+            cells += [cell for cell, seeds in collected if any(seed.state in FINISHED_STATES for seed in seeds)]
+            shown[name] = expansion.with_cells(cells)
+    return shown
+
+
+def write_report(
+    selection: Selection,
+    tables: dict[str, Table],
+    results: Results,
+    folders: Mapping[str, Path],
+    progress: Mapping[str, float],
+) -> Report:
+    """Write the tables and figures, with a page for each custom experiment, and one if everything is requested.
+
+    `progress` says how far each running run has come, from 0 to 1, by its key.
+    """
+    for folder in set(folders.values()):
+        check_tables_writable(folder)
+    report, expansions = Report({name: tables[name] for name in selection.tables}), _shown_runs(selection, results)
+    # the tables come first, so that they do not depend on the drawing of a figure
+    written = {name: write_table(table, folders[name]) for name, table in report.tables.items()}
+    curves = CurveReader(results, selection.expansions)
+    drawn = [(one, write_figure(one, tables, curves, folders[one.table_ids()[0]])) for one in selection.figures]
+
+    def add_page(names: Sequence[str], file: str, figures: Sequence[Path] = (), agreement: Path | None = None) -> Path:
+        shown = tuple(tables[name] for name in names)
+        pictures = [
+            FigureFile(figure=path.stem, caption=shown[0].caption, path=path)
+            for path in figures
+            if path.suffix == ".svg"
+        ]
+        pictures += [
+            FigureFile(figure=one.figure, caption=one.caption, path=paths[0])
+            for one, paths in drawn
+            if paths and one.table_ids()[0] in names
+        ]
+        evidence, claims = collect_evidence(shown), read_claims() if selection.experiments[names[0]].is_packaged else ()
+        page = Page(
+            profile=selection.profile,
+            tables=shown,
+            expansions=tuple(expansions[name] for name in names if name in expansions),
+            results=results,
+            figures=tuple(pictures),
+            judgements=tuple(judge_claim(claim, evidence) for claim in claims),
+            run_progress=progress,
+            agreement=agreement,
+        )
+        return write_page(page, folders[names[0]], file)
+
+    for name, table in report.tables.items():
+        report.lines += ["", *render_markdown(table).split("\n")]
+        folder, stem = folders[name], table.layout.name
+        if not selection.experiments[name].is_packaged:
+            from harness.reporting.figures.sweep_figure import render_sweep_figure  # noqa: PLC0415  # imports matplotlib
+
+            report.lines += _describe_custom_numbers(table, expansions[name])
+            figures = _write_images(render_sweep_figure(table), folder, stem)
+            written[name] += [*figures, add_page([name], "index" if folder.parent.name == stem else stem, figures)]
+        if commands := dict.fromkeys(one for number in table.numbers.values() for one in number.commands):
+            report.lines.append(f"to prepare the missing data, run {', '.join(commands)}")
+        notes = folder / f"{stem}.{NOTES_SUFFIX}"
+        report.add_files("written", [path for path in written[name] if path != notes])
+        report.add_files("notes", [notes])
+    for _, paths in drawn:
+        report.add_files("drawn", paths)
+    if empty := [figure.figure for figure, paths in drawn if not paths]:
+        report.lines.append(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
+    if selection.everything:
+        from harness.reporting.figures.agreement_figure import render_agreement_figure  # noqa: PLC0415  # imports matplotlib
+
+        papers = [name for name in selection.tables if selection.experiments[name].is_packaged]
+        agreement = _write_images(
+            render_agreement_figure([tables[name] for name in papers]), folders[papers[0]], "agreement"
+        )
+        report.add_files("drawn", agreement)
+        report.add_files("page", [add_page(papers, "index", agreement=next(iter(agreement), None))])
+    return report
+
+
+def _write_images(images: Mapping[str, bytes], folder: Path, stem: str) -> list[Path]:
+    for ending, content in images.items():
+        write_atomically(folder / f"{stem}.{ending}", content)
+    return [folder / f"{stem}.{ending}" for ending in images]
+
+
+def _describe_custom_numbers(table: Table, expansion: ExpandedTable) -> Iterator[str]:
+    """Yield the few results of unfinished custom rows in a wide table, and how to get BYOL's numbers beside them."""
+    layout, custom = table.layout, expansion.custom_cells
+    for row in layout.rows if layout.metrics_in_footer else ():
+        cells, results = {group: cell for group, cell in cells_by_group(row).items() if cell in custom}, []
+        for group, cell in cells.items():
+            (metric,) = layout.group_metrics(group)
+            ours, byol = table.numbers[cell, metric], table.numbers[custom[cell].repeats, metric]
+            if ours.ours is not None and ours.at_paper_scale and not ours.stand_in:
+                published = f"BYOL in the paper: {format_paper_number(byol)}"
+                results.append(f"{layout.groups[group].title} {format_our_number(ours)} ({published})")
+        if 0 < len(results) < len(cells):
+            yield f"{layout.row_name(row)}: {', '.join(results)}"
+    if table.scale_note and any(cell.method and cell.repeats in layout.quoted for cell in custom.values()):
+        yield f"the paper's numbers are not at the scale of {layout.name}; --method byol also trains BYOL at this scale"
+
+
+def write_paper(
+    selection: Selection, tables: dict[str, Table], results: Results, parent: Path, two_columns: bool
+) -> Report:
+    """Write the sources of a reproducibility report to a folder in `parent`, and compile them if LaTeX is installed."""
+    from harness.reporting.paper import figures, pdflatex, sources  # noqa: PLC0415  # imports matplotlib
+
+    profile, shown = selection.profile, list(_shown_runs(selection, results).values())
+    runs = summarize_runs(shown, results)
+    if not runs.finished:
+        raise UserError(
+            f"no run of these tables has finished at the profile {profile}, so there is nothing to report",
+            f"make a table first, such as `harness run 5b --profile {profile}`",
+        )
+    custom = (one for one in selection.experiments.values() if not one.is_packaged)  # they spare the papers' report
+    ending = next((f"-{one.id.removeprefix(f'{one.table}-')}" for one in custom), "")
+    check_tables_writable(folder := parent / f"paper{ending}{'-two-columns' if two_columns else ''}")
+    report = Report({name: tables[name] for name in selection.tables})
+    selected = list(report.tables.values())
+    drawn = list(
+        figures.print_paper_figures(selection.figures, tables, CurveReader(results, selection.expansions), two_columns)
+    )
+    evidence = collect_evidence(selected)
+    content = sources.Paper(
+        profile=profile,
+        tables=selected,
+        expansions=shown,
+        runs=runs,
+        figures=[*drawn, *figures.print_sweep_figures(selected)],
+        missing_figures=[
+            one.figure for one in selection.figures if all(figure.figure != one.figure for figure in drawn)
+        ],
+        agreement=figures.print_agreement_figure(selected),
+        judgements=[
+            judge_claim(claim, evidence) for claim in read_claims() if set(claim.tables) <= set(selection.tables)
+        ],
+        two_columns=two_columns,
+    )
+    report.add_files("sources", [source := sources.write_sources(content, folder)])
+    if missing := pdflatex.find_missing_program():
+        remedy = f"install LaTeX (Debian: {pdflatex.DEBIAN_PACKAGE}), or compile that folder elsewhere"
+        report.lines.append(f"no PDF file was made, because {missing} is not installed; {remedy}")
+    else:
+        report.add_files("paper", [pdflatex.compile_pdf(source)])
+    return report
+
+
+def write_comparison(first: Mapping[str, Table], second: Mapping[str, Table], title: str, file: Path) -> Report:
+    """Write the means of two sets of results for each cell and metric, and their difference with its interval."""
+    before, after = (
+        {
+            (f"{table.layout.name}:{cell}", metric): number
+            for table in tables.values()
+            for (cell, metric), number in table.numbers.items()
+            if number.seeds_required
+            and (number.values or any(mark.explains_absence for mark in used_marks([number.marks])))
+        }
+        for tables in (first, second)
+    )
+    if not (common := [name for name in before if name in after]):
+        raise ConfigError(f"{title}: they have no results in common for these tables")
+    rows = [["cell", "metric", "first", "second", "second - first", "90 % interval", "seeds"], ["---"] * 7]
+    rows += [[*name, *map(escape_markdown, _comparison_row(before[name], after[name]))] for name in common]
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    report = Report(
+        dict(first),
+        lines=[escape_markdown(title), "", *(f"| {' | '.join(map(str.ljust, row, widths))} |" for row in rows), ""],
+    )
+    report.lines += explain_marks([numbers[name] for numbers in (before, after) for name in common])
+    if left := len(before.keys() ^ after.keys()):
+        report.lines.append(f"{pluralize(left, 'more number')} {'is' if left == 1 else 'are'} in only one of them")
+    write_user_file(file, f"{report}\n".encode(), "make it writable, because tables are written there")
+    report.add_files("written", [file])
+    return report
+
+
+def _comparison_row(first: CellNumber, second: CellNumber) -> list[str]:
+    """Return the means with their marks, their difference with its interval, and the numbers of seeds, as text."""
+    from harness.reporting.tables.difference import welch_interval  # noqa: PLC0415  # scipy takes a second to import
+
+    metric, interval = METRICS[first.metric], welch_interval(first.values.values(), second.values.values())
+    ends = [metric.format_value(end) for end in interval or ()]
+    return [
+        format_marked_mean(first),
+        format_marked_mean(second),
+        "-" if first.ours is None or second.ours is None else metric.format_value(second.ours - first.ours),
+        f"{ends[0]} to {ends[1]}" if ends else "-",
+        f"{first.seeds}, {second.seeds}",
+    ]

@@ -1,0 +1,215 @@
+"""Execute the missing runs of a study, with Ray or in this process, and keep its tables up to date meanwhile."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+
+from harness.config.method_file import METHOD_PATHS, METHOD_SOURCES, check_required_packages
+from harness.core.errors import ConfigError
+from harness.core.notice import Say, print_notice
+from harness.core.paths import display_path
+from harness.execution.run_log import log_path
+from harness.monitoring.progress import describe_notes, run_title
+from harness.planning.gpus import find_local_machine
+from harness.planning.lost_networks import retire_lost_candidates
+from harness.planning.machines import Machine
+from harness.planning.plan import Plan, PlannedRun, read_status
+from harness.planning.site import Site
+from harness.reporting.layouts.protocol_tables import PreparedDatasets
+from harness.reporting.tables.markdown import render_markdown
+from harness.reporting.tables.write import write_table
+from harness.scheduling.driver_base import DriverOutcome
+from harness.specs.pretraining import PretrainSpec
+from harness.study.datasets import ensure_datasets, table10_datasets
+from harness.study.plans import (
+    advise_on_stand_ins,
+    announce_work,
+    count_finished,
+    plan_runs,
+    price_on_machine,
+    warn_of_outdated_runs,
+)
+from harness.study.report import build_tables, find_folders
+from harness.study.selection import Selection
+from harness.tracking.local_store import open_tracking_store
+from harness.tracking.record import Record, RecordError
+from harness.tracking.results import read_results
+from harness.tracking.retire import retire_run
+from harness.tracking.sync import BackgroundSync
+
+
+def plan_execution(selection: Selection, site: Site, say: Say) -> Plan:
+    """Plan the requested runs. Without a GPU, custom rows get only their cheapest cells, unless cells are named."""
+    chosen = list(selection.requested)
+    plan = plan_runs(chosen, selection.profile, site)
+    local = _find_other_machine(plan, site)
+    for number, expansion in enumerate(chosen if local and not local.memory_gb and not selection.patterns else ()):
+        if dear := {name for name, cell in expansion.custom_cells.items() if not cell.is_cheapest}:
+            problem = f"no GPU here, so {len(dear)} cells that train the whole encoder are left out"
+            say(f"{expansion.name}: {problem}; --cell '*' (CELL='*') includes them")
+            chosen[number] = expansion.with_cells(set(expansion.cells) - dear)
+    return plan if chosen == selection.requested else plan_runs(chosen, selection.profile, site)
+
+
+def _find_other_machine(plan: Plan, site: Site) -> Machine | None:
+    # the networks of a profile for CPUs are so small that the speed of a GPU would say nothing about their time
+    return find_local_machine() if site.is_local and plan.speeds.machine.memory_gb else None
+
+
+def check_custom_methods(plan: Plan, site: Site, say: Say) -> None:
+    """Raise ConfigError if a method that still has to be trained fails the method check, before Ray starts.
+
+    Only the first pretraining of each file is checked here, because a grid may have hundreds. The workers check
+    the others, and also a method whose packages are installed only on the cluster.
+    """
+    first: dict[str, PretrainSpec] = {}
+    waiting = set()
+    for run in plan.runs:
+        if isinstance(run.spec, PretrainSpec) and run.spec.objective.method is not None:
+            sha256 = run.spec.objective.method.sha256
+            first.setdefault(sha256, run.spec)
+            if not run.finished:
+                waiting.add(sha256)
+    for sha256, spec in first.items():
+        if sha256 in waiting and (site.is_local or _has_packages(sha256)):
+            from harness.execution.method_check import check_at_first_use  # noqa: PLC0415  # imports torch
+
+            file = Path(display_path(METHOD_PATHS[sha256]))
+            announce = partial(say, f"checking {file.name} with a few updates on noise")
+            check_at_first_use(spec, file, site.runs, announce)
+
+
+def _has_packages(sha256: str) -> bool:
+    try:
+        check_required_packages(METHOD_SOURCES[sha256], METHOD_PATHS[sha256])
+    except ConfigError:
+        return False
+    return True
+
+
+def execute_missing(
+    plan: Plan, selection: Selection, site: Site, say: Say, *, debug: bool, redo_changed: bool
+) -> list[str]:
+    """Prepare the datasets and execute the missing runs; return a sentence for each run that has not finished."""
+    started, profile = time.monotonic(), selection.profile
+    if redo_changed and (changed := [run for run in plan.runs if run.other_code]):
+        for run in changed:  # this also retires its evaluations
+            retire_run(site.runs, run.key, "its code has changed since then")
+        say(f"to be repeated: {', '.join(map(run_title, changed))}")
+        plan = plan_runs(plan.expansions, profile, site)
+    if lost := retire_lost_candidates(plan, site.runs):
+        titles = ", ".join(run_title(run) for run in plan.runs if run.key in lost)
+        say(f"to be repeated, because their networks were deleted after another choice: {titles}")
+        plan = plan_runs(plan.expansions, profile, site)
+    warn_of_outdated_runs(plan)
+    ready = ensure_datasets(plan, table10_datasets(selection.tables, profile).values(), site, say)
+    runnable = {run.key for run in ready.runs}
+    problems = [f"{run_title(run)} waits for its data" for run in plan.missing if run.key not in runnable]
+    problems += [f"{run_title(run)} has an unreadable record" for run in plan.runs if run.status == "unreadable"]
+    if not ready.missing:
+        left = f"{len(plan.missing)} wait for data" if plan.missing else "nothing is left to run"
+        say(f"{count_finished(plan.runs)} of {len(plan.runs)} runs are finished; {left}")
+        return problems
+
+    local, data_s = _find_other_machine(plan, site), time.monotonic() - started
+    announce_work(price_on_machine(ready, local, site) if local else ready, say, with_ray=not debug)
+    advise_on_stand_ins(plan.expansions, say)
+    rewrite = partial(_rewrite_tables, selection, site, say, set())
+    outcome = (_execute_here if debug else _execute_with_ray)(ready, site, say, rewrite)
+    records = _read_records(ready, site)
+    notes = describe_notes(
+        (run, note) for run in ready.missing if run.key in records for note in records[run.key].notes
+    )
+    failures = describe_failures(outcome, records, site)
+    for line in (*failures, *notes):
+        print_notice(line)
+    say(_describe_times(list(records.values()), outcome, data_s))
+    return [
+        *problems,
+        *(failures or (f"{run_title(run)} has no readable result" for run in ready.missing if _has_failed(run, site))),
+    ]
+
+
+def _execute_here(plan: Plan, site: Site, say: Say, on_result: Callable[[], None]) -> DriverOutcome:
+    from harness.scheduling.in_process import execute_in_process  # noqa: PLC0415  # imports torch
+
+    return execute_in_process(plan, site, say, on_result)
+
+
+def _execute_with_ray(plan: Plan, site: Site, say: Say, on_result: Callable[[], None]) -> DriverOutcome:
+    start, started = "starting Ray and" if site.is_local else "connecting to Ray and starting", time.monotonic()
+    say(f"{start} the workers, which can take a minute; results in {site.home}")
+    from harness.scheduling.driver import execute_plan  # noqa: PLC0415  # imports Ray
+
+    store, keys, begun = open_tracking_store(site.tracking_uri), [run.key for run in plan.missing], set[str]()
+    with BackgroundSync(site.runs, store, keys, begun, plan.mlflow_tags(), print_notice):
+        return execute_plan(plan, site, say, begun=begun, command_started=started, on_result=on_result)
+
+
+def _rewrite_tables(selection: Selection, site: Site, say: Say, shown: set[str]) -> None:
+    """Write the tables from the records so far; say once, of each that is not in `shown`, when it has a whole seed."""
+    for search in (one for one in list(selection.experiments.values()) if one.search):
+        selection = selection.with_experiment(search)
+    tables = build_tables(selection, read_results(site.runs, (), warn=print_notice), PreparedDatasets())
+    folders = find_folders(selection, selection.profile)
+    for name in (name for name in selection.tables if selection.experiments[name].has_runs):
+        write_table(table := tables[name], folders[name])
+        numbers = table.expected_numbers
+        if (
+            name not in shown
+            and all(one.seeds or one.diverged for one in numbers)
+            and any(one.status == "partial" for one in numbers)
+        ):
+            shown.add(name)
+            for line in render_markdown(table).split("\n") if len(selection.tables) == 1 else ():
+                say(line)
+            say(f"a first seed is complete; the others update {display_path(folders[name] / table.layout.name)}.md")
+
+
+def _read_records(plan: Plan, site: Site) -> dict[str, Record]:
+    """Return the records of the runs that were just executed, by run key; warn once if some records cannot be read."""
+    records, errors = {}, []
+    for run in plan.missing:
+        try:
+            record = site.runs.read(run.key)
+        except (OSError, RecordError) as error:
+            errors.append(error)
+            continue
+        if record is not None:
+            records[run.key] = record
+    if errors:
+        lost = f"{len(errors)} of {len(plan.missing)} records cannot be read ({errors[0]})"
+        print_notice(f"{lost}; notes and times of these runs are left out")
+    return records
+
+
+def _has_failed(run: PlannedRun, site: Site) -> bool:
+    """Return whether a run has failed or its record cannot be read."""
+    try:
+        return read_status(site.runs, run.key, run.spec) in ("failed", "unreadable")
+    except OSError:
+        return True
+
+
+def describe_failures(outcome: DriverOutcome, records: Mapping[str, Record], site: Site) -> list[str]:
+    """Return why each run has failed, with the path of its log, and which runs were skipped for that."""
+    lines = []
+    for run in outcome.failed:
+        record, log = records.get(run.key), log_path(site.runs, run.key)
+        reason = outcome.reasons.get(run.key) or (record.error if record and record.state == "failed" else None)
+        lines.append(f"{run_title(run)} failed: {reason or 'unknown error'} (log: {display_path(log)})")
+    return lines + [f"{run_title(run)} was not run, because a run that it depends on failed" for run in outcome.skipped]
+
+
+def _describe_times(records: Sequence[Record], outcome: DriverOutcome, data_s: float) -> str:
+    """Say where the time went; the seconds of runs that were executed at the same time are added up."""
+    all_s, first_s = (sum(record.cost.get(name, 0.0) for record in records) for name in ("wall_s", "first_update_s"))
+    pretraining_s = sum(record.cost.get("wall_s", 0.0) for record in records if record.kind == "pretrain")
+    return (
+        f"{data_s:.0f} s data, {outcome.start_s:.0f} s start, {outcome.execution_s:.0f} s runs. "
+        f"Worker time: {pretraining_s:.0f} s pretraining and {all_s - pretraining_s:.0f} s evaluation, "
+        f"of which {first_s:.0f} s until the first updates (compiling)"
+    )

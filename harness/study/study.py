@@ -1,0 +1,346 @@
+"""`Study`: experiments at a profile, which can be planned, checked, rehearsed, run and reported."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import nullcontext
+from dataclasses import replace
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Unpack
+
+from harness.config.expanded_table import ExpandedTable, describe_size_differences
+from harness.config.experiment import Experiment
+from harness.config.grid import list_combinations
+from harness.config.labels import describe_values
+from harness.config.profile import read_profile
+from harness.config.site_settings import data_folder
+from harness.core.breakpoints import refuse_breakpoints
+from harness.core.check_result import CheckResult, fail_result
+from harness.core.errors import ConfigError
+from harness.core.notice import Say, print_line, print_notice
+from harness.core.redaction import escape_controls, mask_secrets
+from harness.core.wording import pluralize
+from harness.core.working_folder import hide_working_folder
+from harness.doctor.runner import CHECK_TIMEOUT_S, Check, run_checks, run_in_thread
+from harness.doctor.storage import STORAGE_REMEDY
+from harness.monitoring.progress import RunSnapshot, read_snapshots
+from harness.monitoring.requests import Request, announce_request
+from harness.planning.budget import runs_by_table, select_within_budget
+from harness.planning.gpus import ClusterGpus
+from harness.planning.plan import Plan
+from harness.planning.site import Site, check_site_writable, check_tables_writable, read_site
+from harness.planning.wall_time import GpuAllocation
+from harness.planning.workers import check_no_bfloat16, choose_worker_counts, runs_needing_recomputation
+from harness.reporting.frame import tabulate_with_settings
+from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
+from harness.specs.datasets import register_custom_datasets
+from harness.study.datasets import inspect_datasets, table10_datasets, warn_of_missing_datasets
+from harness.study.modifiers import Modifiers, Reference
+from harness.study.plans import (
+    Estimate,
+    advise_on_stand_ins,
+    estimate_shortcut_savings,
+    plan_runs,
+    read_planned_results,
+    warn_of_changed_code,
+    warn_of_outdated_runs,
+)
+from harness.study.rehearsal import Rehearsal, rehearse_runs
+from harness.study.report import (
+    Report,
+    build_tables,
+    find_folders,
+    report_folder,
+    write_comparison,
+    write_paper,
+    write_report,
+)
+from harness.study.running import check_custom_methods, execute_missing, plan_execution
+from harness.study.saving import Source, save_experiment
+from harness.study.search import add_trials, declare_best, expand_here
+from harness.study.selection import Target, select_experiments
+from harness.tracking.results import Results, read_results
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+TRACKING_REMEDY = "check that the server or database at MLFLOW_TRACKING_URI answers"
+
+
+class RunsFailedError(RuntimeError):
+    """Raised if some runs have failed or lack their data; `report` has been written from all others."""
+
+    def __init__(self, problems: Sequence[str], report: Report) -> None:
+        super().__init__(problems[0] + (f"; and {len(problems) - 1} more" if problems[1:] else ""))
+        self.problems, self.report = list(problems), report
+
+
+class Study:
+    """Experiments at the scale of a profile. Only `run` saves them; a mistake raises ConfigError before that.
+
+    Args:
+        targets: one or several tables, figures, recipes, YAML files, names of saved experiments, or results of
+            `harness.experiment`. By default, the methods and encoders among the modifiers, or else all tables.
+        profile: the scale of the experiments.
+        cell: the cells to execute, with wildcards as in a shell; tables always show all cells.
+        source: a results file or the address of an MLflow store, which is read instead of HARNESS_HOME.
+        say: gets each line of progress. Warnings go to stderr.
+        modifiers: the options of `harness run`, such as `set`, `grid`, `over`, `method`, `encoder`, `data` and `seeds`.
+
+    """
+
+    @hide_working_folder()
+    def __init__(
+        self,
+        targets: Target | Sequence[Target] = (),
+        *,
+        profile: str = "laptop",
+        cell: str | Sequence[str] = (),
+        source: Reference | None = None,
+        say: Say = print_line,
+        **modifiers: Unpack[Modifiers],
+    ) -> None:
+        named = list(targets) if isinstance(targets, Sequence) and not isinstance(targets, str) else [targets]
+        self.profile, self._say, self._targets = profile, say, named
+        self._source = None if source is None else Source(os.fspath(source))
+        selection = select_experiments(named, modifiers, profile, say, self._source)
+        if self._source:  # its datasets must not stay in the place of local ones with the same names
+            register_custom_datasets(data_folder())
+        self.selection = replace(selection, patterns=(cell,) if isinstance(cell, str) else tuple(cell))
+
+    @cached_property
+    def site(self) -> Site:
+        return read_site()
+
+    @property
+    def experiments(self) -> list[Experiment]:
+        """Return the experiments with their modifiers; after a search, also the one that tests its winner."""
+        return list(self.selection.experiments.values())
+
+    def plan(
+        self,
+        *,
+        gpus: int | None = None,
+        gpu: str | None = None,
+        gpus_per_run: int | None = None,
+        budget: float | None = None,
+    ) -> Estimate:
+        """Return the state and the cost of each run.
+
+        Args:
+            gpus: the number of devices of a cluster, for which the wall time is predicted.
+            gpu: their type, such as `h100`; by default, the profile's.
+            gpus_per_run: the devices of each run; by default, as many as `run` would choose.
+            budget: a number of device-hours, for which the tables are chosen that fit into it.
+
+        """
+        if gpus is None and gpus_per_run is not None:
+            raise ConfigError("--gpus-per-run has no effect without --gpus; give both")
+        self._require_runs("plan")
+        plan, names = (
+            self._plan_and_warn(self.selection.requested, gpu),
+            [expansion.table for expansion in self.selection.requested],
+        )
+        purchase = None if budget is None else select_within_budget(plan, names, budget)
+        bought = {run.key for run in (plan.missing if purchase is None else purchase.runs)}
+        todo, machine, cluster = tuple(run for run in plan.missing if run.key in bought), plan.speeds.machine, None
+        if not machine.bfloat16:
+            check_no_bfloat16(todo)
+        if gpus is not None:
+            asked = gpus_per_run or self.site.workers
+            workers = choose_worker_counts(plan, todo, ClusterGpus(gpus, machine.memory_gb), asked)
+            cluster = GpuAllocation(
+                gpus, asked or 1, workers, runs_needing_recomputation(plan, workers, machine.memory_gb)
+            )
+        warn_of_missing_datasets(plan, self.site)
+        savings = estimate_shortcut_savings(plan, plan.expansions, self.site)
+        return Estimate(plan, plan.expansions, runs_by_table(plan, names), purchase, cluster, todo, savings)
+
+    def status(self) -> list[RunSnapshot]:
+        """Return the progress of every run, no matter which process executes it."""
+        return read_snapshots(self._plan_and_warn(self.selection.requested), self.site.runs)
+
+    def doctor(self) -> Iterator[CheckResult]:
+        """Check whether the runs can work on this machine or cluster, and yield each result as soon as it is known."""
+        from harness.doctor.all_checks import list_checks  # noqa: PLC0415  # imports the readers of datasets
+
+        requested, machine = self.selection.requested, read_profile(self.profile)[0].machine
+        try:
+            site = run_in_thread(read_site).result(CHECK_TIMEOUT_S)
+        except TimeoutError:  # resolving a path accesses its disk or network storage, which may not answer
+            yield fail_result(
+                "site", f"HARNESS_HOME or HARNESS_DATA did not answer within {CHECK_TIMEOUT_S:g} s", STORAGE_REMEDY
+            )
+            return
+        plan = run_in_thread(lambda: plan_runs(requested, self.profile, site, measured=False))
+        checks = list_checks(plan, machine, table10_datasets(self.selection.tables, self.profile).values(), site)
+        with hide_working_folder():
+            for one in run_checks(
+                [*checks, Check("mlflow", partial(_check_mlflow, site.tracking_uri), TRACKING_REMEDY)]
+            ):
+                yield replace(
+                    one,
+                    found=escape_controls(mask_secrets(one.found)),
+                    remedy=escape_controls(mask_secrets(one.remedy)),
+                )
+
+    @hide_working_folder()
+    def rehearse(self) -> Rehearsal:
+        """Execute a few updates of each form of run; runs that differ only in numbers such as a rate are one form."""
+        self._require_runs("rehearse")
+        self._require_home()
+        return rehearse_runs(self.selection, self.site, self._say)
+
+    @hide_working_folder()
+    def run(self, *, debug: bool = False, redo_changed: bool = False) -> Report:
+        """Save the experiments, execute their missing runs, and write the report; a second call continues the first.
+
+        Raises RunsFailedError, after writing the report, if a run has failed or lacks its data.
+
+        Args:
+            debug: whether to execute the runs in this process, where `print` and `breakpoint` work, and not with Ray.
+            redo_changed: whether to repeat finished runs whose code has changed since.
+
+        """
+        self._require_home()
+        check_site_writable(self.site)
+        plan = plan_execution(self.selection, self.site, self._say)
+        with nullcontext() if debug else refuse_breakpoints():
+            check_custom_methods(plan, self.site, self._say)
+        self._save()
+        with announce_request(self.site.home, self._describe_request(), print_notice):
+            while True:
+                problems = execute_missing(
+                    plan, self.selection, self.site, self._say, debug=debug, redo_changed=redo_changed
+                )
+                if not self._advance_searches(may_continue=not (problems or self.selection.patterns)):
+                    break
+                plan = plan_execution(self.selection, self.site, self._say)
+            report = self.report()
+        advise_on_stand_ins(plan.expansions, report.lines.append)
+        counted = report.tables[IMAGE_COUNT_TABLE].numbers.values() if IMAGE_COUNT_TABLE in report.tables else ()
+        if problems := [*problems, *dict.fromkeys(f"{one.cell} is not prepared" for one in counted if one.commands)]:
+            raise RunsFailedError(problems, report)
+        return report
+
+    def results(self) -> pd.DataFrame:
+        """Return a row for each cell, seed and metric; only the test results that the tables show are among them.
+
+        The columns are `experiment`, `cell`, `seed`, `metric`, `value`, `state` (done, diverged, failed, outdated or
+        pending), `encoder_key`, `evaluation_key`, one for each mark such as `collapsed`, and one for each setting.
+        """
+        self._require_runs("tabulate")
+        results = self._source.results if self._source else read_results(self.site.runs, (), warn=print_notice)
+        return tabulate_with_settings(self.selection.expansions, results)
+
+    def report(self, *, pdf: bool = False, columns: int = 1, compare: Reference | None = None) -> Report:
+        """Write the tables and figures from the runs that have finished, after sending MLflow what is new.
+
+        Args:
+            pdf: whether to write a reproducibility report as a PDF file instead.
+            columns: its columns of text, 1 or 2.
+            compare: a results file or an MLflow store; the differences to its results are written instead.
+
+        """
+        selection, source, plan = self.selection, self._source, None
+        if source:  # a folder of its own spares the tables of the user's runs
+            results, variant = source.results, f"{self.profile}-from-{source.name}"
+        else:
+            (plan, results), variant = self._read_home(), self.profile
+        prepared = inspect_datasets(selection.tables, self.profile, self.site, plan)
+        tables = build_tables(selection, results, prepared, source.origin if source else "")
+        if compare is not None:
+            other = Source(os.fspath(compare))
+            title = f"first: {source.name if source else 'this home'}, second: {other.name}, profile: {self.profile}"
+            file = report_folder(variant) / f"compared-with-{other.name}.md"
+            return write_comparison(tables, build_tables(selection, other.results, prepared), title, file)
+        if pdf:
+            return write_paper(selection, tables, results, report_folder(variant), two_columns=columns == 2)
+        progress = _running_progress(plan, self.site) if plan else {}
+        return write_report(selection, tables, results, find_folders(selection, variant), progress)
+
+    def _read_home(self) -> tuple[Plan | None, Results]:
+        """Return the plan of all cells and their results; if the storage fails, only the results that can be read."""
+        try:
+            plan = self._plan_and_warn(self.selection.expansions, measured=False)
+        except OSError as error:
+            print_notice(f"not all runs can be read ({error}); `harness report` completes the tables later")
+            return None, read_results(self.site.runs, (), warn=print_notice)
+        return plan, read_planned_results(plan, self.site, sync=True)
+
+    def _plan_and_warn(
+        self, expansions: Sequence[ExpandedTable], gpu: str | None = None, measured: bool = True
+    ) -> Plan:
+        plan = plan_runs(expansions, self.profile, self.site, gpu, measured)
+        warn_of_changed_code(plan)
+        warn_of_outdated_runs(plan)
+        return plan
+
+    def _require_runs(self, verb: str) -> None:
+        if not self.selection.requested:
+            raise ConfigError(
+                f"no runs are declared for {', '.join(map(str, self._targets))}, so there is nothing to {verb}"
+            )
+
+    def _require_home(self) -> None:
+        if self._source:  # its definitions may hold anybody's code
+            raise ConfigError("a study with a `source` only reads results", "leave it out to execute runs")
+
+    def _save(self) -> None:
+        """Save the custom experiments, and find mistakes in layouts and folders before hours of training."""
+        folders = find_folders(self.selection, self.profile)
+        for line in self.selection.openings:
+            self._say(line)
+        for expansion in (one for one in self.selection.expansions if not one.experiment.is_packaged):
+            save_experiment(expansion.experiment, self.profile)
+            for sentence in describe_size_differences(expansion):
+                self._say(f"{expansion.name}: {sentence}")
+        for folder in {folders[name] for name in self.selection.layouts}:
+            check_tables_writable(folder)
+
+    def _describe_request(self) -> Request:
+        """Return names by which `harness status` finds these runs again."""
+        is_typed = all(one.is_packaged for one in self.experiments) and all(
+            isinstance(one, str) for one in self._targets
+        )
+        names = tuple(map(str, self._targets)) if is_typed else tuple(one.name for one in self.experiments)
+        seeds = next((one.seed_count for one in self.experiments), None)
+        return Request(names or ("tables",), self.profile, seeds, self.selection.patterns, time.time())
+
+    def _advance_searches(self, *, may_continue: bool) -> bool:
+        """Give each search its next trials, or else the test of its winner; return whether there are new runs."""
+        before = self.experiments
+        for search in (one for one in before if one.search):
+            self.selection = self.selection.with_experiment(search)  # now it knows which trainings were stopped
+            following = add_trials(search, self.profile) if may_continue else None
+            if following == search:
+                following = declare_best(
+                    expand_here(search, self.profile), read_results(self.site.runs, (), warn=print_notice)
+                )
+            if following and following not in before:
+                save_experiment(following, self.profile)
+                self.selection = self.selection.with_experiment(following)
+                if following.best_of:
+                    values, seeds = (
+                        describe_values(list_combinations(following)[0]),
+                        pluralize(len(following.seeds), "other seed"),
+                    )
+                    self._say(f"best on the validation split: {values}; {following.name} tests it with {seeds}")
+        return self.experiments != before
+
+
+def _check_mlflow(uri: str) -> CheckResult:
+    from harness.tracking.health import check_mlflow  # noqa: PLC0415  # importing MLflow takes seconds
+
+    return check_mlflow(uri)
+
+
+def _running_progress(plan: Plan, site: Site) -> dict[str, float]:
+    """Return the progress of each running run, from 0 to 1, or an empty dictionary if storage does not answer."""
+    left = replace(plan, runs=tuple(run for run in plan.runs if run.status != "done"))
+    try:
+        return {one.run.key: one.fraction_done for one in read_snapshots(left, site.runs) if one.status == "running"}
+    except OSError:
+        return {}

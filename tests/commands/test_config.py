@@ -1,0 +1,80 @@
+"""Test how settings are found: by `harness config settings`, and by the words that other projects use for them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import yaml
+
+from harness.cli import main
+from harness.config.experiment_files import experiment_file_names
+from harness.specs.run_key import flatten_settings
+
+RECIPE = "byol_r50_300ep"
+pytestmark = pytest.mark.usefixtures("own_checkout")
+
+
+def list_values(capsys: pytest.CaptureFixture[str], *arguments: str) -> dict[str, list[str]]:
+    """Return the two printed values of each setting, and check that a meaning follows each setting."""
+    assert main(["config", "settings", *arguments]) == 0
+    lines = [*capsys.readouterr().out.splitlines()[1:], ""]
+    rows = {number: line.split("  ") for number, line in enumerate(lines) if line[:1].strip()}
+    assert [row[0] for number, row in rows.items() if not lines[number + 1].startswith("    ")] == []
+    return {name: [value.strip() for value in values if value] for name, *values in rows.values()}
+
+
+@pytest.mark.parametrize("evaluation", experiment_file_names("evaluations"))
+def test_every_setting_has_a_meaning(evaluation: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert "evaluate.data.dataset" in list_values(capsys, RECIPE, "--evaluate", evaluation)
+
+
+def test_the_values_are_those_of_the_files(own_checkout: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    values = list_values(capsys, RECIPE, "--profile", "laptop")
+    recipe = dict(flatten_settings(yaml.safe_load((own_checkout / f"experiments/recipes/{RECIPE}.yaml").read_text())))
+    for name in recipe.keys() - {"recipe_version", "data.views"}:
+        paper = values[name][0]
+        assert (float(paper) if isinstance(recipe[name], float) else yaml.safe_load(paper)) == recipe[name]
+    assert values["data.dataset"] == ["imagenet", "digits"]
+    assert list(list_values(capsys, RECIPE, "lr")) == ["optimizer.base_lr", "evaluate.learning_rates"]
+    assert main(["config", "settings", RECIPE, "nonsense"]) == 2
+
+
+@pytest.mark.parametrize(
+    ("word", "meant"),
+    [
+        ("lr", "'optimizer.base_lr'"),
+        ("optimizer.learning_rate", "'optimizer.base_lr'"),
+        ("epochs", "'schedule.epochs'"),
+        ("batch_size", "'schedule.update_batch' or 'schedule.statistics_batch'"),
+        ("wd", "'optimizer.weight_decay'"),
+        ("weight_decy", "'optimizer.weight_decay'"),
+        ("tau", "'objective.tau_base'"),
+        ("ema", "'objective.tau_base'"),
+        ("momentum", "'optimizer.momentum' or 'objective.tau_base'"),
+        ("temperature", "'objective.temperature'"),
+        ("evaluate.lr", "'learning_rates'"),
+    ],
+)
+def test_usual_words_suggest_the_settings(word: str, meant: str, capsys: pytest.CaptureFixture[str]) -> None:
+    for option, values in (("--grid", "1,2"), ("--over", "log:1:2")):
+        assert main(["plan", RECIPE, option, f"{word}={values}"]) == 2
+        assert f"; did you mean {meant}?" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("file", "old", "new"),
+    [
+        (f"recipes/{RECIPE}", "base_lr:", "lr:"),
+        (f"recipes/{RECIPE}", "precision:", "lr: 1\nprecision:"),
+        ("profiles/laptop", "optimizer.base_lr:", "lr:"),
+        ("tables/table5b", "id: byol, set: {", "id: byol, set: {lr: 1, "),
+    ],
+)
+def test_usual_words_in_files(
+    own_checkout: Path, file: str, old: str, new: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    path = own_checkout / "experiments" / f"{file}.yaml"
+    path.write_text(path.read_text().replace(old, new))
+    assert main(["plan", "5b"]) == 2
+    assert "; did you mean 'optimizer.base_lr'?" in capsys.readouterr().err

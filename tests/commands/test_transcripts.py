@@ -1,0 +1,125 @@
+"""Compare what each verb prints with tests/golden/transcripts/VERB.txt, whose lines with `$` are the commands.
+
+All begin in the golden home. After an intended change of wording, or with a new command in a file, review the diff of:
+HARNESS_WRITE_GOLDEN=1 python -m pytest tests/commands/test_transcripts.py
+"""
+
+from __future__ import annotations
+
+import io
+import os
+import re
+import shlex
+import shutil
+import sys
+from concurrent.futures import Future
+from contextlib import redirect_stderr, redirect_stdout
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from PIL import Image
+
+from harness.cli import VERBS, main
+from harness.config.profile import PRECISION_VARIABLE
+from harness.config.site_settings import SITE_VARIABLES
+from harness.core.check_result import ok_result, warn_result
+from harness.doctor import all_checks
+from harness.doctor.runner import Check
+from harness.planning.gpus import ClusterGpus
+from harness.planning.plan import Plan
+from harness.planning.site import Site
+from harness.scheduling.driver_base import DriverOutcome
+from harness.specs.run_key import to_json_value
+from harness.tracking.record import Record
+from tests.support import CHECKOUT, GOLDEN_FOLDER
+from tests.support.checkout import CELLS, checkout_with_golden_home
+from tests.support.yaml_files import edit_yaml
+
+TRANSCRIPTS, PROMPT = GOLDEN_FOLDER / "transcripts", "$ harness "
+# a time, the free space, and the key of a training on `photos`, whose bytes depend on the libraries for images
+VARYING = re.compile(r"\d+(?= s data)|[\d.]+ \w?B(?= are free)|\w{16}(?=/encoder\.)|(?<=harness export )\w{16}")
+DIAGNOSTICS = {"pretrain.loss": 0.5, "pretrain.spread": 0.9, "pretrain.effective_rank": 12.0}
+
+
+def invent_results(plan: Plan, site: Site, *_: object, **__: object) -> DriverOutcome:
+    """Stand in for Ray's driver, because trained numbers differ among machines; later cells get lower scores."""
+    for place, replicate in enumerate(one for expansion in plan.expansions for one in expansion.replicates):
+        choice = {"metric": replicate.validation_metric, "candidates": ["a"], "chosen": "a", "scores": [91.0 - place]}
+        for run in (run for run in plan.missing if run.key in replicate.keys):
+            record = Record(
+                key=run.key,
+                kind=run.kind,
+                state="done",
+                spec=to_json_value(run.spec),
+                commit="test",
+                environment={},
+                started_unix_s=0.0,
+                results=DIAGNOSTICS if run.spec.is_pretraining else {replicate.test_metric: 90.0 - place},
+                selection={} if run.spec.is_pretraining else choice,
+                cost={"wall_s": 10.0, "update_s": 0.5},
+            )
+            site.runs.write(record)
+    return DriverOutcome((), (), {}, 5.0, 10.0 * len(plan.missing), ClusterGpus(0))
+
+
+def list_invented_checks(plan: Future[Plan], *_: object) -> list[Check]:
+    return [
+        Check("machine", lambda: warn_result("machine", "what was found", "what to do"), ""),
+        Check("runs", lambda: all_checks._check_run_states(plan.result()), ""),
+    ]
+
+
+@pytest.fixture
+def any_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Replace what depends on the machine: its settings, its GPUs, the doctor's findings, and the trainings."""
+    for name in (*SITE_VARIABLES.values(), PRECISION_VARIABLE, "HARNESS_SITE", "PROFILE", "FORCE_COLOR"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
+    monkeypatch.setattr(sys, "stdin", io.StringIO())
+    monkeypatch.setitem(sys.modules, "harness.scheduling.driver", SimpleNamespace(execute_plan=invent_results))
+    monkeypatch.setattr(all_checks, "list_checks", list_invented_checks)
+    monkeypatch.setattr("harness.study.study._check_mlflow", lambda _uri: ok_result("mlflow", "what was found"))
+    monkeypatch.setattr("harness.commands.accept.run_doctor", lambda *_: [])
+    monkeypatch.setattr("harness.core.progress_bar.LINE_INTERVAL_S", float("inf"))
+
+
+@pytest.fixture
+def working_folder(any_machine: None, tmp_path: Path, data: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Work in a checkout with two rows of Table 5b, the golden home, `photos`, and the checkpoint `theirs.pkl`."""
+    checkout = checkout_with_golden_home(tmp_path)
+    monkeypatch.chdir(checkout.root)
+    monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
+    monkeypatch.setenv("HARNESS_HOME", str(checkout.home.rename(checkout.root / "home")))
+    monkeypatch.setattr("harness.study.plans.table_ids", lambda: ["5b"])  # planning all tables takes seconds
+    with edit_yaml(Path(shutil.copy(CHECKOUT / "tables" / "table5b.yaml", "tables"))) as layout:  # with its labels
+        layout["rows"] = [row for row in layout["rows"] if row["cell"] in (*CELLS, "untrained")]
+        layout["paper"] = {cell: layout["paper"][cell] for cell in CELLS}
+    shutil.copytree(data / "digits", "home/data/digits")
+    shutil.copy(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl", "theirs.pkl")
+    Path("photos").mkdir()
+    for number in range(16):
+        Image.new("RGB", (32, 32), (16 * number, 0, 0)).save(f"photos/{number}.png")
+    return checkout.root
+
+
+def transcribe(command: str, folder: Path) -> str:
+    """Return a command with all that it prints, and its exit code unless this is 0."""
+    with redirect_stdout(io.StringIO()) as printed, redirect_stderr(printed):
+        code = main(shlex.split(command.removeprefix(PROMPT)))
+    text = VARYING.sub("...", printed.getvalue().replace(str(folder), "/checkout"))
+    return "".join(
+        f"{line.rstrip()}\n" for line in (command, *text.splitlines(), *([f"[exit {code}]"] if code else []))
+    )
+
+
+@pytest.mark.usefixtures("without_children", "only_public_datasets")
+@pytest.mark.parametrize("verb", VERBS)
+def test_what_a_verb_prints(verb: str, working_folder: Path) -> None:
+    path = TRANSCRIPTS / f"{verb}.txt"
+    commands = [line for line in path.read_text(encoding="utf-8").splitlines() if line.startswith(PROMPT)]
+    assert any(command.startswith(PROMPT + verb) for command in commands)
+    now = "\n".join(transcribe(command, working_folder) for command in commands)
+    if os.environ.get("HARNESS_WRITE_GOLDEN"):
+        path.write_text(now, encoding="utf-8")
+    assert now == path.read_text(encoding="utf-8"), "the output has changed; see the docstring of this file"

@@ -1,0 +1,242 @@
+"""Test the labels and baselines of a sweep in its table, figure, progress lines and publication."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from matplotlib.figure import Figure
+
+from harness.cli import main
+from harness.config.expand import expand_table
+from harness.config.experiment import saved_names
+from harness.config.search_state import stopped_trainings_path
+from harness.core.atomic_write import write_json
+from harness.monitoring.progress import run_title
+from harness.planning.site import read_site
+from harness.reporting.figures import search_figure, sweep_figure
+from harness.study.study import Study
+from harness.tracking.metric_log import MetricLog
+from harness.tracking.record import Record
+from harness.tracking.results_file import ResultsFile
+from tests.support import copy_declarations
+from tests.support.sweeps import declare, finish, saved_file
+
+pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray")
+SWEEP = ["sweep", "byol_r50_300ep", "--name", "mine"]
+TAU = ["--grid", "objective.tau_base=0.9,0.99"]
+SEARCH = """
+name: mine
+recipe: byol_r50_300ep
+paired: {optimizer.base_lr: [0.1, 0.3, 3.0]}
+search: {over: {optimizer.base_lr: "log:0.1:3"}, trials: 3}
+"""
+
+
+@pytest.fixture
+def drawn(monkeypatch: pytest.MonkeyPatch) -> list[Figure]:
+    """Collect the figures of sweeps and searches instead of writing them."""
+    figures: list[Figure] = []
+    for module in (sweep_figure, search_figure):
+        monkeypatch.setattr(module, "render_images", lambda draw, *_: figures.append(draw()) or {})
+    return figures
+
+
+def report_rows() -> tuple[str, list[list[str]]]:
+    """Write the report of the sweep `mine`, and return the caption and the rows of its Markdown table."""
+    Study("mine").report()
+    caption, *lines = Path("experiments/mine/laptop/mine.md").read_text().splitlines()
+    rows = [[text.strip(" *") for text in line[2:-2].split(" | ")] for line in lines if line.startswith("| ")]
+    return caption, [rows[0], *rows[2:]]
+
+
+def test_methods_stand_beside_their_baselines(write: Callable[..., Record], drawn: list[Figure]) -> None:
+    """Check that methods have readable names, and that the untrained encoder is shown but never chosen."""
+    declare([*SWEEP, "--method", "simclr_r50_300ep"])
+    finish(write, "mine", {"byol_r50_300ep": 60.0, "simclr_r50_300ep": 70.0, "untrained": 80.0})
+    caption, rows = report_rows()
+    assert "BYOL compared with SimCLR (resnet_tiny at 16 px, 40 epochs on digits, linear evaluation)" in caption
+    assert rows[0] == ["Method", "Top-1, held out", "Top-1, test"]
+    assert rows[1:] == [["SimCLR", "70.0", "71.0"], ["BYOL", "60.0", "61.0"], ["Untrained encoder", "80.0", "81.0"]]
+    (panel,) = drawn[0].axes
+    assert [label.get_text() for label in panel.get_yticklabels()] == ["SimCLR", "BYOL", "Untrained encoder"]
+    assert [line.get_xydata().tolist() for line in panel.lines] == [[[70, 0]], [[60, 1]], [[80, 2]]]
+
+
+def test_baselines_are_lines_with_a_legend_outside(write: Callable[..., Record], drawn: list[Figure]) -> None:
+    """Check that the unchanged recipe and the untrained encoder are drawn, and named where no data can be."""
+    Path("mine.yaml").write_text("cells: [{id: byol}, {id: baseline, varied: false}]\nlabels: {baseline: BYOL}\n")
+    declare(["sweep", "mine.yaml", *TAU, "--name", "mine"])
+    finish(write, "mine", {"byol-tau_base0.9": 60.0, "byol-tau_base0.99": 70.0, "baseline": 65.0, "untrained": 40.0})
+    assert report_rows()[1][0][:2] == ["Method", "τ base"]
+    (figure,) = drawn
+    (panel,), (legend,) = figure.axes, figure.legends
+    assert [list(line.get_ydata()) for line in panel.lines] == [[60, 70], [65, 65], [40, 40]]
+    assert [text.get_text() for text in legend.get_texts()] == ["BYOL (baseline): 65.0", "Untrained encoder: 40.0"]
+    figure.draw_without_rendering()
+    assert not legend.get_window_extent().overlaps(panel.get_window_extent())
+
+
+@pytest.mark.usefixtures("drawn")
+@pytest.mark.parametrize("test", ["chosen", "all"])
+def test_the_best_row_has_macros_once_it_is_decided(write: Callable[..., Record], test: str) -> None:
+    """Check that `best` is no cell while a row has no score, and then the winner, which is never the untrained one."""
+    declare([*SWEEP, *TAU, "--test", test, "--label=tau_base0.99=Slow & steady"])
+    macros = Path("experiments/mine/laptop/mine.numbers.tex")
+    finish(write, "mine", {"tau_base0.9": 60.0, "untrained": 80.0})
+    report_rows()
+    assert "{mine}{best}" not in macros.read_text()
+    finish(write, "mine", {"tau_base0.99": 70.0})
+    report_rows()
+    for definition in ("{valid.top1}{70.0}", "{top1}{71.0}", r"{Slow \& steady}"):
+        assert f"{{mine}}{{best}}{definition}" in macros.read_text()
+
+
+def test_recipes_of_one_method_are_named_by_what_differs() -> None:
+    """Check that two recipes of BYOL get different names, from the values that their runs use."""
+    declare([*SWEEP, "--method", "byol_r50_1000ep"])
+    names = expand_table("mine", "laptop").row_names
+    assert (names["byol_r50_300ep"], names["byol_r50_1000ep"]) == ("BYOL (epochs 40)", "BYOL (epochs 80)")
+
+
+def test_a_label_reaches_a_built_in_method() -> None:
+    """Check the name under which the method was typed, although its row has the id of a recipe."""
+    (expansion,) = Study("byol_r50_300ep", method="simclr", labels={"simclr": "Theirs"}).selection.expansions
+    assert expansion.row_names["simclr_r50_300ep"] == "Theirs"
+
+
+def test_progress_lines_name_rows() -> None:
+    """Check that a run is announced by the name of its row, and not by the name of its recipe."""
+    declare([*SWEEP, *TAU, "--method", "simclr_r50_300ep"])
+    runs = [run for run in Study("mine").plan().todo if run.spec.is_pretraining]
+    rows = ("BYOL, τ base 0.9", "BYOL, τ base 0.99", "SimCLR")
+    assert [run_title(run) for run in runs] == [f"pretrain mine ({row}) seed 0" for row in rows]
+
+
+@pytest.mark.usefixtures("drawn")
+def test_labels_change_no_run(write: Callable[..., Record]) -> None:
+    """Check that labels can be set, kept and removed after the runs, in the same sweep and with the same keys."""
+    declare([*SWEEP, *TAU])
+    finish(write, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
+    keys = set(expand_table("mine", "laptop").runs())
+    labels = ["objective.tau_base=Decay", "tau_base0.99=Ours = slow", "linear_imagenet.top1=Test", "untrained=Random"]
+    declare(["sweep", "mine", *(f"--label={label}" for label in labels), "--caption", "Slow targets help."])
+    declare([*SWEEP, *TAU])
+    caption, rows = report_rows()
+    assert "Slow targets help (resnet_tiny at 16 px, 40 epochs on digits, linear evaluation)" in caption
+    assert rows[0] == ["Method", "Decay", "Top-1, held out", "Test"]
+    assert [row[0] for row in rows[1:]] == ["Ours = slow", "BYOL", "Random"]
+    declare(["sweep", "mine", "--label", "tau_base0.99="])
+    assert report_rows()[1][0][0] == "Decay"
+    Path("mine.yaml").write_text(saved_file("mine").read_text().replace("Decay", "Rate"))
+    declare(["sweep", "mine.yaml"])
+    assert report_rows()[1][0][0] == "Rate"
+    assert saved_names() == ["mine"]
+    assert set(expand_table("mine", "laptop").runs()) == keys
+
+
+def test_special_characters_in_labels(write: Callable[..., Record], capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that a label is text in every file, and in the tables of the terminal."""
+    label = r"<b>[/x] $\y$ 5% & a|b"
+    declare([*SWEEP, *TAU, f"--label=objective.tau_base={label}", f"--label=untrained=_{label}", f"--caption={label}"])
+    finish(write, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0, "untrained": 40.0})
+    assert [len(row) for row in report_rows()[1]] == [3] * 4
+    assert "<b>[/x]" not in Path("experiments/mine/laptop/index.html").read_text()
+    latex = "".join(path.read_text() for path in Path("experiments/mine/laptop").glob("*.tex"))
+    assert r"5\% \& a" in latex
+    assert r"$\y$" not in latex
+    capsys.readouterr()
+    assert main(["plan", *SWEEP[1:], *TAU, "--seeds", "2"]) == 0
+    assert "[/x]" in capsys.readouterr().out
+
+
+def test_mistakes_in_labels(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that a misspelt name or a control character gives one line, and leaves the sweep as it was."""
+    declare([*SWEEP, *TAU])
+    before = saved_file("mine").read_text()
+    assert main(["sweep", "mine", "--label", "objective.tau_bas=Decay"]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert line.startswith("harness: --label: ")
+    assert "did you mean 'objective.tau_base'" in line
+    Path("mine.yaml").write_text(before + 'caption: "\\e[2J"\n')
+    assert main(["sweep", "mine.yaml"]) == 2
+    assert "caption: must be one line without control characters" in capsys.readouterr().err
+    assert saved_file("mine").read_text() == before
+
+
+def test_a_search_shows_the_scores_that_decided(write: Callable[..., Record], drawn: list[Figure]) -> None:
+    """Check the accuracies at the rungs, without those after a stop, and that scores are drawn against values."""
+    saved_file("mine").parent.mkdir(parents=True)
+    saved_file("mine").write_text(SEARCH)
+    finish(write, "mine", {"base_lr0.3": 80.0})
+    trials, stops = expand_table("mine", "laptop").replicates[:3], {}
+    for number, (trial, stopped_tenth) in enumerate(zip(trials, (2, None, 6), strict=True)):
+        assert trial.pretraining is not None
+        folder, updates = read_site().runs.attempt_folder(trial.subject_key), int(trial.pretraining.updates)
+        folder.mkdir(parents=True, exist_ok=True)
+        for tenth in range(1, 11):
+            MetricLog(folder / "spool.jsonl").append(
+                updates * tenth // 10, {"pretrain.knn_valid": 10.0 * tenth + number}
+            )
+        if stopped_tenth:
+            stops[trial.subject_key] = updates * stopped_tenth // 10
+    write_json(stopped_trainings_path("mine", "laptop"), stops)
+    assert [row[:4] for row in report_rows()[1][:4]] == [
+        ["Trial", "Base learning rate", "kNN at 20 %", "kNN at 60 %"],
+        ["2", "0.3", "21.0", "61.0"],
+        ["3", "3.0", "22.0", "62.0"],
+        ["1", "0.1", "20.0", ""],
+    ]
+    scores, rungs = drawn[0].axes
+    assert (scores.get_xscale(), scores.lines[0].get_xydata().tolist()) == ("log", [[0.3, 80]])
+    hollow = [line.get_xydata().tolist() for line in rungs.lines if line.get_markerfacecolor() == "white"]
+    assert hollow == [[[0.1, 20]], [[3, 62]]]
+
+
+@pytest.mark.usefixtures("drawn")
+def test_published_results_include_sweeps(
+    write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that sweeps with results are published with their runs, and that none replaces another file."""
+    copy_declarations(tmp_path / "checkout")
+    for path in (tmp_path / "checkout" / "tables").glob("*.yaml"):
+        if path.name not in ("table5b.yaml", "claims.yaml"):
+            path.unlink()
+    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path / "checkout"))
+    for name, value in (("mine", 0.123), ("index", 0.123), ("empty", 0.456)):
+        declare(["sweep", "byol_r50_300ep", "--name", name, "--grid", f"objective.tau_base={value}"])
+    finish(write, "mine", {"tau_base0.123": 60.0})
+    assert main(["export", "results", "--publish", "--out", "out"]) == 0
+    card = Path("out/README.md").read_text()
+    assert "(mine.md) ([page](mine.html))" in card
+    assert "60.0" in Path("out/mine.md").read_text()
+    assert "Sweep mine" in Path("out/mine.html").read_text()
+    assert not list(Path("out").glob("empty*"))
+    assert "the experiment 'index' is left out" in capsys.readouterr().err
+    assert "Sweep index" not in Path("out/index.html").read_text()
+    assert expand_table("mine", "laptop").replicates[0].evaluation_key in set(
+        ResultsFile(Path("out/results.json.gz")).keys()
+    )
+
+
+@pytest.mark.usefixtures("drawn")
+def test_long_values_are_rounded_and_short_ones_are_not() -> None:
+    """Check rows and captions with endless fractions, and with a typed value that four digits would turn into 1."""
+    declare([*SWEEP, "--grid", f"objective.tau_base={1 / 3},0.99995", "--set", f"optimizer.base_lr={2 / 3}"])
+    caption, rows = report_rows()
+    assert "base learning rate 0.6667)" in caption
+    assert [row[0] for row in rows[1:3]] == ["0.3333", "0.99995"]
+
+
+def test_a_variant_is_not_named_like_its_method() -> None:
+    """Check that the caption of a recipe with another predictor does not claim to show plain BYOL."""
+    declare(["sweep", "byol_r50_300ep_optimal_predictor", "--name", "mine"])
+    assert "BYOL, optimal predictor (" in report_rows()[0]
+
+
+def test_methods_that_are_trained_for_different_times_say_so() -> None:
+    """Check that an unequal comparison does not look like an equal one."""
+    declare([*SWEEP, "--method", "simclr_r50_1000ep"])
+    names = expand_table("mine", "laptop").row_names
+    assert (names["byol_r50_300ep"], names["simclr_r50_1000ep"]) == ("BYOL (epochs 40)", "SimCLR (epochs 80)")

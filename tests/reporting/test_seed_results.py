@@ -1,0 +1,70 @@
+"""Check how results are collected if several fine-tunings are compared and only the best one is tested."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from harness.config.expand import expand_table
+from harness.config.expanded_table import CellReplicate
+from harness.reporting.provenance import collect_provenance
+from harness.reporting.seed_results import collect_results
+from harness.tracking.results import LiveResults
+from harness.tracking.store import TrackedRun
+from tests.support.memory_store import MemoryStore
+
+EIGHT = expand_table("8", "laptop", cell="byol")
+
+
+def replicate() -> CellReplicate:
+    """Return the runs for BYOL in Table 8 at the laptop profile: pretraining, two fine-tunings, choice of the best."""
+    (only,) = EIGHT.replicates
+    return only
+
+
+def store(**states: str) -> MemoryStore:
+    """Return a result store in which the named runs have the given states, and all other runs have not begun."""
+    keys = dict(zip(("subject", "first", "second", "choice"), replicate().keys, strict=True))
+    made = MemoryStore()
+    for name, state in states.items():
+        made.runs[keys[name]] = TrackedRun(
+            keys[name], "r", state, "", {"finetune.top1": 70.0, "finetune.valid.top1": 60.0}
+        )
+    return made
+
+
+@pytest.mark.parametrize(
+    ("states", "state", "top1"),
+    [
+        ({}, "pending", None),
+        ({"subject": "done", "first": "done"}, "pending", None),
+        ({"subject": "done", "first": "failed", "second": "done"}, "failed", None),
+        ({"subject": "done", "first": "diverged", "second": "done"}, "pending", None),
+        ({"subject": "done", "first": "diverged", "second": "done", "choice": "done"}, "done", 70.0),
+        ({"subject": "done", "first": "failed", "second": "done", "choice": "done"}, "done", 70.0),
+        ({"subject": "diverged"}, "diverged", 10.0),
+        ({"subject": "done", "first": "diverged", "second": "diverged", "choice": "diverged"}, "diverged", 10.0),
+    ],
+)
+def test_a_failed_candidate_fails_the_cell_until_the_choice_is_made(
+    states: dict[str, str], state: str, top1: float | None
+) -> None:
+    """Check that a failed fine-tuning makes its cell `failed` until the best fine-tuning has been selected.
+
+    If a fine-tuning diverges, the cell stays `pending`, because another fine-tuning can still be selected.
+    """
+    (result,) = collect_results(EIGHT, store(**states))["byol"]
+    assert result.state == state
+    assert result.value("finetune.top1") == top1
+
+
+def test_the_page_lists_every_candidate(tmp_path: Path) -> None:
+    """Check that the HTML page lists the runs of all hyperparameters that were tried, not only of the best ones."""
+    results = store(subject="done", first="done")
+    said = collect_provenance([], [EIGHT], LiveResults(results, None), {})
+    assert set(said["runs"]) == set(replicate().keys) == set(EIGHT.runs())
+    choice = said["runs"][replicate().evaluation_key]
+    assert tuple(choice["candidates"]) == replicate().keys[1:3]
+    kinds = [said["runs"][key]["kind"] for key in replicate().keys]
+    assert kinds == ["pretrain", "finetune", "finetune", "choice"]

@@ -1,0 +1,189 @@
+"""Check that an experiment in a results file can neither reach a file outside of itself nor have its code executed."""
+
+from __future__ import annotations
+
+import json
+import tempfile
+from collections.abc import Iterator
+from dataclasses import asdict, fields
+from pathlib import Path
+from typing import Any
+from unittest.mock import patch
+
+import pytest
+
+from harness.config.experiment import EXPERIMENT_FILE, CellEntry, Experiment, format_yaml, saved_names
+from harness.core.errors import ConfigError
+from harness.specs.datasets import DATASETS
+from harness.study.saving import Source
+from harness.study.study import Study
+from harness.tracking.results_file import FORMAT_VERSION, _export_definition
+
+COPIES = f"files/{'0' * 16}"
+CLEARS = "\x1b[2J"
+METHOD = """
+from harness.methods import method
+
+open("executed", "w").close()
+
+@method(predictor=False, target="online", recipe={recipe})
+def theirs(first, second):
+    return (first - second).square().mean()
+"""
+CUSTOM_DATASET = asdict(DATASETS["digits"]) | {"split_id": "content-0"}
+
+
+@pytest.fixture(autouse=True)
+def folder(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
+    """Yield the working folder, which has private files; definitions are unpacked two levels below it."""
+    folder = own_checkout / "work"
+    (folder / "tmp").mkdir(parents=True)
+    (folder / "private.yaml").write_text("password: secret\n")
+    (folder / "private.py").write_text(METHOD.format(recipe={}))
+    monkeypatch.chdir(folder)
+    monkeypatch.setattr(tempfile, "tempdir", str(folder / "tmp"))
+    with patch.dict(DATASETS):
+        yield folder
+
+
+def define(keys: dict[str, Any], files: dict[str, str] | None = None, **parts: Any) -> str:
+    """Return the definition of an experiment that is valid but for the given keys, further files and other parts."""
+    declared = format_yaml({"name": "theirs", "recipe": "byol_r50_300ep", **keys})
+    return json.dumps({"files": {EXPERIMENT_FILE: declared, **(files or {})}, "datasets": {}, "stopped": {}, **parts})
+
+
+def write_results(definition: str, name: str = "theirs") -> Path:
+    """Write a results file with one definition, whose digest is correct."""
+    head, path = {"form": FORMAT_VERSION, "commit": "c", "uri": "", "runs": {}}, Path("results.json")
+    path.write_text(json.dumps(head | {"definitions": {name: _export_definition(name, definition)}}))
+    return path
+
+
+def read_study(definition: str, name: str = "theirs") -> Study:
+    return Study(name, source=write_results(definition, name))
+
+
+def test_a_method_is_neither_executed_nor_saved(folder: Path) -> None:
+    file = f"{COPIES}/theirs.py"
+    study = read_study(define({"methods": [file]}, {file: METHOD.format(recipe={})}))
+    assert list(study.report().tables) == ["theirs"]
+    assert set(study.results()["state"]) == {"pending"}
+    assert len(study.plan().todo) == len(study.status()) > 0
+    for verb in (study.run, study.rehearse):
+        with pytest.raises(ConfigError, match="only reads results"):
+            verb()
+    assert not (folder / "executed").exists()
+    assert not saved_names()
+
+
+def test_unpacked_files_are_deleted(folder: Path) -> None:
+    source = Source(str(write_results(define({}))))
+    source.unpack("theirs")
+    assert list(folder.glob(f"tmp/*/{EXPERIMENT_FILE}"))
+    del source
+    assert not list(folder.glob("tmp/*"))
+
+
+def test_no_file_is_written_elsewhere(folder: Path) -> None:
+    for path in (
+        "../../planted.py",
+        f"{folder}/planted.py",
+        f"{COPIES}/../../../../planted.py",
+        f"{COPIES}/planted.pth",
+        f"{COPIES}/planted\0.py",
+        f"{COPIES}/planted.py\n",
+        f"{COPIES}/planted{'x' * 300}.py",
+    ):
+        with pytest.raises(ConfigError, match="is not the name of a copy"):
+            read_study(define({}, {path: "a: 1"}))
+        assert not list(folder.rglob("planted*"))
+
+
+@pytest.mark.parametrize("start", ["", "../../", "{folder}/", "~/"])
+def test_no_file_is_read_elsewhere(start: str, folder: Path) -> None:
+    """Check each place that can name a file, with paths from the working folder, the definition, the root and home."""
+    private, method = (f"{start.format(folder=folder)}private.{ending}" for ending in ("yaml", "py"))
+    recipe, code = f"{COPIES}/recipe.yaml", f"{COPIES}/theirs.py"
+    settings = [
+        *({name: private} for name in ("data.views", "model.weights", "model.encoder")),
+        {"model.encoder": f"imported/{private}"},
+    ]
+    for definition in (
+        *(define({key: private}) for key in ("extends", "recipe", "evaluate")),
+        *(define({"cells": [{"id": "a", key: private}]}) for key in ("recipe", "evaluation", "imported", "method")),
+        define({"table": f"s/../{private}", "cells": [{"id": "a"}]}),
+        define({"methods": [method]}),
+        define({"encoders": [private]}),
+        define({"grid": {"data.views": ["byol", private]}}),
+        *(define({"set": one}) for one in settings),
+        *(define({"set": {"evaluate.data.view": f"{private}.{part}"}}) for part in ("first", "password")),
+        *(define({"methods": [code]}, {code: METHOD.format(recipe=one)}) for one in settings),
+        define({"recipe": recipe}, {recipe: f"extends: {private}"}),
+    ):
+        with pytest.raises(ConfigError, match="outside of itself"):
+            read_study(definition)
+
+
+def test_a_method_cannot_serve_as_a_recipe() -> None:
+    """Check that a file which was checked as Python is not read as YAML, in which it might name other files."""
+    code = f"{COPIES}/theirs.py"
+    with pytest.raises(ConfigError, match="is no YAML file"):
+        read_study(define({"recipe": code}, {code: METHOD.format(recipe={})}))
+
+
+@pytest.mark.parametrize("name", ["../../up", "/root", "a/b", "..", CLEARS, "x" * 300, "table5b", "5b", "mine.yaml"])
+def test_hostile_names(name: str) -> None:
+    """Check that a name leads to no other folder, and takes the place of no other target."""
+    for inside, outside in ((name, name), (name, "theirs"), ("theirs", name)):
+        with pytest.raises(ConfigError, match="name"):
+            read_study(define({"name": inside}), outside)
+
+
+INVALID = {
+    "no JSON": "{",
+    "no mapping": "[]",
+    "deep JSON": "[" * 100_000,
+    "no parts": "{}",
+    "no experiment": '{"files": {}, "datasets": {}, "stopped": {}}',
+    "no text": define({}, {EXPERIMENT_FILE: 3}),
+    "no bytes": define({}, {EXPERIMENT_FILE: "图"}),
+    "no UTF-8": define({}, {EXPERIMENT_FILE: "\xff"}),
+    "deep YAML": define({}, {EXPERIMENT_FILE: "a: " + "[" * 2000}),
+    "endless YAML": define({}, {EXPERIMENT_FILE: "a: &a [*a]"}),
+    "code in YAML": define({}, {EXPERIMENT_FILE: "a: !!python/object/apply:os.mkdir [executed]"}),
+    "circle": define({"extends": f"{COPIES}/a.yaml"}, {f"{COPIES}/a.yaml": "extends: a.yaml"}),
+    "stops": define({}, stopped={"laptop": {"key": "soon"}}),
+    "dataset": define({}, datasets={"theirs": {"classes": "many"}}),
+    "name of a dataset": define({"data": "../up"}, datasets={"../up": CUSTOM_DATASET}),
+    "no images": define({"data": "theirs"}, datasets={"theirs": CUSTOM_DATASET | {"train_images": 0}}),
+    "index in an id": define({"cells": [{"id": "{beta[0]}", "grid": {"objective.beta": [0.0]}}]}),
+    "long recipe": define({"recipe": "x" * 5000}),
+}
+
+
+@pytest.mark.parametrize("fault", INVALID)
+def test_an_invalid_definition_is_refused(fault: str, folder: Path) -> None:
+    with pytest.raises(ConfigError):
+        read_study(INVALID[fault])
+    assert not (folder / "executed").exists()
+
+
+@pytest.mark.parametrize("value", [None, -1, CLEARS, [CLEARS], [[]], {CLEARS: CLEARS}, {1: 1}], ids=ascii)
+def test_any_key_may_have_any_type(value: object) -> None:
+    """Check that an odd value is either refused, or gives a table without control characters."""
+    for keys in (
+        {"extends": value},
+        *({key.name: value} for key in fields(Experiment)),
+        *({"cells": [{"id": "a", key.name: value}]} for key in fields(CellEntry)),
+    ):
+        try:
+            layouts = read_study(define(keys)).selection.layouts
+        except ConfigError:
+            continue
+        assert r"\x1b" not in repr(layouts), keys
+
+
+def test_public_datasets_cannot_be_redefined() -> None:
+    before = dict(DATASETS)
+    read_study(define({}, datasets={"imagenet": CUSTOM_DATASET, "other": asdict(DATASETS["digits"])}))
+    assert before == DATASETS

@@ -1,0 +1,269 @@
+"""Check that a pretraining takes any backbone, from scratch or with given weights, and that its result can be used."""
+
+from __future__ import annotations
+
+import importlib
+import json
+from collections.abc import Callable
+from contextlib import closing
+from dataclasses import replace
+from pathlib import Path
+from types import ModuleType
+
+import pytest
+import torch
+from safetensors import safe_open
+from safetensors.torch import load_file
+
+from harness.cli import main
+from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
+from harness.data.storage.prepared_dataset import Dataset
+from harness.execution.context import RunContext
+from harness.execution.encoders import load_encoder
+from harness.execution.run import execute_run
+from harness.models.resnet import ResNet
+from harness.planning.site import read_site
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key
+from harness.study.study import Study
+from harness.tracking.record import Record
+from harness.tracking.spec_file import write_spec
+from harness.training.batches import noise_groups
+from harness.training.distributed import CPU, Ranks
+from harness.training.pretraining import Pretraining, build_pretraining_state
+from harness.training.step import train_step
+from tests.support.foreign_encoders import (
+    PYTHON_ENCODER,
+    TINY_VIT,
+    write_python_encoder,
+    write_timm_folder,
+    write_transformers_folder,
+)
+from tests.support.runs.custom_methods import EXAMPLE_METHODS
+from tests.support.runs.task_checks import bitwise_equal
+from tests.support.sweeps import declare, finish
+
+SHORT = ("schedule.epochs=1", "schedule.warmup_epochs=0", "schedule.update_batch=256", "schedule.statistics_batch=256")
+pytestmark = pytest.mark.usefixtures("elsewhere", "without_children")
+
+
+def sweep_command(*settings: str) -> list[str]:
+    return ["sweep", "byol_r50_300ep", *(word for setting in settings for word in ("--set", setting))]
+
+
+def expand(*settings: str, name: str = "mine", options: tuple[str, ...] = ()) -> ExpandedTable:
+    declare([*sweep_command(*settings), "--name", name, *options])
+    return expand_table(name, "laptop")
+
+
+def pretraining(*settings: str, name: str = "mine") -> PretrainSpec:
+    spec = expand(*SHORT, *settings, name=name).replicates[0].pretraining
+    assert spec is not None
+    return spec
+
+
+def begin(spec: PretrainSpec, digits: Dataset) -> Pretraining:
+    return Pretraining(spec, digits, Ranks.join(256, 256), runs=read_site().runs)
+
+
+def save_resnet(path: str) -> dict[str, torch.Tensor]:
+    """Save a ResNet in which no tensor has the value that an initialisation gives it."""
+    tensors = {name: x + 0.1 * torch.rand_like(x) for name, x in ResNet("resnet_tiny").state_dict().items()}
+    torch.save(tensors, path)
+    return tensors
+
+
+def test_a_continued_training_starts_with_the_weights_and_shows_them_as_a_row(digits: Dataset) -> None:
+    """Check both networks against the file, and that before and after differ only in the encoder."""
+    tensors = save_resnet("start.pth")
+    expansion = expand(*SHORT, "model.weights=start.pth")
+    after, before = expansion.replicates
+    assert after.pretraining is not None
+    with closing(begin(after.pretraining, digits)) as task:
+        for name in ("online.encoder", "target.network.encoder"):
+            assert bitwise_equal(dict(task.state.method.get_submodule(name).state_dict()), tensors)
+    assert bitwise_equal(dict(load_encoder(read_site().runs, before.subject_key).state_dict()), tensors)
+    assert before.evaluation_config == after.evaluation_config
+    assert expansion.row_names[before.cell] == "Before: start.pth"
+
+
+@pytest.mark.parametrize(
+    ("options", "before"),
+    [
+        (("--grid", "model.weights=one.pth,two.pth"), ["Before: one.pth", "Before: two.pth"]),
+        (("--set", "model.weights=one.pth", "--grid", "optimizer.base_lr=0.1,0.2"), ["Before: one.pth"]),
+    ],
+)
+def test_given_weights_show_their_test_result_beside_the_best_row(
+    options: tuple[str, ...], before: list[str], write: Callable[..., Record]
+) -> None:
+    """Check that each start has a row, which is never chosen, and that only the others wait for the choice."""
+    save_resnet("one.pth")
+    save_resnet("two.pth")
+    expansion = expand(*SHORT, options=options)
+    worse, best, *given = expansion.cells
+    assert [expansion.row_names[cell] for cell in given] == before
+    starts = {run_key(one.pretraining.model.weights) for one in expansion.replicates if one.pretraining}
+    assert {one.subject_key for one in expansion.replicates if one.cell in given} == starts
+    finish(write, "mine", {best: 60.0, **dict.fromkeys(given, 70.0)})
+    tested = "metric == 'linear_imagenet.top1'"
+    assert list(Study("mine").results().query(tested)["cell"]) == given
+    finish(write, "mine", {worse: 50.0})
+    assert list(Study("mine").results().query(tested)["cell"]) == [best, *given]
+    assert Study("mine").report().tables["mine"].layout.best_cell == best
+
+
+def test_weights_are_identified_by_their_content() -> None:
+    """Check that a copy of a file gives the same run, and that new content under the old name gives another."""
+    save_resnet("start.pth")
+    Path("copy.pth").write_bytes(Path("start.pth").read_bytes())
+    first = run_key(pretraining("model.weights=start.pth"))
+    assert run_key(pretraining("model.weights=copy.pth", name="copied")) == first
+    save_resnet("start.pth")
+    assert run_key(pretraining("model.weights=start.pth", name="changed")) != first
+    assert expand_table("mine", "laptop").replicates[0].subject_key == first
+
+
+def test_a_file_trains_from_scratch_even_under_the_name_of_a_resnet(digits: Dataset) -> None:
+    """Check that the file's weights are not loaded, and that the untrained row is where the training starts."""
+    loads = "\n\ndef load_weights(encoder):\n    encoder[0].weight.data.fill_(0.5)\n"
+    write_python_encoder(Path("resnet18.py"), PYTHON_ENCODER + loads)
+    trained, untrained = expand(*SHORT, "model.encoder=resnet18.py").replicates
+    assert trained.pretraining is not None
+    runs = read_site().runs
+    with closing(begin(trained.pretraining, digits)) as task:
+        first = dict(task.state.method.encoder.state_dict())
+    assert first["network.0.weight"].std() > 0.01
+    assert bitwise_equal(first, dict(load_encoder(runs, write_spec(runs, untrained.subject)).state_dict()))
+
+
+def test_a_profile_keeps_a_named_backbone() -> None:
+    """Check that values at the paper's scale do not turn a backbone into the profile's ResNet."""
+    write_python_encoder(Path("net.py"))
+    spec = expand("model.encoder=net.py", options=("--paper-scale",)).replicates[0].subject
+    assert spec.architecture[0] == "Sequential"
+
+
+def test_a_grid_of_backbones_has_no_row_of_an_untrained_resnet() -> None:
+    """Check that the rows are named by their files, and are not compared with a network that none of them has."""
+    write_python_encoder(Path("one.py"))
+    write_python_encoder(Path("two.py"), PYTHON_ENCODER.replace("12", "16"))
+    expansion = expand(options=("--grid", "model.encoder=one.py,two.py"))
+    assert [expansion.row_names[cell] for cell in expansion.cells] == ["encoder one", "encoder two"]
+
+
+def test_a_trained_vit_is_evaluated_exported_and_continued(data: Path, digits: Dataset) -> None:
+    """Check the result of a pretraining against timm's own model with the exported tensors."""
+    replicate = expand(
+        *SHORT, *TINY_VIT, "evaluate.epochs=1", "model.projector=16,8", "model.predictor=16,8"
+    ).replicates[0]
+    runs = read_site().runs
+    context = RunContext(runs=str(runs.path), data=str(data), commit="test", online_classifier=True, online_knn=False)
+    for spec in (replicate.subject, replicate.evaluation):
+        assert execute_run(write_spec(runs, spec), context).state == "done"
+    assert main(["export", "mine", "--out", "vit.safetensors"]) == 0
+    with safe_open("vit.safetensors", "pt") as file:
+        settings = json.loads(file.metadata()["definition"])
+    theirs = importlib.import_module("timm").create_model(
+        settings["architecture"], num_classes=0, **settings["arguments"]
+    )
+    theirs.load_state_dict(load_file("vit.safetensors"))
+    assert theirs.pos_embed.shape == (1, 1 + (16 // 4) ** 2, 12)  # built for the run's 16 px, and not for 224
+    images = torch.randn(2, 3, 16, 16)
+    torch.testing.assert_close(load_encoder(runs, replicate.subject_key).eval()(images), theirs.eval()(images))
+    assert importlib.import_module("harness").load_encoder("mine").features == 12
+    with closing(begin(pretraining("model.weights=mine", name="further"), digits)) as task:
+        torch.testing.assert_close(task.state.method.encoder.eval()(images), theirs(images))
+    assert main(["export", "mine", "--publish", "--out", "hub"]) == 0
+    card = Path("hub/README.md").read_text()
+    assert "A `vit_tiny_patch16_224`, which computes" in card
+    assert "given weights" not in card
+    published = importlib.import_module("timm").create_model("local-dir:hub", pretrained=True)
+    torch.testing.assert_close(published.eval()(images), theirs(images))
+
+
+def test_a_card_says_that_the_training_was_continued(data: Path, digits: Dataset) -> None:
+    """Check that published weights are not passed off as the result of this training alone."""
+    save_resnet("start.pth")
+    runs = read_site().runs
+    key = write_spec(runs, pretraining("model.weights=start.pth"))
+    execute_run(key, RunContext(runs=str(runs.path), data=str(data), commit="test", online_knn=False))
+    assert main(["export", "mine", "--publish", "--out", "hub"]) == 0
+    assert "Its training continued from given weights" in Path("hub/README.md").read_text()
+
+
+def test_the_masks_of_an_update_do_not_depend_on_the_generator_before(digits: Dataset) -> None:
+    """Check what makes a resume exact on a GPU and in further processes, whose generators no checkpoint holds."""
+    spec, ends = pretraining(*TINY_VIT), []
+    for disturbance in (1, 2):
+        with closing(begin(spec, digits)) as task:
+            torch.manual_seed(disturbance)
+            task.update(0, next(task.feed(0)))
+            ends.append(task.state.method.state_dict())
+    assert bitwise_equal(*ends)
+
+
+def test_each_view_has_its_own_statistics_in_a_foreign_batch_norm(digits: Dataset) -> None:
+    """Check that a view's features do not depend on the view that it is joined with, as with torch's batch norm."""
+    write_python_encoder(Path("net.py"))
+    with closing(begin(pretraining("model.encoder=net.py"), digits)) as task:
+        method, (first, second) = task.state.method, torch.randn(2, 8, 3, 16, 16)
+        assert method.joins_views
+        torch.testing.assert_close(*(method.loss(first, other)[1]["representations"] for other in (second, second + 3)))
+
+
+@pytest.mark.parametrize(
+    ("settings", "message"),
+    [
+        (
+            ("model.weights=start.pth", "model.encoder=resnet50"),
+            "resnet50 does not fit start, whose encoder is resnet_t",
+        ),
+        (("model.weights=start.pth", "model.width=2"), "model.width: 2 does not fit"),
+        (("model.weights=start.pth", "model.residual_scale=0"), "applies only to our ResNets with random weights"),
+        (("model.weights=nothing.pth",), "there is no file and no encoder 'nothing.pth'"),
+        (("model.weights=vit", "model.arguments.depth=3"), "model.weights do not fit the network"),
+        (("model.arguments.depth=3",), "only the models that timm builds take arguments"),
+        (("model.encoder=timm/vit_tiny_patch16_225",), "did you mean 'vit_tiny_patch16_224'"),
+        (("model.encoder=vit_tiny_patch16_224",), "did you mean 'timm/vit_tiny_patch16_224'"),
+        ((*TINY_VIT, "model.arguments.depht=1"), "depht"),
+        ((*TINY_VIT, "model.arguments.pretrained=true"), "would read another file"),
+        ((*TINY_VIT, "model.arguments.global_pool=''"), "not 12 features for each"),
+    ],
+)
+def test_a_wrong_backbone_is_refused_before_anything_trains(
+    settings: tuple[str, ...], message: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that a plan ends with one sentence."""
+    save_resnet("start.pth")
+    if "model.weights=vit" in settings:
+        write_timm_folder(Path("vit"), "vit")
+    assert main(["plan", *sweep_command(*settings)[1:]]) == 2
+    assert message in capsys.readouterr().err.splitlines()[-1]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("write", "family"),
+    [(write_timm_folder, "vit"), (write_timm_folder, "convnext"), (write_transformers_folder, "dinov2")],
+)
+def test_dino_continues_a_foreign_model_on_the_accelerator(
+    write: Callable[[Path, str], object], family: str, accelerator: ModuleType
+) -> None:
+    """Check crops that are no multiple of a patch, in float16, against the CPU's loss; the host must not wait."""
+    write(Path("model"), family)
+    settings = ("model.weights=model", "data.image_size=48", "data.views.further.local.count=1")
+    settings += ("data.views.further.local.size=0.75", "objective.settings.head_norm=false")
+    spec = expand(*settings, options=("--method", str(EXAMPLE_METHODS["dino"]))).replicates[0].pretraining
+    assert spec is not None
+    (views,), losses = noise_groups([48, 48, 36], 1, 4, 0, CPU, torch.float32), []
+    for device, precision in ((CPU, "float32"), (accelerator.DEVICE, "float16")):
+        rounded, ranks = replace(spec, precision=precision), Ranks.join(4, 4, device)
+        state = build_pretraining_state(rounded, spec.images, 10, ranks, EXAMPLE_METHODS["dino"], read_site().runs)
+        groups = [tuple(view.to(device) for view in views)]
+        losses.append(float(train_step(state, groups)[0]))  # the first update also copies constants to the device
+        with accelerator.count_host_waits() as waits:
+            train_step(state, groups)
+        assert not waits
+    assert losses[1] == pytest.approx(losses[0], rel=5e-3)

@@ -1,0 +1,98 @@
+"""Test that a study checks a custom method once, before it saves an experiment, prepares data or starts Ray."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+import torch
+
+from harness.cli import main
+from harness.config.experiment import saved_names
+from harness.execution import method_check
+from harness.planning.site import read_site
+from harness.study.report import Report
+from harness.study.study import Study
+from harness.tracking.runs_folder import METHOD_CHECKS_FOLDER
+from tests.support.foreign_encoders import PYTHON_ENCODER, write_python_encoder
+from tests.support.runs.custom_methods import EXAMPLE_METHODS, GLOBAL_QUEUE, write_module_method
+from tests.support.sweeps import declare
+
+SWEEP = "sweep byol_r50_300ep --method mine.py"
+CHECKING = "checking mine.py with a few updates on noise\n"
+
+
+@pytest.fixture(autouse=True)
+def _start_nothing(elsewhere: Path, without_children: None, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("harness.study.study.execute_missing", Mock(return_value=[]))
+    monkeypatch.setattr(Study, "report", lambda _: Report({}))
+    monkeypatch.setattr("harness.study.rehearsal.ensure_datasets", lambda *_: pytest.fail("it went on"))
+
+
+@pytest.mark.parametrize("command", [f"{SWEEP} --seeds 3", "run 16 --method mine.py", "rehearse 1a --method mine.py"])
+def test_a_global_queue_is_refused_in_one_sentence(command: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that all cells and seeds together get one refusal, and that no sweep is left behind."""
+    Path("mine.py").write_text(GLOBAL_QUEUE)
+    assert main(command.split()) == 2
+    said = capsys.readouterr()
+    assert said.out.endswith(CHECKING)
+    assert (said.err.count("\n"), "no checkpoint holds the global `QUEUE`" in said.err) == (1, True)
+    assert not saved_names()
+
+
+def test_a_mistake_is_located_in_the_users_file(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that the error names the file that the user edits, and not a copy."""
+    write_module_method(Path(), loss="z = zz")
+    assert main(SWEEP.split()) == 2
+    assert " mine.py: line 15 (z = zz): NameError" in capsys.readouterr().err
+
+
+def test_a_grid_is_checked_once(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that neither more cells nor a repeated command check again, and that the caller's generator is kept."""
+    write_module_method(Path())
+    generator = torch.get_rng_state()
+    for _ in range(2):
+        assert main([*SWEEP.split(), "--grid", "model.width=1,2"]) == 0
+    assert capsys.readouterr().out.count(CHECKING) == 1
+    assert torch.equal(torch.get_rng_state(), generator)
+
+
+def test_a_package_may_be_installed_only_on_the_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a missing package ends the command only if this machine executes the runs."""
+    Path("mine.py").write_text(GLOBAL_QUEUE.replace("@method(", "@method(requires=('absent==1.0',), "))
+    assert main(SWEEP.split()) == 2
+    monkeypatch.setattr("harness.study.study.read_site", lambda: replace(read_site(), ray_address="head:6379"))
+    assert main(SWEEP.split()) == 0
+
+
+@pytest.mark.parametrize(("layer", "sizes"), [("nn.Identity()", {64}), ("nn.Linear(96, 96)", {64, 96})])
+def test_a_backbone_gets_small_images_if_it_can(layer: str, sizes: set[int], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that the method check stays short, and that a network for a single size is checked at that size."""
+    source = PYTHON_ENCODER.replace("Sequential(", f"Sequential({layer}, ").replace("= 32", "= 96")
+    write_python_encoder(Path("net.py"), source)
+    write_module_method(Path())
+    seen, draw = set(), method_check.noise_groups
+    monkeypatch.setattr(method_check, "noise_groups", lambda sides, *rest: seen.update(sides) or draw(sides, *rest))
+    assert main([*SWEEP.split(), "--set", "model.encoder=net.py", "--set", "data.image_size=96"]) == 0
+    assert seen == sizes
+
+
+def test_views_that_are_too_small_are_refused(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that the sentence names the model as it was typed, and the setting of the small crops."""
+    settings = ["--set", "model.encoder=timm/convnext_atto", "--set", "data.image_size=32"]
+    assert main(["sweep", "byol_r50_300ep", "--method", str(EXAMPLE_METHODS["dino"]), *settings]) == 2
+    said = capsys.readouterr().err
+    assert "the encoder timm/convnext_atto cannot be computed for images of 12 px" in said
+    assert "data.views.further.NAME.size" in said
+
+
+def test_a_rehearsal_finds_the_given_weights() -> None:
+    """Check that the method check, which builds the encoder as a run does, finds the import in the rehearsal's home."""
+    write_python_encoder(Path("net.py"))
+    write_module_method(Path())
+    declare([*SWEEP.split(), "--set", "model.weights=net.py", "--name", "further"])
+    with pytest.raises(pytest.fail.Exception, match="it went on"):
+        main(["rehearse", "further"])
+    assert len(list((read_site().rehearsal.home / METHOD_CHECKS_FOLDER).iterdir())) == 1

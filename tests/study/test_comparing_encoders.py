@@ -1,0 +1,125 @@
+"""Test `harness evaluate`, which compares encoders that other projects have trained."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pandas as pd
+import pytest
+
+from harness.cli import main
+from harness.config.expand import expand_table
+from harness.config.experiment import Experiment
+from harness.execution.context import RunContext
+from harness.execution.run import execute_run
+from harness.planning.site import read_site
+from harness.specs.imported import ImportedEncoderSpec
+from harness.study import encoders
+from harness.study.modifiers import modify_experiment
+from harness.study.report import Report
+from harness.tracking.record import Record
+from harness.tracking.spec_file import write_spec
+from tests.support import GOLDEN_FOLDER
+from tests.support.sweeps import declare, saved_file
+
+pytestmark = pytest.mark.usefixtures("without_children")
+
+
+def test_imported_encoders_are_compared(
+    own_checkout: Path, write: Callable[..., Record], capfd: pytest.CaptureFixture[str]
+) -> None:
+    """Check that released BYOL checkpoints get an evaluation each, and that the table shows their test results."""
+    checkpoints = GOLDEN_FOLDER / "checkpoints"
+    for size in ("tiny", "small"):
+        assert main(["import", str(checkpoints / f"byol_{size}_checkpoint.pkl"), "--as", size]) == 0
+    assert f"`harness evaluate {size}`" in capfd.readouterr().out
+    declare(["evaluate", "tiny", "small", "--grid", "evaluate.epochs=5,10", "--test", "all", "--name", "theirs"])
+    expansion = expand_table("theirs", "laptop")
+    assert expansion.cells == ("tiny-epochs5", "small-epochs5", "tiny-epochs10", "small-epochs10")
+    assert all(isinstance(replicate.subject, ImportedEncoderSpec) for replicate in expansion.replicates)
+    assert len(expansion.runs()) == 4
+    runs = read_site().runs
+    for score, replicate in enumerate(expansion.replicates):
+        record = write(replicate.evaluation, "done", results={"linear_imagenet.top1": 50.0 + score})
+        runs.write(replace(record, key=replicate.evaluation_key))
+    capfd.readouterr()
+    assert main(["report", "theirs"]) == 0
+    said = capfd.readouterr().out
+    assert "Effect of evaluation epochs on imported encoders (linear evaluation on digits)" in said
+    assert [f"5{score}.0" in said for score in range(4)] == [True] * 4
+
+
+def test_released_encoders_stand_beside_their_published_results(
+    own_checkout: Path, data: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check the way from a file with the name and format of DeepMind's ResNet-50 to its row beside the paper's 74.3.
+
+    Another file, or other settings of the evaluation, must not be compared with the paper's number.
+    """
+    monkeypatch.setattr("harness.interop.importing.DEEPMIND_IMAGE_SIZE", 16)  # 224 px would take minutes
+    names = {"pretrain_res50x1.pkl": "tiny", "other.pkl": "small"}
+    files = [
+        str(shutil.copy(GOLDEN_FOLDER / "checkpoints" / f"byol_{size}_checkpoint.pkl", own_checkout / name))
+        for name, size in names.items()
+    ]
+    declare(["evaluate", *files, "--name", "released"])
+    runs, replicate = read_site().runs, expand_table("released", "laptop").replicates[0]
+    context = RunContext(runs=str(runs.path), data=str(data), commit="test")
+    ours = execute_run(write_spec(runs, replicate.evaluation), context).results["linear_imagenet.top1"]
+    capfd.readouterr()
+    assert main(["report", "released"]) == 0
+    said = capfd.readouterr().out
+    assert "Top-1, test, paper" in said
+    assert "stand-in data, not comparable with the published numbers" in said
+    rows = pd.read_csv(saved_file("released").parent / "laptop" / "released.csv").set_index(["metric", "cell"])
+    tested = rows.loc["linear_imagenet.top1"]
+    assert replicate.cell == "pretrain_res50x1"
+    assert tested["paper"].dropna().to_dict() == {replicate.cell: 74.3}
+    assert tested["ours"][replicate.cell] == pytest.approx(ours)
+
+    for number, changed in enumerate((["--set", "evaluate.epochs=3"], ["--evaluate", "knn_imagenet"])):
+        declare(["evaluate", files[0], *changed, "--name", f"changed{number}"])
+        assert main(["report", f"changed{number}"]) == 0
+        assert "74.3" not in capfd.readouterr().out
+
+
+def test_an_imported_encoder_beside_a_recipe(own_checkout: Path) -> None:
+    """Check that the file of a sweep can compare both, and that each row has its own name."""
+    assert main(["import", str(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl"), "--as", "tiny"]) == 0
+    saved_file("both").parent.mkdir(parents=True)
+    declared = "name: both\nrecipe: byol_r50_300ep\nencoders: [tiny]\nmethods: [simclr_r50_300ep]\n"
+    saved_file("both").write_text(declared)
+    names = expand_table("both", "laptop").row_names
+    assert (names["tiny"], names["simclr_r50_300ep"]) == ("tiny", "SimCLR")
+
+
+def test_mistakes(own_checkout: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that an unknown encoder gives one sentence."""
+    assert main(["evaluate", "theirs"]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "ENCODER" in line
+    assert "theirs" in line
+
+
+def test_a_missing_file_is_reported_before_any_download(
+    own_checkout: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that nobody waits for a model of the hub only to hear of a typing mistake in the next word."""
+    monkeypatch.setattr(encoders, "fetch_model", lambda *_: pytest.fail("a model was fetched"))
+    assert main(["evaluate", "timm/resnet50.tv_in1k", "runs/mine.ckpt"]) == 2
+    assert "there is no file and no encoder 'runs/mine.ckpt'" in capsys.readouterr().err
+
+
+def test_names_and_lists_of_files_stay_short() -> None:
+    """Check that three encoders do not all get into the name, and that a name with a dot is printed only once."""
+    names = ["resnet50.tv_in1k", "resnet18.a1_in1k", "dinov2-small"]
+    assert modify_experiment(Experiment(), {"encoders": names}).name == "evaluate-3-encoders"
+    name = modify_experiment(Experiment(), {"encoders": names[:2]}).name
+    assert name == "evaluate-resnet50.tv_in1k-resnet18.a1_in1k"
+    files = [*(Path("out", f"{name}.{ending}") for ending in ("tabular.tex", "csv")), Path("out/index.html")]
+    report = Report({})
+    report.add_files("written", files)
+    assert report.lines == [f"written: out/{name}.{{tabular.tex,csv}}, out/index.html"]

@@ -1,0 +1,133 @@
+"""Test `harness sweep --method`: which runs it needs after an edit, and which mistakes it reports."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from harness.cli import main
+from harness.config.cells import UNTRAINED_CELL
+from harness.config.expand import expand_table
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.spec_file import read_spec, write_spec
+from tests.support import CHECKOUT
+from tests.support.runs.custom_methods import EXAMPLE_METHODS
+from tests.support.sweeps import declare
+
+SWEEP = ["sweep", "byol_r50_300ep", "--method", "mine.py"]
+
+
+@pytest.fixture(autouse=True)
+def _here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run each test in a folder that contains only the method mine.py, with its own HARNESS_HOME."""
+    monkeypatch.setenv("HARNESS_ROOT", str(CHECKOUT))
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
+    monkeypatch.chdir(tmp_path)
+    shutil.copy(EXAMPLE_METHODS["barlow_twins"], "mine.py")
+
+
+def subjects(sweep: str) -> list[PretrainSpec]:
+    """Return the pretrainings of a sweep."""
+    return [replicate.pretraining for replicate in expand_table(sweep, "laptop").replicates if replicate.pretraining]
+
+
+def test_an_edited_method_makes_new_runs(runs: RunsFolder) -> None:
+    """Check that an edit never changes a sweep, and that the same command then starts one whose runs are all new."""
+    name = "byol_r50_300ep-mine-weight"
+    grid = ["--grid", "objective.settings.weight=0.005,1"]
+    declare([*SWEEP, *grid])
+    before = subjects(name)
+    assert [one.objective.settings["weight"] for one in before] == [0.005, 1.0]
+    assert all(one.model.predictor is None and one.objective.target == "online" for one in before)
+    key, original = write_spec(runs, before[0]), Path("mine.py").read_bytes()
+    with Path("mine.py").open("a") as file:
+        file.write("\n# edited\n")
+    assert subjects(name) == before
+    declare([*SWEEP, *grid])
+    assert subjects(name) == before
+    assert not {run_key(one) for one in subjects(f"{name}-2")} & {run_key(one) for one in before}
+    assert (runs.run_folder(key) / "method.py").read_bytes() == original
+    assert read_spec(runs, key) == before[0]
+
+
+def test_a_sweep_file_names_its_method_relative_to_itself(tmp_path: Path) -> None:
+    """Check that a method in a YAML file is found from every folder, and gives the same runs as the command."""
+    declare([*SWEEP, "--name", "typed"])
+    folder = tmp_path / "elsewhere"
+    folder.mkdir()
+    Path("mine.py").rename(folder / "mine.py")
+    (folder / "mine.yaml").write_text("name: written\nrecipe: byol_r50_300ep\nmethods: [mine.py]\n")
+    declare(["sweep", "elsewhere/mine.yaml"])
+    assert subjects("written") == subjects("typed")
+
+
+@pytest.mark.parametrize(
+    ("options", "problem"),
+    [
+        (["--set", "objective.target=ema"], "--set: objective.target: follows from mine.py, and cannot be set here"),
+        (["--grid", "objective.settings.weigth=1"], "--grid: objective.settings.weigth: unknown key 'weigth'; did you"),
+        (["--grid", "objective.settings.weight=a"], "--grid: objective.settings.weight: must be a number, not the"),
+        (["--grid", "objective.settings.weight=1,-1"], "--grid: objective.settings.weight: must lie between 0 and inf"),
+        (["--method", "boyl"], "--method: there is no method boyl"),
+        (["--method", "other/mine.py"], "--method: cell id 'mine' is already used"),
+        (["--method", "none.py"], "none.py: cannot be read (No such file or directory)"),
+    ],
+)
+def test_mistakes(options: list[str], problem: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that each mistake gives one line and exit code 2."""
+    Path("other").mkdir()
+    shutil.copy(EXAMPLE_METHODS["vicreg"], "other/mine.py")
+    assert main(["plan", *SWEEP[1:], *options]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert line.startswith(f"harness: {problem}")
+
+
+def test_plans_do_not_import_torch() -> None:
+    """Check that a sweep with a custom method is planned without torch, and thus without executing the method."""
+    program = f"import sys; from harness.cli import main; main({['plan', *SWEEP[1:]]}); print('torch' in sys.modules)"
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True)
+    assert done.stdout.splitlines()[-1] == "False"
+
+
+def test_methods_beside_each_other(tmp_path: Path) -> None:
+    """Check that custom methods and recipes become rows of one table, with the runs that each has alone.
+
+    The value of the method's own setting applies to no other row.
+    """
+    shutil.copy(EXAMPLE_METHODS["vicreg"], "vicreg.py")
+    common = ["--set", "schedule.epochs=10"]
+    weight = ["--set", "objective.settings.weight=0.01"]
+    declare([*SWEEP, *common, *weight, "--method", "byol", "--method", "vicreg.py", "--name", "all"])
+    declare([*SWEEP, *common, *weight, "--name", "a"])
+    declare(["sweep", "byol_r50_300ep", *common, "--name", "b"])
+    declare([*SWEEP[:3], "vicreg.py", *common, "--name", "c"])
+    together, *apart = (
+        {m.cell: m.evaluation_key for m in expand_table(name, "laptop").replicates if m.cell != UNTRAINED_CELL}
+        for name in ("all", "a", "b", "c")
+    )
+    assert together == {name: key for one in apart for name, key in one.items()}
+    assert list(together) == ["mine", "byol_r50_300ep", "vicreg"]
+    assert main(["report", "all"]) == 0
+    lines = (tmp_path / "home" / "experiments" / "all" / "laptop" / "all.md").read_text().splitlines()
+    rows = [line.split("|")[1].strip() for line in lines if line.startswith("| ")]
+    assert [rows[0], *rows[2:]] == ["Method", "mine", "BYOL", "vicreg", "Untrained encoder"]
+
+
+@pytest.mark.parametrize("profile", ["laptop", "imagenet"])
+def test_the_sweep_of_the_examples(profile: str) -> None:
+    """Check that all examples get rows beside BYOL and SimCLR, and that BYOL's run is that of Table 5b."""
+    declare(["sweep", str(EXAMPLE_METHODS["vicreg"].with_name("all_methods.yaml")), "--profile", profile])
+    replicates = expand_table("all-methods", profile).replicates
+    rows = {m.cell: m.pretraining for m in replicates if m.pretraining and m.seed == 0}
+    assert list(rows)[:2] == ["byol_r50_300ep", "simclr_r50_300ep"]
+    assert sorted(list(rows)[2:]) == sorted(path.stem for path in EXAMPLE_METHODS["vicreg"].parent.glob("*.py"))
+    assert run_key(rows["byol_r50_300ep"]) in expand_table("5b", profile, cell="byol").runs()
+    for name in ("barlow_twins", "vicreg"):
+        assert rows[name].objective.method.name == name
+        assert len(EXAMPLE_METHODS[name].read_text().splitlines()) < 40

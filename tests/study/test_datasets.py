@@ -1,0 +1,236 @@
+"""Test commands when some datasets are not prepared: only the cells that need these datasets have no result."""
+
+from __future__ import annotations
+
+import csv
+import json
+from pathlib import Path
+from types import SimpleNamespace
+
+import numpy as np
+import pytest
+
+from harness.cli import main
+from harness.config.expand import expand_table
+from harness.planning.plan import Plan
+from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS
+from harness.specs.datasets import DATASETS
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import to_json_value
+from harness.study.report import report_folder
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import RunsFolder
+from tests.support import copy_declarations
+
+TWELVE = sorted(name for name in COUNTED_DATASETS if name not in ("imagenet", "voc2012", "places365"))
+
+
+@pytest.fixture(autouse=True)
+def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Run each test in a checkout with its own HARNESS_HOME and HARNESS_DATA; return HARNESS_HOME."""
+    copy_declarations(tmp_path)
+    monkeypatch.delenv("PROFILE", raising=False)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
+    monkeypatch.setenv("HARNESS_DATA", str(tmp_path / "data"))
+    return tmp_path / "home"
+
+
+def pretrained(home: Path, table: str, profile: str) -> None:
+    """Write records as if all pretrainings of a table had finished."""
+    for key, spec in expand_table(table, profile).runs().items():
+        if isinstance(spec, PretrainSpec):
+            facts = {
+                "key": key,
+                "kind": spec.kind,
+                "state": "done",
+                "spec": to_json_value(spec),
+                "commit": "",
+                "results": {},
+            }
+            RunsFolder(home / "runs").write(Record(**facts, environment={}, started_unix_s=1.0))  # type: ignore[arg-type]
+
+
+def test_a_sweep_without_transfer_datasets(home: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that a sweep of Table 3 without its twelve transfer datasets names them in one line and exits with 1.
+
+    For each dataset that is not prepared, the table's notes name the cells that need it.
+    """
+    pretrained(home, "3", "cifar10")
+    assert main(["run", "table3", "--profile", "cifar10"]) == 1
+    told = capsys.readouterr()
+    (complaint,) = [line for line in told.err.splitlines() if "not been prepared" in line]
+    assert complaint.startswith(f"harness: {', '.join(TWELVE)} have not been prepared in ")
+    assert "run `harness prepare NAME --source FOLDER`" in complaint
+    assert "2 of 170 runs are finished; 168 wait for data" in told.out
+    assert "-- data not prepared" in told.out
+    notes = (report_folder("cifar10") / "table3.notes.md").read_text()
+    (pets,) = [line for line in notes.splitlines() if "`harness prepare pets --source FOLDER`" in line]
+    cells = [
+        f"{way}, {method}, Pets" for way in ("Linear evaluation", "Fine-tuned") for method in ("BYOL", "SimCLR (repro)")
+    ]
+    assert pets.strip() == (
+        "- Pending, 0 of 1 seeds finished; data not prepared here, run `harness prepare pets --source FOLDER`: "
+        f"{'; '.join(cells)}; Fine-tuned, Random init, Pets."
+    )
+
+
+def test_a_sweep_without_its_pretraining_dataset(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that a sweep without its pretraining dataset ends with one sentence that names the remedy."""
+    assert main(["run", "table3", "--profile", "cifar10"]) == 2
+    told = capsys.readouterr()
+    assert told.err.startswith("harness: cifar10 has not been prepared: ")
+    assert "run `harness prepare cifar10 --source FOLDER`" in told.err
+    assert told.err.count("\n") == 1
+
+
+def test_a_report_names_all_datasets_that_a_cell_waits_for(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that a report names all datasets that a cell waits for: those of its evaluation and of its pretraining."""
+    assert main(["report", "table3", "--profile", "imagenet"]) == 0
+    assert "\nto prepare the missing data, run `harness prepare imagenet --source FOLDER`, " in capsys.readouterr().out
+    notes = (report_folder("imagenet") / "table3.notes.md").read_text()
+    lines = [line for line in notes.splitlines() if "Linear evaluation, BYOL, DTD" in line]
+    assert [
+        "run `harness prepare imagenet --source FOLDER` and `harness prepare dtd --source FOLDER`: " in line
+        for line in lines
+    ] == [True]
+
+
+def test_generated_datasets_are_not_requested(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that a report at the laptop profile does not ask for datasets, since a sweep generates them."""
+    assert main(["report", "table3"]) == 0
+    assert "harness prepare" not in capsys.readouterr().out
+
+
+def counted(profile: str) -> dict[tuple[str, str], dict[str, str]]:
+    """Return the rows of the CSV file of Table 10, by cell and metric."""
+    with Path(f"tables/built/{profile}/table10.csv").open() as file:
+        return {(row["cell"], row["metric"].removeprefix("split.")): row for row in csv.DictReader(file)}
+
+
+def test_table_10_counts_the_prepared_datasets(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that Table 10 counts the images and classes of prepared datasets and shows `--` for the others."""
+    for name in ("flowers-stand-in", "pets-stand-in"):
+        assert main(["prepare", name]) == 0
+    capsys.readouterr()
+    assert main(["report", "table10"]) == 0
+    told, rows = capsys.readouterr().out, counted("laptop")
+    for name, owners in (("flowers", ("train",)), ("pets", ("train", "valid"))):
+        lists = tmp_path / "data" / f"{name}-stand-in" / "lists"
+        there = {split: len(np.load(lists / f"{split}.npy")) for split in ("train", "valid", "test")}
+        there |= {"original_train": sum(there[split] for split in owners), "classes": 5}
+        assert {what: float(rows[name, what]["ours"]) for what in there} == there
+        for what in there:
+            assert [rows[name, what][column] for column in ("status", "delta", "verdict")] == ["complete", "", ""]
+    assert rows["dtd", "train"]["ours"] == ""
+    assert "Ours: stand-in data" in told
+    notes = (report_folder("laptop") / "table10.notes.md").read_text()
+    assert "Data not prepared here, run `harness prepare dtd-stand-in`: DTD (split 1)." in notes
+    assert "Our numbers count small generated stand-ins" in notes
+
+
+def test_table_10_generates_its_stand_ins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that `harness run table10` at the laptop profile generates its datasets and counts their images."""
+    three = {"dtd", "voc2012", "cifar10"}
+    monkeypatch.setattr("harness.study.datasets.COUNTED_DATASETS", tuple(three))
+    assert main(["run", "table10"]) == 0
+    complete = {cell for (cell, _), row in counted("laptop").items() if row["status"] == "complete"}
+    assert complete == three
+    assert {path.name for path in (tmp_path / "data").iterdir() if path.is_dir()} == {
+        f"{one}-stand-in" for one in three
+    }
+
+
+def test_table_10_at_the_papers_scale(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that the real datasets have the paper's numbers of images and classes, with three known exceptions."""
+    for name in COUNTED_DATASETS:
+        if name != "dtd":
+            manifest_of(name, tmp_path / "data" / name)
+    assert main(["run", "table10", "--profile", "imagenet"]) == 1, "exit code 1, because one dataset is missing"
+    assert "missing data, run `harness prepare dtd --source FOLDER`\n" in capsys.readouterr().out
+    differing = {
+        key: (float(row["ours"]), float(row["paper"]))
+        for key, row in counted("imagenet").items()
+        if row["ours"] and row["paper"] and row["ours"] != row["paper"]
+    }
+    assert differing == {
+        ("voc2007", "original_train"): (2501, 5011),
+        ("caltech101", "classes"): (102, 101),
+        ("places365", "train"): (1785210, 1803460),
+    }
+
+
+def manifest_of(name: str, folder: Path) -> None:
+    """Write the manifest of a prepared dataset without its images."""
+    facts = DATASETS[name]
+    splits = {split: facts.images(split) for split in ("train", "valid", "test")}
+    told = {"dataset": name, "format": 2, "encoding": "jpeg", "source": "there", "counts": splits, "class_counts": {}}
+    told |= {"version": facts.version, "split_id": facts.split_id, "record": facts.record, "store": facts.store}
+    told |= {"classes": [str(number) for number in range(facts.classes)], "images": {"skipped": []}}
+    folder.mkdir(parents=True)
+    (folder / "manifest.json").write_text(json.dumps({**told, "lists": dict.fromkeys(splits), "files": {}}))
+
+
+def prepare_all_but(absent: str, data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let all datasets of Table 10 except one seem prepared, without any images."""
+
+    def stored_images(file: Path) -> range:
+        return range(DATASETS[file.parent.name].images("test" if file.stem == "test" else "train+valid"))
+
+    monkeypatch.setattr("harness.data.storage.prepared_dataset.Beton", stored_images)
+    for name in set(COUNTED_DATASETS) - {absent}:
+        manifest_of(name, data / name)
+
+
+@pytest.mark.parametrize(
+    ("absent", "other_table", "lost_files"),
+    [("birdsnap", "5b", False), ("birdsnap", "5b", True), ("cifar10", "raft1", False), ("places365", "13", False)],
+)
+def test_one_missing_dataset_holds_back_only_its_cells(
+    absent: str,
+    other_table: str,
+    lost_files: bool,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """Check that all other runs start at the paper's scale, also if some pretrainings need the missing dataset."""
+    prepare_all_but(absent, tmp_path / "data", monkeypatch)
+    if lost_files:
+        manifest_of(absent, tmp_path / "data" / absent)
+        manifest = tmp_path / "data" / absent / "manifest.json"
+        manifest.write_text(manifest.read_text().replace('"files": {}', '"files": {"train.beton": {"bytes": 1}}'))
+    started: set[str] = set()
+
+    def execute(plan: Plan, *_: object) -> SimpleNamespace:
+        started.update(run.key for run in plan.missing)
+        return SimpleNamespace(failed=(), skipped=(), start_s=0.0, execution_s=0.0)
+
+    monkeypatch.setattr("harness.study.running._execute_with_ray", execute)
+    assert main(["run", "3", other_table, "--profile", "imagenet", "--seeds", "1"]) == 1
+    expected = set()
+    for table in ("3", other_table):
+        expansion = expand_table(table, "imagenet", seeds=1)
+        runs = expansion.runs()
+        for replicate in expansion.replicates:
+            keys = [key for key in replicate.keys if key in runs]
+            expected |= set(keys) if all(runs[key].data.dataset != absent for key in keys) else set()
+    assert started == expected
+    told, command = capsys.readouterr(), f"`harness prepare {absent} --source FOLDER`"
+    assert (told.err.count("harness prepare"), command in told.err, command in told.out) == (1, True, True)
+    assert Path("tables/built/imagenet/table3.md").exists()
+
+
+def test_a_plan_names_the_missing_dataset(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that a plan counts the cells that wait for Birdsnap and names the command, outside its JSON."""
+    prepare_all_but("birdsnap", tmp_path / "data", monkeypatch)
+    assert main(["plan", "3", "--profile", "imagenet", "--json"]) == 0
+    told = capsys.readouterr()
+    waiting = {cell for run in json.loads(told.out)["runs"] for cell in run["cells"] if cell.endswith("_birdsnap")}
+    assert told.err == (
+        f"harness: the data of {len(waiting)} cells is not prepared here; "
+        "run `harness prepare birdsnap --source FOLDER`\n"
+    )

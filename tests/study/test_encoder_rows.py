@@ -1,0 +1,266 @@
+"""Test `--encoder`, which repeats BYOL's row in a copy of a table of the paper."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import subprocess
+from collections.abc import Callable
+from pathlib import Path
+
+import pandas as pd
+import pytest
+
+import harness
+from harness.cli import main, parse_arguments
+from harness.config.expand import expand_table
+from harness.config.experiment import find_experiment, saved_names
+from harness.data.preparation import inventory
+from harness.planning.plan import Plan
+from harness.planning.site import read_site
+from harness.reporting.layouts.table_layout import cells_by_group
+from harness.reporting.paper import pdflatex
+from harness.study import plans, running
+from harness.study.report import report_folder
+from harness.study.saving import save_experiment
+from harness.study.study import Study
+from harness.tracking.record import Record
+from tests.support import CHECKOUT, GOLDEN_FOLDER
+from tests.support.foreign_encoders import write_python_encoder
+
+# the number of cells that one encoder of BYOL has in each table
+CUSTOM_CELLS = {
+    "1a": 1,
+    "1b": 1,
+    "2a": 2,
+    "2b": 2,
+    "3": 24,
+    "4a": 2,
+    "4b": 1,
+    "7": 4,
+    "8": 1,
+    "11": 2,
+    "12": 1,
+    "13": 13,
+}
+CUSTOM_CELLS |= {"detection": 3, "fractions": 7, "fractions_encoders": 6}
+Finish = Callable[[str, str, str, dict[str, float]], str]
+
+
+@pytest.fixture(autouse=True)
+def _imported(own_checkout: Path, without_children: None, capfd: pytest.CaptureFixture[str]) -> None:
+    """Import two encoders, one of them under the name of a cell of the paper."""
+    for size, name in (("tiny", "mine"), ("small", "byol")):
+        assert main(["import", str(GOLDEN_FOLDER / "checkpoints" / f"byol_{size}_checkpoint.pkl"), "--as", name]) == 0
+    capfd.readouterr()
+
+
+@pytest.fixture
+def finish(write: Callable[..., Record]) -> Finish:
+    """Return a function that records the results of a cell's evaluation in the home, and returns its key."""
+
+    def record(table: str, profile: str, cell: str, results: dict[str, float]) -> str:
+        (replicate,) = expand_table(table, profile, cell=cell).replicates
+        read_site().runs.write(write(replicate.evaluation, "done", results=results))
+        return replicate.evaluation_key
+
+    return record
+
+
+def install_nvidia_smi(folder: Path, monkeypatch: pytest.MonkeyPatch, gpu: str) -> None:
+    """Make this machine seem to have a GPU."""
+    (folder / "nvidia-smi").write_text(f"#!/bin/sh\necho '{gpu}'\n")
+    (folder / "nvidia-smi").chmod(0o755)
+    monkeypatch.setenv("PATH", str(folder), prepend=os.pathsep)
+    monkeypatch.delenv("CUDA_VISIBLE_DEVICES", raising=False)
+
+
+def _add_row(table: str, *encoders: str, **labels: str) -> str:
+    """Save a table with rows for encoders, by default for `mine`, and return its id."""
+    (experiment,) = Study(table, encoder=encoders or "mine", labels=labels).experiments
+    save_experiment(experiment, "laptop")
+    return experiment.id
+
+
+def _copy_import(*names: str) -> None:
+    """Give the encoder `mine` further names."""
+    for name in names:
+        assert main(["import", str(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl"), "--as", name]) == 0
+
+
+@pytest.mark.parametrize("table", CUSTOM_CELLS)
+def test_a_custom_row_has_the_protocol_of_byols_row(table: str) -> None:
+    """Check that only evaluations of the encoder are executed, each with BYOL's settings and a place in the table."""
+    selection = Study(table, encoder="byol", profile="imagenet").selection
+    (whole,), (chosen,) = selection.expansions, selection.requested
+    assert len(chosen.cells) == CUSTOM_CELLS[table]
+    assert not any(spec.is_pretraining for spec in chosen.runs().values())
+    protocols = {(replicate.cell, replicate.seed): replicate.evaluation_config for replicate in whole.replicates}
+    for replicate in chosen.replicates:
+        assert replicate.subject.is_imported
+        assert replicate.evaluation_config == protocols[whole.custom_cells[replicate.cell].repeats, replicate.seed]
+    (layout,) = selection.layouts.values()
+    shown = [cell for row in layout.rows for cell in cells_by_group(row).values()]
+    assert [shown.count(cell) for cell in chosen.cells] == [1] * CUSTOM_CELLS[table]
+    assert all(key in (*layout.columns, "cell", "cells") for row in layout.rows for key in row)
+    assert not layout.paper.keys() & set(chosen.cells)
+
+
+def test_a_custom_row_takes_the_shortcuts_of_byols_row() -> None:
+    (replicate,) = expand_table(_add_row("3"), "imagenet-cheap", cell="finetune_custom.mine_dtd").replicates
+    assert (replicate.shortcut, len(replicate.candidates)) == ("smaller transfer grids", 8)
+
+
+def test_the_row_stands_beside_the_papers_in_files_of_its_own(
+    finish: Finish, capfd: pytest.CaptureFixture[str]
+) -> None:
+    """Check numbers, labels and formats, and that a number equal to the paper's gets a verdict only in BYOL's row."""
+    table = _add_row("1a", "mine", "byol")
+    scores = {"linear_imagenet.top1": 74.3, "linear_imagenet.top5": 91.6}
+    key = finish(table, "imagenet", "custom.mine", scores)
+    finish("1a", "imagenet", "byol", scores)
+    options = ["--encoder", "mine", "--label", "Mine & co", "--encoder", "byol", "--label", "SimCLR"]
+    assert main(["report", "1a", *options, "--profile", "imagenet"]) == 0
+    said = capfd.readouterr().out
+    assert "**Table 1a with Mine & co and SimCLR (byol).**" in said
+    folder = report_folder("imagenet")
+    assert {path.name.partition(".")[0] for path in folder.iterdir()} == {f"table{table}", "harness"}  # harness.bib
+    rows = pd.read_csv(folder / f"table{table}.csv").query("metric == 'linear_imagenet.top1'").set_index("cell")
+    assert rows["ours"].dropna().to_dict() == {"byol": 74.3, "custom.mine": 74.3}
+    assert rows.loc[["simclr", "byol"], "paper"].tolist() == [69.3, 74.3]
+    assert rows.loc[["custom.mine", "custom.byol"], ["paper", "delta", "verdict"]].isna().all(axis=None)
+    assert rows["verdict"].dropna().index.tolist() == ["byol"]
+    assert rows.loc[["simclr", "custom.byol"], "status"].tolist() == ["quoted", "pending"]
+    assert "claims" not in (folder / f"table{table}.notes.md").read_text()
+    assert r"Mine \& co" in (folder / f"table{table}.tex").read_text()
+    page = (folder / f"table{table}.html").read_text()
+    assert f'data-cell="{table}:custom.mine"' in page
+    assert key in page
+    assert main(["explain", f"table{table}:custom.mine", "--profile", "imagenet", "--json"]) == 0
+    assert json.loads(capfd.readouterr().out)["seeds"][0]["runs"]["evaluation"]["key"] == key
+    frame = harness.results("1a", profile="imagenet", encoder="mine").set_index(["metric", "cell"])
+    assert frame["value"]["linear_imagenet.top1", "custom.mine"] == 74.3
+
+
+def test_with_one_dataset_its_cells_run_cheapest_first(
+    finish: Finish, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
+    """Check the way from only Caltech-101 to a number beside the paper's 94.2, at the price of this machine."""
+    find, executed = inventory.find_missing_datasets, list[str]()
+    monkeypatch.setattr(inventory, "find_missing_datasets", lambda names, at: find({*names} - {"caltech101"}, at))
+    monkeypatch.setattr(inventory, "require_image_lists", lambda *_: None)
+
+    def execute(plan: Plan, *_: object) -> None:
+        executed.extend(dict.fromkeys(planned.cells[0].partition(":")[2] for planned in plan.missing))
+        if len(executed) == 2:
+            finish("3-with-mine", "imagenet", executed[0], {"transfer.mean_per_class": 91.2})
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(running, "_execute_with_ray", execute)
+    install_nvidia_smi(tmp_path, monkeypatch, "NVIDIA H100 80GB HBM3")
+    command = ["run", "3", "--encoder", "mine", "--profile", "imagenet"]
+    main(command)
+    assert executed == ["linear_custom.mine_caltech101", "finetune_custom.mine_caltech101"]
+    assert " on one H100 (assumed speed)" in capfd.readouterr().out
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
+    assert main(command) == 1
+    said = capfd.readouterr().out
+    assert len(executed) == 2, "a CPU has begun to fine-tune"
+    assert "no GPU here, so 12 cells" in said
+    main([*command, "--cell", "*"])
+    assert executed[2:] == ["finetune_custom.mine_caltech101"]
+    assert " on one CPU core (assumed speed; a slow core takes twice as long)" in capfd.readouterr().out
+    assert "Linear evaluation, mine: Caltech-101 91.2 (BYOL in the paper: 94.2)" in said
+    assert "harness prepare food101" in said
+    assert said.count("an imported encoder") == 1
+    assert "harness prepare imagenet" not in said
+    rows = [line.split("|")[2].strip() for line in said.splitlines() if line.startswith("| ")]
+    assert [number for number, method in enumerate(rows[2:]) if method == "mine"] == [4, 10]
+
+
+def test_the_report_with_custom_rows_spares_that_of_the_paper(finish: Finish, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check the folder, and that BYOL's runs, which nobody has asked for, do not count as missing."""
+    monkeypatch.setattr(pdflatex, "find_missing_program", lambda: "pdflatex")
+    finish(_add_row("1a"), "imagenet", "custom.mine", {"linear_imagenet.top1": 70.0, "linear_imagenet.top5": 90.0})
+    assert main(["report", "--pdf", "1a", "--encoder", "mine", "--profile", "imagenet"]) == 0
+    (source,) = report_folder("imagenet").rglob("paper.tex")
+    assert source.parent.name == "paper-with-mine"
+    needed = len(expand_table("1a-with-mine", "imagenet", cell="custom.mine").runs())
+    assert f"Of {needed} run" in source.read_text(encoding="utf-8")
+
+
+def test_other_data_than_the_papers_is_named(finish: Finish, capfd: pytest.CaptureFixture[str]) -> None:
+    """Check that no number passes for ImageNet's although no pretraining tells the scale."""
+    finish(_add_row("1a"), "cifar10", "custom.mine", {"linear_imagenet.top1": 80.0})
+    assert main(["report", "1a", "--encoder", "mine", "--profile", "cifar10"]) == 0
+    assert "Ours: evaluated on cifar10" in capfd.readouterr().out
+    assert main(["plan", "3", "--encoder", "mine"]) == 0
+    advice = capfd.readouterr().out.splitlines()[-1]
+    assert "generated stand-ins" in advice
+    assert advice.endswith("add --profile imagenet")
+
+
+def test_unsuited_tables_are_left_out_with_one_sentence(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(["import", str(write_python_encoder(tmp_path / "flat.py")), "--as", "flat"]) == 0
+    capfd.readouterr()
+    assert main(["status", "5b", "4b", "1a", "--encoder", "flat", "--encoder", "mine", "--json"]) == 0
+    said, warned = capfd.readouterr()
+    assert [line["run"] for line in json.loads(said)] == [
+        "depth table4b-with-mine (mine) seed 0",
+        "linear table1a-with-flat-and-mine (flat) seed 0",
+        "linear table1a-with-flat-and-mine (mine) seed 0",
+    ]
+    dense, ablation = warned.splitlines()
+    assert "table5b: --encoder adds no row" in ablation
+    assert "no row for flat in table4b" in dense
+    for table in ("5b", "4b"):
+        assert main(["plan", table, "--encoder", "flat"]) == 2
+        assert len(capfd.readouterr().err.splitlines()) == 1
+    assert saved_names() == []
+
+
+@pytest.mark.parametrize("words", [["--label", "A"], ["--encoder", "mine", "--label", "\x1b[2J"]])
+def test_a_wrong_label_is_refused(words: list[str], capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(["plan", "1a", *words]) == 2
+    assert "--label" in capfd.readouterr().err
+
+
+def test_a_table_keeps_its_id_and_labels_and_shares_them_with_no_other() -> None:
+    _copy_import("a.b", "a_b")
+    table = _add_row("1a", "a.b", "mine", mine="Third")
+    assert _add_row("1a", "mine", "a.b") == table
+    assert _add_row("1a", "a_b", "mine") == f"{table}-2"
+    assert [find_experiment(one).labels for one in (table, f"{table}-2")] == [{"mine": "Third"}, {}]
+
+
+def test_many_encoders_give_a_short_id() -> None:
+    names = ["dinov2-small", "resnet18.tv_in1k", "resnet50.tv_in1k", "resnet50.a1_in1k"]
+    _copy_import(*names)
+    ids = ["8-with-dinov2-small-and-resnet18-tv-in1k", "8-with-3-encoders", "8-with-3-encoders-2"]
+    assert [_add_row("8", *some) for some in (names[:2], names[:3], names[1:]) * 2] == ids * 2
+
+
+def test_runs_and_size_notes_name_the_row(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(["import", str(write_python_encoder(tmp_path / "flat.py")), "--as", "flat", "--image-size", "48"]) == 0
+    options = ["3", "--encoder", "flat", "--label", "My net", "--cell", "linear_*", "--profile", "imagenet"]
+    assert main(["plan", *options]) == 0
+    assert "not at the protocol's 224 px: My net.\n" in capfd.readouterr().out
+    assert main(["status", *options, "--json"]) == 0
+    runs = [line["run"] for line in json.loads(capfd.readouterr().out)]
+    assert "logistic table3-with-flat (My net, dtd) seed 0" in runs
+
+
+def test_clean_and_export_results_know_the_runs_of_custom_rows(finish: Finish, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check the list of runs that `clean --runs` spares and `export results` writes."""
+    monkeypatch.setattr(plans, "table_ids", list)  # planning all tables takes seconds
+    key = finish(_add_row("1a"), "laptop", "custom.mine", {"linear_imagenet.top1": 80.0})
+    assert any(key in plan.specs for plan in plans.plan_all_tables(read_site()))
+
+
+@pytest.mark.parametrize("target", ["table3", "plan-table3", "rehearse-table3", "report-table3", "status", "doctor"])
+def test_make_passes_encoders_and_label(target: str) -> None:
+    command = ["make", "-sn", "-o", ".venv/ready", target, "ENCODER=a/b epoch=9.ckpt", "LABEL=Jo's net"]
+    typed = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout
+    parsed = parse_arguments(shlex.split(typed)[1:])
+    assert (parsed.encoder, parsed.labels) == (["a/b", "epoch=9.ckpt"], {"epoch=9.ckpt": "Jo's net"})

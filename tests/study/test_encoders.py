@@ -1,0 +1,225 @@
+"""Check that one word names an encoder: a file, a folder, a model of the hub, or one of our cells."""
+
+from __future__ import annotations
+
+import importlib
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+
+import huggingface_hub
+import pytest
+import torch
+from huggingface_hub import errors
+from safetensors.torch import load_file
+from torchvision.transforms.functional import normalize
+
+import harness
+from harness.cli import main
+from harness.config.expand import expand_table
+from harness.config.experiment_files import experiment_file_names
+from harness.execution.encoders import load_encoder
+from harness.interop.import_options import NO_OPTIONS
+from harness.models.resnet import ResNet
+from harness.planning.site import read_site
+from harness.study import encoders
+from harness.study.encoders import resolve_encoder
+from harness.tracking.spec_file import write_spec
+from harness.training.checkpoint import save_encoder
+from tests.support.foreign_encoders import IMAGENET, write_timm_folder
+from tests.support.sweeps import declare
+
+
+@pytest.fixture(autouse=True)
+def in_a_checkout(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Work in a checkout of the test's own, and import without a child process, which saves seconds."""
+    monkeypatch.chdir(own_checkout)
+    monkeypatch.setattr(encoders, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments))
+
+
+def hub_error(kind: Any, status: int) -> Exception:
+    error: Any = kind.__new__(kind)
+    error.response = SimpleNamespace(status_code=status)
+    return error
+
+
+@pytest.fixture
+def fetched(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """Replace the hub by the folder `hub`, and return the list of the files that are fetched."""
+    files = []
+
+    def download(name: str, file: str, local_dir: Path) -> None:
+        if name == "some/gated":
+            raise hub_error(errors.GatedRepoError, 403)
+        if not Path("hub", name).is_dir():
+            raise hub_error(errors.RepositoryNotFoundError, 401)
+        if not Path("hub", name, file).is_file():
+            raise hub_error(errors.RemoteEntryNotFoundError, 404)
+        local_dir.mkdir(exist_ok=True)
+        files.append(Path(shutil.copy(Path("hub", name, file), local_dir)).name)
+
+    monkeypatch.setattr(huggingface_hub, "get_hf_file_metadata", lambda _url: None)
+    monkeypatch.setattr(huggingface_hub, "hf_hub_download", download)
+    return files
+
+
+def test_a_model_of_the_hub_is_fetched_once(fetched: list[str], own_checkout: Path) -> None:
+    """Check that the second use needs neither the hub nor torch, and that only the home has changed."""
+    write_timm_folder(Path("hub/timm/tiny"), "vit")
+    before = set(own_checkout.rglob("*"))
+    first = resolve_encoder("timm/tiny", "laptop")
+    assert (first.title, first.image_size, fetched) == ("timm/tiny", 32, ["config.json", "model.safetensors"])
+    assert all(path.is_relative_to(read_site().home) for path in set(own_checkout.rglob("*")) - before)
+    assert [path.parent.name for path in read_site().home.rglob("*.safetensors")] == [first.key]
+    again = (
+        "import sys; from harness.study.encoders import resolve_encoder as r;"
+        "print(r('timm/tiny', 'laptop').key, *{'torch', 'huggingface_hub'} & set(sys.modules))"
+    )
+    assert subprocess.check_output([sys.executable, "-c", again], text=True).strip() == first.key
+    shutil.rmtree(read_site().runs.run_folder(first.key))
+    assert (resolve_encoder("timm/tiny", "laptop"), len(fetched)) == (first, 4)
+
+
+@pytest.mark.parametrize(
+    ("word", "message"),
+    [
+        ("some/gated", "is a gated model; accept its terms"),
+        ("some/missing", "no model that the hub gives you"),
+        ("some/code", "needs code from its repository"),
+        ("some/text", "takes no images"),
+        ("timm/resnet50.tv_in1", "did you mean timm/resnet50.tv_in1k"),
+        ("resnet50.tv_in1k", "did you mean timm/resnet50.tv_in1k"),
+        ("weights/last.pt", "did you mean weights/last.pth"),
+        ("5b:byol", "has no encoder yet"),
+    ],
+)
+def test_words_that_give_no_encoder(
+    word: str, message: str, fetched: list[str], capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that each gives one sentence, and that no weights are fetched and no file stays."""
+    configs = {"code": '{"auto_map": {}}', "text": '{"model_type": "bert", "vocab_size": 9}'}
+    files = {
+        f"hub/some/{name}/{file}": text
+        for name, text in configs.items()
+        for file in ("config.json", "model.safetensors")
+    }
+    for name, text in {**files, "weights/last.pth": ""}.items():
+        Path(name).parent.mkdir(parents=True, exist_ok=True)
+        Path(name).write_text(text)
+    assert main(["evaluate", word]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert message in line
+    assert set(fetched) <= {"config.json"}
+    assert not any(path.is_file() for path in read_site().home.rglob("*"))
+
+
+def test_no_network_is_reported_at_once(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check with the hub's own client, which would try for 25 seconds, and an address at which nothing listens."""
+    address = "http://127.0.0.1:1/{repo_id}/resolve/{revision}/{filename}"
+    monkeypatch.setattr("huggingface_hub.constants.HUGGINGFACE_CO_URL_TEMPLATE", address)
+    waits: list[float] = []
+    monkeypatch.setattr("huggingface_hub.utils._http.time", SimpleNamespace(sleep=waits.append))
+    assert main(["evaluate", "some/model"]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "some/model cannot be fetched from the hub" in line
+    assert "refused" in line
+    assert not waits
+    assert not any(path.is_file() for path in read_site().home.rglob("*"))
+
+
+def test_the_memory_of_an_import_grows_with_the_cores(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that there is room for the stack (8 MB) and OpenBLAS's buffer (32 MB) of each thread of a large machine."""
+    monkeypatch.setattr(encoders, "usable_cores", lambda: 256)
+    monkeypatch.setattr(encoders, "run_with_memory_limit", lambda *_, limit_bytes, **__: limit_bytes)
+    Path("last.pth").touch()
+    assert int(encoders.import_reference("last.pth", None, "laptop", NO_OPTIONS, print)) > 256 * 40e6
+
+
+def test_two_files_with_one_name_get_a_row_each() -> None:
+    """Check that rows are named as the user has named the files, or by a label."""
+    files = [f"{folder}/model.safetensors" for folder in "abc"]
+    for seed, file in enumerate(files):
+        write_timm_folder(Path(file).parent, "resnet", seed)
+    declare(["evaluate", *files, "--label", f"{files[2]}=Mine", "--name", "three"])
+    expansion = expand_table("three", "laptop")
+    assert [expansion.row_names[cell] for cell in expansion.cells] == [*files[:2], "Mine"]
+    assert len({replicate.subject_key for replicate in expansion.replicates}) == 3
+    assert resolve_encoder(files[0], "laptop").image_size == 32, "the configuration beside the file was not read"
+
+
+def test_a_changed_file_never_silently_means_the_old_weights(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that a path means what is there now, and that a name of `--as` keeps its weights with a warning."""
+    write_timm_folder(Path("model"), "resnet")
+    assert main(["import", "model", "--as", "mine"]) == 0
+    old = resolve_encoder("model", "laptop")
+    capsys.readouterr()
+    assert resolve_encoder("mine", "laptop").key == old.key
+    assert not capsys.readouterr().err
+    write_timm_folder(Path("model"), "resnet", seed=1)
+    new = resolve_encoder("model", "laptop")
+    assert (new.key != old.key, new.name != old.name) == (True, True)
+    assert resolve_encoder("mine", "laptop").key == old.key
+    assert "model has changed since it was imported; mine means the old weights" in capsys.readouterr().err
+
+
+def test_a_plain_name_belongs_to_the_first_encoder_for_good(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that neither new files nor `--as` change what a saved sweep means, and that the name hides no folder."""
+    write_timm_folder(Path("model"), "resnet")
+    old = resolve_encoder("model", "laptop")
+    declare(["evaluate", "model", "--name", "saved"])
+    write_timm_folder(Path("model"), "resnet", seed=1)
+    new = resolve_encoder("model", "laptop")
+    assert (old.name, new.name[:6], new.key != old.key) == ("model", "model-", True)
+    capsys.readouterr()
+    assert main(["import", "model", "--as", "model"]) == 2
+    assert "already names another encoder" in capsys.readouterr().err
+    declare(["sweep", "saved"])
+    assert [replicate.subject_key for replicate in expand_table("saved", "laptop").replicates] == [old.key]
+
+
+def test_the_key_of_an_import_brings_its_size() -> None:
+    write_timm_folder(Path("model"), "resnet")
+    assert harness.load_encoder(resolve_encoder("model", "laptop").key).image_size == 32
+
+
+def test_the_file_of_a_sweep_and_export_take_words() -> None:
+    """Check a path that is relative to the sweep's file, with its label, and the export of the same folder."""
+    model = write_timm_folder(Path("study/model"), "resnet")
+    Path("study/experiment.yaml").write_text("name: study\nencoders: [model]\nlabels: {model: Tiny}\n")
+    declare(["sweep", "study/experiment.yaml"])
+    (replicate,) = expand_table("study", "laptop").replicates
+    assert replicate.subject_key == resolve_encoder("study/model", "laptop").key
+    assert expand_table("study", "laptop").row_names[replicate.cell] == "Tiny"
+    assert resolve_encoder("study:" + replicate.cell, "laptop").key == replicate.subject_key
+    assert main(["export", "study/model", "--out", "out.safetensors"]) == 0
+    assert torch.equal(load_file("out.safetensors")["conv1.weight"], model.state_dict()["conv1.weight"])
+
+
+@pytest.mark.parametrize("norm", ["batch", "group"])
+def test_a_cell_and_a_sweep_of_ours_are_words(norm: str) -> None:
+    """Check that the copy has the weights and the image size of the pretraining."""
+    declare(["sweep", "byol_r50_300ep", "--set", f"model.norm={norm}", "--set", "data.image_size=24", "--name", "own"])
+    replicate, runs = expand_table("own", "laptop").replicates[0], read_site().runs
+    trained = ResNet(*replicate.subject.architecture).eval()
+    save_encoder(runs.attempt_folder(write_spec(runs, replicate.subject)) / "encoder.safetensors", trained)
+    named = resolve_encoder("own", "laptop")
+    assert (named.key, named.image_size) == (resolve_encoder(f"own:{replicate.cell}", "laptop").key, 24)
+    assert named.name in experiment_file_names("imported")
+    images = torch.randn(2, 3, 24, 24)
+    assert torch.equal(load_encoder(runs, named.key).eval()(images), trained(images))
+
+
+@pytest.mark.soak
+@pytest.mark.download
+def test_real_weights() -> None:
+    """Check that two libraries' copies of one ResNet-50 are one encoder, and DINOv2 against its own loader."""
+    keys = {resolve_encoder(word, "laptop").key for word in ("microsoft/resnet-50", "timm/resnet50.a1_in1k")}
+    assert len(keys) == 1
+    images = normalize(torch.rand(2, 3, 224, 224), **IMAGENET)
+    theirs = importlib.import_module("transformers").AutoModel.from_pretrained("facebook/dinov2-small", cache_dir="hf")
+    ours = load_encoder(read_site().runs, resolve_encoder("facebook/dinov2-small", "laptop").key).eval()
+    with torch.no_grad():
+        torch.testing.assert_close(ours(images), theirs(images).pooler_output, rtol=0, atol=1e-4)

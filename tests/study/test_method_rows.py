@@ -1,0 +1,261 @@
+"""Test `--method`, which repeats BYOL's row or column in a copy of a table of the paper."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import re
+import shlex
+import subprocess
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
+import pandas as pd
+import pytest
+
+import harness
+from harness.cli import main, parse_arguments
+from harness.config.expand import expand_table
+from harness.config.experiment import saved_names
+from harness.core.errors import ConfigError
+from harness.planning.site import read_site
+from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS
+from harness.reporting.layouts.table_layout import cells_by_group
+from harness.reporting.paper.runs import choose_baseline
+from harness.reporting.tables.build import build_table
+from harness.specs.pretraining import PretrainSpec
+from harness.study.report import report_folder
+from harness.study.saving import save_experiment, unpack_definition
+from harness.study.selection import Selection
+from harness.study.study import Study
+from harness.tracking.record import Record
+from tests.support import CHECKOUT
+
+pytestmark = pytest.mark.usefixtures("own_checkout", "without_ray")
+EXAMPLES = CHECKOUT / "examples" / "methods"
+TOP1 = "linear_imagenet.top1"
+
+
+def _write_method(path: Path, recipe: dict[str, object] | None = None) -> str:
+    arguments = f", recipe={recipe!r}" if recipe else ""
+    path.write_text(
+        f'from harness.methods import method\n\n@method(predictor=False, target="online"{arguments})\n'
+        "def loss(first, second):\n    return (first - second).square().mean()\n"
+    )
+    return str(path)
+
+
+@pytest.fixture
+def mine(tmp_path: Path) -> str:
+    return _write_method(tmp_path / "mine.py")
+
+
+def _add_method(table: str, path: str) -> str:
+    """Save a table with a row for a method, and return its id."""
+    (experiment,) = Study(table, method=path).experiments
+    save_experiment(experiment, "laptop")
+    return experiment.id
+
+
+def _select(table: str, *paths: str, profile: str = "imagenet") -> Selection:
+    return Study(table, method=paths, profile=profile, seeds=1).selection
+
+
+def _pretrainings(selection: Selection) -> dict[str, PretrainSpec]:
+    return {one.cell: one.pretraining for one in selection.expansions[0].replicates if one.pretraining}
+
+
+@pytest.mark.parametrize(("table", "cells"), [("1b", 1), ("3", 24), ("4a", 2), ("7", 4), ("16", 7), ("17", 14)])
+def test_a_method_differs_from_byol_only_in_its_objective(table: str, cells: int, mine: str) -> None:
+    """Check training, evaluation and seeds against BYOL's cell, and that each cell has one place in the table."""
+    selection = Study(table, method=mine, profile="imagenet").selection
+    (whole,), (chosen,) = selection.expansions, selection.requested
+    assert len(chosen.cells) == cells
+    of_byol = {(replicate.cell, replicate.seed): replicate for replicate in whole.replicates}
+    for replicate in chosen.replicates:
+        byol = of_byol[whole.custom_cells[replicate.cell].repeats, replicate.seed]
+        assert replicate.pretraining.objective.name == "own"
+        model = replace(replicate.pretraining.model, predictor=byol.pretraining.model.predictor)
+        assert replace(replicate.pretraining, objective=byol.pretraining.objective, model=model) == byol.pretraining
+        assert replicate.evaluation_config == byol.evaluation_config
+    (layout,) = selection.layouts.values()
+    shown = [cell for row in layout.rows for cell in cells_by_group(row).values()]
+    assert [shown.count(cell) for cell in chosen.cells] == [1] * cells
+
+
+def test_a_row_names_the_encoder_that_was_trained(mine: str, tmp_path: Path) -> None:
+    small = _write_method(tmp_path / "small.py", {"model.encoder": "resnet18"})
+    selection = _select("1b", mine, small)
+    (layout,) = selection.layouts.values()
+    rows = {row["cell"]: (row["method"], row.get("architecture"), row.get("width")) for row in layout.rows}
+    assert rows["custom.mine"] == ("mine", "ResNet-50", "2\N{MULTIPLICATION SIGN}")
+    assert rows["custom.small"] == ("small (resnet18)", None, None)
+    models = {cell: (spec.model.encoder, spec.model.width) for cell, spec in _pretrainings(selection).items()}
+    assert (models["custom.mine"], models["custom.small"]) == (("resnet50", 2), ("resnet18", 1))
+
+
+def test_the_table_decides_what_it_fixes_and_the_recipe_the_rest(tmp_path: Path) -> None:
+    batch = {"schedule.update_batch": 256, "schedule.statistics_batch": 256}
+    path = _write_method(tmp_path / "mine.py", {"schedule.epochs": 200, "optimizer.base_lr": 0.03, **batch})
+    row = _pretrainings(_select("1a", path))["custom.mine"]
+    assert (row.schedule.epochs, row.schedule.update_batch, row.optimizer.base_lr) == (1000, 256, 0.03)
+    selection = _select("16", path)
+    column = _pretrainings(selection)["custom.mine_512"].schedule
+    assert (column.epochs, column.update_batch, column.statistics_batch) == (300, 4096, 512)
+    (layout,) = selection.layouts.values()
+    assert layout.notes[1].endswith("its own recipe: optimizer.base_lr 0.03.")
+    assert "decides schedule.epochs, schedule.update_batch and schedule.statistics_batch" in layout.notes[2]
+    assert "not tuned again" in layout.notes[3]
+
+
+def test_caption_and_notes_name_the_code_and_the_values_that_ran(mine: str) -> None:
+    moco = EXAMPLES / "moco.py"
+    selection = _select("1a", str(moco), mine, profile="laptop")
+    (layout,) = selection.layouts.values()
+    assert layout.caption.endswith("the same for moco with its own recipe and mine")
+    digest = hashlib.sha256(moco.read_bytes()).hexdigest()[:16]
+    assert f"MoCo in moco.py (SHA-256 {digest}), with temperature 0.2, queue 65536" in layout.notes[0]
+    for words in ("moco (here with other crop_area and flip)", "update_batch 256 (here 128)", "base_lr 0.03, "):
+        assert words in layout.notes[1]
+    assert "mine is pretrained and evaluated like BYOL." in layout.notes
+
+
+@pytest.mark.parametrize("table", ["1a", "16"])
+def test_a_recipe_puts_no_marks_on_the_papers_rows(table: str) -> None:
+    """Check a recipe whose crops and batches differ from BYOL's at the paper's scale, but not at the profile's."""
+    selection = Study([table, harness.experiment(table, method=EXAMPLES / "moco.py")], seeds=1).selection
+    (papers, own), layouts = selection.expansions, selection.layouts
+    before, after = (build_table(layouts[one.table], one, {}) for one in (papers, own))
+    assert {
+        cell: changed for cell, changed in after.replaced.items() if cell not in own.custom_cells
+    } == before.replaced
+    assert choose_baseline([own], own.runs()).cell in own.custom_cells, "the PDF report lists the method's settings"
+
+
+def test_the_advice_to_train_byol_ends_when_byol_has_a_number(mine: str, write: Callable[..., Record]) -> None:
+    def advised(profile: str) -> list[str]:
+        report = Study(["1a", "16"], method=mine, seeds=1, profile=profile).report()
+        return re.findall(r"not at the scale of table(\w+)-with-mine; --method byol", str(report))
+
+    assert advised("laptop") == ["1a", "16"]
+    (replicate,) = expand_table("1a", "laptop", seeds=1, cell="byol").replicates
+    assert replicate.evaluation_key in {run.key for run in Study("1a", method=[mine, "byol"]).plan().todo}
+    read_site().runs.write(write(replicate.evaluation, "done", results={TOP1: 90.0}))
+    assert advised("laptop") == ["16"]
+    assert advised("imagenet") == []
+
+
+def test_an_augmentation_is_removed_from_the_methods_own_views(tmp_path: Path) -> None:
+    """Check that a row differs from the method's baseline only in what its label says, also in the small crops."""
+    path = tmp_path / "dino.py"
+    path.write_text(
+        '@method(recipe={"data.views": "dino"})\nclass Crops:\n    def __init__(self, spec, encoder): ...\n'
+    )
+    specs = _pretrainings(_select("17", str(path)))
+    views = {cell.removeprefix("custom.dino_"): spec.data.views for cell, spec in specs.items()}
+    baseline = views["baseline"]
+    assert baseline.first.crop_area != views["byol_baseline"].first.crop_area
+    assert views["remove_flip"] == replace(
+        baseline,
+        first=replace(baseline.first, flip=0.0),
+        second=replace(baseline.second, flip=0.0),
+        further={"local": replace(baseline.further["local"], flip=0.0)},
+    )
+    assert views["remove_solarize_in_t_prime"] == replace(baseline, second=replace(baseline.second, solarize=0.0))
+
+
+@pytest.mark.parametrize("example", sorted(path.name for path in EXAMPLES.glob("*.py")))
+def test_every_example_fits_the_smallest_and_the_largest_batch(example: str) -> None:
+    specs = _pretrainings(_select("16", str(EXAMPLES / example), profile="laptop"))
+    batches = {spec.schedule.statistics_batch for spec in specs.values() if spec.objective.method}
+    assert batches == {4, 8, 16, 32, 64, 128}
+
+
+def test_the_column_and_its_figure_show_the_methods_results(
+    mine: str, write: Callable[..., Record], capfd: pytest.CaptureFixture[str]
+) -> None:
+    table = _add_method("16", mine)
+    for cell, top1 in (("custom.mine_4096", 60.0), ("custom.mine_256", 57.5)):
+        (replicate,) = expand_table(table, "imagenet", seeds=1, cell=cell).replicates
+        read_site().runs.write(write(replicate.evaluation, "done", results={TOP1: top1}))
+    assert main(["report", "16", "--method", mine, "--label", "Mine", "--profile", "imagenet", "--seeds", "1"]) == 0
+    lines = capfd.readouterr().out.splitlines()
+    heading = next(line for line in lines if line.startswith("| Batch"))
+    assert heading.index("BYOL") < heading.index("SimCLR") < heading.index("Mine")
+    assert "Mine, paper" not in heading
+    row = next(line for line in lines if line.startswith("| 256"))
+    assert row.index("71.8") < row.index("64.3") < row.index("57.5")
+    folder = report_folder("imagenet")
+    points = pd.read_csv(folder / "figure3a-with-mine.csv").dropna(subset="y").set_index(["series", "of", "x"])["y"]
+    assert points["Mine"].to_dict() == {("ours", 4096): 0.0, ("ours", 256): -2.5}
+    assert points["BYOL", "paper", 256] == pytest.approx(71.8 - 72.5)
+    assert "figure3a-with-mine.svg" in (folder / f"table{table}.html").read_text()
+    assert [path.name for path in folder.iterdir() if "-with-mine." not in path.name] == ["harness.bib"]
+    frame = harness.results("figure3a", profile="imagenet", seeds=1, method=mine).set_index(["metric", "cell"])
+    assert frame["value"][TOP1].dropna().to_dict() == {"custom.mine_4096": 60.0, "custom.mine_256": 57.5}
+
+
+def test_a_label_names_only_the_batch_of_our_runs(mine: str, capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(["report", "16", "--method", mine, "--seeds", "1"]) == 0
+    assert "| 4096 (here 128) " in capfd.readouterr().out
+
+
+def test_a_figure_never_needs_more_colours_and_markers_than_there_are(tmp_path: Path) -> None:
+    paths = [_write_method(tmp_path / f"method{number}.py") for number in range(MAX_MARKERS - 1)]
+    (layout,) = _select("16", *paths).figures
+    styles = layout.series_styles().values()
+    assert (len(styles), len({style.colour for style in styles})) == (MAX_MARKERS, MAX_COLOURS)
+    assert layout.notes == (f"Only in the table: method{MAX_MARKERS - 2}.",)
+
+
+def test_tables_share_the_methods_pretraining_and_price_it(mine: str, capfd: pytest.CaptureFixture[str]) -> None:
+    assert main(["plan", "1a", "2a", "figure3b", "--method", mine, "--profile", "imagenet", "--json"]) == 0
+    runs = [run for run in json.loads(capfd.readouterr().out)["runs"] if run["kind"] == "pretrain"]
+    assert len(runs) == 1 + 5 * 3
+    assert all(run["gpu_hours"] > 0 for run in runs)
+
+
+def test_an_edit_of_the_file_makes_a_new_table_and_keeps_the_old_one(mine: str) -> None:
+    table = _add_method("1a", mine)
+    keys = list(expand_table(table, "laptop").runs())
+    assert _add_method("1a", mine) == table
+    Path(mine).write_text(f"{Path(mine).read_text()}# edited\n")
+    assert _add_method("1a", mine) == f"{table}-2"
+    Path(mine).unlink()
+    assert list(expand_table(table, "laptop").runs()) == keys != list(expand_table(f"{table}-2", "laptop").runs())
+
+
+def test_what_does_not_apply_gets_one_sentence(mine: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    (tmp_path / "other").mkdir()
+    (tmp_path / "empty.py").write_text("")
+    randaugment = _write_method(tmp_path / "rand.py", {"data.views": "randaugment"})
+    refusals = {
+        "table5b, table14a, table14b: --method adds no row": ["5b", "14", "figure7", "--method", mine],
+        "rand.py: its views use RandAugment": ["17", "--method", randaugment],
+        "table16: --encoder adds no row": ["16", "--encoder", "unknown"],
+        "there is no method moco": ["1a", "--method", "moco"],
+        "absent.py: cannot be read": ["1a", "--method", "absent.py"],
+        "empty.py:1: has 0": ["1a", "16", "--method", str(tmp_path / "empty.py")],
+        "two rows would be named": ["1a", "--method", mine, "--method", _write_method(tmp_path / "other" / "mine.py")],
+    }
+    for sentence, words in refusals.items():
+        assert main(["run", *words]) == 2
+        (line,) = capfd.readouterr().err.splitlines()
+        assert sentence in line
+    assert saved_names() == []
+    assert Study(["5b", "17", "1a"], method=randaugment).selection.tables == ("1a-with-rand",)
+    assert len(capfd.readouterr().err.splitlines()) == 2
+
+
+def test_a_table_from_elsewhere_reads_no_file_outside_its_folder(mine: str, tmp_path: Path) -> None:
+    files = {"experiment.yaml": f"extends: table1a\nmethods: [{mine}]\n"}
+    with pytest.raises(ConfigError, match=r"mine\.py outside of itself"):
+        unpack_definition("theirs", json.dumps({"files": files, "datasets": {}, "stopped": {}}), tmp_path / "theirs")
+
+
+def test_make_passes_methods_and_label() -> None:
+    command = ["make", "-sn", "-o", ".venv/ready", "table3", "METHOD=a.py b.py", "LABEL=B"]
+    typed = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout
+    parsed = parse_arguments(shlex.split(typed)[1:])
+    assert (parsed.method, parsed.labels) == (["a.py", "b.py"], {"b.py": "B"})

@@ -1,0 +1,178 @@
+"""Test that `harness run` runs only the selected cells and reports the whole table."""
+
+from __future__ import annotations
+
+import csv
+import errno
+import json
+import sys
+from collections.abc import Callable
+from contextlib import nullcontext
+from pathlib import Path
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pytest
+
+from harness.cli import main
+from harness.config.expand import declared_cell_ids, expand_table
+from harness.core.errors import ConfigError
+from harness.tracking.code_digest import code_digest
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import RunsFolder
+from tests.support import copy_declarations
+
+
+@pytest.fixture(autouse=True)
+def _here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run each test in its own checkout with its own HARNESS_HOME."""
+    copy_declarations(tmp_path)
+    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
+
+
+@pytest.fixture
+def sweeping(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[], None]], None]:
+    """Return a function that makes sweeps call a given function instead of starting Ray."""
+
+    def replace_by(act: Callable[[], None]) -> None:
+        def execute_plan(*_: object, **__: object) -> SimpleNamespace:
+            act()
+            return SimpleNamespace(failed=(), skipped=(), reasons={}, start_s=0.0, execution_s=0.0)
+
+        monkeypatch.setitem(sys.modules, "harness.scheduling.driver", SimpleNamespace(execute_plan=execute_plan))
+
+    return replace_by
+
+
+def test_selected_cells_do_not_limit_the_report(
+    write: Callable[..., Record], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that --cell limits which cells are run, while the written table still has all rows and all results."""
+    for cell, top1 in (("byol", 90.0), ("simclr", 80.0)):
+        (replicate,) = expand_table("5b", "laptop", seeds=1, cell=cell).replicates
+        write(replicate.subject, "done")
+        write(replicate.evaluation, "done", results={"linear_imagenet.top1": top1})
+    assert main(["run", "5b", "--seeds", "1", "--cell", "byol"]) == 0
+    assert "2 of 2 runs are finished; nothing is left to run" in capsys.readouterr().out
+    with (tmp_path / "tables" / "built" / "laptop" / "table5b.csv").open() as file:
+        ours = {row["cell"]: row["ours"] for row in csv.DictReader(file)}
+    assert {cell: number for cell, number in ours.items() if number} == {"byol": "90.0", "simclr": "80.0"}
+    assert set(ours) >= set(declared_cell_ids("5b"))
+
+
+def test_results_of_changed_code_are_named_and_repeated_on_request(
+    write: Callable[..., Record],
+    tmp_path: Path,
+    sweeping: Callable[[Callable[[], None]], None],
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """Check that commands name results that were computed by older code, and that --redo-changed repeats their runs."""
+    (replicate,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
+    write(replicate.subject, "done", code=code_digest())
+    evaluation = write(replicate.evaluation, "done", results={"linear_imagenet.top1": 90.0}, code="0" * 16)
+    asked = ["5b", "--seeds", "1", "--cell", "byol"]
+    for verb in ("plan", "status", "run"):
+        assert main([verb, *asked]) == 0
+        complaint = capsys.readouterr().err
+        assert complaint.startswith(
+            "harness: linear table5b:byol seed 0: computed, at least in part, by code that has changed since then"
+        )
+    sweeping(lambda: None)  # the test does not execute the runs that are to be repeated
+    assert main(["run", *asked, "--redo-changed"]) == 0
+    assert "to be repeated: linear table5b:byol seed 0" in capsys.readouterr().out
+    runs = RunsFolder(tmp_path / "runs")
+    states = {key: record.state for key in runs.keys() if (record := runs.read(key))}  # noqa: SIM118  # not a mapping
+    assert states == {replicate.subject_key: "done", evaluation.key: "retired"}
+
+
+def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
+    write: Callable[..., Record],
+    tmp_path: Path,
+    sweeping: Callable[[Callable[[], None]], None],
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """Check that the table is still written, with a message, if a record cannot be read after the sweep."""
+    byol, simclr = (expand_table("5b", "laptop", seeds=1, cell=cell).replicates[0] for cell in ("byol", "simclr"))
+    write(simclr.subject, "done")
+    write(simclr.evaluation, "done", results={"linear_imagenet.top1": 80.0})
+    read = Path.read_bytes
+
+    def stale(path: Path) -> bytes:
+        if path.parent.name == byol.evaluation_key:
+            raise OSError(errno.ESTALE, "Stale file handle")
+        return read(path)
+
+    def act() -> None:
+        write(byol.subject, "done")
+        write(byol.evaluation, "done", results={"linear_imagenet.top1": 90.0})
+        monkeypatch.setattr(Path, "read_bytes", stale)
+
+    sweeping(act)
+    assert main(["run", "5b", "--seeds", "1", "--cell", "byol"]) == 1
+    assert "1 of 2 records cannot be read ([Errno 116] Stale file handle)" in capsys.readouterr().err
+    with (tmp_path / "tables" / "built" / "laptop" / "table5b.csv").open() as file:
+        assert {row["cell"]: row["ours"] for row in csv.DictReader(file)}["simclr"] == "80.0"
+
+
+def test_a_note_of_many_runs_is_printed_once(
+    sweeping: Callable[[Callable[[], None]], None], write: Callable[..., object], capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that a missing scratch folder, which every run notes, gives one line after the sweep."""
+
+    def finish() -> None:
+        for spec in expand_table("5b", "laptop", seeds=2, cell="byol").runs().values():
+            write(spec, "done", notes=("no scratch",))
+
+    sweeping(finish)
+    main(["run", "5b", "--seeds", "2", "--cell", "byol"])
+    (line,) = (line for line in capsys.readouterr().err.splitlines() if "no scratch" in line)
+    assert line.endswith("pretrain table5b:byol seed 1 and 1 more: no scratch")
+
+
+MINE = ("byol_r50_300ep", "--name", "mine")
+
+
+@pytest.mark.parametrize(
+    ("words", "name", "runs", "remark"),
+    [
+        (("run", "5b"), "5b", "24 pretrainings and 27", ""),
+        (("sweep", *MINE, "--grid=objective.tau_base=0.9,0.99", "--seeds=3"), "mine", "6 pretrainings and 9", ""),
+        (
+            ("search", *MINE, "--over=optimizer.base_lr=log:0.1:1"),
+            "mine",
+            "20 pretrainings and 21",
+            "; less if trainings are stopped early",
+        ),
+        (
+            ("search", *MINE, "--over=optimizer.base_lr=log:0.1:1", "--scheduler=none"),
+            "mine",
+            "20 pretrainings and 21",
+            "",
+        ),
+    ],
+)
+def test_tables_and_sweeps_open_with_their_runs_and_time(
+    words: tuple[str, ...],
+    name: str,
+    runs: str,
+    remark: str,
+    sweeping: Callable[[Callable[[], None]], None],
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """Check that the lines before Ray starts give the runs and the time of `harness plan` once, and nothing else."""
+    monkeypatch.setattr("harness.study.running.ensure_datasets", lambda plan, *_: plan)
+    monkeypatch.setattr("harness.study.running.BackgroundSync", lambda *_: nullcontext())
+    sweeping(Mock(side_effect=ConfigError("stopped")))
+    assert main([*words]) == 2
+    to_do, time, starting = (
+        line for line in capsys.readouterr().out.splitlines() if not line.startswith("this starts")
+    )
+    assert main(["plan", name, "--json"]) == 0
+    minutes = 60 * json.loads(capsys.readouterr().out)["gpu_hours"]
+    assert to_do.startswith(f"to do: {runs} evaluations")
+    assert time.startswith(f"time: about {minutes:.0f} minutes on one CPU core (assumed speed")
+    assert time.endswith(f"the loader{remark}")
+    assert starting.startswith("starting Ray")

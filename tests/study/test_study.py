@@ -1,0 +1,272 @@
+"""Test that every verb takes every target and modifier, and that a user's files work beside the packaged ones."""
+
+from __future__ import annotations
+
+import itertools
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import Mock
+
+import pandas as pd
+import pytest
+import torch
+from PIL import Image
+
+import harness
+from harness.cli import main
+from harness.config.experiment import saved_names
+from harness.config.experiment_files import profile_names
+from harness.core.notice import Say
+from harness.planning.gpus import ClusterGpus
+from harness.planning.plan import Plan, make_plan
+from harness.planning.site import Site
+from harness.reporting.tables.csv import render_csv
+from harness.reporting.tables.markdown import render_markdown
+from harness.specs.datasets import DATASETS
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key
+from harness.study.export import export_results
+from harness.study.study import Study
+from harness.tracking.record import Record
+from tests.support import CHECKOUT, GOLDEN_FOLDER
+from tests.support.runs.custom_methods import EXAMPLE_METHODS
+from tests.support.sweeps import declare, finish
+
+pytestmark = pytest.mark.usefixtures("folder")
+TOP1 = "linear_imagenet.top1"
+# with the name that `--set schedule.epochs=7` gives each
+TARGETS = {
+    "1a": "table1a-epochs7",
+    "figure3a": "table16-epochs7",
+    "simclr_r50_300ep": "simclr_r50_300ep-epochs7",
+    "lab/recipe.yaml": "recipe-epochs7",
+    "lab/rates.yaml": "rates-epochs7",
+    "saved": "saved-epochs7",
+}
+
+
+@pytest.fixture
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, data: Path) -> None:
+    """Work in a folder that is no checkout, with a recipe, views, an evaluation and an experiment in lab/."""
+    monkeypatch.delenv("HARNESS_ROOT", raising=False)
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
+    monkeypatch.setenv("HARNESS_DATA", str(data))
+    monkeypatch.chdir(tmp_path)
+    Path("lab").mkdir()
+    Path("lab/views.yaml").write_text("extends: byol\nsecond: {solarize: 0.7}\n")
+    Path("lab/recipe.yaml").write_text(
+        "extends: byol_r50_300ep\ndata: {views: views.yaml}\noptimizer: {base_lr: 0.15}\n"
+    )
+    Path("lab/probe.yaml").write_text("extends: linear_imagenet\nevaluation: my_probe\n")
+    Path("lab/rates.yaml").write_text("recipe: recipe.yaml\ngrid:\n  optimizer.momentum: [0.5, 0.9]\n")
+
+
+def pretrainings(study: Study) -> dict[str, PretrainSpec]:
+    return {one.cell: one.pretraining for one in study.selection.requested[0].replicates if one.pretraining}
+
+
+@pytest.mark.parametrize("target", TARGETS)
+@pytest.mark.parametrize("verb", ["run", "plan", "rehearse", "doctor", "status", "report"])
+def test_every_verb_takes_every_target(verb: str, target: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that all verbs plan the same changed runs, and that only `run` saves the experiment."""
+    declare(["run", "byol_r50_300ep", "--name", "saved"])
+    expected = {run.key: run.spec for run in Study(target, set={"schedule.epochs": 7}, seeds=1).plan().todo}
+    assert {spec.schedule.epochs for spec in expected.values() if spec.is_pretraining} == {7}
+    outcome = SimpleNamespace(failed=(), skipped=(), start_s=0.0, execution_s=0.0, gpus=ClusterGpus(0))
+    monkeypatch.setattr("harness.scheduling.driver.execute_plan", execute := Mock(return_value=outcome))
+    monkeypatch.setattr("harness.doctor.all_checks.list_checks", lambda plan, *_: plan.result() and [])
+    monkeypatch.setattr("harness.study.plans.make_plan", planned := Mock(wraps=make_plan))
+
+    assert main([verb, target, "--set", "schedule.epochs=7", "--seeds", "1"]) == 0
+    (expansion,) = planned.call_args.args[0]
+    assert (expansion.name, expansion.runs()) == (TARGETS[target], expected)
+    assert execute.called == (verb in ("run", "rehearse"))
+    assert set(saved_names()) - {"saved"} == ({TARGETS[target]} if verb == "run" else set())
+
+
+@pytest.mark.parametrize("target", [target for target in TARGETS if target != "figure3a"])
+@pytest.mark.parametrize(
+    "modifiers",
+    [
+        {"grid": {"optimizer.weight_decay": [0.1, 0.2]}},
+        {"method": ["byol", EXAMPLE_METHODS["vicreg"]]},
+        {"data": "cifar10"},
+        {"evaluate": "knn_imagenet"},
+        {"seeds": 4},
+    ],
+    ids=lambda modifiers: next(iter(modifiers)),
+)
+def test_every_target_takes_every_modifier(target: str, modifiers: dict[str, Any]) -> None:
+    """Check that a modifier gives new runs, and that the table has a number for each of their cells."""
+    declare(["run", "byol_r50_300ep", "--name", "saved"])
+    study = Study(target, **modifiers)
+    assert study.plan().plan.keys() - Study(target).plan().plan.keys()
+    (table,) = study.report().tables.values()
+    assert set(table.cells) >= pretrainings(study).keys()
+
+
+def test_a_plan_for_a_cluster_writes_nothing(tmp_path: Path) -> None:
+    before = set(tmp_path.rglob("*"))
+    assert (
+        main(["plan", "byol_r50_300ep", "--grid", "objective.tau_base=0.9,0.99", "--profile=imagenet", "--gpus=64"])
+        == 0
+    )
+    assert set(tmp_path.rglob("*")) == before
+
+
+def test_a_changed_table_stands_beside_the_original_without_verdicts(write: Callable[..., Record]) -> None:
+    studies = [Study("1a", profile="imagenet", set=changes) for changes in ({}, {"schedule.epochs": 100})]
+    for run in (run for study in studies for run in study.plan().todo):
+        write(run.spec, "done", results={} if run.spec.is_pretraining else {TOP1: 74.3})
+    original, changed = (table for study in studies for table in study.report().tables.values())
+    assert (bool(original.numbers["byol", TOP1].verdict), changed.numbers["byol", TOP1].verdict) == (True, None)
+    assert "epochs 100" in Path("tables/built/imagenet/table1a-epochs100.md").read_text()
+    assert "epochs 100" not in Path("tables/built/imagenet/table1a.md").read_text()
+
+
+@pytest.mark.parametrize("profile", profile_names())
+def test_any_number_of_epochs_works_at_any_profile(profile: str) -> None:
+    for epochs, values in itertools.product((1, 13, 123), ("profile", "paper")):
+        schedule = pretrainings(Study("1a", profile=profile, set={"schedule.epochs": epochs}, values=values))[
+            "byol"
+        ].schedule
+        assert 4 * schedule.warmup_epochs <= schedule.epochs
+        assert values == "paper" or schedule.epochs == epochs
+
+
+def test_plan_and_notes_tell_what_the_profile_has_replaced() -> None:
+    packaged = (CHECKOUT / "experiments/recipes/byol_r50_300ep.yaml").read_text()
+    Path("copy.yaml").write_text(
+        packaged.replace("lr: 0.3", "lr: 0.05").replace("s: 300", "s: 150").replace("[4096,", "[3000,")
+    )
+    study = Study("copy.yaml")
+    for notes in (study.plan().notes, study.report().tables["copy-run"].layout.notes):
+        assert all(words in " ".join(notes) for words in ("base_lr 0.05 by 1.0", "schedule.epochs 150 by 20"))
+    assert "base_lr" not in Study("copy.yaml", set={"optimizer.base_lr": 0.05}, name="typed").plan().notes[0]
+
+
+def test_a_users_files_run_and_outlive_their_folder(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check a real run, and that the home, a results file and MLflow each rebuild its table alone."""
+    short = {"schedule.epochs": 1, "evaluate.epochs": 1}
+    study = Study("lab/rates.yaml", evaluate="lab/probe.yaml", set=short, name="mine")
+    assert {(one.data.views.second.solarize, one.optimizer.base_lr) for one in pretrainings(study).values()} == {
+        (0.7, 0.5)
+    }
+    table = render_csv(study.run(debug=True).tables["mine"])
+    scores = study.results().query("cell != 'untrained'").pivot(index="cell", columns="metric", values="value")
+    assert scores["my_probe.top1"].dropna().index.tolist() == [scores["my_probe.valid.top1"].idxmax()]
+    shutil.rmtree("lab")
+    assert render_csv(Study("mine").report().tables["mine"]) == table
+    monkeypatch.setattr("harness.study.plans.table_ids", list)  # planning the papers' tables takes seconds
+    export_results(Path("results.json"))
+    monkeypatch.setenv("HARNESS_HOME", "empty")
+    for source in ("results.json", study.site.tracking_uri):
+        assert render_csv(Study("mine", source=source).report().tables["mine"]) == table
+
+
+@pytest.mark.usefixtures("without_children", "only_public_datasets")
+def test_a_results_file_brings_encoders_methods_and_datasets(
+    write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delenv("HARNESS_DATA")
+    for number in range(60):
+        Path(f"beans/{number % 2}").mkdir(parents=True, exist_ok=True)
+        Image.new("RGB", (20, 20), (number, 0, 9)).save(f"beans/{number % 2}/{number}.png")
+    encoder = GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl"
+    rows = [f"--encoder={encoder}", "--label=Theirs", f"--method={EXAMPLE_METHODS['vicreg']}", "--data=beans"]
+    declare(["run", *rows, "--set=schedule.update_batch=8", "--set=schedule.statistics_batch=8", "--name=mine"])
+    finish(write, "mine", {"vicreg": 50.0, "byol_tiny_checkpoint": 60.0})
+    table = render_markdown(Study("mine").report().tables["mine"])
+    assert all(words in table for words in ("Theirs", "61.0", "on beans"))
+    monkeypatch.setattr("harness.study.plans.table_ids", list)
+    export_results(Path("results.json"))
+    monkeypatch.setenv("HARNESS_HOME", "empty")
+    del DATASETS["beans"]
+    assert render_markdown(Study("mine", source="results.json").report().tables["mine"]) == table
+
+
+def test_the_table_is_written_before_the_last_seed(
+    write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def execute(plan: Plan, _site: Site, _say: Say, on_result: Callable[[], None]) -> None:
+        for run in plan.missing[: len(plan.missing) // 3]:
+            write(run.spec, "done", results={} if run.spec.is_pretraining else {TOP1: 50.0})
+        on_result()
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr("harness.study.running._execute_with_ray", execute)
+    said: list[str] = []
+    with pytest.raises(KeyboardInterrupt):
+        Study("5b", say=said.append).run()
+    assert pd.read_csv("tables/built/laptop/table5b.csv")["seeds"].tolist() == [1] * 8
+    assert sum("50.0" in line for line in said) == 8
+
+
+def test_explain_hides_what_the_table_hides(write: Callable[..., Record], capsys: pytest.CaptureFixture[str]) -> None:
+    declare(["run", "lab/rates.yaml"])
+    finish(write, "rates", {"momentum0.5": 50.25, "momentum0.9": 60.25})
+    assert [main(["explain", f"rates:momentum{value}"]) for value in (0.5, 0.9)] == [0, 0]
+    said = capsys.readouterr().out
+    assert ("51.25" in said, "61.25" in said) == (False, True)
+
+
+def test_a_file_adds_a_row_to_a_table_of_the_paper() -> None:
+    Path("more.yaml").write_text("extends: table5b\ncells:\n  - {id: slow, set: {objective.tau_base: 0.999}}\n")
+    declare(["run", "more.yaml"])
+    assert Study("more").plan().plan.keys() > Study("5b").plan().plan.keys()
+    table = Study("more").report().tables["more"]
+    assert (table.cells[-1], table.numbers["byol", TOP1].paper.mean) == ("slow", 72.5)
+
+
+def test_the_table_of_another_paper() -> None:
+    """Check SimSiam's Table 1 against its paper: the numbers, and the settings of Section 3."""
+    study = Study(CHECKOUT / "examples/simsiam/table1.yaml", profile="imagenet")
+    specs = set(map(run_key, pretrainings(study).values()))
+    settings = {(one.schedule.epochs, one.update_batch, one.optimizer.base_lr) for one in pretrainings(study).values()}
+    assert (len(specs), settings) == (4, {(100, 512, 0.05)})
+    (table,) = study.report().tables.values()
+    assert [one.paper.mean for one in table.numbers.values() if one.at_paper_scale] == [67.7, 0.1, 1.5, 68.1]
+
+
+@pytest.mark.parametrize(
+    ("content", "words", "place"),
+    [
+        ("recipe: byol_r50_300ep\nset:\n  optimizer.lr: 1\n", "bad.yaml", "bad.yaml:3"),
+        ("extends: byol_r50_300ep\nschedule: {epochs: many}\n", "bad.yaml", "bad.yaml:2"),
+        ("extends: table5b\ncells:\n  - {id: byol, seeds: 1}\n", "bad.yaml", "bad.yaml:3"),
+        ("recipe: byol_r50_300ep\nevaluate: gone.yaml\n", "bad.yaml", "bad.yaml:2"),
+        ("methods: [byol]\nsource: A\npublished: {boil: 1}\n", "bad.yaml", "bad.yaml:3"),
+        ("extends: bad.yaml\n", "bad.yaml", "bad.yaml:1"),
+        ("colour: red\n", "bad.yaml", "bad.yaml:1"),
+        ("", "lab/probe.yaml", "probe.yaml:1"),
+        ("", "lab/rates.yaml --over optimizer.base_lr=log:1:2", "rates.yaml:2"),
+        ("", "5b --set objective.predictor=true", "table5b.yaml:"),
+        ("", "simclr_r50_300ep --name saved", "saved/experiment.yaml"),
+    ],
+)
+def test_bad_input_gives_one_sentence_and_saves_nothing(
+    content: str, words: str, place: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    declare(["run", "byol_r50_300ep", "--name", "saved"])
+    Path("bad.yaml").write_text(content)
+    before = {path: path.is_dir() or path.read_bytes() for path in Path().rglob("*")}
+    assert main(["run", *words.split()]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert place in line
+    assert {path: path.is_dir() or path.read_bytes() for path in Path().rglob("*")} == before
+
+
+def test_a_module_is_answered_with_the_file_to_write() -> None:
+    with pytest.raises(harness.ConfigError, match=r"def build_encoder\(\): return Sequential"):
+        harness.evaluate(torch.nn.Sequential(torch.nn.Flatten()))
+    with pytest.raises(harness.ConfigError, match="@method"):
+        harness.experiment("table16", method=torch.nn.Flatten())
+
+
+def test_the_notes_name_a_method_that_a_setting_does_not_reach() -> None:
+    study = Study(method=["simclr", EXAMPLE_METHODS["vicreg"]], set={"objective.temperature": 0.5}, name="mine")
+    assert [spec.objective.temperature for spec in pretrainings(study).values()] == [0.5, None]
+    assert any("temperature" in note and "vicreg" in note for note in study.selection.layouts["mine"].notes)

@@ -1,0 +1,241 @@
+"""Test a recipe with a grid: what is saved, which runs it needs, and which results its table shows."""
+
+from __future__ import annotations
+
+import csv
+import itertools
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from harness.cli import main
+from harness.config.expand import expand_table
+from harness.config.site_settings import experiments_folder
+from harness.planning.site import read_site
+from harness.reporting.figures import sweep_figure
+from harness.study.study import Study
+from harness.tracking.record import Record
+from tests.support import copy_declarations
+from tests.support.sweeps import declare, finish
+
+pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray")
+GRID = ["--grid", "objective.tau_base=0.9,0.99", "--grid", "optimizer.base_lr=0.2,0.4"]
+
+
+def table(tmp_path: Path, sweep: str) -> list[tuple[str, str, float]]:
+    """Return the cell, metric and value of each number in the table of a sweep, in order."""
+    with (tmp_path / "experiments" / sweep / "laptop" / f"{sweep}.csv").open() as file:
+        rows = [row for row in csv.DictReader(file) if row["ours"]]
+    return [(row["cell"], row["metric"].removeprefix("linear_imagenet."), float(row["ours"])) for row in rows]
+
+
+def test_typed_values_are_used_as_they_are() -> None:
+    """Check that runs use the values that were typed, and that --paper-scale converts these values as in tables."""
+    grid = {"objective.tau_base": [0.9, 0.99]}
+    typed, papers = (
+        [run.spec.objective.tau_base for run in study.plan().todo if run.spec.is_pretraining]
+        for study in (Study("byol_r50_300ep", grid=grid), Study("byol_r50_300ep", grid=grid, values="paper"))
+    )
+    assert typed == [0.9, 0.99]
+    assert papers == [0.594, 0.9515]  # at laptop, the target network averages over about a fifth as many updates
+
+
+def test_a_sweep_shares_runs_with_tables() -> None:
+    """Check that a cell of a sweep with the settings of a table's cell needs the same runs."""
+    used = next(m.pretraining for m in expand_table("5b", "laptop", seeds=1, cell="byol").replicates)
+    assert used is not None
+    declare(["sweep", "byol_r50_300ep", "--grid", f"objective.tau_base={used.objective.tau_base},0.5"])
+    keys = [set(expand_table(name, "laptop", seeds=1).runs()) for name in ("5b", "byol_r50_300ep-tau_base")]
+    # the pretraining and the linear evaluation of BYOL, and the evaluation of the untrained encoder
+    assert len(keys[0] & keys[1]) == 3
+
+
+def test_only_the_best_cell_shows_its_test_result(
+    write: Callable[..., Record], tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that rows are sorted by their held-out scores, and that the best cell's test result is shown at the end."""
+    declare(["sweep", "byol_r50_300ep", *GRID, "--seeds", "2", "--name", "mine"])
+    low, high = "tau_base0.9-base_lr0.2", "tau_base0.99-base_lr0.4"
+    finish(write, "mine", {low: 50.0, high: 80.0})
+    assert main(["report", "mine"]) == 0
+    assert table(tmp_path, "mine") == [(high, "valid.top1", 80.5), (low, "valid.top1", 50.5)]
+    finish(write, "mine", {"tau_base0.9-base_lr0.4": 70.0, "tau_base0.99-base_lr0.2": 60.0})
+    capsys.readouterr()
+    assert main(["report", "mine"]) == 0
+    found = table(tmp_path, "mine")
+    assert [value for _, metric, value in found if metric == "valid.top1"] == [80.5, 70.5, 60.5, 50.5]
+    assert [one for one in found if one[1] == "top1"] == [(high, "top1", 81.5)]
+    said = capsys.readouterr().out
+    assert "Blank: only a method's best validation score shows its test result." in said
+    assert "paper" not in said
+    folder = tmp_path / "experiments" / "mine" / "laptop"
+    assert {path.name for path in folder.iterdir()} == {
+        "index.html",
+        *(f"mine.{x}" for x in ("csv", "md", "notes.md", "tex", "tabular.tex", "numbers.tex", "svg", "png")),
+    }
+
+
+def test_no_file_contains_hidden_test_results(write: Callable[..., Record], tmp_path: Path) -> None:
+    """Check that the files of a sweep, including the data inside its page, have only the best cell's test result."""
+    declare(["sweep", "byol_r50_300ep", *GRID[:2], "--name", "mine"])
+    finish(write, "mine", {"tau_base0.9": 56.7, "tau_base0.99": 86.7, "untrained": 90.0})
+    assert main(["report", "mine"]) == 0
+    for name in (
+        "index.html",
+        "mine.csv",
+        "mine.md",
+        "mine.notes.md",
+        "mine.tex",
+        "mine.tabular.tex",
+        "mine.numbers.tex",
+    ):
+        text = (tmp_path / "experiments" / "mine" / "laptop" / name).read_text()
+        text = text.replace("}&\\textbf{.", ".").replace("&.", ".")  # LaTeX splits a number at its point
+        assert ("87.7" in text) == (name != "mine.notes.md")
+        assert "57.7" not in text
+    header = (tmp_path / "experiments" / "mine" / "laptop" / "index.html").read_text().partition("</header>")[0]
+    assert "Best on held-out images</dt><dd><strong>86.7</strong>" in header
+
+
+def test_all_test_results_on_request(
+    write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that `--test all` shows the test result of every cell, and that only the sweep's own folder is used."""
+    used: list[Path] = []
+    monkeypatch.setattr("harness.study.report.check_tables_writable", used.append)
+    (tmp_path / "experiments" / "open" / "laptop").mkdir(parents=True)
+    declare(["sweep", "byol_r50_300ep", *GRID[:2], "--test", "all", "--name", "open"])
+    finish(write, "open", {"tau_base0.9": 50.0})
+    assert main(["report", "open"]) == 0
+    assert table(tmp_path, "open") == [("tau_base0.9", "valid.top1", 50.0), ("tau_base0.9", "top1", 51.0)]
+    assert used == [tmp_path / "experiments" / "open" / "laptop"]
+
+
+def test_three_settings_get_a_panel_each(write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that each panel shows all held-out scores, and their means over the other two settings."""
+    drawn = []
+    monkeypatch.setattr(sweep_figure, "render_images", lambda draw, *_: drawn.append(draw()) or {})
+    declare(["sweep", "byol_r50_300ep", *GRID, "--grid", "schedule.epochs=4,8", "--name", "mine"])
+    cells = itertools.product((0.9, 0.99), (0.2, 0.4), (4, 8))
+    finish(write, "mine", {"tau_base{}-base_lr{}-epochs{}".format(*cell): 50.0 + n for n, cell in enumerate(cells)})
+    assert main(["report", "mine"]) == 0
+    (figure,) = drawn
+    assert {panel.get_xlabel(): panel.lines[0].get_xydata().tolist() for panel in figure.axes} == {
+        "τ base": [[0.9, 51.5], [0.99, 55.5]],
+        "Base learning rate": [[0.2, 52.5], [0.4, 54.5]],
+        "Epochs": [[4, 53.0], [8, 54.0]],
+    }
+    for panel in figure.axes:
+        assert sorted(point.get_ydata()[0] for point in panel.lines[1:]) == list(range(50, 58))
+
+
+def test_a_sweep_of_one_cell(write: Callable[..., Record], capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that a sweep without varied settings has a table, whose only row is named after the method."""
+    declare(["sweep", "simclr_r50_300ep", "--name", "alone"])
+    finish(write, "alone", {"simclr_r50_300ep": 50.0})
+    capsys.readouterr()
+    assert main(["report", "alone"]) == 0
+    assert "| SimCLR | 50.0" in " ".join(capsys.readouterr().out.split())
+
+
+def test_a_sweep_does_not_hide_its_recipe(tmp_path: Path) -> None:
+    """Check that a recipe can be used again after a sweep without a name and without varied settings."""
+    for options in ([], ["--data", "digits"], GRID[:2]):
+        declare(["sweep", "byol_r50_300ep", *options])
+    names = {path.name for path in (tmp_path / "experiments").iterdir()}
+    assert names == {f"byol_r50_300ep-{end}" for end in ("run", "digits", "tau_base")}
+
+
+def test_a_sweep_from_a_file(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that `plan --yaml` prints a file from which the same sweep can be started, and that sweeps are listed."""
+    assert main(["plan", "byol_r50_300ep", *GRID, "--name", "mine", "--yaml"]) == 0
+    Path("mine.yaml").write_text(capsys.readouterr().out)
+    assert not experiments_folder().exists()
+    for target in (["mine.yaml"], ["mine"], ["byol_r50_300ep", *GRID, "--name", "mine"]):
+        declare(["sweep", *target])
+    capsys.readouterr()
+    assert main(["config", "experiments"]) == 0
+    _, line = capsys.readouterr().out.splitlines()
+    assert line.split() == ["mine", "byol_r50_300ep", "objective.tau_base,", "optimizer.base_lr", "1"]
+
+
+@pytest.mark.parametrize(
+    ("arguments", "problem"),
+    [
+        (["byol_r50_30ep"], "unknown target 'byol_r50_30ep'; did you mean 'byol_r50_300ep'?"),
+        (
+            ["byol_r50_300ep", "--grid", "objective.tau=1"],
+            "--grid: objective.tau: unknown key 'tau'; did you mean 'objective.tau_base'?",
+        ),
+        (["byol_r50_300ep", "--grid", "objective.tau_base=2"], "--grid: objective.tau_base: must lie between 0 and 1"),
+        (["byol_r50_300ep", "--evaluate", "linear"], "--evaluate: unknown evaluation 'linear'; did you mean"),
+        (
+            ["byol_r50_300ep", "--data", "digit"],
+            "--data: data.dataset: unknown dataset 'digit'; did you mean 'digits'?",
+        ),
+        (
+            ["byol_r50_300ep", *GRID, "--evaluate", "detection_voc"],
+            "--evaluate: detection.ap50 has no score on a validation split",
+        ),
+        (["byol_r50_300ep", "--grid", "a=1", "--grid", "a=2"], "--grid a: is given twice"),
+        (["byol_r50_300ep", "--name", "byol_r50_300ep"], "--name: 'byol_r50_300ep' is the name of a table, figure or"),
+        (["simclr_r50_300ep", "--name", "known"], "--name: the experiment 'known' differs in recipe"),
+        (GRID, "name what to sweep"),
+        (["none.yaml"], "none.yaml does not exist"),
+    ],
+)
+def test_mistakes(arguments: list[str], problem: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that each mistake gives one line and exit code 2, and leaves no sweep behind."""
+    declare(["sweep", "byol_r50_300ep", "--name", "known"])
+    capsys.readouterr()
+    assert main(["sweep", *arguments]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert line.startswith(f"harness: {problem}")
+    assert [path.name for path in (tmp_path / "experiments").iterdir()] == ["known"]
+
+
+def test_an_unwritable_folder(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that a folder that cannot be written gives one line and exit code 2."""
+    Path("experiments").touch()  # even root cannot write below a file
+    assert main(["sweep", "byol_r50_300ep"]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert ".yaml cannot be written" in line
+    assert "HARNESS_EXPERIMENTS" in line
+
+
+def test_fewer_epochs_than_the_warm_up() -> None:
+    """Check that the warm-up follows, because the file that sets it may be part of the installed package."""
+    schedule = Study("byol_r50_300ep", set={"schedule.epochs": 1}).plan().todo[0].spec.schedule
+    assert schedule.warmup_epochs <= schedule.epochs / 4 == 0.25
+
+
+def test_runs_of_a_sweep_are_kept(
+    write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Check that `harness clean --runs` keeps the runs of a sweep that was started.
+
+    The checkout has only one profile, because the command derives the runs of all tables at every profile.
+    """
+    copy_declarations(tmp_path / "checkout")
+    for profile in (tmp_path / "checkout" / "experiments" / "profiles").iterdir():
+        if profile.stem != "laptop":
+            profile.unlink()
+    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path / "checkout"))
+    declare(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.123", "--name", "mine"])
+    finish(write, "mine", {"tau_base0.123": 50.0})
+    assert main(["report", "mine"]) == 0
+    (key,) = (m.subject_key for m in expand_table("mine", "laptop", cell="tau_base0.123").replicates)
+    capsys.readouterr()
+    assert main(["clean", "--runs", "--yes"]) == 0
+    assert read_site().runs.read(key) is not None
+
+
+def test_a_batch_below_the_statistics_batch(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that the error names the option instead of the profile, and that its advice works."""
+    command = ["plan", "byol_r50_300ep", "--set", "schedule.update_batch=64"]
+    assert main(command) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "--set: schedule.statistics_batch: 128 does not divide" in line
+    assert line.endswith("set it together with schedule.update_batch, for example to 64")
+    assert main([*command, "--set", "schedule.statistics_batch=64"]) == 0

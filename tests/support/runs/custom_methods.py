@@ -1,0 +1,88 @@
+"""Create small pretrainings with a method from a Python file."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from harness.config.method_file import read_method_settings
+from harness.specs.custom_method import METHOD_RECIPE_KEY, MethodSource
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.views import FurtherViews
+from tests.support import CHECKOUT
+from tests.support.runs.small_pretrainings import VIEW, pretrain_spec
+
+EXAMPLE_METHODS = {path.stem: path for path in sorted((CHECKOUT / "examples" / "methods").glob("*.py"))}
+MULTI_CROP_EXAMPLES = ("dino", "lejepa")
+LARGEST_SIZE = 64  # of the examples' queues and heads, in tests
+MODULE_METHOD = """import torch
+from harness.methods import Method, method
+
+@method()
+class Mine(Method):
+    def __init__(self, spec, encoder):
+        super().__init__()
+        self.backbone, self.head = encoder, torch.nn.Linear(encoder.features, 4)
+        self.register_buffer("centre", torch.zeros(4))
+        {init}
+
+    def loss(self, *views):
+        (y,) = self.run_network(self.backbone, views[0])
+        z = self.head(y)
+        {loss}
+        return (z - self.centre).square().mean(), {{"z": z}}
+
+    def after_update(self, step, total):
+        {after}
+        return
+"""
+GLOBAL_QUEUE = """import torch
+from torch.nn import functional as F
+from harness.methods import method
+
+QUEUE = []
+
+@method(predictor=False, target="ema")
+def moco(q1, q2, k1, k2):
+    query, keys = F.normalize(q1, dim=1), F.normalize(k2, dim=1)
+    logits = query @ torch.cat([keys, *QUEUE]).T / 0.2
+    QUEUE[:] = [keys.detach(), *QUEUE[:7]]
+    return F.cross_entropy(logits, torch.arange(len(query)))
+"""
+
+
+def custom_method_spec(path: Path, **how: Any) -> PretrainSpec:
+    """Return a small pretraining with the method in a file; `how` is passed on to `pretrain_spec`."""
+    told = {name.removeprefix("objective."): value for name, value in read_method_settings(path, path.name).items()}
+    del told[METHOD_RECIPE_KEY]
+    return pretrain_spec({**told, "method": MethodSource(**told["method"]), "tau_base": 0.9}, **how)
+
+
+def example_spec(name: str, **how: Any) -> PretrainSpec:
+    """Return a small pretraining with an example, with two small crops if its recipe has further views."""
+    spec = custom_method_spec(EXAMPLE_METHODS[name], **how)
+    sizes = {key: min(value, LARGEST_SIZE) for key, value in spec.objective.settings.items() if type(value) is int}
+    further = {"local": FurtherViews(**vars(VIEW), count=2, size=0.5)} if name in MULTI_CROP_EXAMPLES else {}
+    return replace(
+        spec,
+        data=replace(spec.data, views=replace(spec.data.views, further=further)),
+        objective=replace(spec.objective, settings=spec.objective.settings | sizes),
+    ).canonical()
+
+
+def with_tiny_vit(spec: PretrainSpec, **arguments: float) -> PretrainSpec:
+    """Return the pretraining with a ViT of two blocks and AdamW; `arguments` are passed on to timm."""
+    shape = {"patch_size": 4, "embed_dim": 12, "depth": 2, "num_heads": 2}
+    return replace(
+        spec,
+        model=replace(spec.model, encoder="timm/vit_tiny_patch16_224", arguments=shape | arguments),
+        optimizer=replace(spec.optimizer, name="adamw", base_lr=1e-3, trust=None, clip_norm=3.0),
+    )
+
+
+def write_module_method(folder: Path, init: str = "", loss: str = "", after: str = "") -> Path:
+    """Write a small method with a buffer, and with a further line in `__init__`, `loss` and `after_update`."""
+    path = folder / "mine.py"
+    path.write_text(MODULE_METHOD.format(init=init, loss=loss, after=after))
+    return path
