@@ -33,8 +33,12 @@ from harness.scheduling.nodes import current_node_id, node_label_selector
 from harness.scheduling.scheduler import RUNNING_ELSEWHERE, STOPPED
 from harness.scheduling.versions import VERSIONS_REMEDY, describe_version_mismatch, package_versions
 from harness.tracking.attempt import RunBusyError, record_failure
+from harness.tracking.git_commit import current_commit
 from harness.tracking.runs_folder import RunsFolder
 from harness.training.loop import Stopped
+
+# of the code that this process has imported; the checkout may have moved on since the driver started
+_OWN_COMMIT = current_commit()
 
 
 def run_trial(config: dict[str, Any], context: RunContext, scratch: str) -> None:
@@ -70,7 +74,7 @@ def _bind_to_node(context: RunContext) -> RunContext:
         except FileNotFoundError:  # other errors of shared storage usually pass
             remedy = "mount HARNESS_HOME and HARNESS_DATA at the same paths on all nodes"
             raise UnsuitableNodeError(f"node {socket.gethostname()} has no folder {folder}; {remedy}", node) from None
-    return replace(context, node=node)
+    return replace(context, node=node, commit=context.commit if _OWN_COMMIT == "unknown" else _OWN_COMMIT)
 
 
 def _run_single_worker(config: dict[str, Any], context: RunContext, demand: ResourceDemand) -> str:

@@ -11,6 +11,8 @@ from typing import Any
 import pytest
 import torch
 
+from harness.tracking.git_commit import current_commit
+
 pytest.importorskip("ray.tune")
 from ray.exceptions import ActorDiedError
 from ray.train.v2._internal.exceptions import WorkerGroupStartupTimeoutError, WorkerHealthCheckFailedError
@@ -221,3 +223,10 @@ def test_a_breakpoint_fails_at_once(line: str, place: RunContext, monkeypatch: p
         trial.run_trial(config(CORES), place, "")
     with pytest.raises(CustomCodeError, match=sentence):
         trial._train_worker(config(CORES) | {"context": asdict(place)})
+
+
+def test_a_worker_records_the_commit_that_it_has_imported(place: RunContext, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check a worker that starts after a pull, while its driver still has the commit from before."""
+    monkeypatch.setattr(trial, "current_node_id", lambda: "node")
+    bound = trial._bind_to_node(replace(place, commit="before the pull"))
+    assert bound.commit.partition("+")[0] == current_commit().partition("+")[0]
