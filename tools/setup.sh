@@ -78,6 +78,12 @@ lock_without() {
   awk -v names="^($1)==" '/^[^ ]/ { left_out = $0 ~ names } !left_out' requirements.lock
 }
 
+# A running command renews a lease there every few seconds. Its next workers would import half-replaced packages.
+if [ -n "$(find .venv/in-use -type f -mmin -2 2>/dev/null)" ]; then
+  say "a running command uses .venv, so its packages stay as they are; \`make setup\` updates them afterwards" >&2
+  exit 0
+fi
+
 started=$SECONDS
 torch_packages='torch|torchvision|triton|nvidia-.*|cuda-.*'
 installed_torch=$(cat .venv/torch 2>/dev/null || echo cuda13)

@@ -34,3 +34,13 @@ def print_table(table: Grid) -> None:
 def print_lines(lines: Iterable[str]) -> None:
     for line in lines:
         print_line(line)
+
+
+def confirm(question: str) -> bool:
+    """Ask the user for confirmation; return False if there is no terminal on which to answer."""
+    if not sys.stdin.isatty():
+        return False
+    try:
+        return input(question).strip().lower() in ("y", "yes")
+    except EOFError:
+        return False

@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from argparse import ArgumentParser
+from functools import partial
 from typing import Any
 
 from harness.commands.grammar import add_study_arguments, has_target, make_study
-from harness.commands.output import print_lines
+from harness.commands.output import confirm, print_lines
 from harness.core.errors import ConfigError
 from harness.core.notice import print_line
 from harness.study.study import RunsFailedError
@@ -16,10 +17,11 @@ def add_arguments(parser: ArgumentParser) -> None:
     add_study_arguments(parser)
     parser.add_argument("--debug", action="store_true", help="run in this process, where print and breakpoint() work")
     parser.add_argument("--redo-changed", action="store_true", help="repeat finished runs if their code has changed")
+    parser.add_argument("--yes", action="store_true", help="with --redo-changed, do not ask first")
     parser.set_defaults(command=run, verb=parser.prog.split()[-1])
 
 
-def run(verb: str, debug: bool, redo_changed: bool, **arguments: Any) -> int:
+def run(verb: str, debug: bool, redo_changed: bool, yes: bool, **arguments: Any) -> int:
     """Run a study and print its tables; return 1 if a run has failed or lacks its data."""
     if verb == "evaluate":
         arguments |= {"targets": [], "encoder": [*arguments["targets"], *(arguments["encoder"] or ())]}
@@ -29,7 +31,9 @@ def run(verb: str, debug: bool, redo_changed: bool, **arguments: Any) -> int:
     if verb == "search" and not any(experiment.search for experiment in study.experiments):
         raise ConfigError("a search needs at least one range", "add --over optimizer.base_lr=log:0.05:1")
     try:
-        print_lines(study.run(debug=debug, redo_changed=redo_changed).lines)
+        print_lines(
+            study.run(debug=debug, redo_changed=redo_changed and (yes or partial(confirm, "Repeat them? [y/N] "))).lines
+        )
     except RunsFailedError as error:
         print_lines(error.report.lines)
         return 1

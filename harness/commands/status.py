@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from argparse import ArgumentParser
 from collections import Counter
@@ -12,6 +13,7 @@ from typing import Any
 from harness.commands.arguments import add_json
 from harness.commands.grammar import add_study_arguments, has_target, make_study
 from harness.commands.output import print_json
+from harness.config.profile import PRECISION_VARIABLE
 from harness.core.errors import UserError
 from harness.core.notice import print_line, print_notice
 from harness.core.units import format_rough_duration
@@ -69,7 +71,10 @@ def print_overview(site: Site, profile: str) -> None:
     If the home has runs but no requests, the user's sweeps and the papers' tables at `profile` take their place.
     """
     keys = site.runs.keys()
-    requests = read_requests(site.home, print_notice)
+    latest: dict[object, Request] = {}
+    for one in read_requests(site.home, print_notice):
+        latest.setdefault((one.names, one.profile, one.cells, one.precision), one)
+    requests = list(latest.values())
     if keys and not requests:
         sweeps = [experiment.name for experiment in list_started(profile)]
         requests = [Request((name,), profile) for name in ("tables", *sweeps)]
@@ -95,7 +100,10 @@ def print_overview(site: Site, profile: str) -> None:
         print_line(f"no experiment has runs at the profile {profile}; name another one with --profile")
         return
     print_line(f"made last{earlier}:")
-    rows = [(_name(request), request.profile, _age(request), _count_states(runs)) for request, runs in planned.items()]
+    rows = [
+        (_name(request), request.profile, _age(request), _count_states(request, runs))
+        for request, runs in planned.items()
+    ]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:
         print_line(
@@ -105,7 +113,9 @@ def print_overview(site: Site, profile: str) -> None:
 
 
 def _plan_request(request: Request, site: Site) -> Sequence[PlannedRun] | None:
-    """Return the runs of a request; None if its table, sweep or profile is gone, or belongs to another checkout."""
+    """Return the runs of a request; None if its table, sweep or profile is gone, or it had another precision."""
+    if request.keys and request.precision != os.environ.get(PRECISION_VARIABLE, ""):
+        return None
     try:
         study = Study(request.names, profile=request.profile, seeds=request.seeds, cell=request.cells)
         return plan_runs(study.selection.requested, request.profile, site, measured=False).runs
@@ -139,11 +149,13 @@ def _age(request: Request) -> str:
     return "" if started is None else f"{format_rough_duration(time.time() - started)} ago"
 
 
-def _count_states(runs: Sequence[PlannedRun] | None) -> str:
+def _count_states(request: Request, runs: Sequence[PlannedRun] | None) -> str:
+    if runs is None and request.precision != os.environ.get(PRECISION_VARIABLE, ""):
+        return f"made with {PRECISION_VARIABLE}={request.precision}, which shows its runs"
     if runs is None:
         return "cannot be planned; `harness plan` with this name says why"
     states = Counter[str](run.status for run in runs)
     notable = [f"{states[state]} {state}" for state in _NOTABLE_STATES if states[state]]
-    if changed := sum(run.other_code for run in runs):
+    if changed := sum(bool(run.other_code) for run in runs):
         notable.append(f"{changed} by older code")
     return ", ".join((f"{sum(run.finished for run in runs)} of {len(runs)} runs finished", *notable))

@@ -28,7 +28,7 @@ from harness.execution.run_observer import RunObserver, skip_takeover_check
 from harness.specs.base import RunSpec
 from harness.specs.run_key import to_json_value
 from harness.tracking.attempt import Attempt, begin_attempt
-from harness.tracking.code_digest import code_digest
+from harness.tracking.code_digest import code_digest, remember_code
 from harness.tracking.inputs import output_digest, read_inputs
 from harness.tracking.record import CodeVersion, Record
 from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
@@ -192,6 +192,7 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
         if not isinstance(begun, Attempt):
             return None if begun is None else (begun, None)
         own.append(begun)
+        remember_code(runs)
         return begun.record, begun.folder
 
     outcome = broadcast_from_rank0(begin)

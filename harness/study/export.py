@@ -35,14 +35,15 @@ _AT_FDCWD, _RENAME_EXCHANGE = -100, 2  # arguments of Linux's renameat2
 
 
 def export_results(file: Path) -> int:
-    """Write the runs of all tables and saved experiments to one file, with their definitions; return their number."""
+    """Write all runs of the home to one file, with the definitions of custom experiments; return their number."""
     site = read_site()
+    if not (keys := site.runs.keys()):
+        raise ConfigError(f"{site.home} has no runs to export", "set HARNESS_HOME to the home that has them")
     plans = plan_all_tables(site)
-    keys = set().union(*(plan.keys() for plan in plans))
     tags = {key: of_run for plan in plans for key, of_run in plan.mlflow_tags().items()}
     definitions = pack_definitions(expansion for plan in plans for expansion in plan.expansions)
     store = open_tracking_store(site.tracking_uri)
-    results = read_results(site.runs, site.runs.keys(), store, tags=tags, definitions=definitions, warn=print_notice)
+    results = read_results(site.runs, keys, store, tags=tags, definitions=definitions, warn=print_notice)
     try:
         return write_results_file(file, results, keys, current_commit(), definitions)
     except OSError as error:

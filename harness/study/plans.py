@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import itertools
+import os
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -10,11 +12,12 @@ from harness.config.expand import expand_experiment
 from harness.config.expanded_table import ExpandedTable, describe_conversions, describe_size_differences, list_shortcuts
 from harness.config.experiment import read_table, table_ids
 from harness.config.experiment_files import PAPER_PROFILE, profile_names
-from harness.config.profile import read_profile
+from harness.config.profile import PRECISION_VARIABLE, read_profile
 from harness.core.notice import Say, print_notice
 from harness.core.units import format_bytes, format_rough_duration
 from harness.core.wording import pluralize
 from harness.monitoring.progress import name_runs
+from harness.monitoring.requests import read_requests
 from harness.planning.budget import BudgetSelection, TableRuns
 from harness.planning.cost_model import DEFAULT_CORES_A_GPU, MachineSpeeds, Speed, estimate_cost
 from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
@@ -26,9 +29,11 @@ from harness.planning.site import Site
 from harness.planning.throughput import find_gpu, measured_speeds
 from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, first_table_hours, wall_hours
 from harness.specs.costs import WorkloadShape
+from harness.specs.run_key import flatten_settings, to_json_value
 from harness.study.saving import list_started, pack_definitions
+from harness.tracking.code_digest import name_changed_files
 from harness.tracking.local_store import open_tracking_store
-from harness.tracking.record import RecordError
+from harness.tracking.record import FINISHED_STATES, RecordError
 from harness.tracking.results import Results, read_results
 from harness.tracking.runs_folder import RunsFolder
 
@@ -124,11 +129,12 @@ def estimate_shortcut_savings(plan: Plan, expansions: Sequence[ExpandedTable], s
     return savings
 
 
-def warn_of_changed_code(plan: Plan) -> None:
+def warn_of_changed_code(plan: Plan, site: Site) -> None:
     """Warn the user about finished runs that were computed by code that has changed since then."""
     if named := name_runs([run for run in plan.runs if run.other_code]):
-        remedy = "`harness run ... --redo-changed` repeats these runs"
-        print_notice(f"{named}: computed, at least in part, by code that has changed since then; {remedy}")
+        files = name_changed_files(site.runs, (digest for run in plan.runs for digest in run.other_code), most=None)
+        remedy = "`report --accept-changed REASON` keeps these runs, and `run --redo-changed` repeats them"
+        print_notice(f"{named}: computed, at least in part, by code that has changed since then ({files}); {remedy}")
 
 
 def warn_of_outdated_runs(plan: Plan) -> None:
@@ -244,3 +250,38 @@ def read_planned_results(plan: Plan, site: Site, *, sync: bool) -> Results:
     store = open_tracking_store(site.tracking_uri)
     tags, definitions = (plan.mlflow_tags(), pack_definitions(plan.expansions)) if sync else (None, None)
     return read_results(site.runs, keys, store, tags=tags, definitions=definitions, warn=print_notice)
+
+
+def describe_other_results(expansions: Sequence[ExpandedTable], results: Results, site: Site) -> dict[str, str]:
+    """Say, by table, which missing results the home has with other settings, and how to get them."""
+    sentences: dict[str, str] = {}
+    for request, expansion in itertools.product(read_requests(site.home, print_notice), expansions):
+        if expansion.table in sentences or request.profile != expansion.profile:
+            continue
+        then = request.keys.get(expansion.name, {})
+        pairs = [
+            (one, keys)
+            for one in expansion.replicates
+            if (keys := then.get(f"{one.cell}:{one.seed}", one.keys)) != one.keys
+        ]
+        found = results.find(key for one, keys in pairs for key in (one.evaluation_key, *keys[-1:]))
+        done = {key for key, run in found.items() if run.state in FINISHED_STATES}
+        if not (
+            pairs := [(one, keys) for one, keys in pairs if done & set(keys[-1:]) and one.evaluation_key not in done]
+        ):
+            continue
+        (replicate, keys), differences = pairs[0], dict[str, None]()
+        for key, spec in zip(keys[:2], replicate.specs.values(), strict=False):  # the encoder, and an evaluation
+            now = dict(flatten_settings(to_json_value(spec)))
+            before = dict(flatten_settings(record.spec)) if (record := results.record(key)) else now
+            names = (name for name in before | now if name != "subject" and before.get(name) != now.get(name))
+            differences |= dict.fromkeys(
+                f"{name} {before.get(name, 'unset')}, now {now.get(name, 'unset')}" for name in names
+            )
+        remedy = f"undo the change, or report from a checkout of commit {request.commit[:7]} with this HARNESS_HOME"
+        if request.precision != os.environ.get(PRECISION_VARIABLE, ""):
+            remedy = f"report with {PRECISION_VARIABLE}={request.precision} (for make, PRECISION={request.precision})"
+        examples = "; ".join(list(differences)[:4]) or "other candidates"
+        problem = f"the home has {pluralize(len(pairs), 'result')} with other settings ({examples})"
+        sentences[expansion.table] = f"{expansion.name}: {problem}; to get them, {remedy}"
+    return sentences

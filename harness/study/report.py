@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -113,18 +113,28 @@ def write_report(
     results: Results,
     folders: Mapping[str, Path],
     progress: Mapping[str, float],
+    kept: Collection[str] = (),
 ) -> Report:
     """Write the tables and figures, with a page for each custom experiment, and one if everything is requested.
 
-    `progress` says how far each running run has come, from 0 to 1, by its key.
+    `progress` says how far each running run has come, from 0 to 1, by its key. The files of the tables `kept`, and
+    of their figures, stay as they are.
     """
     for folder in set(folders.values()):
         check_tables_writable(folder)
     report, expansions = Report({name: tables[name] for name in selection.tables}), _shown_runs(selection, results)
     # the tables come first, so that they do not depend on the drawing of a figure
-    written = {name: write_table(table, folders[name]) for name, table in report.tables.items()}
+    written = {name: write_table(table, folders[name]) for name, table in report.tables.items() if name not in kept}
+    report.lines += [
+        f"{tables[name].layout.name} has no result with the present settings; its files stay as they are"
+        for name in sorted(kept)
+    ]
     curves = CurveReader(results, selection.expansions)
-    drawn = [(one, write_figure(one, tables, curves, folders[one.table_ids()[0]])) for one in selection.figures]
+    drawn = [
+        (one, write_figure(one, tables, curves, folders[one.table_ids()[0]]))
+        for one in selection.figures
+        if not set(one.table_ids()) <= set(kept)
+    ]
 
     def add_page(names: Sequence[str], file: str, figures: Sequence[Path] = (), agreement: Path | None = None) -> Path:
         shown = tuple(tables[name] for name in names)
@@ -151,7 +161,7 @@ def write_report(
         )
         return write_page(page, folders[names[0]], file)
 
-    for name, table in report.tables.items():
+    for name, table in ((name, tables[name]) for name in written):
         report.lines += ["", *render_markdown(table).split("\n")]
         folder, stem = folders[name], table.layout.name
         if not selection.experiments[name].is_packaged:

@@ -12,11 +12,11 @@ from harness.core.errors import ConfigError
 from harness.core.notice import Say, print_notice
 from harness.core.paths import display_path
 from harness.execution.run_log import log_path
-from harness.monitoring.progress import describe_notes, run_title
+from harness.monitoring.progress import describe_notes, name_runs, run_title
 from harness.planning.gpus import find_local_machine
 from harness.planning.lost_networks import retire_lost_candidates
 from harness.planning.machines import Machine
-from harness.planning.plan import Plan, PlannedRun, read_status
+from harness.planning.plan import Plan, PlannedRun, read_status, total_device_hours
 from harness.planning.site import Site
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.tables.markdown import render_markdown
@@ -28,6 +28,7 @@ from harness.study.plans import (
     advise_on_stand_ins,
     announce_work,
     count_finished,
+    format_hours,
     plan_runs,
     price_on_machine,
     warn_of_outdated_runs,
@@ -90,16 +91,23 @@ def _has_packages(sha256: str) -> bool:
     return True
 
 
-def execute_missing(
-    plan: Plan, selection: Selection, site: Site, say: Say, *, debug: bool, redo_changed: bool
-) -> list[str]:
+def retire_changed_runs(plan: Plan, site: Site, say: Say, confirm: Callable[[], bool]) -> None:
+    """Say what it costs to repeat the runs whose code has changed, and retire them if the user agrees."""
+    changed = {run.key for run in plan.runs if run.other_code}
+    if not (again := [run for run in plan.runs if run.finished and changed & {run.key, *run.spec.needs}]):
+        return
+    hours = f"{format_hours(total_device_hours(again))} {plan.speeds.machine.device} hours"
+    say(f"to be repeated: {name_runs(again)}, for about {hours}; other tables lose their evaluations of these runs too")
+    if not confirm():
+        raise ConfigError("nothing was retired or repeated", "--yes does it without asking")
+    for key in sorted(changed):  # this also retires its evaluations
+        retire_run(site.runs, key, "its code has changed since then")
+    say(f"`harness clean --restore {' '.join(one.name for one in plan.expansions)}` undoes this")
+
+
+def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, debug: bool) -> list[str]:
     """Prepare the datasets and execute the missing runs; return a sentence for each run that has not finished."""
     started, profile = time.monotonic(), selection.profile
-    if redo_changed and (changed := [run for run in plan.runs if run.other_code]):
-        for run in changed:  # this also retires its evaluations
-            retire_run(site.runs, run.key, "its code has changed since then")
-        say(f"to be repeated: {', '.join(map(run_title, changed))}")
-        plan = plan_runs(plan.expansions, profile, site)
     if lost := retire_lost_candidates(plan, site.runs):
         titles = ", ".join(run_title(run) for run in plan.runs if run.key in lost)
         say(f"to be repeated, because their networks were deleted after another choice: {titles}")
@@ -156,8 +164,9 @@ def _rewrite_tables(selection: Selection, site: Site, say: Say, shown: set[str])
     tables = build_tables(selection, read_results(site.runs, (), warn=print_notice), PreparedDatasets())
     folders = find_folders(selection, selection.profile)
     for name in (name for name in selection.tables if selection.experiments[name].has_runs):
-        write_table(table := tables[name], folders[name])
-        numbers = table.expected_numbers
+        numbers = (table := tables[name]).expected_numbers
+        if any(one.values for one in numbers):
+            write_table(table, folders[name])
         if (
             name not in shown
             and all(one.seeds or one.diverged for one in numbers)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
 from functools import cached_property, partial
@@ -14,7 +14,7 @@ from harness.config.expanded_table import ExpandedTable, describe_size_differenc
 from harness.config.experiment import Experiment
 from harness.config.grid import list_combinations
 from harness.config.labels import describe_values
-from harness.config.profile import read_profile
+from harness.config.profile import PRECISION_VARIABLE, read_profile
 from harness.config.site_settings import data_folder
 from harness.core.breakpoints import refuse_breakpoints
 from harness.core.check_result import CheckResult, fail_result
@@ -26,7 +26,7 @@ from harness.core.working_folder import hide_working_folder
 from harness.doctor.runner import CHECK_TIMEOUT_S, Check, run_checks, run_in_thread
 from harness.doctor.storage import STORAGE_REMEDY
 from harness.monitoring.progress import RunSnapshot, read_snapshots
-from harness.monitoring.requests import Request, announce_request
+from harness.monitoring.requests import Request, announce_command, save_request
 from harness.planning.budget import runs_by_table, select_within_budget
 from harness.planning.gpus import ClusterGpus
 from harness.planning.plan import Plan
@@ -41,6 +41,7 @@ from harness.study.modifiers import Modifiers, Reference
 from harness.study.plans import (
     Estimate,
     advise_on_stand_ins,
+    describe_other_results,
     estimate_shortcut_savings,
     plan_runs,
     read_planned_results,
@@ -57,15 +58,18 @@ from harness.study.report import (
     write_paper,
     write_report,
 )
-from harness.study.running import check_custom_methods, execute_missing, plan_execution
+from harness.study.running import check_custom_methods, execute_missing, plan_execution, retire_changed_runs
 from harness.study.saving import Source, save_experiment
 from harness.study.search import add_trials, declare_best, expand_here
 from harness.study.selection import Target, select_experiments
+from harness.tracking.code_digest import accept_code, name_changed_files
+from harness.tracking.git_commit import current_commit
 from harness.tracking.results import Results, read_results
 
 if TYPE_CHECKING:
     import pandas as pd
 
+MAX_REASON_LENGTH = 500  # it becomes part of a tag in MLflow
 TRACKING_REMEDY = "check that the server or database at MLFLOW_TRACKING_URI answers"
 
 
@@ -194,14 +198,15 @@ class Study:
         return rehearse_runs(self.selection, self.site, self._say)
 
     @hide_working_folder()
-    def run(self, *, debug: bool = False, redo_changed: bool = False) -> Report:
+    def run(self, *, debug: bool = False, redo_changed: bool | Callable[[], bool] = False) -> Report:
         """Save the experiments, execute their missing runs, and write the report; a second call continues the first.
 
         Raises RunsFailedError, after writing the report, if a run has failed or lacks its data.
 
         Args:
             debug: whether to execute the runs in this process, where `print` and `breakpoint` work, and not with Ray.
-            redo_changed: whether to repeat finished runs whose code has changed since.
+            redo_changed: whether to repeat finished runs whose code has changed since, or a function that is asked
+                after their cost has been said.
 
         """
         self._require_home()
@@ -210,11 +215,15 @@ class Study:
         with nullcontext() if debug else refuse_breakpoints():
             check_custom_methods(plan, self.site, self._say)
         self._save()
-        with announce_request(self.site.home, self._describe_request(), print_notice):
-            while True:
-                problems = execute_missing(
-                    plan, self.selection, self.site, self._say, debug=debug, redo_changed=redo_changed
+        with announce_command(self.site.home):
+            if redo_changed:
+                retire_changed_runs(
+                    plan, self.site, self._say, redo_changed if callable(redo_changed) else lambda: True
                 )
+                plan = plan_runs(plan.expansions, self.profile, self.site)
+            while True:
+                save_request(self.site.home, self._describe_request(), print_notice)
+                problems = execute_missing(plan, self.selection, self.site, self._say, debug=debug)
                 if not self._advance_searches(may_continue=not (problems or self.selection.patterns)):
                     break
                 plan = plan_execution(self.selection, self.site, self._say)
@@ -224,6 +233,16 @@ class Study:
         if problems := [*problems, *dict.fromkeys(f"{one.cell} is not prepared" for one in counted if one.commands)]:
             raise RunsFailedError(problems, report)
         return report
+
+    def accept_changed(self, reason: str) -> None:
+        """Keep the results of code that has changed since; the notes of their tables give the reason in place of Δ."""
+        self._require_home()
+        if not reason.strip() or not reason.isprintable() or len(reason) > MAX_REASON_LENGTH:
+            raise ConfigError("--accept-changed: must say in one short line why the change moves no number")
+        plan = plan_runs(self.selection.expansions, self.profile, self.site, measured=False)
+        digests = {digest for run in plan.runs for digest in run.other_code}
+        accept_code(self.site.runs, digests, reason)
+        self._say(f"accepted: {name_changed_files(self.site.runs, digests, most=None) or 'nothing has changed'}")
 
     def results(self) -> pd.DataFrame:
         """Return a row for each cell, seed and metric; only the test results that the tables show are among them.
@@ -251,6 +270,13 @@ class Study:
             (plan, results), variant = self._read_home(), self.profile
         prepared = inspect_datasets(selection.tables, self.profile, self.site, plan)
         tables = build_tables(selection, results, prepared, source.origin if source else "")
+        others = {} if source else describe_other_results(selection.expansions, results, self.site)
+        for sentence in others.values():
+            print_notice(sentence)
+        empty = {name for name, table in tables.items() if not any(one.values for one in table.numbers.values())}
+        if source and selection.expansions and empty == tables.keys():
+            remedy = "use the --profile, PRECISION and commit with which its results were made"
+            print_notice(f"{source.name} has no result with the present settings; {remedy}")
         if compare is not None:
             other = Source(os.fspath(compare))
             title = f"first: {source.name if source else 'this home'}, second: {other.name}, profile: {self.profile}"
@@ -259,7 +285,9 @@ class Study:
         if pdf:
             return write_paper(selection, tables, results, report_folder(variant), two_columns=columns == 2)
         progress = _running_progress(plan, self.site) if plan else {}
-        return write_report(selection, tables, results, find_folders(selection, variant), progress)
+        return write_report(
+            selection, tables, results, find_folders(selection, variant), progress, empty & others.keys()
+        )
 
     def _read_home(self) -> tuple[Plan | None, Results]:
         """Return the plan of all cells and their results; if the storage fails, only the results that can be read."""
@@ -274,7 +302,7 @@ class Study:
         self, expansions: Sequence[ExpandedTable], gpu: str | None = None, measured: bool = True
     ) -> Plan:
         plan = plan_runs(expansions, self.profile, self.site, gpu, measured)
-        warn_of_changed_code(plan)
+        warn_of_changed_code(plan, self.site)
         warn_of_outdated_runs(plan)
         return plan
 
@@ -301,13 +329,18 @@ class Study:
             check_tables_writable(folder)
 
     def _describe_request(self) -> Request:
-        """Return names by which `harness status` finds these runs again."""
+        """Return what the home remembers of this study."""
         is_typed = all(one.is_packaged for one in self.experiments) and all(
             isinstance(one, str) for one in self._targets
         )
         names = tuple(map(str, self._targets)) if is_typed else tuple(one.name for one in self.experiments)
         seeds = next((one.seed_count for one in self.experiments), None)
-        return Request(names or ("tables",), self.profile, seeds, self.selection.patterns, time.time())
+        keys = {
+            one.name: {f"{each.cell}:{each.seed}": each.keys for each in one.replicates}
+            for one in self.selection.expansions
+        }
+        precision, cells = os.environ.get(PRECISION_VARIABLE, ""), self.selection.patterns
+        return Request(names or ("tables",), self.profile, seeds, cells, time.time(), precision, current_commit(), keys)
 
     def _advance_searches(self, *, may_continue: bool) -> bool:
         """Give each search its next trials, or else the test of its winner; return whether there are new runs."""

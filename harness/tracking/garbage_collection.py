@@ -13,6 +13,7 @@ from harness.specs.base import ENCODER_FILE
 from harness.tracking.attempt import find_busy_attempts
 from harness.tracking.lease import find_abandoned
 from harness.tracking.record import FINISHED_STATES, Record, RecordError, read_record_file
+from harness.tracking.retire import FINISHED_FILE
 from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RECORD_FILE, RunsFolder, last_attempt_folder
 
 
@@ -23,6 +24,10 @@ class Garbage:
     path: Path
     why: str
     bytes: int
+
+    @property
+    def has_results(self) -> bool:
+        return self.path.is_dir() and _finished_once(self.path)
 
     def remove(self) -> None:
         if self.path.is_dir():
@@ -120,7 +125,8 @@ def _finished_once(folder: Path) -> bool:
     attempts = folder.glob("attempt-*")
     if (folder / ENCODER_FILE).exists() or any(_finished_once(attempt) for attempt in attempts):
         return True
-    return bool(_record_field(folder, "results"))
+    has_ended = _record_field(folder, "state") in FINISHED_STATES or (folder / FINISHED_FILE).exists()
+    return has_ended or bool(_record_field(folder, "results"))
 
 
 def _record_field(folder: Path, field: str) -> object:

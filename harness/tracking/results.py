@@ -9,7 +9,7 @@ from functools import cache
 from pathlib import Path
 from typing import Protocol
 
-from harness.tracking.code_digest import code_has_changed, has_other_digest
+from harness.tracking.code_digest import ACCEPTED_TAG, code_digest, find_other_code, read_acceptance
 from harness.tracking.inputs import OUTDATED, InputCheck, input_keys
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.mlflow_tags import CODE_TAG, parse_definitions
@@ -143,18 +143,20 @@ class LiveResults:
         for key, run in found.items():
             if self._check.is_outdated(run):
                 self._looked_up[key] = replace(run, state=OUTDATED)
-            elif self._has_changed_code(run):
-                self._looked_up[key] = replace(run, changed_code=True)
+            elif (accepted := self._explain_changed_code(run)) is not None:
+                self._looked_up[key] = replace(run, changed_code=not accepted, accepted_change=accepted)
 
     def _read(self, keys: list[str]) -> dict[str, TrackedRun]:
         if self._runs is None and self._store is not None:
             return self._store.find(keys)
         return {key: as_recorded(record, self._copies.get(key)) for key in keys if (record := self.record(key))}
 
-    def _has_changed_code(self, run: TrackedRun) -> bool:
-        if record := self.record(run.key):
-            return code_has_changed(record)
-        return run.state in FINISHED_STATES and has_other_digest(run.tags.get(CODE_TAG, "").split(","))
+    def _explain_changed_code(self, run: TrackedRun) -> str | None:
+        """Return None if a run's code is the installed one, and else the note with which it was accepted, if any."""
+        if self._runs is not None and (record := self.record(run.key)):
+            return read_acceptance(self._runs, digests) if (digests := find_other_code(record)) else None
+        others = set(run.tags.get(CODE_TAG, "").split(",")) - {"", code_digest()}
+        return run.tags.get(ACCEPTED_TAG + code_digest(), "") if others and run.state in FINISHED_STATES else None
 
     def record(self, key: str) -> Record | None:
         if self._runs is not None and key not in self._records:

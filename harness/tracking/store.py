@@ -40,6 +40,8 @@ class TrackedRun:
     output: str = ""
     # True if code that computed the run has changed since; `LiveResults` sets it, because the answer cannot be cached
     changed_code: bool = False
+    # instead, if the user has accepted this change: the sentence that says so
+    accepted_change: str = ""
 
 
 class TrackingStore(Protocol):

@@ -35,6 +35,8 @@ def test_without_a_terminal_nothing_is_removed(
     clean("--yes")
     assert (spent.exists(), other.exists()) == (False, True)
     clean("--runs", "--yes")
+    assert other.exists(), "results are deleted only when named"
+    clean("--runs", other.name, "--yes")
     assert not other.exists()
 
 
@@ -65,7 +67,7 @@ def test_files_that_cannot_be_removed_are_reported(
         remove(path)
 
     monkeypatch.setattr(shutil, "rmtree", refuse)
-    assert main(["clean", "--runs", "--yes"]) == 2
+    assert main(["clean", "--runs", other.name, "--yes"]) == 2
     problem = f"1 of 2 could not be deleted, such as {spent} (Read-only file system); run this command as a user, "
     assert capsys.readouterr().err.startswith(f"harness: {problem}")
     assert (spent.exists(), other.exists()) == (True, False)
@@ -93,5 +95,5 @@ def test_more_seeds_than_declared(
     assert [str(other) in line for line in named] == [True]
     monkeypatch.setattr("harness.study.export.open_tracking_store", lambda _uri: MemoryStore())
     assert main(["export", "results", "--out", str(tmp_path / "results.json")]) == 0
-    assert set(ResultsFile(tmp_path / "results.json").keys()) == keys
+    assert set(ResultsFile(tmp_path / "results.json").keys()) == keys | {other.name}
     assert len(keys) == 10

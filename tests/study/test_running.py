@@ -79,7 +79,7 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
             "harness: linear table5b:byol seed 0: computed, at least in part, by code that has changed since then"
         )
     sweeping(lambda: None)  # the test does not execute the runs that are to be repeated
-    assert main(["run", *asked, "--redo-changed"]) == 0
+    assert main(["run", *asked, "--redo-changed", "--yes"]) == 0
     assert "to be repeated: linear table5b:byol seed 0" in capsys.readouterr().out
     runs = RunsFolder(tmp_path / "runs")
     states = {key: record.state for key in runs.keys() if (record := runs.read(key))}  # noqa: SIM118  # not a mapping

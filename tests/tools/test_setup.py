@@ -6,6 +6,7 @@ import os
 import re
 import shutil
 import subprocess
+import sys
 import tomllib
 from pathlib import Path
 
@@ -13,6 +14,7 @@ import pytest
 from packaging.requirements import Requirement
 
 from harness.doctor.packages import read_lock_file
+from harness.monitoring.requests import announce_command
 from tests.support import CHECKOUT
 
 # In place of uv: keep the file that would be installed, name some installed packages, and note which are removed.
@@ -109,3 +111,14 @@ def test_every_locked_torch_is_allowed_and_has_hashes(tmp_path: Path, name: str)
     for line in tomllib.loads((CHECKOUT / "pyproject.toml").read_text())["project"]["dependencies"]:
         wanted = Requirement(line)
         assert wanted.specifier.contains(str(pinned[wanted.name]).removeprefix("==")), line
+
+
+def test_no_package_is_replaced_under_a_running_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    run_setup(tmp_path, None)
+    (tmp_path / "requested").unlink()
+    monkeypatch.setattr(sys, "prefix", str(tmp_path / ".venv"))
+    with announce_command(tmp_path / "any home"):
+        assert run_setup(tmp_path, None).returncode == 0
+        assert not (tmp_path / "requested").exists()
+    run_setup(tmp_path, None)
+    assert (tmp_path / "requested").exists()

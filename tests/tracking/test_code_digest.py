@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import ast
+import hashlib
+import json
 import re
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,7 +12,7 @@ from pathlib import Path
 import pytest
 
 import harness
-from harness.tracking.code_digest import code_digest, hash_sources
+from harness.tracking.code_digest import code_digest, hash_files
 
 PACKAGE = Path(harness.__file__).parent
 SOURCE = '''"""A module."""
@@ -30,11 +32,11 @@ class Rate:
 '''
 
 
-def digest_with(root: Path, file: Path | str, source: str) -> str:
-    """Write one module below `root`, and return the digest of all modules there."""
+def digest_with(root: Path, file: Path | str, source: str) -> dict[str, str]:
+    """Write one module below `root`, and return the digests of all modules there."""
     (root / file).parent.mkdir(parents=True, exist_ok=True)
     (root / file).write_text(source, encoding="utf-8")
-    return hash_sources(root)
+    return hash_files(root)
 
 
 @pytest.mark.parametrize(
@@ -57,7 +59,7 @@ def test_changes_of_numbers_in_the_real_code(tmp_path: Path, files: str, pattern
 
 
 def test_every_module_that_a_run_imports_is_covered(tmp_path: Path) -> None:
-    """Check that of all that `execution` imports, even indirectly, only `tracking` is left out."""
+    """Check that of all that `execution` imports, even indirectly, only tracking, config and checks are left out."""
     waiting, reached = list((PACKAGE / "execution").rglob("*.py")), set()
     while waiting:
         if (file := waiting.pop()) not in reached:
@@ -65,9 +67,10 @@ def test_every_module_that_a_run_imports_is_covered(tmp_path: Path) -> None:
             waiting += _imported_files(file)
     modules = [file.relative_to(PACKAGE) for file in sorted(reached)]
     assert Path("models/resnet.py") in modules
-    empty = hash_sources(tmp_path / "empty")
+    empty = hash_files(tmp_path / "empty")
     left_out = [file for number, file in enumerate(modules) if digest_with(tmp_path / str(number), file, "") == empty]
-    assert {file.parts[0] for file in left_out} == {"tracking"}
+    others = {str(file) for file in left_out if file.parts[0] not in ("tracking", "config")}
+    assert others == {"specs/checks.py"}
 
 
 def _imported_files(file: Path) -> Iterator[Path]:
@@ -91,6 +94,9 @@ def _imported_files(file: Path) -> Iterator[Path]:
         ("class Rate:", "# A comment.\nclass Rate:  # another", False),
         ("base * pi * step", "(\n(base * pi)\n* step\n)", False),
         ("base * pi * step", "base * (pi * step)", True),
+        (" is {", " has become {", False),
+        ("ValueError", "KeyError", True),
+        ('"é"', '"e"', True),
         ("base=0.2", "base=0.3", True),
         ("step < 0", "step < False", True),
         ("import pi", "import tau as pi", True),
@@ -104,7 +110,8 @@ def test_only_the_syntax_tree_counts(tmp_path: Path, old: str, new: str, counts:
 
 
 @pytest.mark.parametrize(
-    "file", ["reporting/page.py", "training/.#rate.py", "training/.ipynb_checkpoints/rate-checkpoint.py"]
+    "file",
+    ["reporting/page.py", "config/expand.py", "training/.#rate.py", "training/.ipynb_checkpoints/rate-checkpoint.py"],
 )
 def test_reports_and_files_of_editors_do_not_count(tmp_path: Path, file: str) -> None:
     assert digest_with(tmp_path, "training/rate.py", SOURCE) == digest_with(tmp_path, file, "MORE = 1")
@@ -118,9 +125,17 @@ def test_a_new_version_number_marks_no_result(tmp_path: Path) -> None:
 
 
 def test_every_python_gives_the_same_digest(tmp_path: Path) -> None:
-    """Check the digest that Python 3.11, 3.12 and 3.14 have given, so that an upgrade marks no run as changed."""
-    assert digest_with(tmp_path, "training/rate.py", SOURCE) == "e09f554135266b26"
+    """Check the digest that Python 3.11 and 3.14 have given, so that an upgrade marks no run as changed."""
+    assert digest_with(tmp_path, "training/rate.py", SOURCE) == {"training/rate.py": "b54847d3c94df277"}
 
 
 def test_the_digest_is_that_of_the_installed_package() -> None:
-    assert code_digest() == hash_sources(PACKAGE) != hash_sources(PACKAGE.parent)
+    assert code_digest() == hashlib.sha256(json.dumps(hash_files(PACKAGE)).encode()).hexdigest()[:16]
+
+
+@pytest.mark.parametrize(
+    ("line", "counts"), [('problem = f"{x} old"', False), ('problem = Fit("old")', True), ('loss = "old"', True)]
+)
+def test_the_words_of_an_error_do_not_count_before_it_is_raised(tmp_path: Path, line: str, counts: bool) -> None:
+    before = digest_with(tmp_path, "training/rate.py", line)
+    assert (digest_with(tmp_path, "training/rate.py", line.replace("old", "new")) != before) == counts

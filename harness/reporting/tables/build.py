@@ -58,6 +58,13 @@ def build_table(
         for seed in frame.itertuples():
             seeds[seed.cell, seed.metric].append(seed)
         notes = (expansion.note, *describe_size_differences(expansion), *layout.notes, *describe_conversions(expansion))
+        runs = (
+            run
+            for of_cell in collected.values()
+            for one in of_cell
+            for run in (one.subject, *one.candidates, one.evaluation)
+        )
+        notes = (*notes, *dict.fromkeys(run.accepted_change for run in runs if run))
         layout = replace(rank_rows(layout, expansion, frame), notes=tuple(filter(None, notes)))
     conditions: dict[str, tuple[object, ...]] = {}
     for replicate in replicates:

@@ -1,0 +1,134 @@
+"""Test that results survive a forgotten variable, a changed recipe and a pull."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from harness.cli import main
+from harness.core.atomic_write import write_json
+from harness.core.paths import PACKAGE_FOLDER
+from harness.planning.plan import Plan
+from harness.planning.site import read_site
+from harness.reporting.tables.markdown import render_markdown
+from harness.specs.base import ENCODER_FILE
+from harness.study.study import Study
+from harness.tracking.attempt import Attempt
+from harness.tracking.code_digest import hash_files
+from harness.tracking.record import Record
+from harness.tracking.results_file import ResultsFile
+from harness.tracking.runs_folder import RunsFolder
+
+ASKED = ["1a", "--cell", "byol", "--profile", "imagenet"]
+TABLE = Path("tables/built/imagenet/table1a.md")
+
+
+@pytest.fixture(autouse=True)
+def _instant_runs(own_checkout: Path, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let runs finish at once."""
+
+    def execute(plan: Plan, *_: object) -> SimpleNamespace:
+        for run in plan.missing:
+            write(run.spec, "done", results={"linear_imagenet.top1": 61.5, "linear_imagenet.top5": 80.0})
+        return SimpleNamespace(failed=(), skipped=(), start_s=0.0, execution_s=0.0)
+
+    monkeypatch.chdir(own_checkout)
+    monkeypatch.setenv("HARNESS_HOME", str(own_checkout))
+    monkeypatch.setattr("harness.study.running.ensure_datasets", lambda plan, *_: plan)
+    monkeypatch.setattr("harness.study.running._execute_with_ray", execute)
+    monkeypatch.setattr("harness.study.plans.table_ids", lambda: ["1a"])  # planning all tables takes seconds
+
+
+@pytest.fixture(params=["PRECISION=float16", "optimizer.base_lr 0.25, now 0.2"])
+def difference(request: pytest.FixtureRequest) -> str:
+    """Make results with a variable or a recipe that is then gone, and return what a report should say of them."""
+    recipe = Path("experiments/recipes/byol_r50_1000ep.yaml")
+    text = recipe.read_text()
+    with pytest.MonkeyPatch.context() as patch:
+        if "PRECISION" in request.param:
+            patch.setenv("HARNESS_PRECISION", "float16")
+        else:
+            recipe.write_text(text.replace("base_lr: 0.2", "base_lr: 0.25"))
+        assert main(["run", *ASKED]) == 0
+    recipe.write_text(text)
+    return request.param
+
+
+def test_a_report_keeps_the_table_and_points_to_its_results(
+    difference: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["report", *ASKED]) == 0
+    assert "61.5" in TABLE.read_text()
+    assert difference in capsys.readouterr().err
+
+
+@pytest.mark.usefixtures("difference")
+def test_results_are_deleted_only_when_named(runs: RunsFolder) -> None:
+    assert main(["clean", "--runs", "--yes"]) == 0
+    assert len(runs.keys()) == 2
+    assert main(["clean", "--runs", "1a", "--yes"]) == 2, "it could be the beginning of a key"
+    assert main(["clean", "--runs", "table1a", "--yes"]) == 0
+    assert not runs.keys()
+
+
+@pytest.mark.usefixtures("difference")
+def test_an_export_holds_all_results(runs: RunsFolder) -> None:
+    assert main(["export", "results"]) == 0
+    assert ResultsFile(Path("results.json.gz")).keys() == runs.keys() != []
+
+
+@pytest.fixture
+def pulled(runs: RunsFolder) -> dict[str, Record]:
+    """Return finished runs, each in its first attempt, whose code had another LARS."""
+    assert main(["run", *ASKED]) == 0
+    for key, record in runs.read_all(runs.keys()).items():
+        runs.record_file(key).unlink()
+        (runs.run_folder(key) / "attempt-1").mkdir()
+        runs.write(replace(record, code="0" * 16))
+    write_json(Path("code", f"{'0' * 16}.json"), hash_files(PACKAGE_FOLDER) | {"training/lars.py": "other"})
+    return runs.read_all(runs.keys())
+
+
+@pytest.mark.usefixtures("pulled")
+def test_a_change_is_named_and_can_be_accepted(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check the home, a results file and MLflow, and that the acceptance does not cover the next change."""
+    assert main(["report", *ASKED]) == 0
+    assert "(training/lars.py)" in capsys.readouterr().err
+    assert "Δ" in TABLE.read_text()
+    assert main(["report", *ASKED, "--accept-changed", "only a new name"]) == main(["export", "results"]) == 0
+    for source in (None, "results.json.gz", read_site().tracking_uri):
+        table = Study("1a", profile="imagenet", source=source).report().tables["1a"]
+        assert "Δ" not in render_markdown(table)
+        assert any("lars.py" in note and "only a new name" in note for note in table.layout.notes)
+    monkeypatch.setattr("harness.tracking.code_digest.code_digest", lambda: "1" * 16)
+    assert main(["report", *ASKED]) == 0
+    assert "Δ" in TABLE.read_text()
+
+
+def test_redoing_says_its_cost_and_asks(
+    pulled: dict[str, Record], runs: RunsFolder, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["run", *ASKED, "--redo-changed"]) == 2
+    assert "A100 hours" in capsys.readouterr().out
+    assert runs.read_all(runs.keys()) == pulled
+
+
+@pytest.mark.parametrize("name", ["table1a", "table1a:byol"])
+def test_retiring_can_be_undone_after_the_repetition_has_begun(
+    name: str, pulled: dict[str, Record], runs: RunsFolder, hold: Callable[[str], Attempt]
+) -> None:
+    (key,) = (key for key, record in pulled.items() if record.kind == "pretrain")
+    (runs.attempt_folder(key) / ENCODER_FILE).write_text("weights")
+    assert main(["clean", "--retire", key, "--reason", "by mistake"]) == 0
+    repetition, restore = hold(key), ["clean", "--restore", name, "--profile", "imagenet"]
+    assert main(restore) == 2
+    repetition.release()
+    assert main(restore) == 0
+    assert runs.read_all(runs.keys()) == pulled
+    assert (runs.attempt_folder(key) / ENCODER_FILE).read_text() == "weights"
