@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import secrets
 import signal
 import socket
 import subprocess
@@ -10,6 +11,9 @@ import sys
 import tempfile
 import time
 from argparse import ArgumentParser
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
 
 from harness.commands.arguments import positive_int
 from harness.core.errors import ConfigError
@@ -24,7 +28,14 @@ from harness.tracking.results import mlflow_runs_url
 from harness.tracking.store import ARTIFACTS_FOLDER, TrackingError
 from harness.tracking.sync import sync_cached
 
-HOST = "127.0.0.1"  # other machines cannot reach this address, because the web interface has no password
+HOST = "127.0.0.1"  # other machines cannot reach this address, but other users of this machine can
+USER_NAME = "harness"
+# Checking a password is slow on purpose, so the result is cached.
+ACCOUNTS_CONFIG = """[mlflow]
+database_uri = sqlite:///{folder}/accounts.db
+default_permission = NO_PERMISSIONS
+auth_cache_ttl_seconds = 3600
+"""
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -102,6 +113,8 @@ def _check_port_is_free(port: int) -> None:
 def _serve(site: Site, port: int, ready: str) -> None:
     """Run MLflow's web interface until Ctrl-C or SIGTERM; print `ready` when the interface can be opened."""
     command = [sys.executable, "-m", "mlflow", "server", "--host", HOST, "--port", str(port), "--workers", "1"]
+    command += ["--app-name", "basic-auth"]
+    password = secrets.token_hex(16)
     environment = {
         **os.environ,
         "MLFLOW_BACKEND_STORE_URI": site.tracking_uri,  # `ps` would show the password of a database in an argument
@@ -110,12 +123,17 @@ def _serve(site: Site, port: int, ready: str) -> None:
         "UVICORN_APP_DIR": os.devnull,  # MLflow's web server imports from this folder, by default the working folder
     }
     signal.signal(signal.SIGTERM, signal.default_int_handler)
-    with tempfile.TemporaryFile() as log, subprocess.Popen(command, env=environment, stdout=log, stderr=log) as server:
+    with (
+        _temporary_account(password) as account,
+        tempfile.TemporaryFile() as log,
+        subprocess.Popen(command, env=environment | account, stdout=log, stderr=log) as server,
+    ):
         try:
             while server.poll() is None and not _is_listening(port):
                 time.sleep(0.1)
             if server.poll() is None:
                 print_line(ready)
+                print_line(f"sign in as {USER_NAME} with the password {password}")
             server.wait()
         except KeyboardInterrupt:
             server.terminate()
@@ -123,6 +141,20 @@ def _serve(site: Site, port: int, ready: str) -> None:
         log.seek(0)
         *_, reason = log.read().decode(errors="replace").splitlines() or ["no reason given"]
         raise ConfigError(f"MLflow's web interface has ended: {mask_secrets(reason)}")
+
+
+@contextmanager
+def _temporary_account(password: str) -> Iterator[dict[str, str]]:
+    """Yield the variables that give MLflow's server a single account, in a folder that only this user can enter."""
+    with tempfile.TemporaryDirectory(prefix="mlflow-account-") as folder:
+        config = Path(folder) / "accounts.ini"
+        config.write_text(ACCOUNTS_CONFIG.format(folder=folder), encoding="utf-8")
+        yield {
+            "MLFLOW_AUTH_CONFIG_PATH": str(config),
+            "MLFLOW_AUTH_ADMIN_USERNAME": USER_NAME,
+            "MLFLOW_AUTH_ADMIN_PASSWORD": password,
+            "MLFLOW_FLASK_SERVER_SECRET_KEY": secrets.token_hex(32),
+        }
 
 
 def _is_listening(port: int) -> bool:

@@ -12,7 +12,9 @@ from contextlib import ExitStack
 from pathlib import Path
 from unittest.mock import Mock
 
+import psutil
 import pytest
+import requests
 
 from harness.cli import main
 from harness.config.expand import expand_table
@@ -24,6 +26,14 @@ from harness.tracking.store import TrackingError
 from harness.tracking.sync import sync_runs
 from tests.support.memory_store import MemoryStore
 from tests.support.programs.ports import free_port
+
+INTRUSIONS = (
+    ("POST", "/api/2.0/mlflow/experiments/delete"),
+    ("PUT", "/api/2.0/mlflow-artifacts/artifacts/planted.json"),
+    ("POST", "/ajax-api/2.0/mlflow/runs/search"),
+    ("POST", "/api/2.0/mlflow/users/create"),
+    ("POST", "/graphql"),
+)
 
 
 @pytest.fixture(autouse=True)
@@ -65,10 +75,12 @@ def test_the_page_of_a_server(monkeypatch: pytest.MonkeyPatch, capsys: pytest.Ca
 
 
 @pytest.mark.server
-def test_the_web_interface(tmp_path: Path, runs: RunsFolder, write: Callable[..., Record]) -> None:
+def test_the_web_interface(
+    tmp_path: Path, runs: RunsFolder, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Check that the printed page has the runs and can filter them, and that Ctrl-C ends the interface quietly.
 
-    MLflow must not leave files in the working folder.
+    Only the printed password lets anybody in, and MLflow must not leave files in the working folder.
     """
     from mlflow.tracking import MlflowClient  # noqa: PLC0415  # slow to import
 
@@ -85,6 +97,17 @@ def test_the_web_interface(tmp_path: Path, runs: RunsFolder, write: Callable[...
         assert interface.stdout.readline() == "starting MLflow ...\n"
         page = interface.stdout.readline().split()[5]
         experiment = page.removeprefix(f"{address}/#/experiments/").partition("/runs?")[0]
+        for method, path in INTRUSIONS:
+            for account in (None, ("admin", "password1234"), ("harness", "")):
+                answer = requests.request(method, address + path, json={"experiment_id": experiment}, auth=account)
+                assert answer.status_code == 401, path
+        *_, user, _, _, _, password = interface.stdout.readline().split()
+        servers = psutil.Process(interface.pid).children(recursive=True)
+        assert password not in str([server.cmdline() for server in servers])
+        accounts = Path(servers[0].environ()["MLFLOW_AUTH_CONFIG_PATH"]).parent
+        assert accounts.stat().st_mode & 0o077 == 0
+        monkeypatch.setenv("MLFLOW_TRACKING_USERNAME", user)
+        monkeypatch.setenv("MLFLOW_TRACKING_PASSWORD", password)
         assert (
             f"mlflow.sharedViewState.{page.rpartition('=')[2]}" in MlflowClient(address).get_experiment(experiment).tags
         )
@@ -98,6 +121,7 @@ def test_the_web_interface(tmp_path: Path, runs: RunsFolder, write: Callable[...
         assert interface.communicate() == ("", "")
     assert interface.returncode == 0
     assert list(folder.iterdir()) == []
+    assert not accounts.exists()
 
 
 @pytest.mark.usefixtures("home_with_garbage")
