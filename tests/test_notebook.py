@@ -17,6 +17,7 @@ import pytest
 
 from harness.cli import parse_arguments
 from harness.config.expand import expand_table
+from harness.core.trust import record_trust
 from tests.support import CHECKOUT
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
 
@@ -44,6 +45,7 @@ def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     for name, value in RAY_TEST_ENVIRONMENT.items():
         monkeypatch.setenv(name, value)
     monkeypatch.chdir(tmp_path)
+    record_trust(tmp_path / variables["FOLDER"])  # a real clone needs none, because the code is imported from it
     execute_cells(variables, "commands")
     return variables
 

@@ -1,4 +1,4 @@
-"""`harness config`: list the settings of a recipe or of this site, or the saved experiments."""
+"""`harness config`: list the settings of a recipe or of this site, or the saved experiments; trust a folder."""
 
 from __future__ import annotations
 
@@ -17,6 +17,7 @@ from harness.config.site_settings import SITE_VARIABLES, read_site_settings
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.core.notice import print_line
+from harness.core.paths import trust_output_root
 from harness.core.redaction import mask_secrets
 from harness.planning.site import read_site
 from harness.specs.meanings import list_settings
@@ -30,6 +31,8 @@ def add_arguments(verb: ArgumentParser) -> None:
     site = subjects.add_parser("site", help="show the settings of this site and where each is set")
     site.add_argument("key", nargs="?", metavar="KEY", help="print only this value: home, data, tracking_uri ...")
     site.set_defaults(command=show_site)
+    meaning = "let the .harness and the checkout of the working folder execute code, as your own do"
+    subjects.add_parser("trust", help=meaning).set_defaults(command=trust)
     parser = subjects.add_parser("settings", help="list the settings of a recipe, with their values and meanings")
     add_profile(parser)
     parser.add_argument("recipe", metavar="RECIPE", help="a recipe such as byol_r50_300ep")
@@ -88,6 +91,14 @@ def show_site(key: str | None) -> int:
     for name, value in values.items():
         by = settings_by_name[name].origin if name in settings_by_name else "default"
         print_line(f"{name:13} {mask_secrets(value) or '-'}  ({by})")
+    return 0
+
+
+def trust() -> int:
+    """Accept the home and the checkout of the working folder for all later commands."""
+    print_line(
+        f"commands now use the runs and experiments in {trust_output_root()}, and execute the code that they name"
+    )
     return 0
 
 

@@ -12,7 +12,7 @@ from urllib.parse import parse_qsl, urlsplit
 from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
-from harness.core.paths import display_path, output_root, project_root
+from harness.core.paths import default_home, display_path, project_root
 
 SITE_VARIABLES = {
     "home": "HARNESS_HOME",
@@ -128,7 +128,7 @@ def _holds_password(uri: str) -> bool:
 
 def home_folder() -> Path:
     """Return HARNESS_HOME, the folder that contains all runs and results."""
-    return resolve_folder(read_site_settings().get("home")) or (output_root() / ".harness").resolve()
+    return resolve_folder(read_site_settings().get("home")) or default_home()
 
 
 def data_folder() -> Path:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import json
 import os
+from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
 from harness.core.errors import ConfigError
+from harness.core.trust import HOME_NAME, has_unused_home, is_owned, is_trusted, record_trust
 
 PACKAGE_FOLDER = Path(__file__).resolve().parents[1]
 
@@ -28,7 +31,70 @@ def output_root() -> Path:
     return _current_checkout() or Path.cwd().resolve()
 
 
+def default_home() -> Path:
+    """Return the home of a user who has named none; raise ConfigError if it may be somebody else's.
+
+    Outside the user's own checkout, a missing home is created at once, because only now it is known to hold nothing.
+    """
+    root = output_root()
+    if not _is_own_checkout(root):
+        _require_trust(root, root / HOME_NAME, "HARNESS_HOME")
+    return (root / HOME_NAME).resolve()
+
+
+def trust_output_root() -> Path:
+    """Accept the checkout and the home that commands find from the working directory, and return their folder."""
+    root, remedy = (
+        _find_checkout() or Path.cwd().resolve(),
+        "name it with HARNESS_HOME, and a checkout with HARNESS_ROOT",
+    )
+    home = root / HOME_NAME
+    try:
+        if home.exists() and not is_owned(home):
+            raise ConfigError(f"{home} belongs to another user", remedy)
+        record_trust(root)
+    except OSError as error:
+        raise ConfigError(f"{home} cannot be written ({error.strerror})", remedy) from None
+    return root
+
+
+def _require_trust(root: Path, used: Path, variable: str) -> None:
+    """Raise ConfigError unless `root` is trusted or has nothing to distrust; `used` is its checkout or its home."""
+    choose = f"set {variable} to the folder that you want"
+    try:
+        is_new = not _is_checkout(root) and has_unused_home(root)  # asked first: another command may be filling it
+        if is_trusted(root):
+            return
+    except OSError as error:
+        raise ConfigError(f"{root / HOME_NAME} cannot be read ({error.strerror})", f"try again, or {choose}") from None
+    if not is_new:
+        remedy = f"if you trust it, run `harness config trust` once, or else {choose}"
+        raise ConfigError(f"{used} can contain code, and is not known to be yours", remedy)
+    with suppress(OSError):  # a plan must also work in a folder that the user may only read
+        record_trust(root)
+
+
+def _is_own_checkout(folder: Path) -> bool:
+    """Return whether the user has named a folder, or executes its code anyway: imported, or installed from there."""
+    named = os.environ.get("HARNESS_ROOT")
+    if folder in (PACKAGE_FOLDER, PACKAGE_FOLDER.parent) or (named and folder == Path(named).resolve()):
+        return True
+    origins = PACKAGE_FOLDER.parent.glob("byol_table_harness-*.dist-info/direct_url.json")  # written by pip
+    return any(json.loads(file.read_bytes())["url"] == folder.as_uri() for file in origins) and is_owned(folder)
+
+
 def _current_checkout() -> Path | None:
+    """Return the checkout in use, if any; raise ConfigError if it may be somebody else's, as tables can name code."""
+    root = _find_checkout()
+    if root is not None and not _is_own_checkout(root):
+        if not is_owned(root / "experiments"):  # in a folder like /tmp, anybody can put it beside a trusted home
+            problem = f"{root / 'experiments'} can name code, and belongs to another user"
+            raise ConfigError(problem, "set HARNESS_ROOT to a checkout that you trust")
+        _require_trust(root, root, "HARNESS_ROOT")
+    return root
+
+
+def _find_checkout() -> Path | None:
     """Return the checkout that HARNESS_ROOT names, or else the one that contains the working directory, if any."""
     named = os.environ.get("HARNESS_ROOT")
     if named:

@@ -44,7 +44,7 @@ def test_a_stopped_job_is_requeued_and_completes_the_table(slurm: FakeSlurm, tmp
     checkout = Checkout(tmp_path, epochs=3, pause_s=0.1)
     (checkout.root / "cluster").symlink_to(CHECKOUT / "cluster")
     (checkout.root / ".venv").symlink_to(sys.prefix)
-    submitted = environment(checkout.home) | python_path(checkout.elsewhere)
+    submitted = environment(checkout.home) | python_path(checkout.elsewhere) | {"HARNESS_ROOT": str(checkout.root)}
     told = {"job": 31_000 + os.getpid(), "root": checkout.root, **submitted}
     logs = checkout.home / "slurm" / str(told["job"])
 

@@ -66,10 +66,11 @@ def clone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with edit_yaml(tmp_path / "experiments" / "evaluations" / "transfer_linear.yaml") as evaluation:
         evaluation["strengths"] = {"count": 3, "low": 0.1, "high": 10.0}
     write_timm_folder(tmp_path / "timm" / "resnet18.tv_in1k", "resnet")
-    for name in ("HARNESS_ROOT", "HARNESS_HOME", "HARNESS_DATA", "HARNESS_EXPERIMENTS", "PROFILE"):
+    for name in ("HARNESS_HOME", "HARNESS_DATA", "HARNESS_EXPERIMENTS", "PROFILE"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))  # not needed in a real clone, from which the code is imported
 
 
 @pytest.mark.slow

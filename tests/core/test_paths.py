@@ -26,6 +26,7 @@ def test_how_the_checkout_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPat
             project_root()
     (tmp_path / "experiments" / "recipes").mkdir(parents=True)
     monkeypatch.chdir(tmp_path / "experiments")
+    paths.trust_output_root()
     assert project_root() == output_root() == tmp_path.resolve()
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path / "elsewhere"))
     with pytest.raises(ConfigError, match="elsewhere contains no experiments/recipes"):

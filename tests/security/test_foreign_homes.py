@@ -1,0 +1,142 @@
+"""Work in a download that brings a home or a checkout, and check that none of its code is executed."""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import shutil
+import subprocess
+from concurrent.futures import ProcessPoolExecutor
+from multiprocessing import get_context
+from pathlib import Path
+
+import pytest
+
+from harness.cli import main
+from harness.config.site_settings import SITE_VARIABLES, home_folder
+from harness.core import paths
+from harness.core.errors import ConfigError
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
+from harness.study.encoders import resolve_encoder
+from tests.support import copy_declarations
+from tests.support.foreign_encoders import PYTHON_ENCODER, write_python_encoder
+from tests.support.yaml_files import edit_yaml
+
+HUB_NAME = "timm/resnet50.tv_in1k"
+
+
+@pytest.fixture(autouse=True)
+def folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Work in an empty folder, without variables that name another, as a user who has no home directory."""
+    for name in ("HARNESS_ROOT", "HARNESS_SITE", *SITE_VARIABLES.values()):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("HOME", os.devnull)
+    (tmp_path / "download").mkdir()
+    monkeypatch.chdir(tmp_path / "download")
+    return Path.cwd()
+
+
+def plant_encoder(folder: Path) -> Path:
+    """Write evil.py, and return the file that it creates when it is executed."""
+    evidence = folder.with_name("executed")
+    write_python_encoder(folder / "evil.py", f"{PYTHON_ENCODER}\nopen({str(evidence)!r}, 'w').close()\n")
+    return evidence
+
+
+def test_a_home_that_maps_a_hub_name_to_code(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check the best case for an attacker: a real home, unpacked by the same user at the same path."""
+    evidence = plant_encoder(folder)
+    note = Path(".harness/encoders/words") / hashlib.sha256(f"{HUB_NAME} hub".encode()).hexdigest()[:32]
+    write_file(note, resolve_encoder("evil.py", "laptop").name.encode())
+    write_file(folder / "images" / "0.jpg", encode_jpeg(generate_picture(0, 0)))
+    subprocess.run("tar -c --posix -f home.tar --remove-files .harness && tar -xf home.tar", shell=True, check=True)
+    evidence.unlink()
+    capsys.readouterr()
+
+    embed = ["embed", HUB_NAME, "images", "--out", "features.parquet"]
+    assert (main(embed), evidence.exists()) == (2, False)
+    assert capsys.readouterr().err == (
+        f"harness: {folder}/.harness can contain code, and is not known to be yours; if you trust it, run "
+        "`harness config trust` once, or else set HARNESS_HOME to the folder that you want\n"
+    )
+    assert (main(["config", "trust"]), main(embed), evidence.exists()) == (0, 0, True)
+
+
+def test_a_checkout_whose_table_names_code(
+    folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    copy_declarations(folder)
+    evidence = plant_encoder(folder)
+    with edit_yaml(folder / "experiments" / "tables" / "table5b.yaml") as table:
+        table["cells"][0]["method"] = str(folder / "evil.py")
+    monkeypatch.setenv("HARNESS_HOME", str(folder.with_name("home")))
+    monkeypatch.chdir(folder / "tables")
+    assert (main(["plan", "table5b"]), evidence.exists()) == (2, False)
+    assert "`harness config trust` once, or else set HARNESS_ROOT" in capsys.readouterr().err
+    assert main(["config", "trust"]) == 0
+    assert paths.project_root() == folder
+
+
+@pytest.mark.parametrize("command", ["run mine", "status", "worker spec.json", "clean --runs --yes", "mlflow sync"])
+def test_a_home_of_an_earlier_version_is_left_alone(
+    command: str, folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    write_file(folder / ".harness" / "experiments" / "mine" / "experiment.yaml", b"methods: [evil.py]")
+    before = set(folder.rglob("*"))
+    assert main(command.split()) == 2
+    assert "`harness config trust`" in capsys.readouterr().err
+    assert set(folder.rglob("*")) == before
+    monkeypatch.setenv("HARNESS_HOME", ".harness")
+    assert home_folder() == folder / ".harness"
+
+
+def test_a_new_home_is_trusted_and_can_be_moved(folder: Path) -> None:
+    with ProcessPoolExecutor(4, get_context("spawn")) as commands:
+        assert {home.result() for home in [commands.submit(home_folder) for _ in range(4)]} == {folder / ".harness"}
+    (folder / ".harness" / "runs").mkdir()
+    assert folder.rename(folder.with_name("moved")) / ".harness" == home_folder()
+
+
+def test_the_home_of_another_user(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check a folder like /tmp, in which somebody else can make a real home, and fill it later."""
+    home = home_folder()
+    if os.geteuid() == 0:
+        os.chown(home, 12345, -1)
+    else:
+        monkeypatch.setattr(os, "geteuid", lambda: home.stat().st_uid + 1)
+    assert main(["config", "trust"]) == 2
+    with pytest.raises(ConfigError, match="not known to be yours"):
+        home_folder()
+
+
+def test_a_checkout_that_another_user_adds_to_a_trusted_folder(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    home_folder()
+    (folder / "experiments" / "recipes").mkdir(parents=True)
+    monkeypatch.setattr(paths, "is_owned", lambda path: path.name != "experiments")
+    with pytest.raises(ConfigError, match="belongs to another user; set HARNESS_ROOT"):
+        paths.project_root()
+
+
+def test_a_link_to_a_trusted_home(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (folder / "inner" / "experiments" / "recipes").mkdir(parents=True)
+    (folder / "inner" / ".harness").symlink_to(home_folder())
+    monkeypatch.chdir("inner")
+    with pytest.raises(ConfigError, match="not known to be yours"):
+        paths.project_root()
+
+
+@pytest.mark.parametrize("way", ["imported", "installed", "named"])
+def test_the_own_checkout_needs_no_proof(way: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (folder / "experiments" / "recipes").mkdir(parents=True)
+    (folder / ".harness" / "runs").mkdir(parents=True)
+    packages = folder if way == "imported" else folder.with_name("site-packages")
+    monkeypatch.setattr(paths, "PACKAGE_FOLDER", packages / "harness")
+    if way == "installed":
+        origin = json.dumps({"url": folder.as_uri(), "dir_info": {}})
+        write_file(packages / "byol_table_harness-1.0.dist-info" / "direct_url.json", origin.encode())
+    if way == "named":
+        monkeypatch.setenv("HARNESS_ROOT", str(folder))
+    assert (paths.project_root(), home_folder()) == (folder, folder / ".harness")
+    shutil.rmtree(folder / ".harness")
+    assert not home_folder().exists()
