@@ -32,7 +32,8 @@ class SimSiam(Method):
         super().__init__()
         self.online = EncoderWithProjector(spec.model, encoder)
         self.predictor = build_predictor(spec.model) if predict else nn.Identity()
-        self.parameter_groups = {"predictor": ParameterGroup(constant_rate=constant_predictor_rate)}  # Section 4.2
+        if predict:  # Section 4.2
+            self.parameter_groups = {"predictor": ParameterGroup(constant_rate=constant_predictor_rate)}
 
     def loss(self, view1, view2):
         """Return Equation 4: the negative cosine similarity, as a mean over both directions."""

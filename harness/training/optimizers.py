@@ -11,7 +11,7 @@ from torch import nn
 from torch.optim import SGD, Adam, AdamW
 from torch.optim import Optimizer as TorchOptimizer
 
-from harness.core.errors import ConfigError
+from harness.core.errors import CustomCodeError
 from harness.methods.base import ParameterGroup
 from harness.specs.pretraining import USUAL_EXCLUSIONS, OptimizerSpec
 from harness.training.lars import LARS
@@ -64,7 +64,7 @@ def _find_own_groups(module: nn.Module) -> dict[nn.Parameter, ParameterGroup]:
         members = [parameter for name, parameter in module.named_parameters() if f"{name}.".startswith(f"{part}.")]
         if not members:
             parts = ", ".join(dict.fromkeys(name.partition(".")[0] for name, _ in module.named_parameters()))
-            raise ConfigError(
+            raise CustomCodeError(
                 f"{type(module).__name__}: parameter_groups: {part!r} names no parameters; it has {parts}"
             )
         found |= dict.fromkeys(members, group)
@@ -87,7 +87,7 @@ def find_undecayed(spec: OptimizerSpec, module: nn.Module) -> set[nn.Parameter]:
             names |= matched
         else:
             problem = f"optimizer.no_decay: {pattern!r} matches no parameter"
-            raise ConfigError(problem, f"write a pattern for whole names such as {next(iter(named))!r}")
+            raise CustomCodeError(problem, f"write a pattern for whole names such as {next(iter(named))!r}")
     return {named[name] for name in names}
 
 

@@ -270,3 +270,10 @@ def test_the_notes_name_a_method_that_a_setting_does_not_reach() -> None:
     study = Study(method=["simclr", EXAMPLE_METHODS["vicreg"]], set={"objective.temperature": 0.5}, name="mine")
     assert [spec.objective.temperature for spec in pretrainings(study).values()] == [0.5, None]
     assert any("temperature" in note and "vicreg" in note for note in study.selection.layouts["mine"].notes)
+
+
+@pytest.mark.slow
+def test_every_row_of_another_papers_table_trains() -> None:
+    study = Study(CHECKOUT / "examples/simsiam/table1.yaml", set={"schedule.epochs": 1}, evaluate="none")
+    study.run(debug=True)
+    assert study.results().query("metric == 'pretrain.loss'")["value"].nunique() == 4
