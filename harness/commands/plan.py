@@ -14,6 +14,7 @@ from harness.commands.plan_text import print_estimate
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import format_yaml
 from harness.core.notice import print_line
+from harness.core.paths import postpone_home
 from harness.planning.budget import BudgetSelection, TableRuns
 from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
 from harness.planning.plan import Plan, PlannedRun, total_device_hours
@@ -42,6 +43,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.set_defaults(command=plan)
 
 
+@postpone_home()
 def plan(json: bool, yaml: bool, runs: bool, **arguments: Any) -> int:
     """Print the state and cost of each run, the cost of each table, the effect of a budget, and the time needed."""
     options = {name: arguments.pop(name) for name in ("gpu", "gpus", "gpus_per_run", "budget")}

@@ -16,6 +16,7 @@ from harness.commands.output import print_json
 from harness.config.profile import PRECISION_VARIABLE
 from harness.core.errors import UserError
 from harness.core.notice import print_line, print_notice
+from harness.core.paths import postpone_home
 from harness.core.units import format_rough_duration
 from harness.core.wording import pluralize
 from harness.monitoring.progress import describe_run_counts, read_snapshot, run_title
@@ -38,6 +39,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.set_defaults(command=status)
 
 
+@postpone_home()
 def status(json: bool, **arguments: Any) -> int:
     """Print the progress of every requested run, no matter which process executes it; by default, an overview."""
     if not (has_target(arguments) or arguments["cell"] or json):

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import os
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from contextvars import ContextVar
 from functools import cache
 from pathlib import Path
 
@@ -12,6 +14,8 @@ from harness.core.errors import ConfigError
 from harness.core.trust import HOME_NAME, has_unused_home, is_owned, is_trusted, record_trust
 
 PACKAGE_FOLDER = Path(__file__).resolve().parents[1]
+# within `postpone_home`, the folders that had no home when it was first looked for
+_WITHOUT_HOME: ContextVar[set[Path] | None] = ContextVar("without_home", default=None)
 
 
 def project_root() -> Path:
@@ -36,10 +40,29 @@ def default_home() -> Path:
 
     Outside the user's own checkout, a missing home is created at once, because only now it is known to hold nothing.
     """
-    root = output_root()
-    if not _is_own_checkout(root):
+    root, postponed = output_root(), _WITHOUT_HOME.get()
+    if postponed is not None and not os.path.lexists(root / HOME_NAME):
+        postponed.add(root)
+    elif not _is_own_checkout(root):
+        if postponed and root in postponed and is_owned(root / HOME_NAME):
+            postponed.remove(root)
+            record_trust(root)
         _require_trust(root, root / HOME_NAME, "HARNESS_HOME")
     return (root / HOME_NAME).resolve()
+
+
+@contextmanager
+def postpone_home() -> Iterator[None]:
+    """Let a command that only looks create no home; one that it needs after all, as for an import, is trusted then."""
+    token = _WITHOUT_HOME.set(postponed := set[Path]())
+    try:
+        yield
+    finally:
+        try:
+            if postponed:
+                default_home()
+        finally:
+            _WITHOUT_HOME.reset(token)
 
 
 def trust_output_root() -> Path:

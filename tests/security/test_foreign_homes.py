@@ -140,3 +140,9 @@ def test_the_own_checkout_needs_no_proof(way: str, folder: Path, monkeypatch: py
     assert (paths.project_root(), home_folder()) == (folder, folder / ".harness")
     shutil.rmtree(folder / ".harness")
     assert not home_folder().exists()
+
+
+def test_a_plan_makes_a_home_only_if_it_needs_one(folder: Path) -> None:
+    assert (main(["plan", "5b"]), main(["status"]), list(folder.iterdir())) == (0, 0, [])
+    assert main(["plan", "byol_r50_300ep", "--set", "data.image_size=20"]) == 0  # counts a network, and keeps the count
+    assert (home_folder() / "costs").is_dir()
