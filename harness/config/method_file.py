@@ -6,7 +6,6 @@ import ast
 import hashlib
 import math
 import re
-import sys
 from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from importlib import metadata
@@ -14,6 +13,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from harness.core.bounded_read import read_bounded
+from harness.core.custom_code import MAX_CODE_BYTES, read_code
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict, unknown_name_message
 from harness.specs.custom_method import METHOD_RECIPE_KEY, METHOD_SETTINGS_KEY, Range, range_limits
@@ -22,16 +22,12 @@ from harness.specs.custom_method import METHOD_RECIPE_KEY, METHOD_SETTINGS_KEY, 
 # arguments have another meaning, increase it here and in harness.specs.custom_method.MethodSource.
 METHOD_INTERFACE_VERSION = 1
 METHOD_COPY_NAME = "method.py"  # the name of the copy of the file in the folder of each run, which is executed
-MAX_METHOD_BYTES = 1_000_000  # the largest allowed file size in bytes
 
-# the content of the method files that this process has read, by SHA-256
+# the code of the methods that this process has read (see core/custom_code.py), by SHA-256
 METHOD_SOURCES: dict[str, bytes] = {}
 METHOD_PATHS: dict[str, Path] = {}  # where it has last read their settings
 
 _PIN = re.compile(r"\w[\w.-]*==\w[\w.+!]*")
-_IMPORT_RULE = (
-    "a method may import only torch, the standard library, harness.methods and the packages in its `requires`"
-)
 _TYPES: dict[str, type] = {"bool": bool, "int": int, "float": float, "str": str}
 _RECIPE_SECTIONS = ("data", "model", "objective", "optimizer", "schedule", "precision")
 _Definition = ast.FunctionDef | ast.ClassDef
@@ -64,16 +60,6 @@ class _MethodFileError(ValueError):
         self.line = getattr(node, "lineno", 1)
 
 
-def read_method_source(path: Path, display_name: str) -> bytes:
-    """Return the content of a method's file; raise ConfigError, with `display_name`, if it is missing or too large."""
-    try:
-        return read_bounded(path, MAX_METHOD_BYTES)
-    except OSError as error:
-        raise ConfigError(f"{display_name}: cannot be read ({error.strerror})") from None
-    except ValueError as error:
-        raise ConfigError(f"{display_name}: {error}") from None
-
-
 def read_method_settings(path: Path, display_name: str) -> dict[str, Any]:
     """Return the changes of a cell that follow from a method's file, by dotted name.
 
@@ -82,11 +68,11 @@ def read_method_settings(path: Path, display_name: str) -> dict[str, Any]:
 
     `display_name` names the file in error messages. Raises ConfigError, with the line, if the file is no method.
     """
-    source = read_method_source(path, display_name)
+    source = read_code(path, display_name)
     try:
         tree = ast.parse(source)
         function, declared = _find_method(tree)
-        _check_imports(tree, function, declared)
+        _check_pins(function, declared)
         settings = dict(_read_parameters(function, declared))
         _check_ranges(function, declared, settings)
     except _MethodFileError as error:
@@ -136,11 +122,13 @@ def _complete_recipe(declared: _DecoratorArguments, fixed: Collection[str], wher
 
 
 def read_method_copy(path: Path, sha256: str) -> bytes:
-    """Return the content of a method's file in the folder of a run; raise ConfigError if it is not the planned file."""
+    """Return the code of a method from its file or a run's copy; raise ConfigError if it is not the planned file."""
     try:
-        source = read_bounded(path, MAX_METHOD_BYTES)
+        source = read_bounded(path, MAX_CODE_BYTES)
     except (OSError, ValueError) as error:
         raise ConfigError(f"{path}, the method of this run, cannot be read: {error}") from None
+    if hashlib.sha256(source).hexdigest() != sha256:  # only a copy holds its modules
+        source = read_code(path, str(path))
     if hashlib.sha256(source).hexdigest() != sha256:
         raise ConfigError(f"{path} is not the file with which this run was planned; edit your own file instead")
     METHOD_SOURCES[sha256] = source
@@ -148,48 +136,20 @@ def read_method_copy(path: Path, sha256: str) -> bytes:
 
 
 def check_required_packages(source: bytes, path: Path) -> None:
-    """Raise ConfigError unless every package that a method imports is installed here in the version that it pins."""
-    tree, pinned = ast.parse(source), set()
-    for pin in _find_method(tree)[1].requires:
+    """Raise ConfigError unless every package that a method pins is installed here in that version."""
+    for pin in _find_method(ast.parse(source))[1].requires:
         name, _, version = pin.partition("==")
         installed = next(iter(metadata.distributions(name=name)), None)
         # as for pip, 0.26.0 also stands for builds such as 0.26.0+cpu
         if installed is None or version not in (installed.version, installed.version.partition("+")[0]):
             state = f"version {installed.version} is" if installed else "it is not"
             raise ConfigError(f"{path}: requires {pin}, but {state} installed", f"`pip install {pin}` installs it")
-        pinned.add(installed.name)
-    packages = metadata.packages_distributions() if pinned else {}
-    for node, name in _other_imports(tree):
-        if pinned.isdisjoint(packages.get(name.partition(".")[0], ())):
-            raise ConfigError(f"{path}:{node.lineno}: imports {name}; {_IMPORT_RULE}")
 
 
-def _check_imports(tree: ast.Module, function: _Definition, declared: _DecoratorArguments) -> None:
-    """Check that the file names all code of the method, because the run's key contains only the hash of this file.
-
-    Only an installed package says which modules it has. `check_required_packages` checks this, so that reports need
-    no such package.
-    """
+def _check_pins(function: _Definition, declared: _DecoratorArguments) -> None:
     for pin in declared.requires:
         if not _PIN.fullmatch(pin):
             raise _MethodFileError(function, f"requires: '{pin}' must name one version, such as einops==0.8.0")
-    for node, name in _other_imports(tree):
-        if not declared.requires or name.partition(".")[0] in ("", "harness"):
-            raise _MethodFileError(node, f"imports {name}; {_IMPORT_RULE}")
-
-
-def _other_imports(tree: ast.Module) -> Iterator[tuple[ast.stmt, str]]:
-    """Yield each import of something other than torch, the standard library and harness.methods."""
-    for node in ast.walk(tree):
-        if isinstance(node, ast.Import):
-            names = [alias.name for alias in node.names]
-        elif isinstance(node, ast.ImportFrom):
-            names = ["." * node.level + (node.module or "")]
-        else:
-            continue
-        for name in names:
-            if name != "harness.methods" and name.partition(".")[0] not in {"torch", *sys.stdlib_module_names}:
-                yield node, name
 
 
 def _find_method(tree: ast.Module) -> tuple[_Definition, _DecoratorArguments]:
@@ -224,6 +184,8 @@ def _read_parameters(function: _Definition, declared: _DecoratorArguments) -> It
     if isinstance(function, ast.ClassDef):
         methods = {part.name: part for part in function.body if isinstance(part, ast.FunctionDef)}
         if "__init__" not in methods:
+            if any(ast.unparse(base) != "Method" for base in function.bases):  # it inherits one, as from BYOL
+                return
             raise _MethodFileError(function, f"{function.name} needs `def __init__(self, spec, encoder, ...)`")
         function, given, wanted = methods["__init__"], 3, "the parameters self, spec and encoder"
     else:

@@ -6,11 +6,9 @@ fetched, and the libraries are imported only when they are needed, because this 
 
 from __future__ import annotations
 
-import hashlib
 import importlib
 import inspect
 import json
-import sys
 import traceback
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -21,6 +19,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from harness.core.custom_code import execute_code, refuse_uncopied_imports
 from harness.core.errors import ConfigError, UserError, classify_custom_error, first_line
 from harness.interop.conventions import Renormalisation
 from harness.interop.model_folders import require_transformers
@@ -114,21 +113,17 @@ def find_transformers_class(settings: Mapping[str, Any]) -> tuple[Any, Any]:
     return transformers.MODEL_MAPPING[type(config)], config
 
 
-def execute_python_file(source: bytes, path: Path) -> ModuleType:
-    """Execute the Python file of a user's encoder as a module."""
-    module = ModuleType(f"encoder_{hashlib.sha256(source).hexdigest()[:16]}")
-    module.__file__ = str(path)
-    sys.modules[module.__name__] = module  # dataclasses and torch.compile look up the module of a class
+def execute_python_file(code: bytes, path: Path, originals: Mapping[str, Path] | None = None) -> ModuleType:
+    """Execute the code of a user's encoder as a module; see `execute_code`."""
     with errors_of_network(path):
-        exec(compile(source, str(path), "exec"), vars(module))  # noqa: S102  # the user wants to execute this file
-    return module
+        return execute_code(code, path, originals)
 
 
 def build_python_network(module: ModuleType, path: Path) -> nn.Module:
     """Return the network that the function `build_encoder` of a user's file builds."""
     if not callable(getattr(module, "build_encoder", None)):
         raise ConfigError(f"{path} has no function build_encoder()", "define one that returns a torch.nn.Module")
-    with errors_of_network(path):
+    with errors_of_network(path), refuse_uncopied_imports(path):
         network = module.build_encoder()
     if not isinstance(network, nn.Module):
         raise ConfigError(f"{path}: build_encoder() must return a torch.nn.Module, not {type(network).__name__}")

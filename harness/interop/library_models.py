@@ -15,6 +15,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from harness.core.custom_code import find_imported_files, read_code
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.interop.hub import forbid_fetching
@@ -213,10 +214,10 @@ def _check_complete(word: str, architecture: str, missing: list[str]) -> None:
 
 def load_python_model(path: Path) -> LibraryModel:
     """Execute a user's file, whose `build_encoder()` returns a network, which `load_weights(network)` may fill."""
-    source = path.read_bytes()
+    source = read_code(path, str(path))
     with torch.random.fork_rng(devices=[]):
         torch.default_generator.manual_seed(0)  # a file that loads no weights then always gives the same encoder
-        module = execute_python_file(source, path)
+        module = execute_python_file(source, path, find_imported_files(source, path))  # weights may lie beside them
         # the tensors in which two networks of the file differ are those that it leaves random
         network, second = _build_with_weights(module, path), _build_with_weights(module, path)
     with errors_of_network(path):

@@ -1,15 +1,16 @@
 """The methods that pretrain an encoder, one in each file. Start with byol.py.
 
-The names below are what the file of a user's own method may import; docs/methods.md explains them.
+The names below are what the file of a user's own method usually needs; docs/methods.md explains them.
 """
 
 from harness.methods.base import Method, ParameterGroup
-from harness.methods.byol import MovingAverage, cosine_tau
+from harness.methods.byol import BYOL, MovingAverage, cosine_tau
 from harness.models.heads import MLP, EncoderWithProjector, build_predictor
 from harness.models.norm import build_norm
 from harness.specs.custom_method import method
 
 __all__ = [
+    "BYOL",
     "MLP",
     "EncoderWithProjector",
     "Method",

@@ -2,18 +2,17 @@
 
 from __future__ import annotations
 
-import sys
 import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from types import ModuleType
 from typing import Any
 
 import torch
 from torch import Tensor
 
 from harness.config.method_file import check_required_packages, read_method_copy
+from harness.core.custom_code import execute_code, refuse_uncopied_imports
 from harness.core.errors import CustomCodeError, UserError, classify_custom_error, first_line
 from harness.methods.ablations import Ablation
 from harness.methods.base import Method, Outputs
@@ -31,11 +30,8 @@ def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Met
     assert identity is not None, "built-in methods have no file"
     source = read_method_copy(path, identity.sha256)
     check_required_packages(source, path)
-    module = ModuleType(f"custom_method_{identity.sha256}")
-    sys.modules[module.__name__] = module  # dataclasses look for the module of a class
-    with _own_errors(path):
-        exec(compile(source, str(path), "exec"), vars(module))  # noqa: S102  # the user wants to execute this file
-        defined = getattr(module, identity.name)
+    with _own_errors(path), refuse_uncopied_imports(path):
+        defined = getattr(execute_code(source, path), identity.name)
         if not isinstance(defined, type):
             method = _with_checks(LossFunction, path)(spec, encoder, defined, path)
         elif issubclass(defined, Method):
@@ -150,15 +146,20 @@ def _split_result(result: object, device: torch.device, path: Path) -> tuple[Ten
 
 @contextmanager
 def _own_errors(path: Path) -> Iterator[None]:
-    """Name only the lines of the method's file when an error is raised there, and not those of torch."""
+    """Name only the lines of the method's code when an error is raised there, and not those of torch."""
     try:
         yield
     except (torch.OutOfMemoryError, torch.distributed.DistError, UserError):  # the training explains these errors
         raise
     except Exception as error:
-        frames = [frame for frame in traceback.extract_tb(error.__traceback__) if frame.filename == str(path)]
+        frames = [one for one in traceback.extract_tb(error.__traceback__) if Path(one.filename).is_relative_to(path)]
         if not frames and not isinstance(error, NotImplementedError | TypeError):  # the last two: a wrong signature
             raise
-        lines = ", ".join(f"line {frame.lineno} ({frame.line})" for frame in frames)
+        lines = ", ".join(
+            f"line {frame.lineno} ({frame.line})"
+            if frame.filename == str(path)
+            else f"{Path(frame.filename).relative_to(path)}:{frame.lineno}"
+            for frame in frames
+        )
         parts = (str(path), lines, type(error).__name__, first_line(error))
         raise classify_custom_error(error)(": ".join(filter(None, parts))) from error

@@ -37,7 +37,7 @@ def method(
         recipe: the settings in which the method differs from the base recipe at the paper's scale, by dotted name.
         bounds: the allowed values of settings, such as `{"weight": (0, None)}`. Sweeps refuse other values.
         loss_range: the values that the loss can have. A run fails if one of its first losses lies outside.
-        requires: the exact version of each package besides torch that the file imports, such as `("einops==0.8.0",)`.
+        requires: versions of packages without which a run is refused, such as `("einops==0.8.0",)`.
         symmetric: for the plan of a class; False if each network gets only one of the first two views, as in MoCo.
         extra_values: for the plan of a class; how many numbers it holds beside encoder, projector, predictor and
             target network, such as a queue.
@@ -59,7 +59,7 @@ def range_limits(allowed: Range) -> tuple[float, float]:
 
 @dataclass(frozen=True, kw_only=True)
 class MethodSource:
-    """The identity of a user's own method: the `name` of its function or class, and the hash of its Python file.
+    """The identity of a user's own method: the `name` of its function or class, and the hash of its code.
 
     interface: a number that changes if methods get other arguments.
     bounds, loss_range: the values that the file allows for its settings and its loss; None means no limit.

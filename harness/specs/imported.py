@@ -23,7 +23,7 @@ class ImportedEncoderSpec(EncoderSpec):
             harness.interop.conventions.
         library: what builds the network: this project (a ResNet), timm, transformers, or a user's Python file.
         definition_sha256: the hash of the file from which the library builds the network: a configuration, or the
-            Python file. The folder of the run has a copy.
+            Python file with the source that it imports. The folder of the run has a copy.
         mean, std: by which the encoder normalises red, green and blue from 0 to 1; None if `inputs` says so.
         features: the length of the vectors of a network that another library builds.
         norm: the normalisation layers of a ResNet that this project builds.

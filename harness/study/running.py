@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from harness.config.method_file import METHOD_PATHS, METHOD_SOURCES, check_required_packages
+from harness.core.custom_code import has_packages
 from harness.core.errors import ConfigError
 from harness.core.notice import Say, print_notice
 from harness.core.paths import display_path
@@ -88,7 +89,7 @@ def _has_packages(sha256: str) -> bool:
         check_required_packages(METHOD_SOURCES[sha256], METHOD_PATHS[sha256])
     except ConfigError:
         return False
-    return True
+    return has_packages(METHOD_SOURCES[sha256])
 
 
 def retire_changed_runs(plan: Plan, site: Site, say: Say, confirm: Callable[[], bool]) -> None:

@@ -38,10 +38,11 @@ from harness.config.experiment_files import (
     read_experiment_file,
 )
 from harness.config.grid import list_combinations
-from harness.config.method_file import read_method_settings, read_method_source
+from harness.config.method_file import read_method_settings
 from harness.config.search_state import read_stopped_trainings, stopped_trainings_path
 from harness.config.site_settings import experiments_folder
 from harness.core.atomic_write import write_json, write_user_file
+from harness.core.custom_code import read_code
 from harness.core.errors import ConfigError
 from harness.core.from_dict import from_dict
 from harness.core.notice import print_notice
@@ -84,8 +85,9 @@ def _copy_files(data: Any, copies: dict[str, bytes], root: str = "", inside: Seq
     def copy(path: Path) -> str:
         if path in inside:
             raise ConfigError(f"{display_path(path)}: would extend itself")
-        content = read_method_source(path, display_path(path))
-        if path.suffix != ".py":
+        if path.suffix == ".py":
+            content = read_code(path, display_path(path))
+        else:
             located = read_experiment_file("recipes", str(path)).data
             content = format_yaml(_copy_files(located, copies, "../../", [*inside, path])).encode()
         return root + _add_copy(path.name, content, copies)

@@ -15,6 +15,7 @@ from typing import Any
 import torch
 from torch import Tensor, nn
 
+from harness.core.custom_code import IMPORTED_MODULES
 from harness.methods.base import Method
 
 _PRINTED_TYPES = (bool, int, float, complex, str, bytes, itertools.count)  # their `repr` is their whole state
@@ -23,16 +24,18 @@ _PRINTED_TYPES = (bool, int, float, complex, str, bytes, itertools.count)  # the
 def summarize_unsaved_values(method: Method, file: Path) -> dict[str, object]:
     """Return a comparable summary of each value outside the checkpoint, by the words that name it in a message.
 
-    The values are the globals of the method's `file`, and the attributes and unsaved buffers of the method's modules.
+    The values are the globals of the method's `file` and of the source that it imports, and the attributes and unsaved
+    buffers of the method's modules.
     """
-    variables, own_module = _find_globals(method, file), None
+    variables = _find_globals(method, file)
+    own_package = variables.get("__package__")
+    imported = {f" of {name}": vars(module) for name, module in variables.get(IMPORTED_MODULES, {}).items()}
     values: dict[str, object] = {}
-    for name, value in variables.items():
-        if name == "__name__":
-            own_module = value
-        elif not name.startswith("__"):
-            kind = "class" if isinstance(value, type) else "function" if inspect.isfunction(value) else "global"
-            values[f"the {kind} `{name}`"] = value
+    for where, names in {"": variables, **imported}.items():
+        for name, value in names.items():
+            if not name.startswith("__"):
+                kind = "class" if isinstance(value, type) else "function" if inspect.isfunction(value) else "global"
+                values[f"the {kind} `{name}`{where}"] = value
     given = vars(Method()).keys()
     for path, module in method.named_modules():
         if type(module).__module__.partition(".")[0] == "harness":
@@ -41,7 +44,7 @@ def summarize_unsaved_values(method: Method, file: Path) -> dict[str, object]:
         values |= {f"`{owner}.{name}`": value for name, value in vars(module).items() if name not in given}
         unsaved = sorted(module._non_persistent_buffers_set)
         values |= {f"the buffer `{owner}.{name}` with persistent=False": getattr(module, name) for name in unsaved}
-    return {name: list(_summarize(value, own_module, {id(method): method})) for name, value in values.items()}
+    return {name: list(_summarize(value, own_package, {id(method): method})) for name, value in values.items()}
 
 
 def digest_tensor(tensor: Tensor) -> str:
@@ -60,7 +63,7 @@ def _find_globals(method: Method, file: Path) -> dict[str, Any]:
     return {}
 
 
-def _summarize(value: object, own_module: str | None, seen: dict[int, object]) -> Iterator[object]:
+def _summarize(value: object, own_package: str | None, seen: dict[int, object]) -> Iterator[object]:
     """Yield the numbers and digests inside a value; objects that other packages define are not entered."""
     if isinstance(value, Tensor):
         yield digest_tensor(value)
@@ -68,11 +71,11 @@ def _summarize(value: object, own_module: str | None, seen: dict[int, object]) -
         yield repr(value)
     elif id(value) not in seen:
         seen[id(value)] = value  # an object that is kept cannot pass its id on to another
-        for part in _list_parts(value, own_module):
-            yield from _summarize(part, own_module, seen)
+        for part in _list_parts(value, own_package):
+            yield from _summarize(part, own_package, seen)
 
 
-def _list_parts(value: object, own_module: str | None) -> list[object]:
+def _list_parts(value: object, own_package: str | None) -> list[object]:
     """Return what a container, a generator of random numbers, or something that the file defines holds."""
     if isinstance(value, dict):
         return list(value.values())  # keys may be addresses, which differ between any two executions
@@ -84,7 +87,7 @@ def _list_parts(value: object, own_module: str | None) -> list[object]:
         return list(value.state_dict().values())
     if isinstance(value, torch.Generator | random.Random):
         return [value.get_state() if isinstance(value, torch.Generator) else value.getstate()]
-    return _list_attributes(value) if getattr(value, "__module__", "") == own_module else []
+    return _list_attributes(value) if str(getattr(value, "__module__", "")).partition(".")[0] == own_package else []
 
 
 def _list_attributes(value: object) -> list[object]:

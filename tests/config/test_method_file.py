@@ -15,7 +15,6 @@ from harness.specs.run_key import to_json_value
 HEAD = "from harness.methods import method\n"
 ONLINE = f"{HEAD}@method(predictor=False, target='online')\n"
 WITH = HEAD + "@method(predictor=False, target='online', {})\ndef f(a, b, weight: float = 1): ...\n"
-PINNED = WITH.format("requires=('einops==0.8.0',)")
 
 
 def read(tmp_path: Path, text: str) -> dict[str, object]:
@@ -52,12 +51,6 @@ def test_a_file_is_read_without_executing_it(tmp_path: Path) -> None:
             "x = 1",
             r"^mine.py:1: has 0 functions or classes with the decorator @method\(...\), but needs one",
         ),
-        (
-            "\nimport numpy as np\n" + WITH.format(""),
-            r"^mine.py:2: imports numpy; a method may import only torch, the standard library",
-        ),
-        ("def f():\n    from .mine import x\n" + PINNED, r"^mine.py:2: imports .mine; "),
-        ("from harness.training import step\n" + PINNED, r"^mine.py:1: imports harness.training; "),
         (f"{HEAD}@method(False, 'online')\ndef f(a, b): ...", r"^mine.py:2: @method takes its arguments by name"),
         (f"{HEAD}@method(predictor=False)\ndef f(a, b): ...", r"^mine.py:2: target: is missing"),
         (f"{HEAD}@method(predictor=no, target='ema')\ndef f(a): ...", r"^mine.py:2: no must be a plain value"),

@@ -147,7 +147,6 @@ def test_a_pinned_package_can_be_imported(tmp_path: Path) -> None:
     [
         ("pyyaml==1.0", r"mine.py: requires pyyaml==1.0, but version \S+ is installed; `pip install pyyaml==1.0`"),
         ("absent==1.0", r"mine.py: requires absent==1.0, but it is not installed"),
-        (f"numpy=={version('numpy')}", r"mine.py:1: imports yaml; a method may import only"),
     ],
 )
 def test_other_packages_are_refused(pin: str, problem: str, tmp_path: Path) -> None:

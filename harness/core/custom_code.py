@@ -1,0 +1,248 @@
+"""Read the Python file of a user's method or encoder together with the source that it imports, and execute both.
+
+The *code* of such a file is its content, followed by one comment with the modules that it imports from its own folder,
+from editable packages or from PYTHONPATH. Whatever hashes or copies the code therefore includes these modules.
+"""
+
+from __future__ import annotations
+
+import ast
+import hashlib
+import importlib
+import json
+import re
+import sys
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import cache
+from importlib import metadata
+from importlib.abc import Loader, MetaPathFinder
+from importlib.machinery import EXTENSION_SUFFIXES, ModuleSpec
+from importlib.util import decode_source
+from pathlib import Path
+from types import ModuleType
+
+from harness.core.bounded_read import TooLargeError, read_bounded
+from harness.core.errors import ConfigError, CustomCodeError
+from harness.core.from_dict import from_dict
+
+MAX_FILE_BYTES, MAX_CODE_BYTES = 1_000_000, 20_000_000
+IMPORTED_MODULES = "__imported_modules__"  # the global of an executed file that has its modules, by their files
+_COMMENT = b"\n# harness imports these copies instead of the modules on disk: "
+_OURS = {"harness", "__main__", *sys.stdlib_module_names}
+_NEVER_COPIED = {"torch", "torchvision", *_OURS}  # even if they are built from source
+
+
+def read_code(path: Path, display_name: str) -> bytes:
+    """Return the code of a file, without executing anything; a copy that holds its modules is returned as it is."""
+    try:
+        code = read_bounded(path, MAX_CODE_BYTES)
+        if len(code.partition(_COMMENT)[0] + code.partition(_COMMENT)[2].partition(b"\n")[2]) > MAX_FILE_BYTES:
+            raise TooLargeError(MAX_FILE_BYTES)
+        if not _unpack_modules(code) and not is_saved_copy(path) and (files := find_imported_files(code, path)):
+            modules = {name: _read_module(file) for name, file in files.items()}
+            code += _COMMENT + json.dumps(modules, sort_keys=True).encode() + b"\n"
+    except OSError as error:
+        raise ConfigError(f"{display_name}: cannot be read ({error.strerror})") from None
+    except (ValueError, RecursionError) as error:
+        raise ConfigError(f"{display_name}: {error}") from None
+    if len(code) > MAX_CODE_BYTES:
+        problem = f"{display_name} imports more than {MAX_CODE_BYTES / 1e6:g} MB of source"
+        raise ConfigError(problem, "install the largest package without --editable")
+    return code
+
+
+def is_saved_copy(path: Path) -> bool:
+    """Return whether a file belongs to a saved experiment, whose keys must not depend on what is installed here."""
+    return path.parent.parent.name == "files" and bool(re.fullmatch("[0-9a-f]{16}", path.parent.name))
+
+
+def _unpack_modules(code: bytes) -> dict[str, str]:
+    """Return the text of each copied module, by a path such as mylab/__init__.py."""
+    return from_dict(dict[str, str], json.loads(code.partition(_COMMENT)[2].partition(b"\n")[0] or b"{}"))
+
+
+def _read_module(file: Path) -> str:
+    if file.suffix != ".py":
+        raise ConfigError(f"{file} is compiled, so runs cannot copy it", "install its package without --editable")
+    try:
+        return decode_source(read_bounded(file, MAX_FILE_BYTES))
+    except (OSError, SyntaxError, ValueError) as error:
+        raise ConfigError(f"the imported module {file} cannot be read ({error})") from None
+
+
+def find_imported_files(source: bytes, path: Path) -> dict[str, Path]:
+    """Return the files that the file `path` imports, also through others, except those of installed packages."""
+    importlib.invalidate_caches()
+    files, waiting, find_roots = dict[str, Path](), list(_list_imports(source, "")), cache(_find_roots)
+    while waiting:
+        top, *rest = waiting.pop().split(".")
+        for root in find_roots(top, path.resolve()):
+            for parts in (rest[:depth] for depth in range(len(rest) + 1)):
+                if file := _find_module_file(root.joinpath(*parts)):
+                    name = "/".join([top, *parts]) + ("/__init__.py" if file.stem == "__init__" else ".py")
+                    if name not in files:
+                        files[name] = file
+                        waiting += _list_imports(_read_module(file), name)
+    return files
+
+
+@cache
+def _list_imports(source: str | bytes, file: str) -> tuple[str, ...]:
+    """Return the absolute names in all import statements; `from a import b` gives a.b, which may be a module."""
+    try:
+        tree = ast.parse(source)
+    except SyntaxError:  # it is reported with its line when the file is used
+        return ()
+    names = []
+    for node in ast.walk(tree):
+        if isinstance(node, ast.Import):
+            names += [alias.name for alias in node.names]
+        elif isinstance(node, ast.ImportFrom):
+            package = file.split("/")[: -node.level] if node.level else []
+            names += [".".join(filter(None, [*package, node.module, alias.name])) for alias in node.names]
+    return tuple(names)
+
+
+def _find_module_file(stem: Path) -> Path | None:
+    files = (Path(f"{stem}{ending}") for ending in ("/__init__.py", ".py", *EXTENSION_SUFFIXES))
+    return next(filter(Path.is_file, files), None)
+
+
+def _find_spec(name: str) -> ModuleSpec | None:
+    """Return where Python would find a top-level module now, whatever this process has imported before."""
+    return next(filter(None, (finder.find_spec(name, None) for finder in sys.meta_path)), None)
+
+
+def _find_roots(name: str, importer: Path | None = None) -> list[Path]:
+    """Return the paths, without ending, at which a top-level module is to be copied; none if it is installed."""
+    if name in _NEVER_COPIED:
+        return []
+    beside = [importer.parent / name] if importer else []
+    if beside and _find_module_file(beside[0]) not in (None, importer):
+        return beside
+    if (spec := _find_spec(name)) is None:
+        return beside
+    roots = [Path(folder) for folder in spec.submodule_search_locations or ()]
+    if spec.origin is None:  # folders without __init__.py
+        roots = [*beside, *roots]
+    elif spec.has_location and not roots:
+        roots = [Path(spec.origin).with_name(name)]
+    return [root for root in roots if not _is_installed(root)]
+
+
+def _is_installed(root: Path) -> bool:
+    in_python = root.parent == Path(ast.__file__).parent or {"site-packages", "dist-packages"} & set(root.parts)
+    return bool(in_python) or any(root.parent.glob("*.dist-info/RECORD"))
+
+
+def _top_names(files: Iterable[str]) -> set[str]:
+    return {file.removesuffix(".py").partition("/")[0] for file in files}
+
+
+def list_packages(code: bytes) -> set[str]:
+    """Return the top-level modules that code imports, and that have to be installed where it is executed."""
+    modules = _unpack_modules(code)
+    names = [*_list_imports(code, ""), *(name for file, text in modules.items() for name in _list_imports(text, file))]
+    return {name.partition(".")[0] for name in names} - _top_names(modules) - _OURS
+
+
+def has_packages(code: bytes) -> bool:
+    """Return whether everything that code imports is installed here."""
+    return all(map(_find_spec, list_packages(code)))
+
+
+@cache
+def find_versions(modules: frozenset[str]) -> dict[str, str]:
+    """Return the versions of the installed packages that provide these top-level modules."""
+    providers = metadata.packages_distributions() if modules else {}
+    return {name: metadata.version(name) for module in sorted(modules) for name in providers.get(module, ())}
+
+
+def execute_code(code: bytes, path: Path, originals: Mapping[str, Path] | None = None) -> ModuleType:
+    """Execute code and its modules anew, and return the module of the file `path`.
+
+    A module's `__file__` lies below `path`, as in a zip archive, unless it is among the `originals`.
+    """
+    importer = _Importer(code, path, originals or {})
+    sys.meta_path[:] = [importer, *(one for one in sys.meta_path if getattr(one, "package", "") != importer.package)]
+    _forget_package(importer.package)
+    module = ModuleType(f"{importer.package}.__custom__")
+    vars(module).update({"__package__": importer.package, IMPORTED_MODULES: importer.imported})
+    importlib.import_module(importer.package)
+    sys.modules[module.__name__] = module  # dataclasses and torch.compile look up the module of a class
+    with refuse_uncopied_imports(path):
+        importer.execute(code, path, module)
+    for name in sorted(list_packages(code)):  # the file has changed sys.path, or its copy was made without this package
+        if any(map(_find_module_file, _find_roots(name))):
+            raise _uncopied_error(path, name)
+    return module
+
+
+@contextmanager
+def refuse_uncopied_imports(path: Path) -> Iterator[None]:
+    """Raise CustomCodeError if editable source is imported by other means than a statement, since no key covers it."""
+    modules, folders = set(sys.modules), set(sys.path)
+    yield
+    added = set(sys.path) - folders  # libraries put the code that they generate or fetch there
+    for name in sorted(sys.modules.keys() - modules):
+        if name.isidentifier() and any(str(root.parent) not in added for root in _find_roots(name)):
+            _forget_package(name)  # so that the next run in this process is refused too
+            raise _uncopied_error(path, name)
+
+
+def _uncopied_error(path: Path, name: str) -> CustomCodeError:
+    return CustomCodeError(
+        f"{path} uses source of {name} that was not copied with it, so a change there would go unnoticed",
+        f"install {name} without --editable, or reach it by import statements alone and name your own file again",
+    )
+
+
+def _forget_package(package: str) -> None:
+    for name in [name for name in sys.modules if name.partition(".")[0] == package]:
+        del sys.modules[name]
+
+
+class _Importer(MetaPathFinder, Loader):
+    """Imports copied modules into a package named by the code's hash, so that a process can hold any versions."""
+
+    def __init__(self, code: bytes, path: Path, originals: Mapping[str, Path]) -> None:
+        self.package = f"custom_{hashlib.sha256(code).hexdigest()[:16]}"
+        self.imported: dict[str, ModuleType] = {}
+        self._texts, self._path, self._originals = _unpack_modules(code), path, originals
+        self._copied = _top_names(self._texts)
+
+    def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
+        package, *parts = name.split(".")
+        if package != self.package:
+            return None
+        stem = "/".join(parts)
+        if f"{stem}.py" in self._texts:
+            return ModuleSpec(name, self, loader_state=f"{stem}.py")
+        if parts and not any(file.startswith(f"{stem}/") for file in self._texts):
+            return None
+        return ModuleSpec(name, self, loader_state=f"{stem}/__init__.py", is_package=True)
+
+    def exec_module(self, module: ModuleType) -> None:
+        assert module.__spec__ is not None, "`find_spec` has made it"
+        if (file := module.__spec__.loader_state) in self._texts:
+            self.imported[file] = module
+            self.execute(self._texts[file], self._originals.get(file, self._path / file), module)
+
+    def execute(self, source: str | bytes, path: Path, module: ModuleType) -> None:
+        """Execute source in a module, with its import statements turned to the copies."""
+        tree, module.__file__ = ast.parse(source, str(path)), str(path)
+        for node in ast.walk(tree):
+            if isinstance(node, ast.Import):
+                node.names = [turned for alias in node.names for turned in self._turn_import(alias)]
+            elif isinstance(node, ast.ImportFrom) and not node.level and str(node.module).split(".")[0] in self._copied:
+                node.module = f"{self.package}.{node.module}"
+        is_imported = module.__spec__ is not None  # the named file inherits the postponed annotations of this one
+        compiled = compile(ast.fix_missing_locations(tree), str(path), "exec", dont_inherit=is_imported)
+        exec(compiled, vars(module))  # noqa: S102  # the user wants to execute this file
+
+    def _turn_import(self, alias: ast.alias) -> list[ast.alias]:
+        if (top := alias.name.partition(".")[0]) not in self._copied:
+            return [alias]
+        names = [alias.name] if alias.asname else [alias.name, top]  # `import a.b` loads a.b, and binds a
+        return [ast.alias(f"{self.package}.{name}", alias.asname or top) for name in names]

@@ -1,0 +1,154 @@
+"""Test that the source which a method or an encoder imports is a part of it."""
+
+from __future__ import annotations
+
+import hashlib
+import shutil
+import sys
+from pathlib import Path
+
+import pytest
+import torch
+
+from harness.config.expand import expand_table
+from harness.config.method_file import METHOD_COPY_NAME
+from harness.core.errors import ConfigError
+from harness.execution.encoders import load_encoder
+from harness.execution.method_check import check_method
+from harness.methods.catalogue import build_method
+from harness.planning.site import read_site
+from harness.study.encoders import resolve_encoder
+from harness.study.saving import pack_definitions
+from harness.study.study import Study
+from harness.tracking.results import read_results
+from harness.tracking.results_file import write_results_file
+from harness.tracking.spec_file import write_spec
+from tests.support.runs.custom_methods import GLOBAL_QUEUE, custom_method_spec
+from tests.support.sweeps import declare
+
+MINE, NET, VALUES = Path("own/mine.py"), Path("own/net.py"), Path("editable/mylab/deep/values.py")
+METHOD = """from harness.methods import method
+@method(predictor=False, target="online")
+def mine(first, second):
+    {}
+    return first.sum() * {}
+"""
+ENCODER = """import torch
+import mylab
+IMAGE_SIZE = 8
+class Net(torch.nn.Conv2d):
+    def forward(self, x):
+        return super().forward(x).mean((2, 3)) * mylab.FACTOR
+def build_encoder():
+    return Net(3, 4, 1)
+"""
+
+
+@pytest.fixture(autouse=True)
+def _files(elsewhere: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Write a method that reaches an editable package through a module beside it, and an encoder that imports it."""
+    for path, text in {
+        MINE: METHOD.format("from utils import factor", "factor()"),
+        NET: ENCODER,
+        Path("own/utils.py"): "import numpy, mylab.deep.values\ndef factor():\n    return mylab.FACTOR\n",
+        Path("editable/mylab/__init__.py"): "from .deep.values import FACTOR\n",
+        VALUES: "FACTOR = 2\n",
+    }.items():
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(text)
+    monkeypatch.syspath_prepend(Path("editable").resolve())
+
+
+def delete_sources() -> None:
+    shutil.rmtree("own")
+    shutil.rmtree("editable")
+
+
+def test_one_process_executes_two_versions_of_a_method() -> None:
+    runs, specs = read_site().runs, [custom_method_spec(MINE)]
+    VALUES.write_text("FACTOR = 3\n")
+    specs.append(custom_method_spec(MINE))
+    delete_sources()
+    methods = [build_method(spec, 0, runs.run_folder(write_spec(runs, spec)) / METHOD_COPY_NAME) for spec in specs]
+    assert [one.compare(*torch.ones(4, 1, 1, requires_grad=True)).item() for one in methods] == [2, 3]
+    assert not {"mylab", "utils"} & sys.modules.keys()
+
+
+def test_a_mended_module_gives_a_new_encoder() -> None:
+    old = resolve_encoder(str(NET), "laptop").key
+    VALUES.write_text("FACTOR = 4\n")
+    new = resolve_encoder(str(NET), "laptop").key
+    assert old != new
+    delete_sources()
+    before, after = (load_encoder(read_site().runs, key)(torch.ones(1, 3, 8, 8)) for key in (old, new))
+    assert torch.equal(2 * before, after)
+
+
+def test_keys_follow_only_from_the_text_of_what_is_imported() -> None:
+    VALUES.write_text("raise SystemExit\n")
+    before = custom_method_spec(MINE)
+    VALUES.with_name("unused.py").touch()
+    Path("editable/mylab").rename("own/mylab")
+    assert custom_method_spec(Path("own").rename("moved") / MINE.name) == before
+
+
+def test_installed_packages_are_not_copied() -> None:
+    """Check that neither a folder of data nor the file itself hides a package, and that nothing hides torch."""
+    Path("own/yaml").mkdir()
+    Path("own/torch.py").touch()
+    (path := Path("own/numpy.py")).write_text(METHOD.format("import numpy, yaml, torch, harness.training.step", 1))
+    assert custom_method_spec(path).objective.method.sha256 == hashlib.sha256(path.read_bytes()).hexdigest()
+
+
+@pytest.mark.parametrize("module", ["utils", "later"])
+def test_saved_and_exported_experiments_keep_their_keys(module: str) -> None:
+    """Check that it matters neither whether source is gone, nor whether a package has become editable."""
+    MINE.write_text(METHOD.format(f"import {module}", 1))
+    sha256 = custom_method_spec(MINE).objective.method.sha256
+    declare(["sweep", "--method", str(MINE), "--name", "saved"])
+    delete_sources()
+    Path("editable").mkdir()
+    Path("editable/later.py").touch()
+    saved = expand_table("saved", "laptop")
+    assert {one.pretraining.objective.method.sha256 for one in saved.replicates if one.pretraining} == {sha256}
+    results = read_results(read_site().runs, (), warn=pytest.fail)
+    write_results_file(Path("results.json"), results, (), "c", pack_definitions([saved]))
+    assert {run.key for run in Study("saved", source=Path("results.json")).plan().todo} == set(saved.runs())
+
+
+@pytest.mark.parametrize(
+    "line",
+    ["mylab = __import__('mylab')", "import sys; sys.path.append('editable/mylab/deep')\ndef f(): import values"],
+)
+def test_source_that_cannot_be_found_by_reading_is_refused(line: str) -> None:
+    NET.write_text(ENCODER.replace("import mylab", line))
+    with pytest.raises(ConfigError, match=r"uses source of \w+ that was not copied"):
+        resolve_encoder(str(NET), "laptop")
+
+
+def test_a_compiled_module_is_refused() -> None:
+    VALUES.rename(VALUES.with_suffix(".so"))
+    with pytest.raises(ConfigError, match=r"values\.so is compiled"):
+        custom_method_spec(MINE)
+
+
+def test_an_error_names_the_module() -> None:
+    VALUES.write_text("\n1 / 0\n")
+    with pytest.raises(ConfigError, match=r"mine.py: line 4 .*, mylab/deep/values.py:2: ZeroDivisionError"):
+        check_method(custom_method_spec(MINE), MINE)
+
+
+def test_state_in_a_module_is_named() -> None:
+    MINE.write_text(GLOBAL_QUEUE.replace("QUEUE = []", "import utils").replace("QUEUE", "utils.QUEUE"))
+    Path("own/utils.py").write_text("QUEUE = []\n")
+    with pytest.raises(ConfigError, match=r"no checkpoint holds the global `QUEUE` of utils\.py"):
+        check_method(custom_method_spec(MINE), MINE)
+
+
+def test_byol_can_be_subclassed() -> None:
+    MINE.write_text(
+        "from harness.methods import method\nfrom harness.methods.byol import BYOL\n"
+        "@method(predictor=True, target='ema')\nclass Mine(BYOL):\n"
+        "    def loss(self, one, other):\n        return super().loss(other, one)\n"
+    )
+    check_method(custom_method_spec(MINE), MINE)
