@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from harness.core.bounded_read import read_bounded
-from harness.core.custom_code import MAX_CODE_BYTES, read_code
+from harness.core.custom_code import MAX_CODE_BYTES, is_saved_copy, read_code
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict, unknown_name_message
 from harness.specs.custom_method import METHOD_RECIPE_KEY, METHOD_SETTINGS_KEY, Range, range_limits
@@ -102,7 +102,12 @@ def read_method_settings(path: Path, display_name: str) -> dict[str, Any]:
         "objective.tangential": False,
     }
     where = f"{display_name}:{function.decorator_list[0].lineno}"
-    return changes | {METHOD_RECIPE_KEY: {"where": where, "set": _complete_recipe(declared, changes, where)}}
+    recipe = _complete_recipe(declared, changes, where)
+    for key, value in recipe.items():
+        if re.search(r"\.ya?ml\b", str(value)) and not is_saved_copy(path):  # earlier experiments stay readable
+            problem = f"{where}: recipe: {key}: names a file, which would not be saved with the method"
+            raise ConfigError(problem, f"write its settings into the recipe, or give `--set {key}={value}`")
+    return changes | {METHOD_RECIPE_KEY: {"where": where, "set": recipe}}
 
 
 def _complete_recipe(declared: _DecoratorArguments, fixed: Collection[str], where: str) -> dict[str, Any]:

@@ -96,3 +96,9 @@ def test_an_edited_copy_is_refused(tmp_path: Path) -> None:
         read_method_copy(tmp_path / "method.py", sha256)
     with pytest.raises(ConfigError, match=r"none.py, the method of this run, cannot be read"):
         read_method_copy(tmp_path / "none.py", sha256)
+
+
+def test_a_recipe_cannot_name_a_file(tmp_path: Path) -> None:
+    """Check that views are not taken from whichever folder a later command works in."""
+    with pytest.raises(ConfigError, match=r"^mine.py:2: recipe: data.views: .*--set data.views=views.yaml"):
+        read(tmp_path, WITH.format("recipe={'data.views': 'views.yaml'}"))
