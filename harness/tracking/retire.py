@@ -10,7 +10,7 @@ from harness.core.atomic_write import write_json
 from harness.core.errors import ConfigError
 from harness.tracking.attempt import find_busy_attempts
 from harness.tracking.record import FINISHED_STATES, Record, RecordError, add_checksum, read_record_file
-from harness.tracking.runs_folder import RECORD_FILE, RunsFolder, attempt_number
+from harness.tracking.runs_folder import FEATURES_FOLDER, RECORD_FILE, RunsFolder, attempt_number
 
 FINISHED_FILE = "before_retirement.json"  # in the folder of an attempt, the record with which it had finished
 WRITE_REMEDY = "run this command as a user, and on a machine, that can write there"
@@ -29,6 +29,7 @@ def retire_run(runs: RunsFolder, key: str, reason: str) -> list[Record]:
         for record in (record for record in chosen if record.state in FINISHED_STATES):
             write_json(runs.attempt_folder(record.key) / FINISHED_FILE, add_checksum(record))
         for record in retired:
+            _delete_features(runs, record)
             runs.write(record)
     except OSError as error:
         raise ConfigError(f"{runs.path} cannot be written ({error.strerror}); {WRITE_REMEDY}") from None
@@ -72,6 +73,14 @@ def restore_runs(runs: RunsFolder, keys: Collection[str]) -> list[Record]:
 def _input_keys(record: Record) -> set[object]:
     """Return the keys of the encoder that a run evaluates, and of the candidates from which it chooses the best."""
     return {record.spec.get("subject"), *record.spec.get("candidates", ())}
+
+
+def _delete_features(runs: RunsFolder, record: Record) -> None:
+    """Delete the cached features that an evaluation has used, or its repetition would give the same result."""
+    if record.kind in ("knn", "logistic"):
+        folder = runs.attempt_folder(record.spec["subject"]) / FEATURES_FOLDER
+        for file in folder.glob(f"{record.spec['data']['dataset']}-*.safetensors"):
+            file.unlink(missing_ok=True)
 
 
 def _read_if_valid(runs: RunsFolder, key: str) -> Record | None:

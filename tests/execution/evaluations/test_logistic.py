@@ -29,6 +29,7 @@ from harness.specs.run_key import run_key, to_json_value
 from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
+from harness.tracking.retire import retire_run
 from harness.tracking.runs_folder import FEATURES_FOLDER, RunsFolder
 from harness.tracking.spec_file import write_spec
 from tests.support.processes import Child
@@ -74,6 +75,14 @@ def test_voc_2007_is_scored_by_mean_average_precision(runs: RunsFolder, place: R
     assert record.selection["metric"] == "transfer.valid.map11"
     assert set(record.results) == {"transfer.map11"}
     assert 0 < record.results["transfer.map11"] <= 100
+
+
+def test_a_retired_evaluation_leaves_no_features(runs: RunsFolder, place: RunContext) -> None:
+    """Check that its repetition cannot use features that may be the reason why it was retired."""
+    key, folder = ended(runs, place, logistic()).key, runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER
+    (other := folder / "pets-train-0.safetensors").touch()
+    retire_run(runs, key, "wrong features")
+    assert list(folder.iterdir()) == [other]
 
 
 def test_evaluations_of_an_encoder_share_its_features(runs: RunsFolder, place: RunContext) -> None:
