@@ -23,6 +23,7 @@ from harness.evaluation.trivial_baseline import flag_trivial_scores
 from harness.execution.context import RunContext
 from harness.execution.dataset_check import check_dataset_unchanged, check_opened_dataset
 from harness.execution.local_copies import open_run_dataset
+from harness.execution.packages import list_package_versions
 from harness.execution.rehearsal import RehearsalObserver
 from harness.execution.run_observer import RunObserver, skip_takeover_check
 from harness.specs.base import RunSpec
@@ -225,6 +226,10 @@ def _first_record(
 ) -> Record:
     """Return the first record of a new attempt, which continues from the attempt with the record `before`."""
     code = code_digest()
+    packages = {
+        *list_package_versions(RunsFolder(Path(context.runs)), spec),
+        *(before.packages.split() if before else ()),
+    }
     return Record(
         key=key,
         kind=spec.kind,
@@ -239,7 +244,7 @@ def _first_record(
         ),
         # an input that is missing at the moment keeps the digest with which the checkpoints were made
         inputs=inputs | (before.inputs if before else {}),
-        environment=_environment(context, world_and_rank()[0]),
+        environment=_environment(context, world_and_rank()[0]) | ({"packages": sorted(packages)} if packages else {}),
         started_unix_s=before.started_unix_s if before else time.time(),
     )
 

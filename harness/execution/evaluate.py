@@ -34,6 +34,7 @@ from harness.evaluation.selection import (
 from harness.evaluation.work_meter import WorkMeter
 from harness.execution.active_run import ActiveRun
 from harness.execution.encoders import build_encoder, load_encoder
+from harness.execution.packages import list_package_versions
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import tensors_sha256
 from harness.specs.base import Precision
@@ -117,7 +118,7 @@ def _open_features(run: ActiveRun, spec: KnnSpec | LogisticSpec, crop: Crop, pre
     extraction = Extraction(
         crop=crop,
         precision=precision,
-        code=code_digest(),
+        code=" ".join([code_digest(), *list_package_versions(run.runs, spec)]),
         meter=observer.meter,
         stopping=observer.stopping,
         compile_options=run.compile_options,

@@ -21,6 +21,7 @@ NAME_TAG = "mlflow.runName"
 STARTED_TAG = "harness.started"
 CODE_TAG = "harness.code"  # the digests of all code that has worked on a run, separated by commas
 _DIGEST_TAG = "harness.digest"
+_PACKAGES_TAG = "harness.packages"
 _STATE_TAG = "harness.state"
 MLFLOW_INFINITY = sys.float_info.max  # MLflow stores an infinite number as the largest floating-point number
 RESULT_PREFIX = "result."
@@ -54,6 +55,8 @@ def run_tags(record: Record, stamp: str, drop_count: int) -> dict[str, str]:
     inputs = [f"{name}={digest}" for name, digest in sorted(record.inputs.items())]
     for start in range(0, len(inputs), INPUTS_PER_TAG):
         tags[f"{_INPUTS_PREFIX}{start}"] = " ".join(inputs[start : start + INPUTS_PER_TAG])
+    if record.packages:
+        tags[_PACKAGES_TAG] = record.packages[:4900]
     if record.selection:
         tags["harness.selection"] = ", ".join(f"{what}={value}" for what, value in record.selection.items())[:4900]
     if record.error:
@@ -78,7 +81,10 @@ def parse_mlflow_run(
     inputs = {name: digest for name, _, digest in (entry.partition("=") for entry in entries)}
     output = tags.get(_OUTPUT_TAG, "")
     intact = tags.get(_DIGEST_TAG) == _digest(state, results, flags, inputs, output)
-    return TrackedRun(key, run_id, state, stamp, results, flags, dict(tags), experiment, intact, inputs, output)
+    packages = tags.get(_PACKAGES_TAG, "")
+    return TrackedRun(
+        key, run_id, state, stamp, results, flags, dict(tags), experiment, intact, inputs, output, packages
+    )
 
 
 def group_metrics(values: Iterable[tuple[int, int, str, float]]) -> list[MetricPoint]:

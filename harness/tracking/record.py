@@ -81,6 +81,11 @@ class Record:
         return tuple(dict.fromkeys((*self.earlier, CodeVersion(self.commit, self.code))))
 
     @property
+    def packages(self) -> str:
+        """Return the packages that its method or encoder has imported in any attempt, as in `einops==0.8 timm==1.0`."""
+        return " ".join(self.environment.get("packages", ()))
+
+    @property
     def held_out_score(self) -> dict[str, float]:
         """Return the held-out score of the candidate that an evaluation has chosen, by the name of the metric."""
         choice = self.selection

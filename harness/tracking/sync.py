@@ -82,6 +82,7 @@ def as_recorded(record: Record, copy: TrackedRun | None) -> TrackedRun:
     return replace(
         copy or TrackedRun(record.key, "", record.state, ""),
         state=record.state,
+        packages=record.packages,
         results=_with_held_out_score(record).results,
         flags=record.flags,
         inputs=record.inputs,

@@ -5,6 +5,8 @@ from __future__ import annotations
 import hashlib
 import shutil
 import sys
+from dataclasses import replace
+from importlib.metadata import version
 from pathlib import Path
 
 import pytest
@@ -13,17 +15,24 @@ import torch
 from harness.config.expand import expand_table
 from harness.config.method_file import METHOD_COPY_NAME
 from harness.core.errors import ConfigError
+from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
 from harness.execution.method_check import check_method
+from harness.execution.run import execute_run
 from harness.methods.catalogue import build_method
 from harness.planning.site import read_site
+from harness.specs.datasets import DATASETS
+from harness.specs.logistic import RegularisationRange
 from harness.study.encoders import resolve_encoder
 from harness.study.saving import pack_definitions
 from harness.study.study import Study
 from harness.tracking.results import read_results
 from harness.tracking.results_file import write_results_file
+from harness.tracking.runs_folder import FEATURES_FOLDER, RunsFolder
 from harness.tracking.spec_file import write_spec
+from harness.training.loop import Stopped
 from tests.support.runs.custom_methods import GLOBAL_QUEUE, custom_method_spec
+from tests.support.runs.logistic_evaluations import logistic_spec
 from tests.support.sweeps import declare
 
 MINE, NET, VALUES = Path("own/mine.py"), Path("own/net.py"), Path("editable/mylab/deep/values.py")
@@ -152,3 +161,26 @@ def test_byol_can_be_subclassed() -> None:
         "    def loss(self, one, other):\n        return super().loss(other, one)\n"
     )
     check_method(custom_method_spec(MINE), MINE)
+
+
+def test_a_run_records_every_version_of_its_packages(
+    runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    MINE.write_text(METHOD.format("import utils", 0.001))
+    key = write_spec(runs, custom_method_spec(MINE))
+    for expected in ([version("numpy")], [version("numpy"), "99"]):
+        with pytest.raises(Stopped):
+            execute_run(key, place, stop_requested=lambda: True)
+        assert runs.read(key).environment["packages"] == [f"numpy=={one}" for one in expected]
+        monkeypatch.setattr("harness.execution.packages.find_versions", lambda _: {"numpy": "99"})
+
+
+def test_features_of_other_versions_are_computed_again(place: RunContext, monkeypatch: pytest.MonkeyPatch) -> None:
+    runs, encoder, files = read_site().runs, resolve_encoder(str(NET), "laptop").key, set()
+    for count, expected in ((2, version("torch")), (3, "99")):
+        spec = logistic_spec("digits", DATASETS["digits"], encoder, RegularisationRange(count=count, low=1.0, high=9.0))
+        record = execute_run(write_spec(runs, spec), replace(place, runs=str(runs.path)))
+        assert record.environment["packages"] == [f"torch=={expected}"]
+        files |= {file.stat().st_ino for file in (runs.attempt_folder(encoder) / FEATURES_FOLDER).glob("*-train-*")}
+        monkeypatch.setattr("harness.execution.packages.find_versions", lambda _: {"torch": "99"})
+    assert len(files) == 2

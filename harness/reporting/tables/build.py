@@ -10,6 +10,8 @@ from typing import Any
 
 from harness.config.cells import UNTRAINED_CELL
 from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_conversions, describe_size_differences
+from harness.core.redaction import escape_controls
+from harness.core.wording import join_words
 from harness.reporting.frame import tabulate_results
 from harness.reporting.layouts.experiment_layout import rank_rows
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE, PreparedDatasets, protocol_numbers
@@ -51,6 +53,7 @@ def build_table(
     protocol_values = protocol_numbers(layout.table, profile, prepared)
     seeds = defaultdict[tuple[object, object], list[Any]](list)
     if expansion:
+        layout = replace(layout, notes=(*layout.notes, *_describe_mixed_versions(layout, collected)))
         shown = {
             cell: layout.group_metrics(group) for row in layout.rows for group, cell in cells_by_group(row).items()
         }
@@ -120,6 +123,21 @@ def _fewer_seeds(expansion: ExpandedTable | None) -> tuple[int, int] | None:
     if expansion is None or len(expansion.seeds) >= expansion.seeds_declared:
         return None
     return len(expansion.seeds), expansion.seeds_declared
+
+
+def _describe_mixed_versions(layout: TableLayout, collected: Mapping[str, list[SeedResult]]) -> Iterable[str]:
+    """Yield a note for each package of which the runs of one cell have imported several versions."""
+    cells = defaultdict[str, list[str]](list)
+    for cell, results in collected.items():
+        runs = (run for one in results for run in (one.subject, *one.candidates, one.evaluation))
+        versions = defaultdict[str, list[str]](list)
+        for pin in sorted({pin for run in runs if run and run.state == "done" for pin in run.packages.split()}):
+            name, _, version = escape_controls(pin).partition("==")
+            versions[name].append(version)
+        for name in (name for name in versions if len(versions[name]) > 1 and cell in layout.cell_names()):
+            cells[f"{name} ({join_words(versions[name])})"].append(cell)
+    for package, mixed in cells.items():
+        yield f"Made with different versions of {package}: {'; '.join(layout.short_names(mixed))}."
 
 
 def _printed_numbers(layout: TableLayout, collected: Mapping[str, list[SeedResult]]) -> Iterable[tuple[str, str]]:

@@ -10,10 +10,15 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.notes import MISPRINTS_HEADING, note_sections
 from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.table import Table
+from harness.tracking.mlflow_tags import parse_mlflow_run, run_tags
+from harness.tracking.record import Record
+from harness.tracking.results import read_results
+from harness.tracking.runs_folder import RunsFolder
 from tests.support.table_notes import note_lines
 
 Build = Callable[..., Table]
@@ -38,6 +43,18 @@ def test_float16_is_named_with_the_profile(table: Build, monkeypatch: pytest.Mon
     for profile, beginning in (("gpu-day", "Profile gpu-day in float16."), ("laptop", "Profile laptop.")):
         built = build_table(layout, expand_table("5b", profile, seeds=1, cell="byol"), {})
         assert note_lines(built)[0].startswith(beginning)
+
+
+def test_seeds_with_different_packages_are_noted(table: Build, runs: RunsFolder, write: Callable[..., Record]) -> None:
+    expansion = expand_table("5b", "laptop", seeds=2, cell="byol")
+    for replicate in expansion.replicates:
+        packages = [f"einops==0.{replicate.seed}", "numpy==2"]
+        record = write(replicate.subject, "done", environment={"packages": packages})
+    collected = collect_results(expansion, read_results(runs, (), warn=pytest.fail))
+    lines = note_lines(build_table(table().layout, expansion, collected))
+    assert "Made with different versions of einops (0.0 and 0.1): BYOL." in lines
+    assert "numpy" not in str(lines)
+    assert parse_mlflow_run(record.key, "", "", run_tags(record, "", 0), {}).packages.split() == packages
 
 
 def test_a_table_without_finished_cells(example: Build) -> None:
