@@ -8,6 +8,7 @@ buffer. The updates run on the CPU, because only there do two equal computations
 from __future__ import annotations
 
 import io
+import math
 import pickle
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -20,6 +21,8 @@ from torch import Tensor, nn
 
 from harness.core.atomic_write import write_json
 from harness.core.errors import ConfigError, MethodRefusedError, first_line
+from harness.methods.base import Method
+from harness.models.norm import set_momentum, update_running_stats
 from harness.models.resnet import find_foreign_encoders
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
@@ -39,6 +42,7 @@ CHECKED_IMAGES = 4  # in each update
 UPDATES_BEFORE_CHECKPOINT = 2  # one more update follows it
 LEAST_UPDATES_IN_EPOCH = 8  # so that the updates from the middle of a training lie before its end
 SMALL_IMAGE_SIZE = 64  # in pixels; at 224 px, the updates of a ViT would take a minute
+SAME_LOSS = 1e-4  # the largest relative difference of two losses that counts as rounding
 NAMED_AT_MOST = 3  # values or parameters in a message
 STATE_REMEDY = "keep it in a buffer of a `Method` class (`register_buffer`), and change it in `after_update`"
 
@@ -76,25 +80,34 @@ def check_at_first_use(
 
 
 def check_method(spec: PretrainSpec, file: Path, runs: RunsFolder | None = None) -> None:
+    """Raise MethodRefusedError if a method is not fit for a training in one process."""
+    _check_on_small_images(spec, lambda size: _check_at_size(spec, size, file, runs))
+
+
+def check_shared_batch(spec: PretrainSpec, file: Path, runs: RunsFolder | None = None) -> None:
+    """Raise MethodRefusedError if the loss changes when two processes share its batch.
+
+    Every process of a run calls this, so that none waits for ever if the loss uses torch.distributed itself.
+    """
+    _check_on_small_images(spec, lambda size: _check_shared_at_size(spec, size, file, runs))
+
+
+def _check_on_small_images(spec: PretrainSpec, check: Callable[[int], None]) -> None:
     """Check a method on small images, or at the size of the run if its backbone cannot take small ones."""
     size = spec.data.image_size
     try:
-        _check_at_size(spec, min(size, SMALL_IMAGE_SIZE), file, runs)
+        check(min(size, SMALL_IMAGE_SIZE))
     except MethodRefusedError:
         raise
     except Exception:  # foreign code may reject a size in any way; any other fault is raised again
         if size <= SMALL_IMAGE_SIZE or spec.describe_backbone() is None:
             raise
-        _check_at_size(spec, size, file, runs)
+        check(size)
 
 
 def _check_at_size(spec: PretrainSpec, size: int, file: Path, runs: RunsFolder | None) -> None:
     """Raise MethodRefusedError if an interruption changes the training, or if a trained parameter gets no gradient."""
-    # the schedules keep the run's number of updates, although each update has fewer images
-    images = CHECKED_IMAGES * max(spec.images // spec.update_batch, LEAST_UPDATES_IN_EPOCH)
-    spec, ranks = _shrink(spec, size), Ranks(BatchPlan(CHECKED_IMAGES, CHECKED_IMAGES))
-    # each call executes the method's file anew, as a resumed run does
-    build = partial(build_pretraining_state, spec, images, DATASETS[spec.data.dataset].classes, ranks, file, runs)
+    build, spec = partial(_build_small_state, spec, size, file, runs), _shrink(spec, size)
     with _deterministic_algorithms():
         whole = build()
         name, reached = whole.method.name, _watch_gradients(whole)
@@ -122,6 +135,68 @@ def _check_at_size(spec: PretrainSpec, size: int, file: Path, runs: RunsFolder |
         problem = f"{name} gives other numbers when an update is repeated from a checkpoint"
         raise MethodRefusedError(problem, "use no clock, no file and no other random numbers than those of torch")
     _check_loss_changes_no_buffer(whole, spec)
+
+
+def _check_shared_at_size(spec: PretrainSpec, size: int, file: Path, runs: RunsFolder | None) -> None:
+    state = _build_small_state(spec, size, file, runs)
+    method, views = state.method, _draw_views(state, _shrink(spec, size))
+    # each image gets a colour, because an encoder gives plain noise almost equal features
+    views = tuple(view + 2 * views[0][:, :, :1, :1] for view in views)
+    method.step, method.total = state.total // 2, state.total
+    with _say_where():
+        # processes share the statistics of the whole batch, so these are fixed; dropout is switched off
+        set_momentum(method, 1.0)
+        method.loss(*views)
+        update_running_stats(state.batch_norms)
+        method.eval().training = True
+        expected = _simulate_loss(method, views, [[0, 1, 2, 3]])
+        shared = _simulate_loss(method, views, [[0, 1], [2, 3]])
+        is_same = partial(math.isclose, shared, rel_tol=SAME_LOSS, abs_tol=SAME_LOSS / 100)
+        if not is_same(expected) and not torch.equal(
+            torch.get_rng_state(), torch.Generator().manual_seed(0).get_state()
+        ):
+            # the loss draws random numbers, which an image keeps only if it keeps its row in a process
+            expected = _simulate_loss(method, views, [[0, 3], [2, 1]])
+    if math.isfinite(expected) and not is_same(expected):
+        raise MethodRefusedError(
+            f"the `loss` of {method.name} depends on the number of processes, each of which sees a part of the batch",
+            "return a mean over images, reach others by `self.gather` and `self.offset`, or set HARNESS_WORKERS=1",
+        )
+
+
+def _simulate_loss(method: Method, views: tuple[Tensor, ...], shares: list[list[int]]) -> float:
+    """Return the mean loss of processes that get these rows of the views.
+
+    They take turns, and `gather` returns what the others sent in their last turn. After n rounds, the first n tensors
+    that each sends are therefore right.
+    """
+    sent: list[list[Tensor]] = [[] for _ in shares]
+
+    def gather(tensor: Tensor, rank: int) -> Tensor:
+        call = len(sent[rank])
+        parts = [theirs[call] if call < len(theirs) else tensor for theirs in sent]
+        sent[rank].append(tensor.detach().clone())
+        return torch.cat(parts)
+
+    def take_turn(rank: int, rows: list[int]) -> float:
+        sent[rank].clear()
+        method.gather, method.offset = partial(gather, rank=rank), rank * len(rows)
+        method.gather_all = method.gather
+        torch.default_generator.manual_seed(0)
+        return method.loss(*(view[rows] for view in views))[0].item()
+
+    losses: list[float] = []
+    while len(losses) <= len(sent[0]):
+        losses.append(sum(take_turn(rank, rows) for rank, rows in enumerate(shares)) / len(shares))
+    return losses[-1]
+
+
+def _build_small_state(spec: PretrainSpec, size: int, file: Path, runs: RunsFolder | None) -> TrainingState:
+    """Execute the method's file anew, as a resumed run does, and return the start of the training that is checked."""
+    # the schedules keep the run's number of updates, although each update has fewer images
+    images = CHECKED_IMAGES * max(spec.images // spec.update_batch, LEAST_UPDATES_IN_EPOCH)
+    classes, ranks = DATASETS[spec.data.dataset].classes, Ranks(BatchPlan(CHECKED_IMAGES, CHECKED_IMAGES))
+    return build_pretraining_state(_shrink(spec, size), images, classes, ranks, file, runs)
 
 
 def _shrink(spec: PretrainSpec, size: int) -> PretrainSpec:

@@ -9,7 +9,7 @@ from harness.evaluation.scorer import Scorer
 from harness.evaluation.trivial_baseline import flag_trivial_scores
 from harness.execution.active_run import ActiveRun
 from harness.execution.compile_check import compile_if_verified
-from harness.execution.method_check import check_at_first_use
+from harness.execution.method_check import check_at_first_use, check_shared_batch
 from harness.execution.watching import Watcher
 from harness.models.resnet import enable_recomputation
 from harness.models.tensor_files import tensors_sha256
@@ -25,6 +25,8 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     method_file = run.runs.run_folder(run.record.key) / METHOD_COPY_NAME
     if spec.objective.method is not None:
         check_at_first_use(spec, method_file, run.runs)
+        if spec.objective.method.is_class and run.ranks.group is not None:  # a function always gets the whole batch
+            check_shared_batch(spec, method_file, run.runs)
     task = Pretraining(spec, run.dataset, run.ranks, run.context.online_classifier, watcher.knn, method_file, run.runs)
     method = task.state.method
     watcher.observe_start(method)

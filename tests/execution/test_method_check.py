@@ -22,6 +22,7 @@ from tests.support.runs.custom_methods import (
     GLOBAL_QUEUE,
     custom_method_spec,
     example_spec,
+    with_tiny_vit,
     write_module_method,
 )
 
@@ -177,3 +178,60 @@ def test_a_method_is_not_blamed_for_its_machine(line: str, expected: type[Config
     with pytest.raises(ConfigError, match="in a method check on 4 images") as error:
         check(write_module_method(tmp_path, loss=line))
     assert error.type is expected
+
+
+CONTRAST = (
+    "z = torch.nn.functional.normalize(z); return torch.nn.functional.cross_entropy(z @ {}.T, torch.arange(len(z)){})"
+)
+LOCAL_NEGATIVES, ALL_NEGATIVES = CONTRAST.format("z", ""), CONTRAST.format("self.gather(z)", " + self.offset")
+NOISE = "z = z + 0.1 * torch.randn_like(z); "
+
+
+@pytest.mark.parametrize(
+    "loss",
+    [
+        LOCAL_NEGATIVES,
+        NOISE + LOCAL_NEGATIVES,
+        CONTRAST.format("self.gather(z)", ""),
+        "z = z - z.mean(0)",
+        "return z.square().sum()",
+    ],
+)
+def test_a_loss_that_depends_on_the_processes_is_refused(loss: str, tmp_path: Path) -> None:
+    path = write_module_method(tmp_path, loss=loss)
+    check(path)  # one process may train it
+    with pytest.raises(MethodRefusedError, match="depends on the number of processes"):
+        method_check.check_shared_batch(custom_method_spec(path), path)
+
+
+@pytest.mark.parametrize(
+    "loss", [ALL_NEGATIVES, NOISE + ALL_NEGATIVES, "for _ in range(3): z = (z - self.mean_over_all(z)).tanh()"]
+)
+def test_a_loss_that_gathers_may_share_its_batch(loss: str, tmp_path: Path) -> None:
+    path = write_module_method(tmp_path, loss=loss)
+    method_check.check_shared_batch(custom_method_spec(path), path)
+
+
+@pytest.mark.parametrize("name", EXAMPLE_METHODS)
+def test_the_examples_may_share_their_batch(name: str) -> None:
+    for spec in (example_spec(name), with_tiny_vit(example_spec(name), drop_path_rate=0.5)):
+        method_check.check_shared_batch(spec, EXAMPLE_METHODS[name])
+
+
+def _end_of_a_rank(_rank: int, key: str, place: RunContext) -> str:
+    try:
+        return execute_run(key, place).state
+    except MethodRefusedError:
+        return "refused"
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("statistics", "end"), [(256, "refused"), (128, "done")])
+def test_two_processes_need_gather(
+    statistics: int, end: str, runs: RunsFolder, place: RunContext, tmp_path: Path
+) -> None:
+    """Check that local negatives are refused, unless each process has whole groups of images."""
+    spec = custom_method_spec(
+        write_module_method(tmp_path, loss=LOCAL_NEGATIVES), epochs=1, update=256, statistics=statistics
+    )
+    assert run_on_two_ranks(_end_of_a_rank, write_spec(runs, spec), place) == [end, end]
