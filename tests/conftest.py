@@ -22,6 +22,7 @@ from hypothesis.internal.conjecture import providers
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
+from harness.core import storage_failures
 from harness.data.preparation import prepare_command
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
@@ -146,6 +147,13 @@ def float64() -> Iterator[None]:
 def runs(tmp_path: Path) -> RunsFolder:
     """Return an empty runs folder."""
     return RunsFolder(tmp_path / "runs")
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _no_pauses_between_reads() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(storage_failures, "RETRY_PAUSES_S", (0.0,) * len(storage_failures.RETRY_PAUSES_S))
+        yield
 
 
 @pytest.fixture

@@ -10,6 +10,7 @@ from harness.config.site_settings import experiments_folder
 from harness.core.errors import ConfigError
 from harness.core.from_dict import from_dict
 from harness.core.paths import display_path
+from harness.core.storage_failures import read_file
 
 T = TypeVar("T")
 
@@ -46,7 +47,7 @@ def read_elapsed_hours(name: str, profile: str) -> float:
 
 def _read_search_state(path: Path, value_type: type[T]) -> T:
     try:
-        return from_dict(value_type, json.loads(path.read_bytes()))
+        return from_dict(value_type, json.loads(read_file(path)))
     except FileNotFoundError:
         return value_type()
     except ValueError as error:

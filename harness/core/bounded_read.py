@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from harness.core.storage_failures import retry_read
+
 
 class TooLargeError(ValueError):
     """Raised when a file is larger than the limit. The caller puts the file's name before the message."""
@@ -14,8 +16,12 @@ class TooLargeError(ValueError):
 
 def read_bounded(path: Path, limit: int) -> bytes:
     """Return the content of a file; raise TooLargeError if it has more than `limit` bytes."""
-    with path.open("rb") as file:
-        content = file.read(limit + 1)
+
+    def read() -> bytes:
+        with path.open("rb") as file:
+            return file.read(limit + 1)
+
+    content = retry_read(read, path)
     if len(content) > limit:
         raise TooLargeError(limit)
     return content

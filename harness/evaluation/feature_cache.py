@@ -13,7 +13,7 @@ from pathlib import Path
 
 import numpy as np
 import torch
-from safetensors import SafetensorError, safe_open
+from safetensors import SafetensorError
 from safetensors.torch import save
 from torch import Tensor
 
@@ -24,7 +24,7 @@ from harness.evaluation.frozen_encoder import FrozenEncoder, images_per_batch, p
 from harness.evaluation.scorer import Scorer
 from harness.evaluation.work_meter import WorkMeter
 from harness.models.encoder import Encoder
-from harness.models.tensor_files import tensors_sha256
+from harness.models.tensor_files import open_tensor_file, tensors_sha256
 from harness.specs.base import Precision
 from harness.specs.evaluation_data import Crop
 from harness.training.compilation import CompileOptions
@@ -141,7 +141,7 @@ class FeatureCache:
 
     def _is_stored(self, split: str) -> bool:
         """Return whether this code has stored the features of a split, from the file's header alone."""
-        with suppress(SafetensorError, OSError), safe_open(self._path(split), "pt") as file:
+        with suppress(SafetensorError, FileNotFoundError), open_tensor_file(self._path(split)) as file:
             return self._folder is not None and self._is_current(file.metadata() or {})
         return False
 
@@ -253,7 +253,7 @@ class FeatureCache:
         If the file is damaged, `note` is called with a message.
         """
         try:
-            with safe_open(path, "pt") as file:
+            with open_tensor_file(path) as file:
                 # copy the tensors, because they would become invalid if another process shortened the file
                 tensors = {name: file.get_tensor(name).clone() for name in list(file.keys())}
                 metadata = file.metadata() or {}
@@ -264,7 +264,7 @@ class FeatureCache:
             problem = "its content is not as expected"
         except FileNotFoundError:
             return None
-        except (SafetensorError, OSError) as error:
+        except SafetensorError as error:
             problem = f"{type(error).__name__}: {error}"
         self._note(f"{path} cannot be used ({problem}); computing the features again")
         return None

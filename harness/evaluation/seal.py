@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from harness.core.atomic_write import write_durably
+from harness.core.storage_failures import path_exists, read_file
 
 T = TypeVar("T")
 
@@ -68,9 +69,9 @@ class Seal:
         return entry
 
     def read_choice(self) -> dict[str, object] | None:
-        if not self._path.is_file():
+        if not path_exists(self._path):
             return None
-        entry: dict[str, object] = json.loads(self._path.read_text(encoding="utf-8"))
+        entry: dict[str, object] = json.loads(read_file(self._path))
         return entry
 
     def open(self, candidate: str, test: Callable[[], T]) -> T:

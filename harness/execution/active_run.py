@@ -212,11 +212,16 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
         stop_files,
     )
     rung = context.rung_update
-    observer = (
-        RehearsalObserver(*observer_args, interrupts=spec.is_pretraining)
-        if context.rehearsal
-        else RunObserver(*observer_args, rung)
-    )
+    try:
+        observer = (
+            RehearsalObserver(*observer_args, interrupts=spec.is_pretraining)
+            if context.rehearsal
+            else RunObserver(*observer_args, rung)
+        )
+    except OSError:  # the earlier progress cannot be read
+        if attempt is not None:
+            attempt.release()
+        raise
     reset_peak_memory()
     return ActiveRun(spec, record, runs, folder, attempt, observer, context)
 

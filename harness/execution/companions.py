@@ -53,4 +53,4 @@ def _resume_step(folder: Path) -> int:
 
 
 def _ignore_warning(_line: str) -> None:
-    """Ignore the warning about an unreadable checkpoint, because it is given again when the run continues."""
+    """Ignore the warning about a damaged checkpoint, because it is given again when the run continues."""

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import IO, Any
 
 from harness.core.errors import DataError
+from harness.core.storage_failures import is_storage_failure, retry_read
 from harness.core.units import format_bytes
 from harness.data.storage.manifest import Manifest
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
@@ -123,12 +124,13 @@ class LocalCopies:
         partial = copy.with_name(f".{copy.name}.partial")
         continued = partial.exists()
         try:
-            digest = self._append_rest(file, partial, entry["bytes"])
+            digest = retry_read(lambda: self._append_rest(file, partial, entry["bytes"]), file)
             if continued and digest not in (None, entry["sha256"]):  # a crash of the node has damaged the first part
                 partial.unlink()
                 digest = self._append_rest(file, partial, entry["bytes"])
-        except (NoCopyError, OSError):
-            partial.unlink(missing_ok=True)  # the disk may be full
+        except (NoCopyError, OSError) as error:
+            if not is_storage_failure(error):  # the disk may be full
+                partial.unlink(missing_ok=True)
             raise
         if digest is None:
             return False

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness.core.from_dict import from_dict
+from harness.core.storage_failures import is_storage_failure, read_file
 from harness.specs.diagnosis import Diagnosis
 
 
@@ -53,9 +54,11 @@ class RunProgress:
 
 
 def read_progress(folder: Path) -> RunProgress | None:
-    """Return the last progress of a run; None if there is no progress file that can be read."""
+    """Return the last progress of a run; None if its file is missing, damaged or closed to this user."""
     try:
-        raw = json.loads((folder / "progress.json").read_text(encoding="utf-8"))
+        raw = json.loads(read_file(folder / "progress.json"))
         return from_dict(RunProgress, raw)
-    except (OSError, OverflowError, RecursionError, ValueError):
+    except (OSError, OverflowError, RecursionError, ValueError) as error:
+        if is_storage_failure(error):
+            raise
         return None

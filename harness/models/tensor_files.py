@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import errno
 import hashlib
+import os
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -13,12 +15,27 @@ from torch import Tensor
 
 from harness.core.atomic_write import write_durably
 from harness.core.errors import DataError
+from harness.core.storage_failures import retry_read
 
 
 def save_tensors(path: Path, tensors: Mapping[str, Tensor]) -> None:
     """Write tensors to a safetensors file, with a hash by which `load_tensors` detects damage."""
     contiguous = {name: tensor.contiguous() for name, tensor in tensors.items()}
     write_durably(path, lambda file: file.write(save(contiguous, {"sha256": tensors_sha256(contiguous)})))
+
+
+def open_tensor_file(path: Path) -> safe_open:
+    """Open a safetensors file; unlike `safe_open`, raise FileNotFoundError only if the file is missing."""
+
+    def open_once() -> safe_open:
+        with path.open("rb") as file:  # raises the true error
+            file.read(1)
+        try:
+            return safe_open(path, "pt")
+        except FileNotFoundError as error:
+            raise OSError(errno.EIO, os.strerror(errno.EIO)) from error
+
+    return retry_read(open_once, path)
 
 
 def load_tensors(path: Path, remedy: str, sha256: str | None = None) -> dict[str, Tensor]:
@@ -28,7 +45,7 @@ def load_tensors(path: Path, remedy: str, sha256: str | None = None) -> dict[str
     earlier versions of the harness contain no hash, and are checked only if `sha256` is given.
     """
     try:
-        with safe_open(path, "pt") as file:
+        with open_tensor_file(path) as file:
             tensors = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118  # `file` is not a mapping
             wanted = sha256 or (file.metadata() or {}).get("sha256")
     except SafetensorError as error:

@@ -135,7 +135,9 @@ class RetryCounter:
 
     def _find_host(self, key: str, error: BaseException) -> str:
         """Return the host on which an attempt ran, according to the lease of its process or Ray's error message."""
-        owner = read_lease(self._runs.attempt_folder(key))
+        owner = None
+        with suppress(OSError):  # shared storage fails now and then
+            owner = read_lease(self._runs.attempt_folder(key))
         address = NODE_ADDRESS_PATTERN.search(str(error))
         return owner.host if owner is not None else address[1] if address else "unknown"
 

@@ -15,6 +15,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Literal
 
+from harness.core.storage_failures import is_storage_failure, read_file
+
 IMAGENET_MEAN = (0.485, 0.456, 0.406)
 IMAGENET_STD = (0.229, 0.224, 0.225)
 
@@ -161,9 +163,9 @@ def register_custom_datasets(folder: Path) -> None:
 
 
 def _read_own_facts(manifest: Path) -> DatasetFacts | None:
-    """Return the properties of a user's own dataset; None if the manifest is unreadable or of another dataset."""
+    """Return the properties of a user's own dataset; None if the manifest is damaged or of another dataset."""
     try:
-        content = json.loads(manifest.read_text(encoding="utf-8"))
+        content = json.loads(read_file(manifest))
         skipped = [image["split"] for image in content["images"]["skipped"]]
         train, valid, test = (content["counts"][split] + skipped.count(split) for split in ("train", "valid", "test"))
         record = "class" if content["classes"] else "unlabelled"
@@ -171,5 +173,7 @@ def _read_own_facts(manifest: Path) -> DatasetFacts | None:
             len(content["classes"]), train, valid, test, content["split_id"], store=content["store"], record=record
         )
         return facts if facts.is_own else None
-    except (OSError, ValueError, LookupError, TypeError, AttributeError):
+    except (OSError, ValueError, LookupError, TypeError, AttributeError) as error:
+        if is_storage_failure(error):
+            raise
         return None

@@ -32,6 +32,7 @@ from harness.core.atomic_write import (
     temporary_path,
     write_json,
 )
+from harness.core.storage_failures import list_folder, read_file
 from harness.tracking.inputs import inputs_differ
 from harness.tracking.lease import Heartbeat, find_abandoned, is_abandoned, read_lease, seems_abandoned, write_lease
 from harness.tracking.record import FINISHED_STATES, Record, add_checksum
@@ -178,9 +179,10 @@ def _inherit_files(previous_folder: Path, folder: Path) -> None:
     """Give a new attempt the files from which it continues; files that are never changed are linked, not copied."""
     for name in INHERITED_FILES:
         files = [previous_folder / name]
-        if files[0].is_dir():
-            (folder / name).mkdir()
-            files = list(files[0].glob("[!.]*"))
+        if name == "checkpoints":
+            files = [file for file in list_folder(files[0]) if not file.name.startswith(".")]
+            if files:
+                (folder / name).mkdir()
         for file in files:
             # a file is missing if it never existed, or if the earlier attempt's process is still alive and deleted it
             with suppress(FileNotFoundError):
@@ -200,8 +202,9 @@ def _link(file: Path, name: Path) -> None:
 
 
 def _copy_file(file: Path, name: Path) -> None:
-    with file.open("rb") as source, name.open("wb") as target:
-        shutil.copyfileobj(source, target)
+    content = read_file(file)
+    with name.open("wb") as target:
+        target.write(content)
         target.flush()
         os.fsync(target.fileno())
 

@@ -22,6 +22,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
+from harness.core.storage_failures import is_storage_failure, path_exists, read_file
 from harness.specs.base import EncoderSpec, RunSpec, subject_key
 from harness.specs.datasets import MANIFEST
 from harness.specs.imported import ImportedEncoderSpec
@@ -49,7 +50,7 @@ def read_inputs(runs: RunsFolder, spec: RunSpec) -> dict[str, str]:
         inputs["method"] = spec.objective.method.sha256
     subject = subject_key(spec)
     keys = [key for key in spec.needs if key != subject]
-    if subject is not None and (runs.run_folder(subject) / "spec.json").exists():
+    if subject is not None and path_exists(runs.run_folder(subject) / "spec.json"):
         encoder = read_spec(runs, subject, EncoderSpec)
         if isinstance(encoder, ImportedEncoderSpec):
             inputs["imported"] = encoder.tensors_sha256
@@ -67,10 +68,12 @@ def inputs_differ(recorded: Mapping[str, str], current: Mapping[str, str]) -> bo
 
 
 def read_dataset_digests(datasets: Path | None, name: str) -> dict[str, str]:
-    """Return the digests of a dataset in the folder `datasets`; none if the dataset cannot be read there."""
+    """Return the digests of a dataset in the folder `datasets`; none if the dataset is missing or damaged."""
     try:
-        return {} if datasets is None else dataset_digests(json.loads((datasets / name / MANIFEST).read_bytes()))
-    except (OSError, ValueError, LookupError, TypeError, AttributeError):
+        return {} if datasets is None else dataset_digests(json.loads(read_file(datasets / name / MANIFEST)))
+    except (OSError, ValueError, LookupError, TypeError, AttributeError) as error:
+        if is_storage_failure(error):
+            raise
         return {}  # a run that needs the dataset says what is wrong when it opens it
 
 

@@ -20,6 +20,7 @@ from pathlib import Path
 
 from harness.core.atomic_write import write_atomically
 from harness.core.processes import pid_namespace_id, process_exists
+from harness.core.storage_failures import retry_read
 
 LEASE_FILE = "lease.json"
 HEARTBEAT_SECONDS = 5.0
@@ -158,7 +159,7 @@ def last_heartbeat_ns(folder: Path) -> int | None:
     that it has stored up to a minute ago.
     """
     try:
-        with (folder / LEASE_FILE).open("rb") as file:
+        with retry_read(lambda: (folder / LEASE_FILE).open("rb"), folder) as file:
             return os.fstat(file.fileno()).st_mtime_ns
     except (FileNotFoundError, NotADirectoryError):
         return None

@@ -15,6 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from harness.core.storage_failures import path_exists, read_file
 from harness.tracking.record import RecordError, permission_message
 
 
@@ -46,7 +47,7 @@ class MetricLog:
     def history(self) -> tuple[list[MetricPoint], int]:
         """Return the valid entries, and how many times earlier entries were marked as invalid."""
         try:
-            lines = self.path.read_bytes().split(b"\n")[:-1]
+            lines = read_file(self.path).split(b"\n")[:-1]
         except FileNotFoundError:
             return [], 0
         except PermissionError:
@@ -67,9 +68,9 @@ class MetricLog:
 
     def drop_after(self, step: int) -> None:
         """Mark entries after update `step` as invalid, because a run that continues from `step` reports them again."""
-        if not self.path.exists():
+        if not path_exists(self.path):
             return
-        whole, newline, torn = self.path.read_bytes().rpartition(b"\n")
+        whole, newline, torn = read_file(self.path).rpartition(b"\n")
         if torn:
             os.truncate(self.path, len(whole + newline))
         if any(point.step > step for point in self.read()):

@@ -10,6 +10,7 @@ from typing import Any, Literal
 
 from harness.core.errors import ConfigError
 from harness.core.from_dict import from_dict
+from harness.core.storage_failures import read_file
 from harness.specs.metrics import DirectionCounts
 
 RunState = Literal["running", "done", "failed", "diverged", "retired"]
@@ -117,7 +118,7 @@ def read_record_file(path: Path) -> Record | None:
     look like one of them, because unknown fields are refused.
     """
     try:
-        content = path.read_bytes()
+        content = read_file(path)
     except FileNotFoundError:
         return None
     except PermissionError:

@@ -9,6 +9,7 @@ from functools import cache
 from pathlib import Path
 from typing import Protocol
 
+from harness.core.notice import print_notice
 from harness.tracking.code_digest import ACCEPTED_TAG, code_digest, find_other_code, read_acceptance
 from harness.tracking.inputs import OUTDATED, InputCheck, input_keys
 from harness.tracking.metric_log import MetricPoint
@@ -165,8 +166,11 @@ class LiveResults:
 
     def curve(self, key: str) -> list[MetricPoint]:
         if self._runs is not None:
-            with suppress(OSError, RecordError):
-                return self._runs.metric_log(key).read()
+            try:
+                with suppress(RecordError):
+                    return self._runs.metric_log(key).read()
+            except OSError as error:
+                print_notice(f"{error.filename} cannot be read at the moment ({error.strerror}); its curve is left out")
         elif self._store is not None and (stored := self.find([key]).get(key)):
             return self._store.curve(stored)
         return []

@@ -12,12 +12,12 @@ from __future__ import annotations
 
 import hashlib
 import json
-import os
 import re
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
 from harness.core.atomic_write import write_json
+from harness.core.storage_failures import list_folder, path_exists
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record, RecordError, add_checksum, read_record_file
 
@@ -77,7 +77,7 @@ class RunsFolder:
         """Return the path of the last record of a run; this file need not exist."""
         folder = self.attempt_folder(key)
         return folder / (
-            RECORD_FILE if folder == self.run_folder(key) or os.path.exists(folder / RECORD_FILE) else STARTED_FILE
+            RECORD_FILE if folder == self.run_folder(key) or path_exists(folder / RECORD_FILE) else STARTED_FILE
         )
 
     def metric_log(self, key: str) -> MetricLog:
@@ -107,7 +107,7 @@ class RunsFolder:
             except RecordError as error:
                 warn(str(error))
             except OSError as error:  # shared storage fails now and then
-                warn(f"{self.record_file(key)} cannot be read at the moment ({error.strerror}); its run is left out")
+                warn(f"{error.filename} cannot be read at the moment ({error.strerror}); its run is left out")
         return records
 
     def write(self, record: Record) -> None:
@@ -116,19 +116,17 @@ class RunsFolder:
 
     def keys(self) -> list[str]:
         """Return the keys of all runs that were started, except those that this user may not read."""
-        if not self.path.is_dir():
-            return []
-        names = (path.name for path in self.path.iterdir() if _KEY.fullmatch(path.name))
-        return sorted(name for name in names if os.path.exists(self.record_file(name)))
+        names = (path.name for path in list_folder(self.path) if _KEY.fullmatch(path.name))
+        return sorted(name for name in names if path_exists(self.record_file(name)))
 
 
 def last_attempt_folder(run_folder: Path) -> Path:
     """Return the folder of the last attempt at a run, or the folder of the run itself if it contains no attempt."""
     try:
         return max(
-            (path for path in run_folder.iterdir() if attempt_number(path)), key=attempt_number, default=run_folder
+            (path for path in list_folder(run_folder) if attempt_number(path)), key=attempt_number, default=run_folder
         )
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except (NotADirectoryError, PermissionError):
         return run_folder  # the caller gets the same error when it opens a file in this folder
 
 

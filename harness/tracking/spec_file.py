@@ -12,6 +12,7 @@ from typing import TypeVar
 from harness.config.method_file import METHOD_COPY_NAME, METHOD_SOURCES
 from harness.core.atomic_write import write_atomically, write_json
 from harness.core.errors import UserError, first_line
+from harness.core.storage_failures import read_file
 from harness.specs.base import Spec
 from harness.specs.kinds import parse_spec
 from harness.specs.pretraining import PretrainSpec
@@ -57,7 +58,7 @@ def read_spec(runs: RunsFolder, key: str, of: type[S] = Spec) -> S:  # type: ign
 def _read_verified(path: Path, key: str) -> Spec:
     """Return the spec in a file; raise RecordError unless it is the spec of the run `key`."""
     try:
-        spec: Spec = parse_spec(json.loads(path.read_bytes()))
+        spec: Spec = parse_spec(json.loads(read_file(path)))
         if run_key(spec) != key:
             raise ValueError(f"its settings are not those of the run {key}")
     except (RecursionError, TypeError, UserError, ValueError) as error:

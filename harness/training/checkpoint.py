@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import pickle
 import re
 import zipfile
@@ -12,15 +13,16 @@ from typing import Any, BinaryIO
 import torch
 
 from harness.core.atomic_write import write_durably
+from harness.core.storage_failures import list_folder, read_file
 from harness.models.encoder import Encoder
 from harness.models.tensor_files import save_tensors
 
 KEPT_CHECKPOINTS = 2
 # loading a checkpoint raises one of these errors if the file is damaged, cut off, empty, or filled with zeros
-UNREADABLE_CHECKPOINT_ERRORS = (
+_DAMAGE_ERRORS = (
     RuntimeError,
     EOFError,
-    OSError,
+    OverflowError,
     KeyError,
     ValueError,
     pickle.UnpicklingError,
@@ -48,7 +50,7 @@ class Checkpoints:
     """A folder of checkpoints; each file is named `checkpoint-<number of updates>.pt`."""
 
     def __init__(self, folder: Path, warn: Callable[[str], None] = print) -> None:
-        """Use `folder`, which need not exist yet; `warn` is called with a message for each unreadable checkpoint."""
+        """Use `folder`, which need not exist yet; `warn` is called with a message for each damaged checkpoint."""
         self.folder = folder
         self._warn = warn
 
@@ -56,7 +58,7 @@ class Checkpoints:
         """Save a checkpoint atomically.
 
         Keep only this checkpoint and the one before it. Checkpoints of later updates go too: the run has skipped them
-        because they were unreadable. So do unfinished files that killed processes have left.
+        because they were damaged. So do unfinished files that killed processes have left.
         """
         self.folder.mkdir(parents=True, exist_ok=True)
         for left in self.folder.glob(".checkpoint-*"):
@@ -69,34 +71,36 @@ class Checkpoints:
         return path
 
     def latest(self) -> tuple[int, dict[str, Any]] | None:
-        """Load the newest readable checkpoint to the memory of the CPU.
+        """Load the newest intact checkpoint to the memory of the CPU.
 
-        If a checkpoint is unreadable, warn and skip it. If it has another format, warn and return None.
+        If a checkpoint is damaged, warn and skip it. If it has another format, warn and return None. If it cannot be
+        read, raise OSError, because it may be intact, and the next save would delete it.
 
         Networks and optimizers copy the loaded values to their own device. Values such as Adam's step count stay on the
         CPU, because reading them from the GPU would delay every update.
         """
         for path in reversed(self._paths()):
+            content = read_file(path)  # zipfile and torch would report a failure of the storage as damage
             try:
-                _verify(path)
-                saved = torch.load(path, map_location="cpu", weights_only=True)
+                _verify(content)
+                saved = torch.load(io.BytesIO(content), map_location="cpu", weights_only=True)
                 if saved.get("format") != FORMAT:
                     self._warn(f"{path} was written by another version of the harness; the run starts again")
                     return None
                 return int(saved["step"]), saved["state"]
-            except UNREADABLE_CHECKPOINT_ERRORS as error:
-                self._warn(f"{path} cannot be read ({type(error).__name__}); using the previous checkpoint")
+            except _DAMAGE_ERRORS as error:
+                if "can't allocate memory" in str(error):
+                    raise
+                self._warn(f"{path} is damaged ({type(error).__name__}); using the previous checkpoint")
         return None
 
     def _paths(self) -> list[Path]:
-        if not self.folder.is_dir():
-            return []
-        return sorted(path for path in self.folder.iterdir() if _NAME.fullmatch(path.name))
+        return [path for path in list_folder(self.folder) if _NAME.fullmatch(path.name)]
 
 
-def _verify(path: Path) -> None:
+def _verify(content: bytes) -> None:
     """Raise BadZipFile if a checkpoint does not match the checksums in its file, which torch.load does not compare."""
-    with zipfile.ZipFile(path) as archive:
+    with zipfile.ZipFile(io.BytesIO(content)) as archive:
         # The list of contents has no checksum. If it marks a tensor as a folder, torch returns uninitialised memory.
         if any(
             entry.compress_type != zipfile.ZIP_STORED or entry.external_attr & _FOLDER for entry in archive.infolist()

@@ -145,10 +145,10 @@ def test_a_storage_error_does_not_lose_an_attempt(
     stale = Mock(side_effect=OSError(errno.ESTALE, "Stale file handle"))
     tried = RetryCounter(runs)
     with monkeypatch.context() as storage:
-        for look in ("read_bytes", "glob"):
+        for look in ("read_bytes", "glob", "iterdir"):
             storage.setattr(Path, look, stale)
         tried.record_failure(begun, raised(OWN))
-    assert stale.call_count == 2
+    assert stale.call_count == 3 * 6, "checkpoint, record and lease are each looked for six times"
     assert tried.failure_reason(begun).startswith("ValueError: a batch of 3 (attempt 1;")
 
 

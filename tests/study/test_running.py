@@ -111,7 +111,8 @@ def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
 
     sweeping(act)
     assert main(["run", "5b", "--seeds", "1", "--cell", "byol"]) == 1
-    assert "1 of 2 records cannot be read ([Errno 116] Stale file handle)" in capsys.readouterr().err
+    record = tmp_path / "runs" / byol.evaluation_key / "record.json"
+    assert f"1 of 2 records cannot be read ([Errno 116] Stale file handle: '{record}')" in capsys.readouterr().err
     with (tmp_path / "tables" / "built" / "laptop" / "table5b.csv").open() as file:
         assert {row["cell"]: row["ours"] for row in csv.DictReader(file)}["simclr"] == "80.0"
 

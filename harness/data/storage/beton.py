@@ -19,6 +19,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from harness.core.errors import DataError
+from harness.core.storage_failures import is_storage_failure, retry_read
 
 Bytes = NDArray[np.uint8]
 DAMAGE_REMEDY = (
@@ -84,8 +85,10 @@ class Beton:
     def __init__(self, path: Path) -> None:
         self.path = path
         try:
-            self.bytes: Bytes = np.memmap(path, np.uint8, mode="r")
+            self.bytes: Bytes = retry_read(lambda: np.memmap(path, np.uint8, mode="r"), path)
         except (OSError, ValueError) as error:  # a ValueError means that the file is empty
+            if is_storage_failure(error):
+                raise
             raise DataError(f"{path} cannot be read ({error})", self._remedy()) from error
         header = self._read(HEADER_DTYPE, 0, 1)[0]
         self.encoding = self._read_encoding(header)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import io
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, fields
@@ -14,6 +15,7 @@ import numpy as np
 from harness.core.array_types import Integers
 from harness.core.atomic_write import write_durably
 from harness.core.errors import DataError
+from harness.core.storage_failures import is_storage_failure, read_file
 from harness.data.storage.dataset_names import command_to_prepare
 from harness.data.storage.source import SPLITS
 from harness.specs.datasets import DatasetFacts
@@ -79,7 +81,7 @@ def load_manifest(folder: Path, name: str, facts: DatasetFacts) -> Manifest:
     """Read the manifest in a folder; raise DataError if it is missing or belongs to another dataset or version."""
     path = folder / MANIFEST_FILE
     try:
-        content: dict[str, Any] = json.loads(path.read_text())
+        content: dict[str, Any] = json.loads(read_file(path))
         version = content["format"]
         if version == FORMAT_VERSION:
             manifest = Manifest(**{field.name: content[field.name] for field in fields(Manifest)})
@@ -89,6 +91,8 @@ def load_manifest(folder: Path, name: str, facts: DatasetFacts) -> Manifest:
     except FileNotFoundError as error:
         raise DataError(f"{name} has not been prepared: there is no {path}", prepare_remedy(name)) from error
     except (OSError, ValueError, KeyError, TypeError, AttributeError) as error:
+        if is_storage_failure(error):
+            raise
         raise DataError(f"{path} cannot be read ({type(error).__name__}: {error})", prepare_remedy(name)) from error
     if mismatch:
         raise DataError(f"{folder}: {mismatch}", prepare_remedy(name))
@@ -109,8 +113,10 @@ def load_image_list(folder: Path, manifest: Manifest, name: str) -> Integers:
     """Load a list of images, given by their numbers; raise DataError if the file is missing or has changed."""
     path = image_list_path(folder, name)
     try:
-        numbers = np.load(path, allow_pickle=False)
+        numbers = np.load(io.BytesIO(read_file(path)), allow_pickle=False)
     except (OSError, ValueError, EOFError) as error:
+        if is_storage_failure(error):
+            raise
         raise DataError(f"{path} cannot be read ({error})", prepare_remedy(manifest.dataset)) from error
     if image_list_sha256(numbers) != manifest.lists[name]["sha256"]:
         raise DataError(f"{path} has changed since it was written", prepare_remedy(manifest.dataset))

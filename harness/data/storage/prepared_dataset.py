@@ -10,6 +10,7 @@ import numpy as np
 
 from harness.core.array_types import Integers
 from harness.core.errors import DataError
+from harness.core.storage_failures import path_exists
 from harness.data.storage.beton import Beton
 from harness.data.storage.dataset_names import dataset_facts
 from harness.data.storage.manifest import Manifest, load_image_list, load_manifest, prepare_remedy
@@ -114,7 +115,7 @@ def open_dataset(name: str, directory: Path) -> Dataset:
     facts, folder = dataset_facts(name), directory / name
     manifest = load_manifest(folder, name, facts)
     for file, stated in manifest.files.items():
-        size = (folder / file).stat().st_size if (folder / file).exists() else None
+        size = (folder / file).stat().st_size if path_exists(folder / file) else None
         if size != stated["bytes"]:
             wrong = "is missing" if size is None else f"has {size} bytes, not {stated['bytes']}"
             raise DataError(f"{folder / file} {wrong}", prepare_remedy(name))
