@@ -22,6 +22,7 @@ from harness.core.errors import DataError
 from harness.core.notice import print_notice
 from harness.core.parallel_map import map_in_order, usable_cores
 from harness.core.progress_bar import ProgressBar
+from harness.core.storage_failures import path_exists, retry_read
 from harness.data.augmentation import augment
 from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import largest_square_params
@@ -128,9 +129,15 @@ class Embedder(nn.Module):
         """Return the resized centre of a file, or of uint8 pixels (H, W, 3)."""
         sha256 = ""
         if isinstance(image, Path):
+            path = image
+
+            def decode() -> Tensor:
+                nonlocal sha256
+                with _open_and_hash(path) as (file, sha256):
+                    return torch.from_numpy(decode_image(file))
+
             try:
-                with _open_and_hash(image) as (file, sha256):
-                    image = torch.from_numpy(decode_image(file))
+                image = retry_read(decode, path)
             except DataError as error:
                 return Crop(None, sha256, str(error))
         height, width = (np.array([side]) for side in image.shape[:2])
@@ -150,7 +157,7 @@ def hash_image_file(path: Path) -> str:
 def _open_and_hash(path: Path) -> Iterator[tuple[BinaryIO, str]]:
     """Yield an open file and its SHA-256; raise DataError if it cannot be read."""
     try:
-        if not path.is_file():  # reading a pipe or a device may never end
+        if not (path_exists(path) and path.is_file()):  # reading a pipe or a device may never end
             raise DataError("it is not a file")
         with path.open("rb") as file:
             sha256 = hashlib.file_digest(file, "sha256").hexdigest()

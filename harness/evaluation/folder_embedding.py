@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import fcntl
 import hashlib
+import io
 import json
 import shutil
 import zipfile
@@ -25,6 +26,7 @@ from harness.core.atomic_write import fsync_folder, write_durably
 from harness.core.errors import ConfigError, DataError
 from harness.core.parallel_map import parallel_map
 from harness.core.progress_bar import ProgressBar
+from harness.core.storage_failures import is_storage_failure, read_file
 from harness.core.version import VERSION
 from harness.evaluation.embedding import Embedder, hash_image_file
 from harness.evaluation.embedding_file import WRITERS, Embeddings
@@ -91,6 +93,8 @@ class FolderEmbedding:
         except BlockingIOError:
             raise ConfigError(f"another command is writing {self._out}", "wait for it, or give another --out") from None
         except OSError as error:
+            if is_storage_failure(error):  # it may be that of the images
+                raise
             problem = f"{self._out} cannot be written ({error.strerror})"
             raise ConfigError(problem, "mend this and repeat the command, or give another --out") from error
 
@@ -110,7 +114,7 @@ class FolderEmbedding:
                 if path in files:
                     try:
                         parts[number] = _Part(path, _read_part(path)[1])
-                    except (OSError, ValueError, KeyError, EOFError, zipfile.BadZipFile):
+                    except (OverflowError, ValueError, KeyError, EOFError, zipfile.BadZipFile):
                         self._say(f"{path} is damaged, so its vectors are computed again")
                     else:
                         self._tell_of_unreadable(parts[number].unreadable)
@@ -156,7 +160,7 @@ class FolderEmbedding:
 
 def _read_part(path: Path) -> tuple[NDArray[np.float32], dict[str, str]]:
     """Return the vectors and the unreadable images of a part; the checksums of the zip format reveal damage."""
-    with path.open("rb") as file, np.load(file) as arrays:
+    with np.load(io.BytesIO(read_file(path))) as arrays:
         return arrays["vectors"], json.loads(arrays["unreadable"].item())
 
 

@@ -12,6 +12,7 @@ import numpy as np
 from harness.core.array_types import Integers
 from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
+from harness.core.storage_failures import is_storage_failure, retry_read
 from harness.data.raw_files.images import EncodedImage, encode_image
 from harness.data.storage import targets
 from harness.data.storage.beton import Sample
@@ -98,10 +99,12 @@ class ImageConverter:
         """Read one image; if the image is broken and `skip_broken` is set, return None and the reason."""
         label = int(self.source.labels[number])
         try:
-            encoded, target = self._read(number)
+            encoded, target = retry_read(lambda: self._read(number), self.source.names[number])
         except MemoryError as error:  # running out of memory does not mean that this image is broken
             raise MemoryError(f"the last image was {self.source.names[number]}") from error
         except (DataError, OSError) as error:
+            if is_storage_failure(error):
+                raise
             if not self.skip_broken:
                 named = f"{self._name}: image {self.source.names[number]} (number {number}): {error}"
                 raise DataError(f"{named}; fetch it again, or leave such images out with --skip-broken") from error

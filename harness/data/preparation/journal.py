@@ -12,6 +12,7 @@ import numpy as np
 
 from harness.core.array_types import Integers
 from harness.core.atomic_write import write_json
+from harness.core.storage_failures import read_file
 from harness.data.preparation.convert import ConversionStats, ImageConverter
 from harness.data.storage.beton import NOTHING_WRITTEN, ROW_DTYPE, BetonWriter, WriterState
 from harness.data.storage.manifest import FORMAT_VERSION
@@ -37,8 +38,8 @@ class JournaledWriter:
     def resume(self) -> bool:
         """Continue an interrupted preparation of the same images; return False if there is none."""
         try:
-            state = json.loads((self.folder / "state.json").read_text())
-        except (OSError, ValueError):
+            state = json.loads(read_file(self.folder / "state.json"))
+        except (FileNotFoundError, ValueError):
             return False
         if state["source"] != self._source:
             return False

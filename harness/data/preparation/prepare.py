@@ -163,7 +163,9 @@ def add_image_list(name: str, directory: Path, title: str, file: Path, say: Prin
 def _existing_manifest(name: str, directory: Path, say: PrintLine) -> Manifest | None:
     try:
         manifest = open_dataset(name, directory).manifest
-    except DataError:
+    except DataError as error:
+        if isinstance(error.__cause__, PermissionError):  # the dataset may be intact, and must not be replaced
+            raise DataError(error.problem, "make it readable, or set HARNESS_DATA to another folder") from error
         return None
     say(f"{name}: already prepared in {directory / name}; remove that folder to prepare it again")
     return manifest

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness.core.errors import DataError, is_disk_full
+from harness.core.storage_failures import is_storage_failure, path_exists
 
 PrintLine = Callable[[str], None]
 
@@ -45,7 +46,7 @@ class StagingFolders:
 
     def clear(self) -> None:
         """Remove the temporary folders, except those from which an interrupted preparation can be resumed."""
-        kept = (self.new, self.journal) if self.journal.exists() and self.new.exists() else ()
+        kept = (self.new, self.journal) if path_exists(self.journal) and path_exists(self.new) else ()
         for path in {self.new, self.journal, self.old, self.stand_in_source}.difference(kept):
             if path.is_symlink():  # the user has stored the dataset in another place and linked to it
                 path.unlink()
@@ -85,6 +86,8 @@ def explain_write_errors(directory: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
+        if is_storage_failure(error):  # it may be that of the original images
+            raise
         full = is_disk_full(error)
         remedy = "free some space" if full else "make it writable"
         reason = "no space is left" if full else f"cannot be written ({error.strerror or error})"

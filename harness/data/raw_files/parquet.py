@@ -16,6 +16,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from harness.core.errors import DataError, first_line
+from harness.core.storage_failures import retry_read
 from harness.data.raw_files.folders import DatasetFolder
 from harness.data.raw_files.images import MIN_IMAGE_BYTES
 from harness.data.storage.source import SPLITS
@@ -155,7 +156,7 @@ class ParquetImages:
                 self._cache.popitem(last=False)
         if first:
             try:
-                future.set_result(self._read_group(number))
+                future.set_result(retry_read(lambda: self._read_group(number), self._groups[number][1]))
             except Exception as error:  # every thread that waits for the row group gets the error
                 future.set_exception(error)
         return future.result()

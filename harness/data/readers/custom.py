@@ -21,6 +21,7 @@ import numpy as np
 
 from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
+from harness.core.storage_failures import retry_read
 from harness.data.raw_files.class_folders import (
     LAYOUT,
     SPLIT_BY_FOLDER_NAME,
@@ -228,9 +229,13 @@ def _is_readable(listing: _OwnImages, number: int) -> bool:
     return _hash_image(listing, number).pixels != listing.names[number]
 
 
+def _read_image(listing: _OwnImages, number: int) -> bytes:
+    return retry_read(lambda: listing.image(number), listing.names[number])
+
+
 def _hash_file(listing: _OwnImages, number: int) -> str:
     try:
-        return hashlib.sha256(listing.image(number)).hexdigest()
+        return hashlib.sha256(_read_image(listing, number)).hexdigest()
     except DataError:  # the image is reported, or left out, when it is prepared
         return ""
 
@@ -238,7 +243,7 @@ def _hash_file(listing: _OwnImages, number: int) -> str:
 def _hash_image(listing: _OwnImages, number: int) -> _Hashes:
     content = b""
     try:
-        content = listing.image(number)
+        content = _read_image(listing, number)
         pixels = hash_pixels(content)
     except DataError:  # the image is reported, or left out, when it is prepared
         pixels = listing.names[number]
