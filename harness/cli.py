@@ -21,8 +21,9 @@ from importlib import import_module
 from typing import NamedTuple, NoReturn
 
 from harness.core.driver_shutdown import RESUME_HINT
-from harness.core.errors import ConfigError, UserError
+from harness.core.errors import ConfigError, UserError, is_disk_full
 from harness.core.redaction import escape_controls
+from harness.core.storage_failures import is_storage_failure
 from harness.core.version import VERSION
 from harness.core.working_folder import hide_working_folder
 
@@ -140,6 +141,13 @@ def main(arguments: list[str] | None = None) -> int:
     except BrokenPipeError:  # the program that reads our output has closed the pipe, as `head` does
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())  # discard the output that is still in the buffer
         return 0
+    except OSError as error:
+        if not (is_disk_full(error) or is_storage_failure(error)):
+            raise
+        problem = f"{error.filename}: {error.strerror}" if error.filename else error.strerror
+        remedy = "free some space, and repeat the command" if is_disk_full(error) else "repeat the command later"
+        print(f"harness: {escape_controls(f'{problem}; {remedy}')}", file=sys.stderr)
+        return 2
     except KeyboardInterrupt as end:
         print(f"harness: stopped; {RESUME_HINT}", file=sys.stderr)
         return 128 + getattr(end, "signal", signal.SIGINT)

@@ -28,6 +28,7 @@ from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict, unknown_name_message
 from harness.core.paths import display_path
 from harness.core.redaction import escape_controls
+from harness.core.storage_failures import path_exists
 
 EVALUATION_PREFIX = "evaluate."  # prefix of settings that belong to the evaluation
 NO_EVALUATION = "none"
@@ -339,7 +340,7 @@ def find_experiment(name: str) -> Experiment:
 def read_saved(name: str) -> Experiment | None:
     """Return the experiment that is saved under a name; its folder may be the copy of another."""
     path = experiments_folder() / name / EXPERIMENT_FILE
-    return replace(read_experiment(path), name=name) if _NAME.fullmatch(name) and os.path.isfile(path) else None
+    return replace(read_experiment(path), name=name) if _NAME.fullmatch(name) and path_exists(path) else None
 
 
 def saved_names() -> list[str]:

@@ -14,6 +14,7 @@ from harness.config.yaml_document import YamlDocument, read_yaml
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.core.paths import display_path, output_root, project_root
+from harness.core.storage_failures import path_exists
 
 PAPER_PROFILE = "imagenet"  # the profile that converts nothing
 # the kinds of files in experiments/; each kind has its own folder, which is named like the kind
@@ -95,7 +96,7 @@ def read_experiment_file(kind: FileKind, name: str, where: str | None = None) ->
         return replace(document, data=locate_files(document.data, path.parent))
     for folder in _folders_to_search(kind):
         path = folder / f"{name}.yaml"
-        if path.parent == folder and os.path.isfile(path):  # a name such as `../other` leads to another folder
+        if path.parent == folder and path_exists(path):  # a name such as `../other` leads to another folder
             return read_yaml(path)
     problem = unknown_name_message(name, experiment_file_names(kind), _SINGULAR[kind])
     raise ConfigError(f"{where or display_path(folder_for_kind(kind))}: {problem}")

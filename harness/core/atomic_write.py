@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, BinaryIO
 
-from harness.core.errors import ConfigError
+from harness.core.errors import ConfigError, is_disk_full
 from harness.core.processes import pid_namespace_id, process_exists
 
 DAY_SECONDS = 86_400.0
@@ -109,5 +109,9 @@ def _open_replacement(path: Path) -> Iterator[BinaryIO]:
         with temporary.open("wb") as file:
             yield file
         temporary.replace(path)
+    except OSError as error:
+        if is_disk_full(error):  # the error of a write does not say which disk is full
+            error.filename = str(path)
+        raise
     finally:
         temporary.unlink(missing_ok=True)

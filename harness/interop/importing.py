@@ -15,6 +15,7 @@ from harness.config.encoder_descriptions import FILE_ENDINGS, check_name_is_free
 from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError
 from harness.core.redaction import escape_controls
+from harness.core.storage_failures import retry_read
 from harness.interop.checked_encoders import (
     ASSUMED_IMAGE_SIZE,
     ASSUMED_NORMALISATION,
@@ -70,7 +71,7 @@ def import_encoder(
     record of the run names. `word` is what the user has typed, if that is not the path.
     """
     word = word or str(file)
-    encoder, source = _read_encoder(file, options, word)
+    encoder, source = retry_read(lambda: _read_encoder(file, options, word), file)
     return store_encoder(encoder, source, name, word, runs, commit, say)
 
 

@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 import torch
-from safetensors import SafetensorError, safe_open
+from safetensors import SafetensorError
 from torch import Tensor
 from torch.serialization import MAGIC_NUMBER
 
@@ -37,6 +37,7 @@ from harness.core.restricted_pickle import (
     skim_pickle,
 )
 from harness.interop.conventions import EncoderConventions
+from harness.models.tensor_files import open_tensor_file
 
 INFLATED = "claims more numbers than it holds; save the model's state_dict() alone"
 _ZIP_START = b"PK\x03\x04"
@@ -87,6 +88,7 @@ def read_checkpoint(path: Path) -> Any:
         problem = INFLATED
     except (*_DAMAGE, zlib.error) as error:
         problem = f"is truncated or not a file of torch.save ({type(error).__name__}); fetch it again"
+        raise ConfigError(f"{path} {problem}") from error  # `retry_read` looks whether the storage is the cause
     raise ConfigError(f"{path} {problem}")
 
 
@@ -216,7 +218,7 @@ _ADMITTED: dict[str, object] = {
 def read_safetensors(path: Path) -> tuple[dict[str, Tensor], EncoderConventions]:
     """Return the tensors of a file, and how the encoder scales and pads images, if the file says so."""
     try:
-        with safe_open(path, "pt") as file:
+        with open_tensor_file(path) as file:
             tensors = {name: file.get_tensor(name) for name in file.keys()}  # noqa: SIM118  # `file` is not a mapping
             metadata = file.metadata() or {}
             stated = {name: metadata[name] for name in ("padding", "inputs") if name in metadata}
@@ -231,7 +233,7 @@ def read_safetensors(path: Path) -> tuple[dict[str, Tensor], EncoderConventions]
 
 def read_metadata(path: Path) -> dict[str, str]:
     """Return the texts in a valid safetensors file, such as the facts that `harness export` writes."""
-    with safe_open(path, "pt") as file:
+    with open_tensor_file(path) as file:
         return dict(file.metadata() or {})
 
 

@@ -23,6 +23,7 @@ from harness.core.errors import ConfigError, UserError
 from harness.core.limited_process import memory_limit_for, run_with_memory_limit
 from harness.core.notice import print_notice
 from harness.core.parallel_map import usable_cores
+from harness.core.storage_failures import path_exists
 from harness.interop.hub import HUB_NAME, fetch_model, list_timm_names
 from harness.interop.import_options import NO_OPTIONS, ImportOptions, files_sha256
 from harness.interop.model_folders import is_model_folder, list_model_files, with_its_folder
@@ -132,7 +133,7 @@ def import_reference(
     path = with_its_folder(Path(word))
     if names_own_run(word):
         return _import_own_run(word, name, profile, options, say)
-    if os.path.exists(path) or os.path.exists(f"{path}.index"):
+    if path_exists(path) or path_exists(f"{path}.index"):
         return _import_path(path, name, options, say, word)
     if not _has_form_of_hub_name(word):
         raise _unknown_reference(word)
@@ -198,7 +199,7 @@ def _find_note(word: str, profile: str) -> Path | None:
         warn_if_outdated(key, runs)
         record = runs.read(key)
         content: str | None = f"{key} {record.output if record else ''}"
-    elif os.path.exists(path := with_its_folder(Path(word))):
+    elif path_exists(path := with_its_folder(Path(word))):
         # a Python file may load its weights from anywhere
         content = None if path.suffix == ".py" else _content_sha256(path, word)
     else:
