@@ -6,6 +6,7 @@ import bisect
 import logging
 import math
 import os
+import tempfile
 import textwrap
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -29,6 +30,7 @@ from mlflow.tracking import MlflowClient
 from sqlalchemy import NullPool, create_engine, text
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
+from harness.core.atomic_write import link_once, temporary_path, write_durably
 from harness.core.redaction import mask_secrets
 from harness.tracking import mlflow_tags, store
 from harness.tracking.metric_log import MetricPoint
@@ -73,8 +75,10 @@ class MlflowStore:
         self.uri = uri
         # where MLflow keeps files that users attach to runs; None lets the server choose
         self._artifacts: str | None = None
+        self._file: Path | None = None
         if uri.startswith(store.SQLITE_PREFIX) and "?" not in uri:
-            folder = Path(uri.removeprefix(store.SQLITE_PREFIX)).absolute().parent
+            self._file = Path(uri.removeprefix(store.SQLITE_PREFIX)).absolute()
+            folder = self._file.parent
             folder.mkdir(parents=True, exist_ok=True)
             self._artifacts = str(folder / store.ARTIFACTS_FOLDER)
         self._client: Any = None
@@ -248,6 +252,8 @@ class MlflowStore:
     def _connected(self) -> Iterator[Any]:
         try:
             if self._client is None:
+                if self._file is not None and not os.path.lexists(self._file):
+                    _create_database(self._file)
                 with _schema_lock(self.uri):
                     client = MlflowClient(self.uri)
                     self._experiment_id = _get_or_create_experiment(client, self._artifacts)
@@ -265,6 +271,22 @@ class MlflowStore:
             # hide passwords before shortening the text
             reason = textwrap.shorten(mask_secrets(_database_error(error)), 120, placeholder=" ...")
             raise TrackingError(f"MLflow at {mask_secrets(self.uri)} does not answer: {reason}") from error
+
+
+def _create_database(path: Path) -> None:
+    """Create a SQLite file with all its tables or not at all, because MLflow cannot complete a half-made one."""
+    try:
+        with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
+            MlflowClient(f"{store.SQLITE_PREFIX}{folder}/empty.db").search_experiments(max_results=1)
+            content = Path(folder, "empty.db").read_bytes()
+        temporary = temporary_path(path.with_name(Path(folder).name))  # another thread may be doing the same
+        write_durably(temporary, lambda file: file.write(content))
+        try:
+            link_once(temporary, path)
+        finally:
+            temporary.unlink()
+    except OSError as error:
+        raise TrackingError(f"MLflow's database {path} cannot be created ({error.strerror})") from error
 
 
 def _start_time_ms(started_unix_s: float) -> int:

@@ -6,7 +6,7 @@ import math
 import os
 import subprocess
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -16,6 +16,7 @@ from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackingError
 from harness.tracking.sync import sync_cached
+from tests.support.small_disk import mount_small_disk
 
 pytest.importorskip("mlflow")
 from mlflow.tracking import MlflowClient
@@ -118,6 +119,7 @@ from pathlib import Path
 from harness.tracking.local_store import open_tracking_store
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.sync import sync_cached
+from tests.support.small_disk import mount_small_disk
 runs = RunsFolder(Path(sys.argv[1]))
 store, defined = open_tracking_store(sys.argv[2]), dict.fromkeys(sys.argv[3:], "{}")
 sent, tracked = sync_cached(runs, store, [*runs.keys(), "unstarted"], {}, print, definitions=defined)
@@ -150,3 +152,18 @@ def test_a_run_deleted_in_mlflow_is_sent_again(tmp_path: Path, runs: RunsFolder,
     MlflowClient(store.uri).delete_run(tracked[older].run_id)
     assert sync_cached(runs, store, [newer], {}, pytest.fail)[0] == []
     assert sync_cached(runs, store, [older], {}, pytest.fail)[0] == [older]
+
+
+@pytest.fixture
+def small(tmp_path: Path) -> Iterator[Path]:
+    """Mount a file system of 4 MB."""
+    yield from mount_small_disk(tmp_path / "small", megabytes=4)
+
+
+@pytest.mark.slow
+def test_a_full_disk_leaves_no_half_made_database(small: Path) -> None:
+    """Check that no file stays, because MLflow can never complete a database that has only some of its tables."""
+    (small / "filler").write_bytes(bytes((4096 - 250) * 1024))
+    with pytest.raises(TrackingError):
+        MlflowStore(f"sqlite:///{small}/mlflow.db").experiment_id()
+    assert [path.name for path in small.iterdir()] == ["filler"]
