@@ -24,6 +24,7 @@ def test_a_sweep_survives_a_fault_of_each_kind(tmp_path: Path) -> None:
         Fault("postgres", 0.05, 2.0),
         Fault("server", 0.3, 2.0),
         Fault("worker", 0.35, 0.0),
+        Fault("read", 0.4, 0.0),
         Fault("frozen", 0.45, 2.0),
         Fault("bit", 0.5, 0.0),
         Fault("driver", 0.6, 0.0),
@@ -33,4 +34,4 @@ def test_a_sweep_survives_a_fault_of_each_kind(tmp_path: Path) -> None:
     ]
     chaos.run_with_faults(0, faults)
     assert sum("of the updates are made: " in line for line in said) == len(faults)
-    assert said[-1] == "seed 0: 9 faults survived"
+    assert said[-1] == "seed 0: 10 faults survived"

@@ -4,6 +4,7 @@ With and without faults, the sweep executes the same six short runs of Table 5b.
 driver, the MLflow server and the PostgreSQL server that MLflow uses are killed. Further faults freeze a worker for a
 while, keep it from opening or writing files, change a bit of its last checkpoint, or change the time of day. A second
 sweep of the same table runs beside it in another PID namespace, as in a container, and its workers suffer faults too.
+One run has to resume while its files give read errors.
 """
 
 from __future__ import annotations
@@ -27,6 +28,8 @@ from tests.support.yaml_files import edit_yaml
 LASTING_FAULTS = ("server", "postgres", "frozen", "files", "disk")
 FAULT_KINDS = ("worker", "driver", "bit", "clock", *LASTING_FAULTS)
 FAULTS_PER_SWEEP = 11
+# read errors come on top, between these fractions of all updates, while pretrainings with checkpoints are running
+READ_FAULT_FRACTIONS = (0.2, 0.4)
 LAST_FAULT_FRACTION = 0.9  # all faults happen before this fraction of all updates is done
 DOWN_SECONDS = (2.0, 8.0)
 NEGATIVES = {"objective.beta": 1.0, "objective.temperature": 0.1}
@@ -52,7 +55,8 @@ def draw_faults(seed: int) -> list[Fault]:
     draw.shuffle(chosen)
     shares = [LAST_FAULT_FRACTION * (place + draw.random()) / len(chosen) for place in range(len(chosen))]
     downs = [draw.uniform(*DOWN_SECONDS) if kind in LASTING_FAULTS else 0.0 for kind in chosen]
-    return [Fault(*told) for told in zip(chosen, shares, downs, strict=True)]
+    faults = [Fault(*told) for told in zip(chosen, shares, downs, strict=True)]
+    return sorted([*faults, Fault("read", draw.uniform(*READ_FAULT_FRACTIONS), 0.0)], key=lambda fault: fault.share)
 
 
 class ChaosTest:

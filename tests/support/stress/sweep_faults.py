@@ -37,6 +37,27 @@ true, step_s = time.time, Path(__file__).with_name("step_s")
 time.time = lambda: true() + float(step_s.read_text())
 """
 MOST_STEP_S = 7200.0
+# Also a part of that module. Once the folder reads/KEY exists, the first two tries of each process to read each file of
+# this run fail. The tries are noted there as folders, which a process can make even if it may open or write no file.
+FAILING_READS = """
+import collections, errno, os, sys
+
+reads, tries = Path(__file__).with_name("reads"), collections.Counter()
+
+def fail_reads(event, arguments):
+    if event != "open" or arguments[1] != "r":
+        return
+    path = str(arguments[0])
+    key, name = path.partition("/home/runs/")[2].partition("/")[0], os.path.basename(path)
+    if key and tries[key, name] < 3 and (reads / key).exists():
+        tries[key, name] += 1
+        outcome = "failed" if tries[key, name] < 3 else "passed"
+        (reads / key / outcome / name / os.urandom(8).hex()).mkdir(parents=True)
+        if outcome == "failed":
+            raise OSError(errno.EIO, os.strerror(errno.EIO), path)
+
+sys.addaudithook(fail_reads)
+"""
 # how often the sweep is started again after a run has failed
 FAILED = 2
 
@@ -47,7 +68,8 @@ class Fault:
 
     The kinds `worker`, `driver`, `server` and `postgres` kill a process. `frozen` stops a worker for a while, `files`
     keeps it from opening files, and `disk` from writing any. `bit` changes a bit in its last checkpoint and kills it,
-    and `clock` changes the time of day of all processes of the sweep.
+    and `clock` changes the time of day of all processes of the sweep. `read` kills a worker that has a checkpoint, and
+    from then on, the files of its run give read errors.
     """
 
     kind: str
@@ -76,7 +98,9 @@ class DisturbedSweep:
         self.uri = self._server.uri
         clock = self._folder / "clock"
         clock.mkdir()
-        (clock / "sitecustomize.py").write_text((STARTUP_FOLDER / "sitecustomize.py").read_text() + CHANGED_CLOCK)
+        startup = (STARTUP_FOLDER / "sitecustomize.py").read_text()
+        (clock / "sitecustomize.py").write_text(startup + CHANGED_CLOCK + FAILING_READS)
+        self._reads, self._failing_checkpoints = clock / "reads", dict[str, str]()
         self._clock_step_s = clock / "step_s"
         self._clock_step_s.write_text("0")
         self._variables = {"MLFLOW_TRACKING_URI": self.uri, "HARNESS_DATA": data, "PYTHONPATH": str(clock)}
@@ -111,6 +135,7 @@ class DisturbedSweep:
             "disk": self._limit_files,
             "clock": self._change_clock,
             "bit": self._flip_bit,
+            "read": self._fail_reads,
         }
         what = causes.get(fault.kind, self._kill_server)(fault, draw)
         self._tell(f"{share:4.0%} of the updates are made: {what}")
@@ -119,6 +144,7 @@ class DisturbedSweep:
         """Wait for the end of the sweep, then send MLflow the results that it missed while a server was down."""
         self._until(self._ended)
         self._tell("both sweeps have ended well" if len(self._drivers) > 1 else "the sweep has ended well")
+        self._check_read_errors()
         for starting in self._starting.values():
             starting.result()
         sent = self._checkout.harness("mlflow", "sync", **self._variables)
@@ -193,24 +219,41 @@ class DisturbedSweep:
         write_atomically(self._clock_step_s, str(step_s).encode())
         return f"the clock of the sweep now differs by {step_s:+.0f} s"
 
-    def _flip_bit(self, _: Fault, draw: random.Random) -> str:
-        """Damage a checkpoint while its process is frozen, so that the process cannot replace it."""
+    def _freeze_at_checkpoint(self, draw: random.Random) -> tuple[str, int, Path]:
+        """Return an unfinished run, its process and its last checkpoint, which the frozen process cannot replace."""
         while True:
             key, pid = self._worker(draw)
             os.kill(pid, signal.SIGSTOP)
-            found = sorted(
-                RunsFolder(self._checkout.home / "runs").attempt_folder(key).glob("checkpoints/checkpoint-*.pt")
-            )
-            if found:
-                break
+            folder = RunsFolder(self._checkout.home / "runs").attempt_folder(key)
+            found = sorted(folder.glob("checkpoints/checkpoint-*.pt"))
+            if found and not (folder / "record.json").exists():
+                return key, pid, found[-1]
             os.kill(pid, signal.SIGCONT)
             time.sleep(0.5)
-        content = bytearray(found[-1].read_bytes())
+
+    def _fail_reads(self, _: Fault, draw: random.Random) -> str:
+        key, pid, checkpoint = self._freeze_at_checkpoint(draw)
+        (self._reads / key).mkdir(parents=True)
+        self._failing_checkpoints[key] = checkpoint.name
+        os.kill(pid, signal.SIGKILL)
+        return f"the files of {key} now give read errors, and SIGKILL to its process {pid}"
+
+    def _check_read_errors(self) -> None:
+        """Check that a checkpoint gave errors and was still read; a run that began again would have equal results."""
+        for key, checkpoint in self._failing_checkpoints.items():
+            failed = [path.parent.name for path in (self._reads / key).glob("failed/*/*")]
+            self._tell(f"{len(failed)} read errors have fired, in {', '.join(sorted(set(failed)))}")
+            assert checkpoint in failed, f"{checkpoint} of {key} has given no read error"
+            assert (self._reads / key / "passed" / checkpoint).exists(), f"{key} has given up its {checkpoint}"
+
+    def _flip_bit(self, _: Fault, draw: random.Random) -> str:
+        key, pid, checkpoint = self._freeze_at_checkpoint(draw)
+        content = bytearray(checkpoint.read_bytes())
         place = draw.randrange(len(content))
         content[place] ^= 1 << draw.randrange(8)
-        found[-1].write_bytes(content)
+        checkpoint.write_bytes(content)
         os.kill(pid, signal.SIGKILL)
-        return f"a bit of {found[-1].name} of {key} was changed, and SIGKILL to its process {pid}"
+        return f"a bit of {checkpoint.name} of {key} was changed, and SIGKILL to its process {pid}"
 
     def _owners(self) -> list[tuple[str, int]]:
         """Return the runs that are being executed, with their processes."""
