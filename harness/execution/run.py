@@ -8,6 +8,7 @@ from __future__ import annotations
 import socket
 import time
 import traceback
+from bdb import BdbQuit
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -15,7 +16,7 @@ from pathlib import Path
 import torch
 
 from harness.core.devices import is_accelerator
-from harness.core.errors import is_disk_full
+from harness.core.errors import CustomCodeError, UserError, classify_custom_error, first_line, is_disk_full
 from harness.data.augmentation.augment import compiled_colours
 from harness.data.storage.beton import DamagedDatasetError, reset_checksum_cache
 from harness.execution.active_run import ActiveRun, start_run
@@ -105,7 +106,7 @@ def _execute_group(group: Sequence[ActiveRun], context: RunContext) -> Record:
     """Execute all runs in `group` to their end, and return the record of the first run."""
     ended: dict[str, Record] = {}
     try:
-        with _explain_out_of_memory(group[0]):
+        with _blame_custom_code(group[0].runs), _explain_out_of_memory(group[0]):
             for run, record in _final_records(group, context):
                 ended[run.record.key] = run.end(record)
     # the run continues later, and the process that finishes it will write the final record
@@ -128,6 +129,23 @@ def _explain_out_of_memory(run: ActiveRun) -> Iterator[None]:
     except torch.OutOfMemoryError as error:
         progress = read_progress(run.folder)
         raise loop.DeviceFullError(progress.done if progress else 0, run.ranks) from error
+
+
+@contextmanager
+def _blame_custom_code(runs: RunsFolder) -> Iterator[None]:
+    """Raise CustomCodeError for a mistake in any code whose copy lies in the runs, such as an encoder's `forward`."""
+    try:
+        yield
+    except (UserError, BdbQuit, torch.distributed.DistError):
+        raise
+    except Exception as error:
+        frames = [
+            one for one in traceback.extract_tb(error.__traceback__) if Path(one.filename).is_relative_to(runs.path)
+        ]
+        if not frames or classify_custom_error(error) is not CustomCodeError:
+            raise
+        where = f"{frames[-1].filename}:{frames[-1].lineno}"
+        raise CustomCodeError(f"{where}: {type(error).__name__}: {first_line(error)}") from error
 
 
 def _disk_full_error(runs: RunsFolder) -> DiskFullError:

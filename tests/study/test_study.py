@@ -277,3 +277,14 @@ def test_every_row_of_another_papers_table_trains() -> None:
     study = Study(CHECKOUT / "examples/simsiam/table1.yaml", set={"schedule.epochs": 1}, evaluate="none")
     study.run(debug=True)
     assert study.results().query("metric == 'pretrain.loss'")["value"].nunique() == 4
+
+
+@pytest.mark.usefixtures("without_children")
+def test_a_mistake_in_an_encoders_forward_is_blamed_on_its_line() -> None:
+    """Check an error that the import cannot see; the driver retries no CustomCodeError."""
+    Path("net.py").write_text(
+        "from torch import nn\nclass Net(nn.Conv2d):\n    def forward(self, x):\n        assert len(x) < 20\n"
+        "        return super().forward(x).mean((2, 3))\ndef build_encoder():\n    return Net(3, 4, 3)\n"
+    )
+    with pytest.raises(harness.RunsFailedError, match=r"CustomCodeError: .*:4: AssertionError.*run\.log"):
+        harness.evaluate("net.py", set={"evaluate.data.image_size": 16}, debug=True)
