@@ -195,7 +195,8 @@ def count_kinds(plan: Plan) -> tuple[int, int]:
 def announce_work(plan: Plan, say: Say, with_ray: bool = True) -> None:
     """Say in a few words which runs a command is going to execute, and how long this takes."""
     todo, expansions = plan.missing, plan.expansions
-    stops_early = any(one.experiment.search and one.experiment.search.scheduler != "none" for one in expansions)
+    stopping = {one.table for one in expansions if one.experiment.search and one.experiment.search.scheduler != "none"}
+    stops_early = any(run.tables & stopping for run in todo)
     pretrainings = sum(run.spec.is_pretraining for run in todo)
     finished = f" ({pluralize(done, 'run')} finished before)" if (done := count_finished(plan.runs)) else ""
     ignores_profile = bool(expansions) and all(expansion.ignores_profile for expansion in expansions)
