@@ -17,6 +17,7 @@ from pathlib import Path
 
 from harness.core.atomic_write import write_json
 from harness.core.from_dict import from_dict
+from harness.core.storage_failures import is_storage_failure, list_folder, read_file
 from harness.tracking.lease import Heartbeat, read_lease, seems_abandoned, write_lease
 
 REQUESTS_FOLDER = "requests"  # the folder in HARNESS_HOME; no result depends on its files
@@ -91,9 +92,11 @@ def count_working_commands(home: Path) -> int:
 def read_requests(home: Path, warn: Callable[[str], None]) -> list[Request]:
     """Return the requests of a home, the latest first."""
     requests = []
-    for path in (home / REQUESTS_FOLDER).glob("*.json"):
+    for path in (path for path in list_folder(home / REQUESTS_FOLDER) if path.suffix == ".json"):
         try:
-            requests.append(from_dict(Request, json.loads(path.read_bytes())))
-        except (OSError, RecursionError, ValueError):
+            requests.append(from_dict(Request, json.loads(read_file(path))))
+        except (OSError, RecursionError, ValueError) as error:
+            if is_storage_failure(error):  # `harness clean` spares what was requested
+                raise
             warn(f"{path} cannot be read; delete it, no result depends on it")
     return sorted(requests, key=lambda request: request.started_unix_s or 0.0, reverse=True)

@@ -6,7 +6,7 @@ import ctypes
 import os
 import shutil
 from collections.abc import Collection, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 
@@ -26,7 +26,7 @@ from harness.study.saving import list_started, pack_definitions
 from harness.study.selection import list_requested_cells, select_experiments
 from harness.tracking.git_commit import current_commit
 from harness.tracking.local_store import open_tracking_store
-from harness.tracking.record import FINISHED_STATES
+from harness.tracking.record import FINISHED_STATES, RecordError
 from harness.tracking.results import ResultsWithoutFiles, read_results
 from harness.tracking.results_file import write_results_file
 
@@ -44,6 +44,10 @@ def export_results(file: Path) -> int:
     definitions = pack_definitions(expansion for plan in plans for expansion in plan.expansions)
     store = open_tracking_store(site.tracking_uri)
     results = read_results(site.runs, keys, store, tags=tags, definitions=definitions, warn=print_notice)
+    for key in (key for key in keys if results.record(key) is None):
+        with suppress(RecordError):  # damage has been warned of, and would never pass
+            if site.runs.read(key):
+                raise ConfigError(f"the record of {key} could not be read, so nothing was exported", "try again")
     try:
         return write_results_file(file, results, keys, current_commit(), definitions)
     except OSError as error:

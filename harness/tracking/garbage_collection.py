@@ -9,12 +9,20 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness.core.atomic_write import stale_temporary_files
+from harness.core.storage_failures import list_folder, path_exists
 from harness.specs.base import ENCODER_FILE
 from harness.tracking.attempt import find_busy_attempts
 from harness.tracking.lease import find_abandoned
 from harness.tracking.record import FINISHED_STATES, Record, RecordError, read_record_file
 from harness.tracking.retire import FINISHED_FILE
-from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RECORD_FILE, RunsFolder, last_attempt_folder
+from harness.tracking.runs_folder import (
+    FEATURES_FOLDER,
+    NETWORK_FILE,
+    RECORD_FILE,
+    RunsFolder,
+    attempt_number,
+    last_attempt_folder,
+)
 
 
 @dataclass(frozen=True)
@@ -27,7 +35,8 @@ class Garbage:
 
     @property
     def has_results(self) -> bool:
-        return self.path.is_dir() and _finished_once(self.path)
+        """Return whether the folder of a run or of an attempt has results."""
+        return _finished_once(self.path)
 
     def remove(self) -> None:
         if self.path.is_dir():
@@ -86,7 +95,7 @@ def find_unreferenced_runs(runs: RunsFolder, ray: Path, referenced: Collection[s
 
 def driver_is_running(ray: Path) -> bool:
     """Return whether a sweep is running, which is the case if a process still renews the lease of a sweep's folder."""
-    sweeps = set(ray.glob("*"))
+    sweeps = set(list_folder(ray))
     return find_abandoned(sweeps) != sweeps
 
 
@@ -122,10 +131,10 @@ def _finished_once(folder: Path) -> bool:
 
     If the record of the run is unreadable, return True, to be safe.
     """
-    attempts = folder.glob("attempt-*")
-    if (folder / ENCODER_FILE).exists() or any(_finished_once(attempt) for attempt in attempts):
+    attempts = filter(attempt_number, list_folder(folder))
+    if path_exists(folder / ENCODER_FILE) or any(_finished_once(attempt) for attempt in attempts):
         return True
-    has_ended = _record_field(folder, "state") in FINISHED_STATES or (folder / FINISHED_FILE).exists()
+    has_ended = _record_field(folder, "state") in FINISHED_STATES or path_exists(folder / FINISHED_FILE)
     return has_ended or bool(_record_field(folder, "results"))
 
 

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -132,3 +134,12 @@ def test_retiring_can_be_undone_after_the_repetition_has_begun(
     assert main(restore) == 0
     assert runs.read_all(runs.keys()) == pulled
     assert (runs.attempt_folder(key) / ENCODER_FILE).read_text() == "weights"
+
+
+def test_an_export_fails_if_the_storage_hides_a_run(pulled: dict[str, Record], monkeypatch: pytest.MonkeyPatch) -> None:
+    read = RunsFolder.read
+    monkeypatch.setattr("harness.study.export.plan_all_tables", lambda _: [])
+    failing = Mock(side_effect=OSError(errno.EIO, "Input/output error"))
+    monkeypatch.setattr(RunsFolder, "read", lambda runs, key: failing() if key == min(pulled) else read(runs, key))
+    assert main(["export", "results"]) == 2
+    assert not Path("results.json.gz").exists()
