@@ -6,7 +6,7 @@ import math
 import platform
 import shutil
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -20,6 +20,7 @@ from harness.evaluation.grid_edge import flag_grid_edge
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, ScoredTask
 from harness.evaluation.trivial_baseline import flag_trivial_scores
+from harness.execution import caveats
 from harness.execution.context import RunContext
 from harness.execution.dataset_check import check_dataset_unchanged, check_opened_dataset
 from harness.execution.local_copies import open_run_dataset
@@ -153,10 +154,14 @@ class ActiveRun:
             cost |= observer.mean_durations
         ended = record.with_end(record.state, time.time(), cost=cost | record.cost, notes=tuple(observer.notes))
         if self.attempt is not None:
+            ended = replace(ended, caveats=tuple(self._find_caveats()))
             self.attempt.end(ended)
             delete_checkpoints(self.folder)
             delete_unchosen_networks(self.runs, ended)
         return ended
+
+    def _find_caveats(self) -> Iterator[str]:
+        yield from caveats.describe_first_weights(self.spec, self.runs)
 
 
 def delete_checkpoints(folder: Path) -> None:

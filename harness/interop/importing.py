@@ -100,6 +100,7 @@ def store_encoder(
         commit=commit,
         environment={"imported": dict(source)},
         started_unix_s=started,
+        caveats=encoder.notes,
     )
     runs.write(record.with_end("done", time.time()))
     described = write_description(name, spec, size, {**source, "word": word})

@@ -63,7 +63,7 @@ def _run_facts(stored: TrackedRun | None, record: Record | None) -> dict[str, An
     """Return what is known about a run: its state, results and flags in MLflow, and more facts from its record."""
     facts: dict[str, Any] = {}
     for source, names in (
-        (stored or record, ("state", "results", "flags")),
+        (stored or record, ("state", "results", "flags", "caveats")),
         (record, ("selection", "commit", "code", "inputs", "output", "environment", "cost", "error", "notes")),
     ):
         facts.update({name: value for name in names if (value := getattr(source, name, None))})

@@ -9,6 +9,7 @@ from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import find_metric
 from harness.tracking.inputs import OUTDATED
+from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
 from harness.tracking.store import TrackedRun
 
@@ -58,6 +59,12 @@ class SeedResult:
     def intact(self) -> bool:
         """Return whether the numbers in MLflow are still the same as those that the runs recorded."""
         return all(stored is None or stored.intact for stored in (self.subject, self.evaluation))
+
+    @property
+    def caveats(self) -> list[str]:
+        """Return the caveats of the encoder and of its evaluation, as far as these have finished."""
+        finished = (run for run in (self.subject, self.evaluation) if run and run.state in FINISHED_STATES)
+        return [caveat for run in finished for caveat in run.caveats]
 
     @property
     def collapsed(self) -> bool:

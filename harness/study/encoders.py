@@ -177,6 +177,7 @@ def _import_own_run(
     if isinstance(spec, ImportedEncoderSpec):
         size = find_image_size(spec)
     copy = checked_encoders.copy_own_encoder(spec, state, options.image_size or size, runs)
+    copy = replace(copy, notes=record.caveats if (record := runs.read(key)) else ())
     source = {"file": key, "origin": "run", "sha256": copy.spec.tensors_sha256}
     return importing.store_encoder(copy, source, name, word, runs, current_commit(), say)
 

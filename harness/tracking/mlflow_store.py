@@ -142,7 +142,7 @@ class MlflowStore:
                         raise
         results, flags = dict(record.results), dict(record.flags)
         sent = TrackedRun(record.key, run_id, record.state, stamp, results, flags, dict(tags), self._experiment_id)
-        return replace(sent, inputs=dict(record.inputs), output=record.output)
+        return replace(sent, inputs=dict(record.inputs), output=record.output, caveats=record.caveats)
 
     def _put(
         self, client: Any, record: Record, points: Sequence[MetricPoint], tags: Mapping[str, str], drop_count: int

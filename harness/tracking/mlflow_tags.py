@@ -8,6 +8,7 @@ import math
 import re
 import sys
 from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from typing import Any
 
 from harness.specs.run_key import flatten_settings
@@ -30,8 +31,9 @@ COST_PREFIX = "cost."
 CREATION_TAGS = (STARTED_TAG, "harness.forgotten")
 _FLAG_PREFIX = "harness.flag."
 _INPUTS_PREFIX = "harness.inputs."
+_CAVEATS_TAG = "harness.caveats"  # one in each line
 # the beginnings of the names of tags that only some runs have
-OUTCOME_TAG_PREFIXES = ("harness.error", "harness.selection", _FLAG_PREFIX, _INPUTS_PREFIX)
+OUTCOME_TAG_PREFIXES = ("harness.error", "harness.selection", _FLAG_PREFIX, _INPUTS_PREFIX, _CAVEATS_TAG)
 _OUTPUT_TAG = "harness.output"
 INPUTS_PER_TAG = 100  # a tag has at most 5000 characters, and a choice may have hundreds of candidates
 _DEFINITION_PREFIX = "harness.definition."
@@ -42,7 +44,7 @@ def run_tags(record: Record, stamp: str, drop_count: int) -> dict[str, str]:
     tags = {
         "harness.kind": record.kind,
         _STATE_TAG: record.state,
-        _DIGEST_TAG: _digest(record.state, record.results, record.flags, record.inputs, record.output),
+        _DIGEST_TAG: _digest(record),
         "harness.seed": str(record.spec.get("seed", "")),
         "harness.commit": record.commit,
         CODE_TAG: ",".join(dict.fromkeys(origin.code for origin in record.code_versions)),
@@ -59,6 +61,8 @@ def run_tags(record: Record, stamp: str, drop_count: int) -> dict[str, str]:
         tags[_PACKAGES_TAG] = record.packages[:4900]
     if record.selection:
         tags["harness.selection"] = ", ".join(f"{what}={value}" for what, value in record.selection.items())[:4900]
+    if record.caveats:
+        tags[_CAVEATS_TAG] = _join_caveats(record)
     if record.error:
         tags["harness.error"] = record.error[:4900]
     return tags
@@ -80,11 +84,9 @@ def parse_mlflow_run(
     entries = " ".join(value for tag, value in tags.items() if tag.startswith(_INPUTS_PREFIX)).split()
     inputs = {name: digest for name, _, digest in (entry.partition("=") for entry in entries)}
     output = tags.get(_OUTPUT_TAG, "")
-    intact = tags.get(_DIGEST_TAG) == _digest(state, results, flags, inputs, output)
-    packages = tags.get(_PACKAGES_TAG, "")
-    return TrackedRun(
-        key, run_id, state, stamp, results, flags, dict(tags), experiment, intact, inputs, output, packages
-    )
+    caveats = tuple(tags[_CAVEATS_TAG].split("\n")) if _CAVEATS_TAG in tags else ()
+    run = TrackedRun(key, run_id, state, stamp, results, flags, dict(tags), experiment, True, inputs, output, caveats)
+    return replace(run, intact=tags.get(_DIGEST_TAG) == _digest(run), packages=tags.get(_PACKAGES_TAG, ""))
 
 
 def group_metrics(values: Iterable[tuple[int, int, str, float]]) -> list[MetricPoint]:
@@ -100,22 +102,24 @@ def agrees_with_record(stored: TrackedRun, record: Record) -> bool:
 
     The digest alone proves nothing, because whoever changes a number in MLflow can change this tag too.
     """
-    found, true = (_digest(run.state, run.results, run.flags, run.inputs, run.output) for run in (stored, record))
-    return stored.intact and found == true
+    return stored.intact and _digest(stored) == _digest(record)
 
 
 def _restore_infinity(value: float) -> float:
     return math.copysign(math.inf, value) if abs(value) >= MLFLOW_INFINITY else value
 
 
-def _digest(
-    state: str, results: Mapping[str, float], flags: Mapping[str, bool], inputs: Mapping[str, str], output: str
-) -> str:
+def _join_caveats(run: Record | TrackedRun) -> str:
+    return "\n".join(run.caveats)[:CHARACTERS_PER_TAG]
+
+
+def _digest(run: Record | TrackedRun) -> str:
     """Return a hash of all values that reports use, by which a report notices if numbers were changed in MLflow."""
     # adding 0.0 turns -0.0 into 0.0, so that both give the same hash
-    numbers = sorted((name, repr(_restore_infinity(value) + 0.0)) for name, value in results.items())
-    digests = (sorted(inputs.items()), output) if inputs or output else ()  # runs of earlier versions have none
-    return text_digest(repr((state, numbers, sorted(flags.items()), *digests)))
+    numbers = sorted((name, repr(_restore_infinity(value) + 0.0)) for name, value in run.results.items())
+    # runs of earlier versions have none
+    digests = (sorted(run.inputs.items()), run.output) if run.inputs or run.output else ()
+    return text_digest(repr((run.state, numbers, sorted(run.flags.items()), *digests)) + _join_caveats(run))
 
 
 def text_digest(text: str) -> str:

@@ -51,6 +51,7 @@ class Record:
         directions: how the representations of a pretraining were spread, for Figure 3 of the RAFT paper.
         cost: what the run has cost, such as seconds and updates.
         notes: messages that the user should see, for example that a damaged checkpoint was skipped.
+        caveats: what the notes on every table say about a row with this run, such as the assumptions of an import.
         deaths_in_a_row: how many earlier attempts in a row ended because their process died without a new checkpoint.
 
     """
@@ -74,6 +75,7 @@ class Record:
     cost: dict[str, float] = field(default_factory=dict)
     error: str | None = None
     notes: tuple[str, ...] = ()
+    caveats: tuple[str, ...] = ()
     deaths_in_a_row: int = 0
 
     @property

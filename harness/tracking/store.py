@@ -38,6 +38,7 @@ class TrackedRun:
     # the digests of what the run was made from, and of what it has made, as in its record
     inputs: dict[str, str] = field(default_factory=dict)
     output: str = ""
+    caveats: tuple[str, ...] = ()  # as in its record
     packages: str = ""  # as in its record
     # True if code that computed the run has changed since; `LiveResults` sets it, because the answer cannot be cached
     changed_code: bool = False

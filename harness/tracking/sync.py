@@ -85,6 +85,7 @@ def as_recorded(record: Record, copy: TrackedRun | None) -> TrackedRun:
         packages=record.packages,
         results=_with_held_out_score(record).results,
         flags=record.flags,
+        caveats=record.caveats,
         inputs=record.inputs,
         output=record.output,
         intact=True,
@@ -250,7 +251,9 @@ def _read_cache(file: Path) -> _Cache:
     """Return the cache in a file, or an empty one if the file is missing or fails gzip's checksum."""
     try:
         content = json.loads(gzip.decompress(file.read_bytes()))
-        cached_runs = {run["key"]: TrackedRun(**run) for run in content["compared_runs"]}
+        cached_runs = {
+            run["key"]: TrackedRun(**run | {"caveats": tuple(run["caveats"])}) for run in content["compared_runs"]
+        }
         return _Cache(cached_runs, content["revision"], frozenset(content["confirmed"]))
     except (EOFError, LookupError, OSError, TypeError, ValueError, zlib.error):
         return _Cache()

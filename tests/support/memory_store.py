@@ -59,6 +59,7 @@ class MemoryStore:
             stamp=stamp,
             results=dict(record.results),
             flags=dict(record.flags),
+            caveats=record.caveats,
             tags={**before.tags, **tags},
             intact=True,
             inputs=dict(record.inputs),

@@ -12,6 +12,7 @@ import pytest
 from harness.tracking.code_digest import code_digest
 from harness.tracking.local_store import open_tracking_store
 from harness.tracking.metric_log import MetricLog
+from harness.tracking.mlflow_tags import CHARACTERS_PER_TAG, parse_mlflow_run, run_tags
 from harness.tracking.record import CodeVersion, Record
 from harness.tracking.results import LiveResults, mlflow_run_url, read_results
 from harness.tracking.runs_folder import RunsFolder
@@ -149,3 +150,11 @@ def test_links_to_runs_in_mlflow() -> None:
     assert mlflow_run_url("http://server/", stored) == "http://server/#/experiments/7/runs/run"
     assert mlflow_run_url("sqlite:///x.db", stored) == ""
     assert mlflow_run_url("http://server", TrackedRun(A, "run", "done", "")) == ""
+
+
+def test_a_caveat_cannot_be_removed_from_mlflow_unnoticed(record: Make) -> None:
+    tags = run_tags(record(A, results={}, caveats=("one", "two " * 2000)), "1", 0)
+    stored = parse_mlflow_run(A, "run", "1", tags, {})
+    assert (stored.intact, stored.caveats[0]) == (True, "one")
+    assert len(tags.pop("harness.caveats")) <= CHARACTERS_PER_TAG
+    assert not parse_mlflow_run(A, "run", "1", tags, {}).intact

@@ -109,6 +109,7 @@ def build_table(
             {cell: tuple(result.evaluation_key for result in seed_results) for cell, seed_results in collected.items()}
         ),
         same_condition_cells=group_equal_cells(conditions),
+        caveats={cell: [text for seed in of_cell for text in seed.caveats] for cell, of_cell in collected.items()},
         fewer_seeds=_fewer_seeds(expansion),
         tuned_on=expansion.tuned_on if expansion else None,
         in_float16=any(

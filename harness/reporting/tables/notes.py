@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, get_args
 
 from harness.config.cells import is_before_training
+from harness.core.redaction import escape_controls
 from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE, IMAGE_COUNT_TABLE
 from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
 from harness.reporting.marks import explain_marks
@@ -34,6 +35,7 @@ def note_sections(table: Table) -> dict[str, list[str]]:
             *([table.origin] if table.origin else []),
             *_choice_notes(table),
             *_data_and_settings_notes(table),
+            *_caveat_notes(table),
             *_tuning_notes(table),
             *_seed_count_notes(table),
             *_untrained_notes(table),
@@ -81,6 +83,17 @@ def _data_and_settings_notes(table: Table) -> Iterator[str]:
     yield from equal_cell_notes(table, table.cells)
     names = table.layout.name_encoders([cell for cell in table.imported_cells if not is_before_training(cell)])
     yield from (f"{name} is an imported encoder, not trained by this harness." for name in names)
+
+
+def _caveat_notes(table: Table) -> Iterator[str]:
+    """Yield each caveat of the runs once, after the names of the cells that have it in any seed."""
+    cells_by_caveat = defaultdict[str, list[str]](list)
+    for cell, caveats in table.caveats.items():
+        for caveat in caveats:
+            cells_by_caveat[caveat].append(cell)
+    for caveat, cells in cells_by_caveat.items():
+        names = table.layout.short_names(cells) or ["The untrained encoder"]  # the only cell that may have no row
+        yield f"{'; '.join(names)}: {escape_controls(caveat)}."
 
 
 def _tuning_notes(table: Table) -> Iterator[str]:

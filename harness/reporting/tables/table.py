@@ -55,6 +55,7 @@ class Table:
     same_run_cells: Sequence[tuple[str, ...]] = ()
     same_condition_cells: Sequence[tuple[str, ...]] = ()
     fewer_seeds: tuple[int, int] | None = None
+    caveats: Mapping[str, list[str]] = field(default_factory=dict)  # those of the runs of each cell
     origin: str = ""
     agreements: tuple[RankAgreement, ...] = ()
     claim_counts: tuple[int, int, int] = (0, 0, 0)

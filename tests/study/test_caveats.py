@@ -1,0 +1,65 @@
+"""Check that what a run finds out against its own numbers reaches the notes on tables, wherever they are built."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+import torch
+from timm.models.vision_transformer import VisionTransformer
+
+from harness.cli import main
+from harness.data.raw_files.synthetic import write_file
+from harness.planning.site import read_site
+from harness.reporting.layouts.protocol_tables import PreparedDatasets
+from harness.study.report import build_tables
+from harness.study.study import Study
+from harness.tracking.local_store import open_tracking_store
+from harness.tracking.results import LiveResults
+from harness.tracking.results_file import ResultsFile, write_results_file
+from tests.data.test_own_images import FILES
+from tests.support.table_notes import note_lines
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.usefixtures("only_public_datasets", "without_children", "without_ray", "garden"),
+]
+SHORT = "--image-size 16 --batch 30 --epochs 2"
+
+
+@pytest.fixture
+def garden(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Work beside a folder of 60 images with classes, on a machine without a GPU."""
+    monkeypatch.chdir(own_checkout)
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
+    monkeypatch.delenv("HARNESS_DATA", raising=False)
+    for name, content in FILES.items():
+        write_file(Path("garden", name), content)
+
+
+def execute(command: str) -> None:
+    assert main(command.split()) == 0
+
+
+def find_notes(experiment: str, words: str) -> list[str]:
+    """Return the notes with these words, which must be the same from the home, a results file and MLflow."""
+    found, site, selection = [], read_site(), Study(experiment).selection
+    home = LiveResults(None, site.runs)
+    write_results_file(file := Path("results.json"), home, site.runs.keys(), "")
+    for results in (home, ResultsFile(file), LiveResults(open_tracking_store(site.tracking_uri), None)):
+        (table,) = build_tables(selection, results, PreparedDatasets()).values()
+        found.append([line for line in note_lines(table) if words in line])
+    assert found[0] == found[1] == found[2]
+    return found[0]
+
+
+def test_assumed_heads_are_noted_until_they_are_given() -> None:
+    """Check the row of an imported ViT, that of a training which continues from it, and that of a copy of this."""
+    torch.save(VisionTransformer(16, 8, num_classes=0, embed_dim=16, depth=1, num_heads=1).state_dict(), "vit.pth")
+    execute(f"pretrain garden {SHORT} --encoder vit.pth --evaluate-on garden --name mine")
+    before, after = sorted(find_notes("mine", "num_heads"), key=str.lower)
+    assert before.startswith("Before: vit.pth: assumed --architecture num_heads=1,")
+    assert after.startswith("BYOL: for its first weights, assumed --architecture num_heads=1,")
+    execute("import vit.pth --as sure --architecture num_heads=1")
+    execute("evaluate mine sure --data garden --name later")
+    assert find_notes("later", "num_heads") == [after.replace("BYOL", "mine")]
