@@ -154,14 +154,16 @@ class ActiveRun:
             cost |= observer.mean_durations
         ended = record.with_end(record.state, time.time(), cost=cost | record.cost, notes=tuple(observer.notes))
         if self.attempt is not None:
-            ended = replace(ended, caveats=tuple(self._find_caveats()))
+            ended = replace(ended, caveats=tuple(self._find_caveats(ended)))
             self.attempt.end(ended)
             delete_checkpoints(self.folder)
             delete_unchosen_networks(self.runs, ended)
         return ended
 
-    def _find_caveats(self) -> Iterator[str]:
+    def _find_caveats(self, record: Record) -> Iterator[str]:
         yield from caveats.describe_first_weights(self.spec, self.runs)
+        yield from caveats.describe_chosen_candidate(self.spec, record, self.runs)
+        yield from caveats.describe_skipped_updates(self.spec, self.observer.reports)
 
 
 def delete_checkpoints(folder: Path) -> None:

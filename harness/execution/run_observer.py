@@ -69,7 +69,7 @@ class RunObserver:
         self._last_progress = TrainingProgress(done=0, total=0, seconds=0.0, resumed_at=0)
         self.meter = WorkMeter(self._report_phase)
         self._loss: float | None = None
-        self._reports: list[dict[str, float]] = []
+        self.reports: list[dict[str, float]] = []
         self._diagnoses: dict[str, Diagnosis | None] = {}  # of the present reports, by the state of the run
         self._began = self._since = time.monotonic()
         self.notes: list[str] = []
@@ -90,13 +90,13 @@ class RunObserver:
     def resumed(self, step: int) -> None:
         self.guard()
         self._spool.drop_after(step)
-        self._reports = [point.metrics for point in self._spool.read()]
+        self.reports = [point.metrics for point in self._spool.read()]
         self._diagnoses.clear()
 
     def report(self, step: int, metrics: dict[str, float]) -> None:
         self.guard()
         self._spool.append(step, metrics)
-        self._reports.append(metrics)
+        self.reports.append(metrics)
         self._diagnoses.clear()
         self._loss = next((value for name, value in metrics.items() if name.endswith(".loss")), self._loss)
         if self._rung_update is not None and step >= self._rung_update and metrics.keys() & RUNG_METRICS.values():
@@ -151,7 +151,7 @@ class RunObserver:
     def _diagnose(self, run_state: str) -> Diagnosis | None:
         """Return the diagnosis, which takes a pass over all reports; progress is written far more often than these."""
         if run_state not in self._diagnoses:
-            self._diagnoses[run_state] = diagnose_pretraining(self._reports, run_state)
+            self._diagnoses[run_state] = diagnose_pretraining(self.reports, run_state)
         return self._diagnoses[run_state]
 
     def stopping(self) -> bool:

@@ -63,3 +63,15 @@ def test_assumed_heads_are_noted_until_they_are_given() -> None:
     execute("import vit.pth --as sure --architecture num_heads=1")
     execute("evaluate mine sure --data garden --name later")
     assert find_notes("later", "num_heads") == [after.replace("BYOL", "mine")]
+
+
+def test_updates_that_float16_skipped_are_noted(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check a training whose scale never overflows, and one whose scale overflows in all its updates."""
+    for name, scale, expected in (
+        ("low", 2.0**-8, []),
+        ("high", 2.0**60, ["BYOL: float16 skipped up to 100 % of the updates of the pretraining, which overflowed."]),
+    ):
+        monkeypatch.setattr("harness.training.loss_scaling.INITIAL_SCALE", scale)
+        settings = f"--set precision=float16 --set optimizer.base_lr={0.1 if expected else 0.2}"
+        execute(f"pretrain garden {SHORT} --encoder resnet_tiny {settings} --name {name}")
+        assert find_notes(name, "skipped") == expected

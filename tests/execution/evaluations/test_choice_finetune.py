@@ -278,3 +278,28 @@ def test_a_choice_on_two_ranks(cell: Callable[[], Cell], several: Path) -> None:
     assert found == [pytest.approx(alone.results, rel=1e-9)] * 2
     for (step, ours), (same, theirs) in zip(two.curve(), one.curve(), strict=True):
         assert (step, ours) == (same, pytest.approx(theirs, rel=1e-8))
+
+
+@pytest.mark.parametrize("retrain", [None, "train+valid"])
+def test_a_choice_tells_of_skipped_updates(
+    retrain: Any, several: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that the caveat is that of the tested network: the chosen candidate's, or that of the new training."""
+    runs = RunsFolder(tmp_path)
+    place = RunContext(runs=str(runs.path), data=str(several), commit="test")
+    one = replace(candidates("digits", write_spec(runs, SUBJECT))[1], precision="float16")
+    one = one if retrain else replace(one, steps=None, epochs=1, batch=256)
+    monkeypatch.setattr("harness.training.loss_scaling.INITIAL_SCALE", 2.0**60)
+    tried = execute_run(write_spec(runs, one), place)
+    assert tried.caveats == ("float16 skipped up to 100 % of the updates of the evaluation, which overflowed",)
+    monkeypatch.setattr("harness.training.loss_scaling.INITIAL_SCALE", 1.0)
+    choice = ChoiceSpec(
+        kind="choice",
+        evaluation="transfer",
+        evaluation_version=1,
+        subject=one.subject,
+        data=one.data,
+        candidates=(tried.key,),
+        retrain=retrain,
+    )
+    assert execute_run(write_spec(runs, choice), place).caveats == (() if retrain else tried.caveats)
