@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
 
-from harness.specs.base import RunSpec
+from harness.core.errors import DataError
+from harness.data.storage.prepared_dataset import Dataset, open_dataset
+from harness.execution.dataset_check import check_opened_dataset
+from harness.specs.base import EncoderSpec, RunSpec
 from harness.specs.choice import ChoiceSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.spec_file import read_spec
 
 
 def describe_first_weights(spec: RunSpec, runs: RunsFolder) -> Iterator[str]:
@@ -37,3 +42,34 @@ def describe_skipped_updates(spec: RunSpec, reports: Sequence[Mapping[str, float
         percent = math.ceil(100 * skipped / last["updates"])
         training = "pretraining" if spec.is_pretraining else "evaluation"
         yield f"float16 skipped up to {percent} % of the updates of the {training}, which overflowed"
+
+
+def describe_seen_images(tested: Dataset, encoder: str, runs: RunsFolder, datasets: Path) -> Iterator[str]:
+    """Yield how many test images are in each other dataset on which the encoder with this key was pretrained here."""
+    for spec, record in _list_pretrainings(encoder, runs):
+        if (spec.data.dataset, spec.data.split_id) == (tested.manifest.dataset, tested.manifest.split_id):
+            continue
+        where = f"{spec.data.dataset}, on which it was pretrained"
+        try:
+            trained = open_dataset(spec.data.dataset, datasets)
+            check_opened_dataset(trained, spec, record)
+            seen = tested.count_test_images_in(trained, spec.training_split)
+        except DataError:
+            yield f"the test images were not compared with {where}, because that was not at hand"
+            continue
+        if seen:
+            total = tested.manifest.counts["test"]
+            yield f"{seen} of the {total} test images of {tested.manifest.dataset} are also in {where}"
+
+
+def _list_pretrainings(encoder: str, runs: RunsFolder) -> Iterator[tuple[PretrainSpec, Record]]:
+    """Yield the pretrainings that led to an encoder, through imported copies of our runs and continued trainings."""
+    key, visited = encoder, set()  # the copy of an imported encoder names itself as its source
+    while key and key not in visited and (record := runs.read(key)):
+        visited.add(key)
+        if isinstance(spec := read_spec(runs, key, EncoderSpec), PretrainSpec):
+            yield spec, record
+            key = run_key(spec.model.weights) if spec.model.weights else ""
+        else:
+            source = record.environment.get("imported", {})
+            key = source["file"] if source.get("origin") == "run" else ""

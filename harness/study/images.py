@@ -65,7 +65,7 @@ def prepare_images(
     else:
         trained = _open_images(images, side, directory, say, datasets, no_labels=True)
     training = Beton(trained.beton_path("train"))
-    if tested and tested is not trained and (seen := Beton(tested.beton_path("test")).count_shared_images(training)):
+    if tested and tested is not trained and (seen := tested.count_test_images_in(trained, "train+valid")):
         problem = f"{seen} test images of {labelled} are also in {images}, so the encoder sees them, without labels"
         print_notice(f"{problem}; name the same folder twice to leave them out")
     shorter_side = float(np.median(np.minimum(training.heights, training.widths)))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 import pytest
@@ -17,7 +18,7 @@ from harness.study.study import Study
 from harness.tracking.local_store import open_tracking_store
 from harness.tracking.results import LiveResults
 from harness.tracking.results_file import ResultsFile, write_results_file
-from tests.data.test_own_images import FILES
+from tests.data.test_own_images import FILES, by_hash
 from tests.support.table_notes import note_lines
 
 pytestmark = [
@@ -75,3 +76,28 @@ def test_updates_that_float16_skipped_are_noted(monkeypatch: pytest.MonkeyPatch)
         settings = f"--set precision=float16 --set optimizer.base_lr={0.1 if expected else 0.2}"
         execute(f"pretrain garden {SHORT} --encoder resnet_tiny {settings} --name {name}")
         assert find_notes(name, "skipped") == expected
+
+
+def test_test_images_that_the_encoder_has_seen_are_noted(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check datasets that were prepared apart at different sizes, and later evaluations of the same encoder."""
+    unseen, *seen = (name for name in FILES if by_hash(name) == "test")
+    shutil.copytree("garden", "photos")
+    Path("photos", unseen).unlink()
+    execute("prepare small --imagefolder photos --no-labels --longest-side 40")
+    execute("prepare medium --imagefolder garden --longest-side 50")
+    execute(f"pretrain small {SHORT} --encoder resnet_tiny --evaluate-on medium --name mine")
+    assert f"{len(seen)} test images of medium are also in small" in capsys.readouterr().err
+    note = f"{len(seen)} of the {len(seen) + 1} test images of {{}} are also in small, on which it was pretrained."
+    assert find_notes("mine", "test images") == [f"BYOL: {note.format('medium')}"]
+
+    execute(f"pretrain medium {SHORT} --encoder resnet_tiny --evaluate-on medium --name clean")
+    execute(f"pretrain medium {SHORT} --encoder mine --name continued")
+    execute("evaluate mine clean continued --data garden --name later")
+    ((names, said),) = (line.split(": ") for line in find_notes("later", "test images"))
+    assert (set(names.split("; ")), said) == ({"mine", "continued"}, note.format("garden"))
+
+    shutil.rmtree(read_site().data / "small")
+    execute("evaluate mine --data medium --name last")
+    assert find_notes("last", "test images") == [
+        "mine: the test images were not compared with small, on which it was pretrained, because that was not at hand."
+    ]

@@ -20,6 +20,8 @@ import numpy as np
 from harness.core.array_types import Integers
 from harness.core.atomic_write import write_durably
 from harness.core.errors import DataError
+from harness.core.parallel_map import parallel_map
+from harness.core.storage_failures import retry_read
 from harness.core.units import format_bytes
 from harness.data.preparation.catalogue import find_reader, subset_percents
 from harness.data.preparation.check_source import check_source
@@ -29,13 +31,14 @@ from harness.data.preparation.staging import PrintLine, StagingFolders, explain_
 from harness.data.raw_files.images import LONGEST_SIDE_PREFIX
 from harness.data.readers.custom import read_own_images
 from harness.data.readers.digits import read_digits
-from harness.data.storage.beton import ENCODINGS, Beton
+from harness.data.storage.beton import ENCODINGS, Beton, fingerprint_file
 from harness.data.storage.dataset_names import check_own_name, command_to_prepare, dataset_facts, is_generated
 from harness.data.storage.manifest import FORMAT_VERSION, Manifest, compute_split_id, save_image_list, size_and_sha256
 from harness.data.storage.prepared_dataset import (
     BETON_BY_SPLIT,
     COMBINED_SPLITS,
     NAMES_FILE,
+    ORIGINALS_FILE,
     list_beton_files,
     open_dataset,
 )
@@ -276,6 +279,10 @@ def _write_files(name: str, converter: ImageConverter, journal: JournaledWriter,
         folder / NAMES_FILE, lambda file: file.writelines(f"{image_name}\n".encode() for image_name in source.names)
     )
     lists = {split: converter.kept_images(split) for split in SPLITS}
+    # the few images that are converted in a public dataset at its own size are not worth reading all of it again
+    if converter.stats.converted and (facts.is_own or facts.store.startswith(LONGEST_SIDE_PREFIX)):
+        _write_originals(source, np.concatenate(list(lists.values())), folder / ORIGINALS_FILE)
+        files[ORIGINALS_FILE] = size_and_sha256(folder / ORIGINALS_FILE)
     for percent in subset_percents(name):
         subset = balanced_subset(source.digests or source.names, source.labels, lists["train"], percent, SUBSET_SALT)
         lists[f"balanced-{percent}"] = subset
@@ -296,6 +303,17 @@ def _write_files(name: str, converter: ImageConverter, journal: JournaledWriter,
         files=files | {NAMES_FILE: size_and_sha256(folder / NAMES_FILE)},
         source=origin,
     )
+
+
+def _write_originals(source: SourceDataset, numbers: Integers, path: Path) -> None:
+    """Write the fingerprints of the original files, by which they are found in datasets that store another size."""
+
+    def fingerprint(number: int) -> int:
+        return fingerprint_file(bytes(retry_read(lambda: source.image(number), source.names[number])))
+
+    order, fingerprints = _in_read_order(source, numbers).tolist(), np.zeros(len(source.names), "<i8")
+    fingerprints[order] = list(parallel_map(fingerprint, order))
+    write_durably(path, lambda file: file.write(fingerprints.tobytes()))
 
 
 def _count_by_class(source: SourceDataset, numbers: Integers) -> list[int]:

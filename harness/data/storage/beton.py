@@ -120,10 +120,14 @@ class Beton:
         columns = (self.indices, self.labels, self.heights, self.widths, self.sizes, self._checksums)
         return hashlib.sha256(np.stack(columns).astype("<i8").tobytes()).hexdigest()
 
-    def count_shared_images(self, other: Beton) -> int:
-        """Return how many of the images have the size in bytes and the checksum of an image in another file."""
-        ours, theirs = (file.sizes << 32 | file._checksums.astype(np.int64) for file in (self, other))
-        return int(np.isin(ours, theirs).sum())
+    def fingerprints(self, positions: np.ndarray) -> NDArray[np.int64]:
+        """Return a number for each image at these positions, which equal images have in every file."""
+        images = (self.image_bytes(position).tobytes() for position in positions)
+        if self.encoding == "rgb":  # all have one size, and among so many images some checksums are equal by chance
+            return np.frombuffer(b"".join(hashlib.sha256(image).digest()[:8] for image in images), np.int64)
+        if self.has_targets:  # the stored checksums include them
+            return np.fromiter(map(fingerprint_file, images), np.int64)
+        return self.sizes[positions] << 32 | self._checksums[positions].astype(np.int64)
 
     def image_bytes(self, position: int) -> Bytes:
         """Return the bytes of an image without copying them: a JPEG file, or the pixels row by row."""
@@ -217,6 +221,11 @@ class Beton:
 
     def _remedy(self) -> str:
         return f"run `harness prepare {self.path.parent.name}`"  # the folder of a dataset has the dataset's name
+
+
+def fingerprint_file(content: bytes) -> int:
+    """Return the size and the checksum of an image file as one number."""
+    return len(content) << 32 | zlib.crc32(content)
 
 
 def allocation_table(starts: NDArray[np.int64], sizes: NDArray[np.int64]) -> NDArray:

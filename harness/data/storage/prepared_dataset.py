@@ -10,13 +10,14 @@ import numpy as np
 
 from harness.core.array_types import Integers
 from harness.core.errors import DataError
-from harness.core.storage_failures import path_exists
+from harness.core.storage_failures import path_exists, read_file
 from harness.data.storage.beton import Beton
 from harness.data.storage.dataset_names import dataset_facts
 from harness.data.storage.manifest import Manifest, load_image_list, load_manifest, prepare_remedy
 from harness.specs.datasets import DatasetFacts, RecordType
 
 NAMES_FILE = "names.txt"
+ORIGINALS_FILE = "originals.bin"  # the fingerprint of each image's file before its conversion, by the image's number
 BETON_BY_SPLIT = {"train": "train.beton", "valid": "train.beton", "test": "test.beton"}
 
 
@@ -88,6 +89,17 @@ class Dataset:
         )
         # The images in a file are sorted by their numbers.
         return np.searchsorted(np.sort(np.concatenate(stored)), self.image_numbers(split)).astype(np.int64)
+
+    def count_test_images_in(self, other: Dataset, split: str) -> int:
+        """Return how many test images are in a split of another dataset, as they are stored or as they were given."""
+        return int(np.isin(self._fingerprints("test"), other._fingerprints(split)).any(axis=0).sum())
+
+    def _fingerprints(self, split: str) -> Integers:
+        """Return a row with the fingerprints of a split's stored images, and one for their originals if it is known."""
+        rows = [Beton(self.folder / self.file_name(split)).fingerprints(self.positions(split))]
+        if ORIGINALS_FILE in self.manifest.files:
+            rows.append(np.frombuffer(read_file(self.folder / ORIGINALS_FILE), "<i8")[self.image_numbers(split)])
+        return np.stack(rows)
 
     def _take_excerpt(self, numbers: Integers) -> Integers:
         most = self.rehearsal_images
