@@ -2,15 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any, Literal
 
-from harness.config.cells import DeclaredCell
+from harness.config.cells import DeclaredCell, is_before_training
 from harness.config.custom_rows import CustomCell
 from harness.config.experiment import EVALUATION_PREFIX, Experiment
 from harness.config.labels import SettingLabel, name_cells, read_row_values, value_to_label
+from harness.core.wording import join_words
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import find_metric, held_out_name
@@ -283,7 +284,19 @@ def describe_size_differences(expansion: ExpandedTable) -> list[str]:
         distinct = list(dict.fromkeys(differing))
         is_every = len(differing) == len(pretrained) and len(distinct) > 2
         sentences.append(f"{difference}: {'every pretrained encoder' if is_every else _abbreviate_names(distinct)}.")
-    return sentences
+    return [*sentences, *_describe_untrained_sizes(expansion)]
+
+
+def _describe_untrained_sizes(expansion: ExpandedTable) -> Iterator[str]:
+    """Yield the image size of each encoder before its training, unless all pretrained ones share it for this metric."""
+    cells = {one.cell: one for one in expansion.replicates if hasattr(one.evaluation.data, "image_size")}
+    for cell, untrained in cells.items():
+        if is_before_training(cell) or isinstance(untrained.subject, UntrainedEncoderSpec):
+            trained = (one for one in cells.values() if one.pretraining and one.test_metric == untrained.test_metric)
+            size, *others = (vars(one.evaluation.data)["image_size"] for one in (untrained, *trained))
+            if set(others) - {size}:
+                sizes, name = join_words(sorted(set(others))), expansion.row_names.get(cell, cell)
+                yield f"Evaluated at {size} px, but the pretrained encoders at {sizes} px: {name}."
 
 
 def _abbreviate_names(names: Sequence[str]) -> str:

@@ -127,6 +127,22 @@ def test_an_imported_encoder_brings_its_size(evaluation: str, profile: str, valu
     assert said == ["Imported for 160 px, but evaluated at 224 px: theirs."]
 
 
+@pytest.mark.parametrize(
+    ("sizes", "expected"),
+    [
+        ([8, 24], ["Evaluated at 16 px, but the pretrained encoders at 8 and 24 px: Untrained encoder."]),
+        ([16, 24], ["Evaluated at 16 px, but the pretrained encoders at 16 and 24 px: Untrained encoder."]),
+        ([16], []),
+    ],
+)
+def test_the_size_of_the_untrained_row_is_noted(sizes: list[int], expected: list[str]) -> None:
+    """Check sweeps whose caption, which states the sizes of the pretrainings, does not tell that of this row."""
+    write_sweep(recipe="byol_r50_300ep", grid={"data.image_size": sizes})
+    assert main(["report", "mine"]) == 0
+    notes = (saved_file("mine").parent / "laptop" / "mine.notes.md").read_text()
+    assert re.findall(r"Evaluated at .*", notes) == expected
+
+
 def test_an_unknown_encoder_gets_the_nearest_name(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that a typing mistake in `model.encoder` gives a sentence, and that every encoder can be named."""
     assert main(["plan", "byol_r50_300ep", "--set", "model.encoder=resnet51"]) == 2
