@@ -93,11 +93,16 @@ def test_features_are_timms(family: str, here: Site, imported: Import) -> None:
         ("convnext", lambda model, images: model(images).pooler_output),
         ("dinov2", lambda model, images: model(images).pooler_output),
         ("vit", lambda model, images: model.vit(images).last_hidden_state[:, 0]),
+        ("ijepa", lambda model, images: model.ijepa(images).last_hidden_state.mean(1)),
+        ("poolformer", lambda model, images: model(images).last_hidden_state.mean((2, 3))),
         ("clip", lambda model, images: model.vision_model(images).pooler_output),
     ],
 )
 def test_features_are_those_of_transformers(family: str, theirs: Any, here: Site, imported: Import) -> None:
-    """Check each family; the ViT has no weights for a pooler, and CLIP has a tower for text."""
+    """Check each family; the ViT has no weights for a pooler, and CLIP has a tower for text.
+
+    I-JEPA and PoolFormer have neither a pooled output nor a class token; one returns tokens, the other a feature map.
+    """
     model = write_transformers_folder(FOLDER, family)
     key, _ = imported(FOLDER)
     assert_same_features(here, key, lambda images: theirs(model, images), TRANSFORMERS_MODELS[family][2])

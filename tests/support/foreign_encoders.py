@@ -41,6 +41,8 @@ TRANSFORMERS_MODELS: dict[str, tuple[str, dict[str, Any], dict[str, Any]]] = {
     "convnext": ("ConvNextModel", _STAGES, IMAGENET),
     "dinov2": ("Dinov2Model", _VIT, IMAGENET),
     "vit": ("ViTForImageClassification", {**_VIT, "intermediate_size": 48}, {"mean": HALF, "std": HALF}),
+    "ijepa": ("IJepaForImageClassification", {**_VIT, "intermediate_size": 48}, IMAGENET),
+    "poolformer": ("PoolFormerModel", {**_STAGES, "strides": [2, 2, 2, 2]}, IMAGENET),
     "clip": (
         "CLIPModel",
         {"vision_config": {**_VIT, "intermediate_size": 48}, "text_config": _TEXT, "projection_dim": 8},
