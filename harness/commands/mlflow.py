@@ -25,7 +25,7 @@ from harness.study.saving import pack_definitions
 from harness.tracking.local_store import open_tracking_store
 from harness.tracking.mlflow_view import runs_view_url, save_runs_view
 from harness.tracking.results import mlflow_runs_url
-from harness.tracking.store import ARTIFACTS_FOLDER, TrackingError
+from harness.tracking.store import ARTIFACTS_FOLDER, SQLITE_PREFIX, TrackingError
 from harness.tracking.sync import sync_cached
 
 HOST = "127.0.0.1"  # other machines cannot reach this address, but other users of this machine can
@@ -114,19 +114,21 @@ def _serve(site: Site, port: int, ready: str) -> None:
     """Run MLflow's web interface until Ctrl-C or SIGTERM; print `ready` when the interface can be opened."""
     command = [sys.executable, "-m", "mlflow", "server", "--host", HOST, "--port", str(port), "--workers", "1"]
     command += ["--app-name", "basic-auth"]
-    password = secrets.token_hex(16)
+    password, uri = secrets.token_hex(16), site.tracking_uri
+    if uri.startswith(SQLITE_PREFIX):
+        uri = SQLITE_PREFIX + os.path.abspath(uri.removeprefix(SQLITE_PREFIX))
     environment = {
         **os.environ,
-        "MLFLOW_BACKEND_STORE_URI": site.tracking_uri,  # `ps` would show the password of a database in an argument
+        "MLFLOW_BACKEND_STORE_URI": uri,  # `ps` would show the password of a database in an argument
         "MLFLOW_ARTIFACTS_DESTINATION": str(site.home / ARTIFACTS_FOLDER),
         "MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false",
-        "UVICORN_APP_DIR": os.devnull,  # MLflow's web server imports from this folder, by default the working folder
     }
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     with (
         _temporary_account(password) as account,
         tempfile.TemporaryFile() as log,
-        subprocess.Popen(command, env=environment | account, stdout=log, stderr=log) as server,
+        tempfile.TemporaryDirectory() as empty,  # the server and its migrations import from their working folder
+        subprocess.Popen(command, cwd=empty, env=environment | account, stdout=log, stderr=log) as server,
     ):
         try:
             while server.poll() is None and not _is_listening(port):
