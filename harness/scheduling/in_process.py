@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import time
 from bdb import BdbQuit
 from collections.abc import Callable
@@ -62,6 +63,8 @@ def execute_in_process(
     scheduler.begun = set() if begun is None else begun
     scheduler.early_stoppers = make_early_stoppers(plan, site.runs, say)
     execution_started = time.monotonic()
+    if os.environ.get("PYTHONBREAKPOINT", "").startswith("ray."):  # left by an earlier Ray, as in a notebook
+        del os.environ["PYTHONBREAKPOINT"]
     with DriverShutdown() as shutdown, driver_folder(site) as folder, ResultNotifier(on_result, say) as notifier:
         scheduler.on_result = notifier.notify
         shutdown.let_runs_finish(folder / "stop", scheduler.close, say)

@@ -107,7 +107,8 @@ def test_a_busy_run_is_continued_once_it_is_free(
 
 
 @pytest.mark.slow
-def test_pdb_shows_the_method(plan_cell: Planning, site: Site) -> None:
+def test_pdb_shows_the_method(plan_cell: Planning, site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTHONBREAKPOINT", "ray.util.rpdb._driver_set_trace")  # as after a run with Ray
     plan, arguments = plan_cell("if len(z) == 64: breakpoint()"), site.home / "arguments"
     arguments.write_bytes(pickle.dumps((plan, site, METHOD_SOURCES)))
     command = [sys.executable, "-c", DEBUGGED, arguments]
