@@ -32,7 +32,7 @@ from harness.core.atomic_write import (
     temporary_path,
     write_json,
 )
-from harness.core.storage_failures import list_folder, read_file
+from harness.core.storage_failures import list_folder, path_exists, read_file
 from harness.tracking.inputs import inputs_differ
 from harness.tracking.lease import Heartbeat, find_abandoned, is_abandoned, read_lease, seems_abandoned, write_lease
 from harness.tracking.record import FINISHED_STATES, Record, add_checksum
@@ -179,10 +179,9 @@ def _inherit_files(previous_folder: Path, folder: Path) -> None:
     """Give a new attempt the files from which it continues; files that are never changed are linked, not copied."""
     for name in INHERITED_FILES:
         files = [previous_folder / name]
-        if name == "checkpoints":
+        if path_exists(f"{files[0]}/"):  # a folder; `is_dir` may hide a failure of the storage
             files = [file for file in list_folder(files[0]) if not file.name.startswith(".")]
-            if files:
-                (folder / name).mkdir()
+            (folder / name).mkdir()
         for file in files:
             # a file is missing if it never existed, or if the earlier attempt's process is still alive and deleted it
             with suppress(FileNotFoundError):
