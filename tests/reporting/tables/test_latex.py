@@ -42,7 +42,7 @@ def read_rows(tabular: str) -> list[str]:
 def with_rows(table: Table, name: str, columns: dict[str, str], labels: list[Row]) -> Table:
     """Return a table with a row for each of these labels, which all show the number of BYOL."""
     rows = tuple({**row, "cell": "byol"} for row in labels)
-    layout = replace(table.layout, table=name, columns=columns, rows=rows)
+    layout = replace(table.layout, table=name, name=f"table{name}", columns=columns, rows=rows)
     return replace(table, layout=layout, cells=("byol",), numbers={("byol", TOP1): table.numbers["byol", TOP1]})
 
 
