@@ -64,7 +64,7 @@ def read_method_settings(path: Path, display_name: str) -> dict[str, Any]:
     """Return the changes of a cell that follow from a method's file, by dotted name.
 
     The method's recipe is a single entry, METHOD_RECIPE_KEY, because all other changes of the cell take precedence over
-    it (see method_recipe.py).
+    it (see custom_recipe.py).
 
     `display_name` names the file in error messages. Raises ConfigError, with the line, if the file is no method.
     """

@@ -37,7 +37,7 @@ NETWORK_FILE = "network.safetensors"
 PICTURE_FILE = "neighbours.jpg"
 # the folder in HARNESS_HOME for the results of checking that compilation does not change training updates
 UPDATE_CHECKS_FOLDER = "update_checks"
-# the folder in HARNESS_HOME with a file for each custom method that has passed its examination
+# the folder in HARNESS_HOME with a file for each custom method that has passed the method check
 METHOD_CHECKS_FOLDER = "method_checks"
 # the folder in HARNESS_HOME for the runs and results of rehearsals, which are short tests of a table's runs
 REHEARSAL_FOLDER = "rehearsal"
