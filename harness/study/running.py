@@ -166,7 +166,7 @@ def _rewrite_tables(selection: Selection, site: Site, say: Say, shown: set[str])
     folders = find_folders(selection, selection.profile)
     for name in (name for name in selection.tables if selection.experiments[name].has_runs):
         numbers = (table := tables[name]).expected_numbers
-        if any(one.values for one in numbers):
+        if table.has_results:
             write_table(table, folders[name])
         if (
             name not in shown

@@ -273,7 +273,7 @@ class Study:
         others = {} if source else describe_other_results(selection.expansions, results, self.site)
         for sentence in others.values():
             print_notice(sentence)
-        empty = {name for name, table in tables.items() if not any(one.values for one in table.numbers.values())}
+        empty = {name for name, table in tables.items() if not table.has_results}
         if source and selection.expansions and empty == tables.keys():
             remedy = "use the --profile, PRECISION and commit with which its results were made"
             print_notice(f"{source.name} has no result with the present settings; {remedy}")

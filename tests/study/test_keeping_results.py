@@ -143,3 +143,13 @@ def test_an_export_fails_if_the_storage_hides_a_run(pulled: dict[str, Record], m
     monkeypatch.setattr(RunsFolder, "read", lambda runs, key: failing() if key == min(pulled) else read(runs, key))
     assert main(["export", "results"]) == 2
     assert not Path("results.json.gz").exists()
+
+
+def test_an_untrained_row_alone_does_not_replace_a_table() -> None:
+    """Check a table in which one row is unaffected by the change of its recipe."""
+    assert main(["run", "byol_r50_300ep", "--name", "mine"]) == 0
+    table, recipe = Path("experiments/mine/laptop/mine.md"), Path("experiments/recipes/byol_r50_300ep.yaml")
+    before = table.read_text()
+    recipe.write_text(recipe.read_text().replace("momentum: 0.9", "momentum: 0.8"))
+    assert main(["report", "mine"]) == 0
+    assert table.read_text() == before

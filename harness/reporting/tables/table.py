@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any, Literal
 
+from harness.config.cells import is_before_training
 from harness.config.expanded_table import ReplacedSetting
 from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE
 from harness.reporting.layouts.table_layout import NumberColumn, Row, TableLayout, cells_by_group
@@ -67,6 +68,11 @@ class Table:
         """Return the numbers that have a result of ours once the table is finished."""
         numbers = self.numbers.values()
         return [number for number in numbers if number.status != "quoted" and self.layout.expects_result(number.cell)]
+
+    @property
+    def has_results(self) -> bool:
+        """Return whether any cell has a result, other than an encoder before its training."""
+        return any(number.values and not is_before_training(number.cell) for number in self.numbers.values())
 
     @property
     def profile_text(self) -> str:
