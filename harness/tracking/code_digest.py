@@ -144,5 +144,5 @@ def _write_tree(node: ast.AST, words: list[str], in_error: bool = False) -> None
             if not isinstance(item, ast.AST):
                 words.append(ascii(item))
             elif not (isinstance(item, ast.Expr) and isinstance(item.value, ast.Constant)):
-                _write_tree(item, words, in_error)
+                _write_tree(item, words, in_error or field == "msg")  # that of an `assert`
     words.append(")")

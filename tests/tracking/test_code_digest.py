@@ -134,7 +134,13 @@ def test_the_digest_is_that_of_the_installed_package() -> None:
 
 
 @pytest.mark.parametrize(
-    ("line", "counts"), [('problem = f"{x} old"', False), ('problem = Fit("old")', True), ('loss = "old"', True)]
+    ("line", "counts"),
+    [
+        ('problem = f"{x} old"', False),
+        ('problem = Fit("old")', True),
+        ('loss = "old"', True),
+        ('assert x, "old"', False),
+    ],
 )
 def test_the_words_of_an_error_do_not_count_before_it_is_raised(tmp_path: Path, line: str, counts: bool) -> None:
     before = digest_with(tmp_path, "training/rate.py", line)
