@@ -1,4 +1,5 @@
 # A table of another paper: harness run examples/simsiam/table1.yaml
+# The recipe is not tuned for the profile laptop, where no row beats the untrained encoder; use --profile imagenet.
 name: simsiam-table1
 caption: Effect of SimSiam's prediction MLP
 recipe: recipe.yaml
