@@ -43,7 +43,6 @@ def execute_in_process(
     site: Site,
     say: Callable[[str], None],
     on_result: Callable[[], None] | None = None,
-    begun: set[str] | None = None,
 ) -> DriverOutcome:
     """Do what `execute_plan` does, one run after the other in the main thread, on the first GPU if there is one.
 
@@ -60,7 +59,6 @@ def execute_in_process(
     scheduler = Scheduler(
         plan.missing, satisfied_dependencies(plan), read_status, demands, lambda: {"here": node}, None, say
     )
-    scheduler.begun = set() if begun is None else begun
     scheduler.early_stoppers = make_early_stoppers(plan, site.runs, say)
     execution_started = time.monotonic()
     if os.environ.get("PYTHONBREAKPOINT", "").startswith("ray."):  # left by an earlier Ray, as in a notebook
