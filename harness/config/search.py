@@ -1,4 +1,4 @@
-"""What a search looks for, and how it chooses and stops its trials."""
+"""Describe what a search looks for, and how it chooses and stops its trials."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a driver needs with and without Ray: specs on disk, the context of its runs, and its outcome."""
+"""Prepare what a driver needs with and without Ray: specs on disk, the context of its runs, and its outcome."""
 
 from __future__ import annotations
 

@@ -50,7 +50,7 @@ Reference = str | os.PathLike[str]
 
 
 class Modifiers(TypedDict, total=False):
-    """What changes a target, named like the options of `harness run`; `Experiment` and `SearchConfig` explain them."""
+    """The changes to a target, named as in `harness run`; `Experiment` and `SearchConfig` explain them."""
 
     set: Mapping[str, Any]
     grid: Mapping[str, Iterable[Any] | str]
