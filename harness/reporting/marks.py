@@ -84,7 +84,7 @@ def _is_at_grid_edge(result: SeedResult, metrics: Collection[str]) -> bool:
 
 
 def _has_changed_code(result: SeedResult, _metrics: Collection[str]) -> bool:
-    return any(run is not None and run.changed_code for run in (result.subject, *result.candidates, result.evaluation))
+    return any(run.changed_code for run in result.runs)
 
 
 MARKS = (

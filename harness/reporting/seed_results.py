@@ -32,6 +32,11 @@ class SeedResult:
     has_shortcut: bool = False
 
     @property
+    def runs(self) -> list[TrackedRun]:
+        """Return those of the encoder, the candidates and the evaluation that have begun."""
+        return [run for run in (self.subject, *self.candidates, self.evaluation) if run is not None]
+
+    @property
     def state(self) -> str:
         """Return a single state for all runs of this seed: done, diverged, failed, outdated or pending."""
         for stored in (self.evaluation, self.subject):

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from harness.config.expanded_table import ExpandedTable
-from harness.core.atomic_write import write_atomically, write_user_file
+from harness.core.atomic_write import write_user_file
 from harness.core.errors import ConfigError, UserError
 from harness.core.paths import output_root
 from harness.core.wording import pluralize
@@ -16,7 +16,7 @@ from harness.reporting.claims.claims_yaml import read_claims
 from harness.reporting.claims.evidence import collect_evidence
 from harness.reporting.claims.judge import count_table_judgements, judge_claim
 from harness.reporting.figures.learning_curves import CurveReader
-from harness.reporting.figures.write import write_figure
+from harness.reporting.figures.write import write_figure, write_figure_files
 from harness.reporting.layouts.experiment_layout import add_rung_scores
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.layouts.table_layout import cells_by_group
@@ -168,7 +168,7 @@ def write_report(
             from harness.reporting.figures.sweep_figure import render_sweep_figure  # noqa: PLC0415  # imports matplotlib
 
             report.lines += _describe_custom_numbers(table, expansions[name])
-            figures = _write_images(render_sweep_figure(table), folder, stem)
+            figures = write_figure_files(render_sweep_figure(table), folder, stem)
             written[name] += [*figures, add_page([name], "index" if folder.parent.name == stem else stem, figures)]
         if commands := dict.fromkeys(one for number in table.numbers.values() for one in number.commands):
             report.lines.append(f"to prepare the missing data, run {', '.join(commands)}")
@@ -183,18 +183,12 @@ def write_report(
         from harness.reporting.figures.agreement_figure import render_agreement_figure  # noqa: PLC0415  # imports matplotlib
 
         papers = [name for name in selection.tables if selection.experiments[name].is_packaged]
-        agreement = _write_images(
+        agreement = write_figure_files(
             render_agreement_figure([tables[name] for name in papers]), folders[papers[0]], "agreement"
         )
         report.add_files("drawn", agreement)
         report.add_files("page", [add_page(papers, "index", agreement=next(iter(agreement), None))])
     return report
-
-
-def _write_images(images: Mapping[str, bytes], folder: Path, stem: str) -> list[Path]:
-    for ending, content in images.items():
-        write_atomically(folder / f"{stem}.{ending}", content)
-    return [folder / f"{stem}.{ending}" for ending in images]
 
 
 def _describe_custom_numbers(table: Table, expansion: ExpandedTable) -> Iterator[str]:

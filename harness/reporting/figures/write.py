@@ -28,7 +28,12 @@ def write_figure(layout: FigureLayout, tables: Mapping[str, Table], curves: Curv
             (folder / f"figure{layout.figure}.{suffix}").unlink(missing_ok=True)
         return []
     contents = {**render_paper_figure(figure_data), "csv": render_figure_csv(figure_data).encode()}
-    written = {folder / f"figure{layout.figure}.{suffix}": content for suffix, content in contents.items()}
+    return write_figure_files(contents, folder, f"figure{layout.figure}")
+
+
+def write_figure_files(contents: Mapping[str, bytes], folder: Path, stem: str) -> list[Path]:
+    """Write a file for each ending in `contents` atomically, and return their paths."""
+    written = {folder / f"{stem}.{suffix}": content for suffix, content in contents.items()}
     for path, content in written.items():
         write_atomically(path, content)
     return list(written)

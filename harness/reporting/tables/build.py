@@ -53,22 +53,13 @@ def build_table(
     protocol_values = protocol_numbers(layout.table, profile, prepared)
     seeds = defaultdict[tuple[object, object], list[Any]](list)
     if expansion:
-        layout = replace(layout, notes=(*layout.notes, *_describe_mixed_versions(layout, collected)))
         shown = {
             cell: layout.group_metrics(group) for row in layout.rows for group, cell in cells_by_group(row).items()
         }
         frame = tabulate_results(expansion, collected, {UNTRAINED_CELL: layout.metrics, **shown})
         for seed in frame.itertuples():
             seeds[seed.cell, seed.metric].append(seed)
-        notes = (expansion.note, *describe_size_differences(expansion), *layout.notes, *describe_conversions(expansion))
-        runs = (
-            run
-            for of_cell in collected.values()
-            for one in of_cell
-            for run in (one.subject, *one.candidates, one.evaluation)
-        )
-        notes = (*notes, *dict.fromkeys(run.accepted_change for run in runs if run))
-        layout = replace(rank_rows(layout, expansion, frame), notes=tuple(filter(None, notes)))
+        layout = replace(rank_rows(layout, expansion, frame), notes=_collect_notes(layout, expansion, collected))
     conditions: dict[str, tuple[object, ...]] = {}
     for replicate in replicates:
         conditions[replicate.cell] = (*conditions.get(replicate.cell, ()), replicate.condition)
@@ -126,13 +117,28 @@ def _fewer_seeds(expansion: ExpandedTable | None) -> tuple[int, int] | None:
     return len(expansion.seeds), expansion.seeds_declared
 
 
+def _collect_notes(
+    layout: TableLayout, expansion: ExpandedTable, collected: Mapping[str, list[SeedResult]]
+) -> tuple[str, ...]:
+    """Return the notes of a layout, with those that follow from the profile and from the runs."""
+    notes = (
+        expansion.note,
+        *describe_size_differences(expansion),
+        *layout.notes,
+        *_describe_mixed_versions(layout, collected),
+        *describe_conversions(expansion),
+        *dict.fromkeys(run.accepted_change for seeds in collected.values() for one in seeds for run in one.runs),
+    )
+    return tuple(filter(None, notes))
+
+
 def _describe_mixed_versions(layout: TableLayout, collected: Mapping[str, list[SeedResult]]) -> Iterable[str]:
     """Yield a note for each package of which the runs of one cell have imported several versions."""
     cells = defaultdict[str, list[str]](list)
     for cell, results in collected.items():
-        runs = (run for one in results for run in (one.subject, *one.candidates, one.evaluation))
+        runs = (run for one in results for run in one.runs)
         versions = defaultdict[str, list[str]](list)
-        for pin in sorted({pin for run in runs if run and run.state == "done" for pin in run.packages.split()}):
+        for pin in sorted({pin for run in runs if run.state == "done" for pin in run.packages.split()}):
             name, _, version = escape_controls(pin).partition("==")
             versions[name].append(version)
         for name in (name for name in versions if len(versions[name]) > 1 and cell in layout.cell_names()):
