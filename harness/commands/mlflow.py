@@ -20,8 +20,7 @@ from harness.core.errors import ConfigError
 from harness.core.notice import print_line, print_notice
 from harness.core.redaction import mask_secrets
 from harness.planning.site import Site, read_site
-from harness.study.plans import plan_all_tables
-from harness.study.saving import pack_definitions
+from harness.study.plans import collect_tags_and_definitions, plan_all_tables
 from harness.tracking.local_store import open_tracking_store
 from harness.tracking.mlflow_view import runs_view_url, save_runs_view
 from harness.tracking.results import mlflow_runs_url
@@ -56,9 +55,7 @@ def sync_all(rebuild: bool, verify: bool) -> int:
     try:
         sent, known = ([], {}) if thorough else sync_cached(site.runs, store, keys, {}, print_notice)
         if sent or thorough:  # only now find the tables of the runs, because planning all tables takes seconds
-            plans = plan_all_tables(site)
-            tags = {key: of_run for plan in plans for key, of_run in plan.mlflow_tags().items()}
-            definitions = pack_definitions(expansion for plan in plans for expansion in plan.expansions)
+            tags, definitions = collect_tags_and_definitions(plan_all_tables(site))
             again = sync_cached(
                 site.runs, store, sorted(known) or keys, tags, print_notice, rebuild, verify, definitions=definitions
             )

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import time
 from argparse import ArgumentParser
 from collections import Counter
@@ -13,7 +12,7 @@ from typing import Any
 from harness.commands.arguments import add_json
 from harness.commands.grammar import add_study_arguments, has_target, make_study
 from harness.commands.output import print_json
-from harness.config.profile import PRECISION_VARIABLE
+from harness.config.profile import PRECISION_VARIABLE, read_chosen_precision
 from harness.core.errors import UserError
 from harness.core.notice import print_line, print_notice
 from harness.core.paths import postpone_home
@@ -116,7 +115,7 @@ def print_overview(site: Site, profile: str) -> None:
 
 def _plan_request(request: Request, site: Site) -> Sequence[PlannedRun] | None:
     """Return the runs of a request; None if its table, sweep or profile is gone, or it had another precision."""
-    if request.keys and request.precision != os.environ.get(PRECISION_VARIABLE, ""):
+    if request.keys and request.precision != read_chosen_precision():
         return None
     try:
         study = Study(request.names, profile=request.profile, seeds=request.seeds, cell=request.cells)
@@ -152,7 +151,7 @@ def _age(request: Request) -> str:
 
 
 def _count_states(request: Request, runs: Sequence[PlannedRun] | None) -> str:
-    if runs is None and request.precision != os.environ.get(PRECISION_VARIABLE, ""):
+    if runs is None and request.precision != read_chosen_precision():
         return f"made with {PRECISION_VARIABLE}={request.precision}, which shows its runs"
     if runs is None:
         return "cannot be planned; `harness plan` with this name says why"

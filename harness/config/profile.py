@@ -210,9 +210,14 @@ def _keys_for_every_name(config: LayeredConfig, pattern: str) -> list[str]:
     return [key for key in keys if config.has(key)]
 
 
+def read_chosen_precision() -> str:
+    """Return HARNESS_PRECISION; empty if it is not set."""
+    return os.environ.get(PRECISION_VARIABLE, "")
+
+
 def apply_chosen_precision(config: LayeredConfig) -> None:
     """Replace bfloat16 by the precision that HARNESS_PRECISION names; runs that need more bits keep their precision."""
-    chosen = os.environ.get(PRECISION_VARIABLE)
+    chosen = read_chosen_precision()
     if not chosen:  # `make` passes an empty text for each variable that is not set
         return
     if chosen not in SELECTABLE_PRECISIONS:

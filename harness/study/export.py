@@ -20,7 +20,7 @@ from harness.reporting.seed_results import collect_results
 from harness.study.addresses import is_run_outdated, resolve_cell
 from harness.study.datasets import inspect_datasets
 from harness.study.encoders import address_only_cell
-from harness.study.plans import plan_all_tables, plan_runs, read_planned_results
+from harness.study.plans import collect_tags_and_definitions, plan_all_tables, plan_runs, read_planned_results
 from harness.study.report import build_tables, write_report
 from harness.study.saving import list_started, pack_definitions
 from harness.study.selection import list_requested_cells, select_experiments
@@ -39,9 +39,7 @@ def export_results(file: Path) -> int:
     site = read_site()
     if not (keys := site.runs.keys()):
         raise ConfigError(f"{site.home} has no runs to export", "set HARNESS_HOME to the home that has them")
-    plans = plan_all_tables(site)
-    tags = {key: of_run for plan in plans for key, of_run in plan.mlflow_tags().items()}
-    definitions = pack_definitions(expansion for plan in plans for expansion in plan.expansions)
+    tags, definitions = collect_tags_and_definitions(plan_all_tables(site))
     store = open_tracking_store(site.tracking_uri)
     results = read_results(site.runs, keys, store, tags=tags, definitions=definitions, warn=print_notice)
     for key in (key for key in keys if results.record(key) is None):

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import itertools
-import os
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -12,7 +11,7 @@ from harness.config.expand import expand_experiment
 from harness.config.expanded_table import ExpandedTable, describe_conversions, describe_size_differences, list_shortcuts
 from harness.config.experiment import read_table, table_ids
 from harness.config.experiment_files import PAPER_PROFILE, profile_names
-from harness.config.profile import PRECISION_VARIABLE, read_profile
+from harness.config.profile import PRECISION_VARIABLE, read_chosen_precision, read_profile
 from harness.core.notice import Say, print_notice
 from harness.core.units import format_bytes, format_rough_duration
 from harness.core.wording import pluralize
@@ -42,7 +41,7 @@ NOTABLE_DISK_BYTES = 1e9  # a sweep that needs less does not mention the disk
 
 @dataclass(frozen=True)
 class Estimate:
-    """What a study costs. `todo` has the missing runs in their order; with a budget, only those that it pays for."""
+    """The cost of a study. `todo` has the missing runs in order; with a budget, only those that it pays for."""
 
     plan: Plan
     expansions: Sequence[ExpandedTable]
@@ -243,6 +242,12 @@ def advise_on_stand_ins(expansions: Sequence[ExpandedTable], say: Say) -> None:
         )
 
 
+def collect_tags_and_definitions(plans: Sequence[Plan]) -> tuple[dict[str, dict[str, str]], dict[str, str]]:
+    """Return what MLflow gets besides the records: the tags of each run, and the definitions of saved experiments."""
+    tags = {key: of_run for plan in plans for key, of_run in plan.mlflow_tags().items()}
+    return tags, pack_definitions(expansion for plan in plans for expansion in plan.expansions)
+
+
 def read_planned_results(plan: Plan, site: Site, *, sync: bool) -> Results:
     """Return the results of a plan's runs; with `sync`, MLflow first gets what is new."""
     # for unreadable records, `plan_runs` has already printed a warning
@@ -250,7 +255,7 @@ def read_planned_results(plan: Plan, site: Site, *, sync: bool) -> Results:
     keys += [key for expansion in plan.expansions for key in expansion.stopped_trainings]
     keys += sorted({key for one in plan.expansions for key, spec in one.subjects().items() if spec.is_imported})
     store = open_tracking_store(site.tracking_uri)
-    tags, definitions = (plan.mlflow_tags(), pack_definitions(plan.expansions)) if sync else (None, None)
+    tags, definitions = collect_tags_and_definitions([plan]) if sync else (None, None)
     return read_results(site.runs, keys, store, tags=tags, definitions=definitions, warn=print_notice)
 
 
@@ -281,7 +286,7 @@ def describe_other_results(expansions: Sequence[ExpandedTable], results: Results
                 f"{name} {before.get(name, 'unset')}, now {now.get(name, 'unset')}" for name in names
             )
         remedy = f"undo the change, or report from a checkout of commit {request.commit[:7]} with this HARNESS_HOME"
-        if request.precision != os.environ.get(PRECISION_VARIABLE, ""):
+        if request.precision != read_chosen_precision():
             remedy = f"report with {PRECISION_VARIABLE}={request.precision} (for make, PRECISION={request.precision})"
         examples = "; ".join(list(differences)[:4]) or "other candidates"
         problem = f"the home has {pluralize(len(pairs), 'result')} with other settings ({examples})"

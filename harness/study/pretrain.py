@@ -18,7 +18,7 @@ from harness.config.experiment import (
     find_recipe,
     is_method_file,
 )
-from harness.config.profile import PRECISION_VARIABLE
+from harness.config.profile import read_chosen_precision
 from harness.core.errors import ConfigError
 from harness.core.notice import Say, print_notice
 from harness.core.paths import display_path
@@ -164,7 +164,7 @@ def _declare_pretraining(
     changes |= choose_optimizer(build_spec(fields | {"set": changes}), batch, has_own_optimizer)
     changes |= choose_schedule(epochs, batch)
     precision = find_real_machine(read_site()).assumed_precision
-    if precision != methods.precision and not os.environ.get(PRECISION_VARIABLE):
+    if precision != methods.precision and not read_chosen_precision():
         changes["precision"] = precision
     if images.labelled:
         fields |= {"evaluate": EVALUATION, "evaluate_on": images.labelled}

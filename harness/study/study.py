@@ -14,7 +14,7 @@ from harness.config.expanded_table import ExpandedTable, describe_size_differenc
 from harness.config.experiment import Experiment
 from harness.config.grid import list_combinations
 from harness.config.labels import describe_values
-from harness.config.profile import PRECISION_VARIABLE, read_profile
+from harness.config.profile import read_chosen_precision, read_profile
 from harness.config.site_settings import data_folder
 from harness.core.breakpoints import refuse_breakpoints
 from harness.core.check_result import CheckResult, fail_result
@@ -339,7 +339,7 @@ class Study:
             one.name: {f"{each.cell}:{each.seed}": each.keys for each in one.replicates}
             for one in self.selection.expansions
         }
-        precision, cells = os.environ.get(PRECISION_VARIABLE, ""), self.selection.patterns
+        precision, cells = read_chosen_precision(), self.selection.patterns
         return Request(names or ("tables",), self.profile, seeds, cells, time.time(), precision, current_commit(), keys)
 
     def _advance_searches(self, *, may_continue: bool) -> bool:
