@@ -11,10 +11,17 @@ SCALE = --profile $(PROFILE) $(if $(SEEDS),--seeds $(SEEDS)) $(foreach value,$(S
 OPTIONS = $(SCALE) $(if $(CELL),--cell '$(CELL)')
 PLANNING = $(if $(GPU),--gpu $(GPU)) $(if $(GPUS),--gpus $(GPUS)) $(if $(GPUS_PER_RUN),--gpus-per-run $(GPUS_PER_RUN)) \
   $(if $(BUDGET),--budget $(BUDGET))
-HARNESS = .venv/bin/harness
+# Only the command line counts for a job, because a name such as TIME means something else in the environment.
+typed = $(if $(filter command,$(origin $(1))),$($(1)))
+job_option = $(if $(call typed,$(1)),--$(2)='$($(1))')
+JOB = $(if $(filter-out 0,$(call typed,SUBMIT)),--submit) $(call job_option,ACCOUNT,account) $(call job_option,PARTITION,partition) \
+  $(call job_option,NODES,nodes) $(call job_option,GPUS_PER_NODE,gpus-per-node) $(call job_option,GPUS,gpus) \
+  $(call job_option,TIME,time) $(call job_option,SBATCH,sbatch)
+# With exec, the SIGTERM that make passes on reaches the harness, and not a shell around it.
+HARNESS = exec .venv/bin/harness
 
 .DEFAULT_GOAL := help
-.PHONY: help setup tables figures sweep plan report status doctor ui sync test test-all soak calibrate check bench-loader bench-memory bench-report
+.PHONY: help setup tables figures sweep plan report status doctor ui sync test test-all test-cluster soak calibrate check bench-loader bench-memory bench-report
 .PHONY: bench-frozen bench-multi-crop accept paper docs format lock try-fresh
 .DELETE_ON_ERROR:
 
@@ -22,6 +29,7 @@ HARNESS = .venv/bin/harness
 help: ## list these commands
 	@awk -F ':.*## ' '/^##@ / {printf "\n%s:\n", substr($$0, 5)} /^[a-z% -]+:.*## / {printf "  make %-27s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 	@echo; echo "Variables: PROFILE SEEDS CELL SET ENCODER METHOD LABEL PRECISION SITE RAY_ADDRESS MLFLOW_TRACKING_URI HARNESS_DATA HARNESS_HOME HARNESS_WORKERS"
+	@echo "On SLURM: SUBMIT=1 ACCOUNT PARTITION NODES GPUS_PER_NODE GPUS TIME SBATCH"
 
 .venv/ready: requirements.lock pyproject.toml tools/setup.sh $(wildcard tools/torch/*.txt)
 	@bash tools/setup.sh
@@ -31,30 +39,30 @@ setup: ## create .venv with all packages; run it again to add what was missing
 
 ##@ Make tables and figures
 table%: .venv/ready ## execute the missing runs of table5b (or another table) at PROFILE, then print the table
-	@$(HARNESS) run $@ $(OPTIONS)
+	@$(HARNESS) run $@ $(OPTIONS) $(JOB)
 
 figure%: .venv/ready ## execute the missing runs of figure3a (or another figure) at PROFILE, then draw the figure
-	@$(HARNESS) run $@ $(OPTIONS)
+	@$(HARNESS) run $@ $(OPTIONS) $(JOB)
 
 tables: .venv/ready ## make all tables and figures, and the HTML page; select with TABLES="5a table14 figure3b"
-	@$(HARNESS) run $(or $(TABLES),tables) $(OPTIONS)
+	@$(HARNESS) run $(or $(TABLES),tables) $(OPTIONS) $(JOB)
 
 figures: .venv/ready ## make all figures
-	@$(HARNESS) run figures $(OPTIONS)
+	@$(HARNESS) run figures $(OPTIONS) $(JOB)
 
 sweep: .venv/ready ## compare your own values, e.g. SWEEP="byol_r50_300ep --grid objective.tau_base=0.9,0.99"
-	@$(HARNESS) sweep $(SWEEP) --profile $(PROFILE)
+	@$(HARNESS) sweep $(SWEEP) --profile $(PROFILE) $(JOB)
 
 ##@ Plan and try before a long sweep
 plan-table% plan-figure%: .venv/ready ## list the runs of one table or figure, with state and cost; starts nothing
 	@$(HARNESS) plan $(@:plan-%=%) $(OPTIONS) $(PLANNING)
 
 rehearse-table% rehearse-figure%: .venv/ready ## execute a few updates of each form of run in a table, and report problems
-	@$(HARNESS) rehearse $(@:rehearse-%=%) $(OPTIONS)
+	@$(HARNESS) rehearse $(@:rehearse-%=%) $(OPTIONS) $(JOB)
 
 # Only a PROFILE on the command line counts: an exported one is meant for the tables.
 accept: .venv/ready ## train BYOL on ImageNet for 40 epochs, and compare it with the published result
-	@$(HARNESS) accept $(if $(filter command,$(origin PROFILE)),--profile $(PROFILE)) $(if $(SEEDS),--seeds $(SEEDS))
+	@$(HARNESS) accept $(if $(call typed,PROFILE),--profile $(PROFILE)) $(if $(SEEDS),--seeds $(SEEDS)) $(JOB)
 
 plan: .venv/ready ## list what tables cost, and which fit into BUDGET=hours [GPU=h100] [GPUS=64]; starts nothing
 	@$(HARNESS) plan $(or $(TABLES),tables) $(OPTIONS) $(PLANNING)
@@ -74,7 +82,7 @@ status: .venv/ready ## show what is running and what was made last; TABLES=table
 	@$(HARNESS) status $(TABLES) $(OPTIONS)
 
 doctor: .venv/ready ## check whether runs can work here or at RAY_ADDRESS; print problems and remedies
-	@$(HARNESS) doctor $(or $(TABLES),tables) $(OPTIONS)
+	@$(HARNESS) doctor $(or $(TABLES),tables) $(OPTIONS) $(JOB)
 
 sync: .venv/ready ## send all records and metrics to MLflow
 	@$(HARNESS) mlflow sync
@@ -92,15 +100,18 @@ CORES = $$(nproc)
 
 ##@ Test the code
 test: .venv/ready ## run the main tests, including a whole table and two workers; takes minutes
-	@$(PYTEST) -n $$(($(CORES) + 1)) --dist worksteal -m "not (slow or server or browser or soak or calibrate)"
+	@$(PYTEST) -n $$(($(CORES) + 1)) --dist worksteal -m "not (slow or server or browser or soak or calibrate or cluster)"
 
 # The tests of a file stay on one worker, where they share clusters and servers; tests/conftest.py orders the files.
 test-all: .venv/ready .venv/test_tools ## run what CI runs: the main tests, and those with faults, clusters, servers, browsers
-	@$(PYTEST) -n $$(($(CORES) + 2)) --dist loadfile --no-loadscope-reorder -m "not (soak or calibrate)"
+	@$(PYTEST) -n $$(($(CORES) + 2)) --dist loadfile --no-loadscope-reorder -m "not (soak or calibrate or cluster)"
 
 soak: .venv/ready .venv/test_tools ## run the exhaustive and random tests, then a sweep under random faults [SEED="0 1"]
 	@$(PYTEST) -n $$(($(CORES) + 2)) --dist worksteal -m soak
 	@.venv/bin/python -m tests.support.stress.chaos $(if $(SEED),--seed $(SEED))
+
+test-cluster: .venv/ready ## run the commands of docs/slurm.md on a real SLURM on this machine; needs root [CLUSTER_FOLDER=keep]
+	@$(PYTEST) --verbose --durations=0 -m cluster tests/cluster/test_real_slurm.py
 
 calibrate: .venv/ready ## compare the stored costs of networks and updates (operations, memory) with new counts
 	@$(PYTEST) -n $(CORES) --dist worksteal -m calibrate
@@ -145,7 +156,7 @@ docs: .venv/docs/ready ## update the generated parts of docs/, and build the sit
 	@.venv/bin/python -m tools.deviation_docs
 	@$(HARNESS) report 5b figurecollapse --profile cpu-evening --seeds 1 --from docs/results/cpu-evening.json.gz
 	@cp $(addprefix tables/built/cpu-evening-from-cpu-evening/,table5b.* figurecollapse.svg figurecollapse.csv) docs/results
-	@HARNESS_EXPERIMENTS=build/sweeps $(HARNESS) report length --profile cpu-evening --from docs/results/cpu-evening.json.gz
+	@export HARNESS_EXPERIMENTS=build/sweeps; $(HARNESS) report length --profile cpu-evening --from docs/results/cpu-evening.json.gz
 	@cp build/sweeps/length/cpu-evening-from-cpu-evening/length.svg docs/results
 	@PROFILE= .venv/bin/python -m tools.site build/site-sources
 	@rm -rf build/site

@@ -132,9 +132,10 @@ def main(arguments: list[str] | None = None) -> int:
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(errors="replace")  # print ? instead of letters that the terminal cannot show, such as β
     try:
-        options = vars(parse_arguments(sys.argv[1:] if arguments is None else arguments))
-        command = options.pop("command")
-        return command(**options)
+        words = sys.argv[1:] if arguments is None else arguments
+        options = vars(parse_arguments(words))
+        command, submission = options.pop("command"), options.pop("submission", None)
+        return submission.submit(words, options) if submission else command(**options)
     except UserError as error:
         print(f"harness: {escape_controls(error)}", file=sys.stderr)
         return 2

@@ -15,6 +15,8 @@ from typing import Any
 
 from harness.commands.arguments import positive_int
 from harness.commands.output import print_lines
+from harness.commands.plan_text import print_cost
+from harness.commands.submit import Submission, add_submit_arguments
 from harness.config.expand import expand_table
 from harness.config.profile import PublishedResult, read_profile
 from harness.core.atomic_write import write_user_file
@@ -40,6 +42,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     # PROFILE is ignored: whoever has exported PROFILE=imagenet for the tables does not want 300 epochs here
     parser.add_argument("--profile", default="imagenet-short", help="scale (default: %(default)s)")
     parser.add_argument("--seeds", type=positive_int, default=1, help="number of seeds (default: %(default)s)")
+    add_submit_arguments(parser, Submission(check_job))
     parser.set_defaults(command=accept)
 
 
@@ -115,3 +118,10 @@ def _private_texts(site: Site) -> dict[str, str]:
         **{str(folder): name for name, folder in folders.items() if folder and len(Path(folder).parts) > 1},
         **{secret: "***" for secret in secrets if len(secret) >= _SHORTEST_SECRET},
     }
+
+
+def check_job(gpus: dict[str, Any], profile: str, seeds: int) -> bool:
+    study = Study(TABLE, profile=profile, seeds=seeds, cell=CELL)
+    study.check()
+    print_cost(study.plan(**gpus))
+    return True

@@ -15,6 +15,7 @@ from rich.text import Text
 from harness.commands.arguments import add_json
 from harness.commands.grammar import add_study_arguments, make_study
 from harness.commands.output import print_json
+from harness.commands.submit import Submission, add_submit_arguments
 from harness.core.check_result import CheckResult
 
 STATE_COLOURS = {"ok": "green", "warn": "yellow", "fail": "bold red"}
@@ -23,6 +24,7 @@ STATE_COLOURS = {"ok": "green", "warn": "yellow", "fail": "bold red"}
 def add_arguments(parser: ArgumentParser) -> None:
     add_study_arguments(parser)
     add_json(parser)
+    add_submit_arguments(parser, Submission(check_job))
     parser.set_defaults(command=doctor)
 
 
@@ -52,3 +54,10 @@ def _print_results(results: Iterable[CheckResult]) -> Iterator[CheckResult]:
         console.print(line, soft_wrap=True)
         yield from group
     console.print(", ".join(f"{states[state]} {state}" for state in STATE_COLOURS))
+
+
+def check_job(_gpus: dict[str, Any], **arguments: Any) -> bool:
+    """Find only the mistakes in the command; everything else is for the doctor to report."""
+    del arguments["json"]
+    make_study(arguments).status()
+    return True

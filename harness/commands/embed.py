@@ -6,11 +6,12 @@ from argparse import ArgumentParser
 from pathlib import Path
 
 from harness.commands.arguments import add_profile, positive_int
+from harness.commands.submit import Submission, add_submit_arguments
 from harness.core.notice import print_line
 from harness.core.wording import pluralize
 from harness.data.raw_files.class_folders import list_image_names
 from harness.evaluation.embedding_file import require_writable_format
-from harness.study.encoders import ENCODER_HELP, load_embedder
+from harness.study.encoders import ENCODER_HELP, load_embedder, resolve_encoder
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -20,6 +21,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--out", type=Path, required=True, metavar="FILE", help="a .parquet or .npz file")
     parser.add_argument("--image-size", type=positive_int, metavar="PIXELS", help="default: the encoder's own size")
     parser.add_argument("--device", help="cpu, cuda, cuda:1 ... (default: a GPU if there is one)")
+    add_submit_arguments(parser, Submission(check_job, most_gpus=1))
     parser.set_defaults(command=embed_folder)
 
 
@@ -42,3 +44,11 @@ def embed_folder(
     left_out = f"; {pluralize(len(names) - rows, 'unreadable image')} left out" if rows < len(names) else ""
     print_line(f"wrote {out}: {pluralize(rows, 'vector')} of {embedder.features} features{left_out}")
     return 0
+
+
+def check_job(_gpus: object, encoder: str, folder: Path, out: Path, profile: str, **_others: object) -> bool:
+    """Look at the files, and import the encoder here, because a node may be unable to download it."""
+    require_writable_format(out)
+    names = list_image_names(folder, print_line)
+    print_line(f"to do: {pluralize(len(names), 'image')} with {resolve_encoder(encoder, profile).title}")
+    return True

@@ -7,8 +7,9 @@ from pathlib import Path
 from typing import Any
 
 from harness.commands.arguments import positive_int
+from harness.commands.submit import Submission, add_submit_arguments
 from harness.core.notice import print_line
-from harness.planning.site import read_site
+from harness.planning.site import check_site_writable, read_site
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -43,6 +44,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         metavar="LIST=FILE",
         help="add a list of training images, from a file with their names",
     )
+    add_submit_arguments(parser, Submission(check_job, most_gpus=0))
     parser.set_defaults(command=prepare)
 
 
@@ -60,3 +62,10 @@ def prepare(dataset: str | None, **options: Any) -> int:
     return prepare_command.run_prepare_command(
         dataset, prepare_command.PrepareOptions(**options), read_site().data, print_line
     )
+
+
+def check_job(_gpus: object, dataset: str | None, **options: Any) -> bool:
+    from harness.data.preparation import prepare_command  # noqa: PLC0415  # imports numpy and dataset readers
+
+    check_site_writable(site := read_site())
+    return prepare_command.check_sources(dataset, prepare_command.PrepareOptions(**options), site.data, print_line)

@@ -8,8 +8,10 @@ from typing import Any
 from harness.commands.arguments import positive_int, read_default_profile
 from harness.commands.grammar import AddSetting
 from harness.commands.output import print_lines
+from harness.commands.submit import Submission, add_submit_arguments
 from harness.core.notice import print_line
-from harness.study.pretrain import BATCH, CONTINUED_EPOCHS, EPOCHS, PretrainOptions, run_pretraining
+from harness.study.plans import announce_work
+from harness.study.pretrain import BATCH, CONTINUED_EPOCHS, EPOCHS, PretrainOptions, plan_pretraining, run_pretraining
 from harness.study.study import RunsFailedError
 
 
@@ -38,6 +40,7 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--name", help="of the experiment; default: pretrain- and the name of the folder")
     parser.add_argument("--anyway", action="store_true", help="start on a CPU even if it takes more than an hour")
     parser.add_argument("--plan", action="store_true", help="prepare the images and show the cost, but train nothing")
+    add_submit_arguments(parser, Submission(check_job))
     parser.set_defaults(command=pretrain, profile=read_default_profile())
 
 
@@ -48,3 +51,8 @@ def pretrain(**arguments: Any) -> int:
     except RunsFailedError as error:
         print_lines(error.report.lines)
         return 1
+
+
+def check_job(_gpus: dict[str, Any], **arguments: Any) -> bool:
+    announce_work(plan_pretraining(PretrainOptions(**arguments), print_line).check(), print_line)
+    return not arguments["plan"]

@@ -8,6 +8,7 @@ from typing import Any
 from harness.commands.grammar import add_study_arguments, make_study
 from harness.commands.output import print_lines, print_table, text_table
 from harness.commands.plan_text import print_cost
+from harness.commands.submit import Submission, add_submit_arguments
 from harness.core.notice import print_line
 from harness.core.wording import pluralize
 from harness.monitoring.progress import run_title
@@ -17,6 +18,7 @@ from harness.tracking.record import Record
 
 def add_arguments(parser: ArgumentParser) -> None:
     add_study_arguments(parser)
+    add_submit_arguments(parser, Submission(check_job))
     parser.set_defaults(command=rehearse)
 
 
@@ -56,3 +58,10 @@ def _speed_row(run: PlannedRun, record: Record | None) -> list[str]:
         f"{images / seconds:.4g}" if images and seconds else "-",
         f"{cost['stalled_s'] / seconds:.0%}" if seconds and "stalled_s" in cost else "-",
     ]
+
+
+def check_job(gpus: dict[str, Any], **arguments: Any) -> bool:
+    study = make_study(arguments, print_line)
+    study.check()
+    print_line(f"a rehearsal executes a few updates of each form of run; the full runs are {study.plan(**gpus)}")
+    return True

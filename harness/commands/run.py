@@ -8,9 +8,11 @@ from typing import Any
 
 from harness.commands.grammar import add_study_arguments, has_target, make_study
 from harness.commands.output import confirm, print_lines
+from harness.commands.plan_text import print_cost
+from harness.commands.submit import Submission, add_submit_arguments
 from harness.core.errors import ConfigError
 from harness.core.notice import print_line
-from harness.study.study import RunsFailedError
+from harness.study.study import RunsFailedError, Study
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -18,18 +20,13 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--debug", action="store_true", help="run in this process, where print and breakpoint() work")
     parser.add_argument("--redo-changed", action="store_true", help="repeat finished runs if their code has changed")
     parser.add_argument("--yes", action="store_true", help="with --redo-changed, do not ask first")
+    add_submit_arguments(parser, Submission(check_job))
     parser.set_defaults(command=run, verb=parser.prog.split()[-1])
 
 
 def run(verb: str, debug: bool, redo_changed: bool, yes: bool, **arguments: Any) -> int:
     """Run a study and print its tables; return 1 if a run has failed or lacks its data."""
-    if verb == "evaluate":
-        arguments |= {"targets": [], "encoder": [*arguments["targets"], *(arguments["encoder"] or ())]}
-    if not has_target(arguments):  # nobody should start the runs of all tables by accident
-        raise ConfigError(f"name what to {verb}", f"`harness {verb} --help` has an example")
-    study = make_study(arguments, print_line)
-    if verb == "search" and not any(experiment.search for experiment in study.experiments):
-        raise ConfigError("a search needs at least one range", "add --over optimizer.base_lr=log:0.05:1")
+    study = _select_study(verb, arguments)
     try:
         print_lines(
             study.run(debug=debug, redo_changed=redo_changed and (yes or partial(confirm, "Repeat them? [y/N] "))).lines
@@ -38,3 +35,30 @@ def run(verb: str, debug: bool, redo_changed: bool, yes: bool, **arguments: Any)
         print_lines(error.report.lines)
         return 1
     return 0
+
+
+def check_job(gpus: dict[str, Any], verb: str, redo_changed: bool, yes: bool, **arguments: Any) -> bool:
+    """Find the mistakes that `run` would find, and print the cost; if all runs have finished, print their tables."""
+    if redo_changed and not yes:
+        raise ConfigError("--redo-changed: a job cannot ask before it repeats runs", "add --yes")
+    if arguments.pop("debug"):
+        raise ConfigError("--debug needs a terminal, which a job has not", "leave out --debug or --submit")
+    study = _select_study(verb, arguments)
+    study.check()
+    estimate = study.plan(**gpus)
+    if not (estimate.todo or redo_changed or any(experiment.search for experiment in study.experiments)):
+        print_lines(study.report().lines)
+        return False
+    print_cost(estimate)
+    return True
+
+
+def _select_study(verb: str, arguments: dict[str, Any]) -> Study:
+    if verb == "evaluate":
+        arguments |= {"targets": [], "encoder": [*arguments["targets"], *(arguments["encoder"] or ())]}
+    if not has_target(arguments):  # nobody should start the runs of all tables by accident
+        raise ConfigError(f"name what to {verb}", f"`harness {verb} --help` has an example")
+    study = make_study(arguments, print_line)
+    if verb == "search" and not any(experiment.search for experiment in study.experiments):
+        raise ConfigError("a search needs at least one range", "add --over optimizer.base_lr=log:0.05:1")
+    return study

@@ -24,6 +24,8 @@ SITE_VARIABLES = {
     "workers": "HARNESS_WORKERS",
     "threads": "HARNESS_THREADS",
     "gpu_share": "HARNESS_GPU_SHARE",
+    "sbatch": "HARNESS_SBATCH",
+    "launcher": "HARNESS_LAUNCHER",
 }
 _SHARED_FOLDERS = ("home", "data", "experiments")
 _VARIABLE_REFERENCE = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
@@ -45,6 +47,8 @@ class SiteFile:
     workers: int | None = None
     threads: int | None = None
     gpu_share: float | None = None
+    sbatch: str | None = None
+    launcher: str | None = None
 
 
 @dataclass(frozen=True)

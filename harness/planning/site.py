@@ -29,6 +29,7 @@ class Site:
     compiles: True to compile networks without a trial, False to compile nothing, and None to let a trial decide.
     scratch: the folder on each node's own disk to which datasets are copied; an empty text if none is set.
     experiments: the folder that contains the user's own experiments, which `harness sweep` has written.
+    sbatch, launcher: the options of SLURM jobs, and what stands before each of their programs (docs/slurm.md).
     """
 
     home: Path
@@ -42,6 +43,8 @@ class Site:
     online_knn: bool = False
     compiles: bool | None = None
     scratch: str = ""
+    sbatch: str | None = None
+    launcher: str | None = None
     experiments: Path = field(default_factory=experiments_folder)
 
     @property
@@ -81,6 +84,8 @@ def read_site() -> Site:
         online_knn=online_knn_enabled(),
         compiles=requested_compilation(),
         scratch=_parse_scratch(values.get("scratch")),
+        sbatch=_optional_text(values.get("sbatch")),
+        launcher=_optional_text(values.get("launcher")),
     )
 
 

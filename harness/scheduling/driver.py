@@ -12,6 +12,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any
 
 from harness.core.driver_shutdown import RESUME_HINT, DriverShutdown
+from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.monitoring.live_view import LiveView
 from harness.monitoring.result_notifier import ResultNotifier
@@ -35,6 +36,7 @@ from harness.scheduling.nodes import exclude_node, usable_nodes
 from harness.scheduling.ray_cluster import connect_and_check_nodes
 from harness.scheduling.rehearsal import assign_images, describe_duration
 from harness.scheduling.scheduler import Scheduler
+from harness.scheduling.slurm_job import is_job_short_of_nodes, request_nodes
 from harness.scheduling.versions import package_versions
 
 if TYPE_CHECKING:  # importing Tune takes seconds, because it imports the rest of Ray
@@ -133,8 +135,13 @@ def _choose_demands(
     say: Callable[[str], None],
 ) -> dict[str, ResourceDemand]:
     """Return the resources of each run, check that the nodes have them, and tell the user what follows from them."""
-    demands = rehearsed.demands(site, gpus) if rehearsed else resource_demands(plan, site, gpus)
-    check_demands_fit(nodes, demands.values())
+    try:
+        demands = rehearsed.demands(site, gpus) if rehearsed else resource_demands(plan, site, gpus)
+        check_demands_fit(nodes, demands.values())
+    except ConfigError:
+        if is_job_short_of_nodes(len(nodes)):
+            say(f"a node is missing; {request_nodes()}")
+        raise
     if idle := describe_idle_gpus(nodes, site.threads):
         say("; ".join(idle))
     if summary := summarize_demands(demands.values()):

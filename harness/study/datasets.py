@@ -56,6 +56,16 @@ def warn_of_missing_datasets(plan: Plan, site: Site) -> None:
         print_notice(f"the data of {pluralize(len(waiting), 'cell')} is not prepared here; run {commands}")
 
 
+def find_absent_datasets(plan: Plan, site: Site) -> dict[str, DataError]:
+    """Return why each dataset is missing that the user has to provide; raise DataError if no pretraining can start."""
+    from harness.data.preparation import inventory  # noqa: PLC0415  # imports readers and numpy
+
+    absent = inventory.find_missing_datasets({run.dataset for run in plan.missing}, site.data)
+    if plan.all_pretrainings_wait_for(absent):
+        raise absent[min(run.dataset for run in plan.missing if run.spec.is_pretraining)]
+    return absent
+
+
 def ensure_datasets(plan: Plan, counted: Collection[str], site: Site, say: Say) -> Plan:
     """Prepare the datasets of the missing runs; return the plan without the runs whose dataset is missing.
 
@@ -67,9 +77,7 @@ def ensure_datasets(plan: Plan, counted: Collection[str], site: Site, say: Say) 
         return plan
     from harness.data.preparation import inventory, prepare_command  # noqa: PLC0415  # imports readers and numpy
 
-    absent = inventory.find_missing_datasets(wanted, site.data)
-    if plan.all_pretrainings_wait_for(absent):
-        raise absent[min(run.dataset for run in plan.missing if run.spec.is_pretraining)]
+    absent = find_absent_datasets(plan, site)
     prepare_command.generate_missing_datasets({*wanted, *counted}, site.data, say)
     _warn_of_absent_datasets(absent, site)
     runnable = plan.without_datasets(absent)

@@ -87,6 +87,18 @@ class PretrainOptions:
 
 def run_pretraining(options: PretrainOptions, say: Say) -> str | None:
     """Prepare, plan and train; return the key of the encoder, or None if it diverged or only a plan was asked for."""
+    study = plan_pretraining(options, say)
+    if options.plan:
+        announce_work(study.plan().plan, say)
+        say(f"nothing was trained; without --plan, {study.selection.openings[0]}")
+        return None
+    for line in study.run(debug=options.debug).lines:
+        say(line)
+    return _announce_outcome(study.selection.expansions[0], say)
+
+
+def plan_pretraining(options: PretrainOptions, say: Say) -> Study:
+    """Prepare the images, say what is going to be trained, and return its study."""
     if options.method not in BUILT_IN_METHODS and not (
         is_method_file(options.method) and os.path.isfile(options.method)
     ):
@@ -105,15 +117,9 @@ def run_pretraining(options: PretrainOptions, say: Say) -> str | None:
     _announce_training(options, images, spec, say)
     plan = plan_runs([expansion], options.profile, site)
     _announce_memory(plan, spec, say)
-    if options.plan:
-        announce_work(plan, say)
-        say(f"nothing was trained; without --plan, {study.selection.openings[0]}")
-        return None
-    if not options.anyway:
+    if not (options.anyway or options.plan):
         check_feasible_on_cpu(plan, spec)
-    for line in study.run(debug=options.debug).lines:
-        say(line)
-    return _announce_outcome(expansion, say)
+    return study
 
 
 def _name_backbone(options: PretrainOptions) -> tuple[dict[str, str], int | None]:

@@ -36,7 +36,7 @@ from harness.planning.workers import check_no_bfloat16, choose_worker_counts, ru
 from harness.reporting.frame import tabulate_with_settings
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
 from harness.specs.datasets import register_custom_datasets
-from harness.study.datasets import inspect_datasets, table10_datasets, warn_of_missing_datasets
+from harness.study.datasets import find_absent_datasets, inspect_datasets, table10_datasets, warn_of_missing_datasets
 from harness.study.modifiers import Modifiers, Reference
 from harness.study.plans import (
     Estimate,
@@ -191,6 +191,21 @@ class Study:
                 )
 
     @hide_working_folder()
+    def check(self, *, debug: bool = False) -> Plan:
+        """Raise the errors that can be found before the first run, and return the plan; nothing is saved or started."""
+        self._require_home()
+        check_site_writable(self.site)
+        plan = plan_execution(self.selection, self.site, self._say)
+        if plan.missing:
+            find_absent_datasets(plan, self.site)
+        with nullcontext() if debug else refuse_breakpoints():
+            check_custom_methods(plan, self.site, self._say)
+        folders = find_folders(self.selection, self.profile)
+        for folder in {folders[name] for name in self.selection.layouts} & {report_folder(self.profile)}:
+            check_tables_writable(folder)  # that of a custom experiment is checked when it is saved
+        return plan
+
+    @hide_working_folder()
     def rehearse(self) -> Rehearsal:
         """Execute a few updates of each form of run; runs that differ only in numbers such as a rate are one form."""
         self._require_runs("rehearse")
@@ -209,11 +224,7 @@ class Study:
                 after their cost has been said.
 
         """
-        self._require_home()
-        check_site_writable(self.site)
-        plan = plan_execution(self.selection, self.site, self._say)
-        with nullcontext() if debug else refuse_breakpoints():
-            check_custom_methods(plan, self.site, self._say)
+        plan = self.check(debug=debug)
         self._save()
         with announce_command(self.site.home):
             if redo_changed:
@@ -317,16 +328,13 @@ class Study:
             raise ConfigError("a study with a `source` only reads results", "leave it out to execute runs")
 
     def _save(self) -> None:
-        """Save the custom experiments, and find mistakes in layouts and folders before hours of training."""
-        folders = find_folders(self.selection, self.profile)
+        """Save the custom experiments."""
         for line in self.selection.openings:
             self._say(line)
         for expansion in (one for one in self.selection.expansions if not one.experiment.is_packaged):
             save_experiment(expansion.experiment, self.profile)
             for sentence in describe_size_differences(expansion):
                 self._say(f"{expansion.name}: {sentence}")
-        for folder in {folders[name] for name in self.selection.layouts}:
-            check_tables_writable(folder)
 
     def _describe_request(self) -> Request:
         """Return what the home remembers of this study."""

@@ -176,15 +176,7 @@ def test_make_ignores_an_exported_profile(
         monkeypatch.delenv(inherited, raising=False)
     command = ["make", "--silent", "--dry-run", "--old-file=.venv/ready", "accept", *words]
     printed = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout
-    assert printed.split() == [".venv/bin/harness", "accept", *options]
-
-
-@pytest.mark.parametrize(("words", "options"), [([], []), (["PROFILE=laptop"], ["--profile", "laptop"])])
-def test_a_slurm_job_accepts_like_make(words: list[str], options: list[str]) -> None:
-    script = 'source cluster/slurm/job.sh; read_words "$@"; echo "${command[@]}"'
-    command = ["bash", "-euc", script, "job", "accept", *words]
-    printed = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout
-    assert printed.split() == ["harness", "accept", *options]
+    assert printed.split() == ["exec", ".venv/bin/harness", "accept", *options]
 
 
 @pytest.mark.slow

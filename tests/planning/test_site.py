@@ -33,6 +33,8 @@ VALUES: dict[str, st.SearchStrategy[Any]] = {
     "workers": st.integers(1, 64),
     "threads": st.integers(1, 64),
     "gpu_share": st.floats(0.01, 1.0),
+    "sbatch": st.sampled_from(["--nodes=2", "--time=24:00:00 --exclusive"]),
+    "launcher": st.sampled_from(["env", "apptainer exec a.sif"]),
 }
 
 
@@ -79,6 +81,8 @@ def test_variables_take_precedence_over_the_file_and_the_file_over_defaults(
         "workers": None,
         "threads": None,
         "gpu_share": None,
+        "sbatch": None,
+        "launcher": None,
     }
     found = {key: getattr(here, key) for key in SITE_VARIABLES}
     folders = {key: Path(chosen[key]) for key in ("home", "data", "experiments") if key in chosen}

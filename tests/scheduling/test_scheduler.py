@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -326,6 +327,17 @@ def test_a_run_that_failed_in_another_sweep_is_not_repeated(tune: Tune, monkeypa
     tune.on_disk[theirs.key] = "failed"
     assert tune.ask() != theirs
     assert tune.scheduler.failed == [theirs]
+
+
+def test_a_slurm_job_is_requeued_only_for_a_node_that_it_needs(
+    tune: Tune, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    monkeypatch.setattr(scheduler, "NODE_POLL_INTERVAL_S", 0.0)
+    monkeypatch.setenv("HARNESS_REQUEUE_FILE", str(tmp_path / "requeue"))
+    for nodes, is_requeued in (({"small": {"CPU": 1.0}}, False), ({}, True)):
+        tune.nodes = nodes
+        tune.ask()
+        assert (tmp_path / "requeue").exists() == is_requeued
 
 
 def test_a_run_that_fits_on_no_node_waits_for_one(

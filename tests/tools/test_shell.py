@@ -36,7 +36,7 @@ def _begins_as_shell(path: Path) -> bool:
 def test_all_scripts_are_found() -> None:
     """Check that the search for shell scripts finds them all; shellcheck would silently skip the others."""
     names = {path.name for path in scripts()}
-    assert {"setup.sh", "job.sh", "node.sh", "shared.sbatch", "exclusive.sbatch", "run"} <= names
+    assert {"setup.sh", "job.sbatch", "slurm_hosts.sh", "run"} <= names
 
 
 @pytest.mark.parametrize("path", scripts(), ids=lambda path: path.name)

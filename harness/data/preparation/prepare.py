@@ -93,7 +93,7 @@ def prepare_dataset(
     manifest = _existing_manifest(name, directory, say)
     if manifest:
         return manifest
-    _require_source_folder(name, source)
+    require_source_folder(name, source)
     with lock_dataset(name, directory, say) as staging:
         manifest = _existing_manifest(name, directory, say)
         if manifest:
@@ -174,7 +174,7 @@ def _existing_manifest(name: str, directory: Path, say: PrintLine) -> Manifest |
     return manifest
 
 
-def _require_source_folder(name: str, source: Path | None) -> None:
+def require_source_folder(name: str, source: Path | None) -> None:
     """Raise DataError if the original files are missing.
 
     The error says which files are needed and where to get them.

@@ -12,12 +12,18 @@ from harness.core.parallel_map import usable_cores
 from harness.core.progress_bar import ProgressBar
 from harness.data.preparation.catalogue import READERS, original_name
 from harness.data.preparation.download import ARCHIVES, download_source
-from harness.data.preparation.prepare import OwnChoices, add_image_list, prepare_custom_dataset, prepare_dataset
+from harness.data.preparation.prepare import (
+    OwnChoices,
+    add_image_list,
+    prepare_custom_dataset,
+    prepare_dataset,
+    require_source_folder,
+)
 from harness.data.preparation.staging import PrintLine
 from harness.data.preparation.verify import verify_dataset
 from harness.data.readers import digits
 from harness.data.readers.custom import count_possible_images
-from harness.data.storage.dataset_names import dataset_facts, full_dataset_name, is_generated
+from harness.data.storage.dataset_names import check_own_name, dataset_facts, full_dataset_name, is_generated
 from harness.data.storage.manifest import MANIFEST_FILE
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.specs.datasets import DATASETS, register_custom_datasets
@@ -53,13 +59,9 @@ class PrepareOptions:
 def run_prepare_command(dataset: str | None, options: PrepareOptions, directory: Path, say: PrintLine) -> int:
     """Execute `harness prepare`; return 1 if a check finds a problem, and 0 otherwise."""
     register_custom_datasets(directory)
-    if dataset is None:
-        if options != PrepareOptions():
-            raise ConfigError("name the dataset to prepare; `harness prepare` without arguments lists them")
+    if dataset is None and options == PrepareOptions():
         return _list_datasets(directory, say)
-    if options.no_labels and not options.own:
-        raise ConfigError("--no-labels is for your own images", "give --imagefolder or --parquet too")
-    name = dataset if options.own else full_dataset_name(dataset, options.stand_in, options.longest_side)
+    name = _name_dataset(dataset, options)
     if options.check:
         return _verify_with_progress(name, directory, say)
     if options.download is not None and not _is_prepared(name, directory):
@@ -72,6 +74,36 @@ def run_prepare_command(dataset: str | None, options: PrepareOptions, directory:
             _add_list_in_child, name, directory, title, file, say, limit_bytes=memory_bytes, files=file
         )
     return 0
+
+
+def _name_dataset(dataset: str | None, options: PrepareOptions) -> str:
+    if dataset is None:
+        raise ConfigError("name the dataset to prepare; `harness prepare` without arguments lists them")
+    if options.no_labels and not options.own:
+        raise ConfigError("--no-labels is for your own images", "give --imagefolder or --parquet too")
+    return dataset if options.own else full_dataset_name(dataset, options.stand_in, options.longest_side)
+
+
+def check_sources(dataset: str | None, options: PrepareOptions, directory: Path, say: PrintLine) -> bool:
+    """Raise the errors of `harness prepare` that need no file to be read; return whether it has anything to do."""
+    register_custom_datasets(directory)
+    name = _name_dataset(dataset, options)
+    for path in (options.imagefolder, *(file for _, file in options.lists)):
+        if path and not path.exists():
+            raise DataError(f"there is no {path}")
+    if options.own:
+        check_own_name(name)
+        count_possible_images(options.own)
+        return True
+    images = dataset_facts(name).images("train+valid+test")
+    if options.check:
+        open_dataset(name, directory)
+    elif _is_prepared(name, directory):
+        return bool(options.lists)
+    elif options.download is None:
+        require_source_folder(name, options.source)
+    say(f"to do: the {images} images of {name}, in {directory}")
+    return True
 
 
 def prepare_within_memory_limit(

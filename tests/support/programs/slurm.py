@@ -1,4 +1,4 @@
-"""Simulate SLURM: small programs replace its commands and start real processes on this machine."""
+"""Simulate SLURM with small programs that behave as the commands of real_slurm.py do."""
 
 from __future__ import annotations
 
@@ -8,46 +8,49 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.support import CHECKOUT
 from tests.support.processes import Child
 
-# The fake srun executes its command once per node and exits with the highest exit code. It passes signals from scancel
-# on to all processes.
+# Node N has N + 1 cores and N + 1 GPUs. A step inherits the job's --gpus, and is refused if its node has fewer.
 SRUN = """
-import contextlib, os, pathlib, signal, subprocess, sys
-words, options, tasks, told_to_end = sys.argv[1:], {}, [], []
-def end(*_):
-    told_to_end.append(True)
-    for task in tasks:
-        with contextlib.suppress(ProcessLookupError):  # it may have ended by itself
-            os.killpg(task.pid, signal.SIGTERM)
-signal.signal(signal.SIGTERM, end)
+import os, pathlib, sys
+words, options = sys.argv[1:], {}
 while words[0].startswith("--"):
-    name, _, value = words.pop(0)[2:].partition("=")
-    options[name] = value
-for node in range(int(options["ntasks"])):
-    told = {"SLURM_STEP_ID": "0", "SLURM_NODEID": str(node), "SLURMD_NODENAME": f"node{node}"}
-    told["SLURM_CPUS_ON_NODE"] = "1"
-    out = open(options["output"].replace("%n", str(node)), "ab") if "output" in options else None
-    tasks.append(subprocess.Popen(words, env=os.environ | told, stdout=out, stderr=out and subprocess.STDOUT,
-        start_new_session=True))
-(pathlib.Path(__file__).parent / f"step{os.environ['SLURM_JOB_ID']}.0").write_text(str(os.getpid()))
-if told_to_end:
-    end()
-codes = [task.wait() for task in tasks]
-sys.exit(max(code if code >= 0 else 128 - code for code in codes))
+    name, _, options[name] = words.pop(0)[2:].partition("=")
+size = str(int(options["nodelist"][-1]) + 1)
+gpus = options.get("gpus", os.environ.get("SLURM_GPUS", size)).removeprefix("a100:")
+if int(gpus) > int(size):
+    sys.exit("srun: error: Unable to create step: Invalid generic resource (gres) specification")
+(pathlib.Path(__file__).parent / f"step.{os.getpid()}").touch()
+told = {"SLURMD_NODENAME": options["nodelist"], "SLURM_CPUS_ON_NODE": size, "SLURM_GPUS_ON_NODE": gpus}
+os.execvpe(words[0], words, os.environ | told)
 """
 SCONTROL = """
-import os, pathlib, sys
-if sys.argv[1:3] == ["show", "hostnames"]:
-    print("\\n".join(f"node{node}" for node in range(int(os.environ["SLURM_NNODES"]))))
+import pathlib, sys
+if "hostnames" in sys.argv:
+    print(sys.argv[-1].replace("node[0-1]", "node0\\nnode1"))
+elif "--details" in sys.argv:
+    print("   JOB_GRES=gpu:a100:3")
+    print("     Nodes=node0 CPU_IDs=0 Mem=49152 GRES=gpu:a100:1(IDX:0)")
+    print("     Nodes=node1 CPU_IDs=0-1 Mem=98304 GRES=gpu:a100:2(IDX:0-1)")
 else:
     with (pathlib.Path(__file__).parent / "asked").open("a") as file:
         print(*sys.argv[1:], file=file)
 """
+SBATCH = """
+import json, os, pathlib, sys
+if "--partition=mian" in sys.argv:
+    print("sbatch: error: invalid partition specified: mian", file=sys.stderr)
+    sys.exit("sbatch: error: Batch job submission failed: Invalid partition name specified")
+(pathlib.Path(__file__).parent / "queued").write_text(json.dumps([sys.argv[1:], dict(os.environ)]))
+print("17;test")
+"""
+# The signal reaches the task of each step, but not its children.
 SCANCEL = """
-import os, pathlib, sys
-assert sys.argv[1] == "--signal=TERM"
-os.kill(int((pathlib.Path(__file__).parent / f"step{sys.argv[2]}").read_text()), 15)
+import contextlib, os, pathlib, signal, sys
+for step in pathlib.Path(__file__).parent.glob("step.*"):
+    with contextlib.suppress(ProcessLookupError):
+        os.kill(int(step.suffix[1:]), signal.Signals[sys.argv[1].replace("--signal=", "SIG")])
 """
 SINFO = "print('127.0.0.1')"
 SQUEUE = "import pathlib; print((pathlib.Path(__file__).parent / 'state').read_text())"
@@ -66,7 +69,7 @@ class FakeSlurm:
         folder.mkdir(parents=True)
         self.folder = folder
         programs = {"srun": SRUN, "scontrol": SCONTROL, "scancel": SCANCEL, "sinfo": SINFO, "squeue": SQUEUE}
-        for name, program in programs.items():
+        for name, program in (programs | {"sbatch": SBATCH}).items():
             write_program(folder / name, program)
         self.state("RUNNING")
 
@@ -81,22 +84,21 @@ class FakeSlurm:
     def variables(self, job: int) -> dict[str, str]:
         """Return the variables that SLURM adds to the environment of a batch script."""
         return {
-            "PATH": f"{self.folder}:{os.environ['PATH']}",
+            "PATH": f"{self.folder}:{os.defpath}",
             "SLURM_JOB_ID": str(job),
-            "SLURM_JOB_NAME": "byol",
+            "SLURMD_NODENAME": "node0",
             "SLURM_JOB_NODELIST": "node[0-1]",
             "SLURM_NNODES": "2",
-            "SLURM_CPUS_PER_TASK": "1",
         }
 
-    def sbatch(self, script: str, *words: str, job: int, root: Path, **variables: str) -> Child:
+    def start_job(self, *words: str, job: int, root: Path, **variables: str) -> Child:
         """Start a copy of the batch script in the folder from which it was submitted, as slurmd does."""
         copy = self.folder / f"job{job}"
-        copy.write_text((root / "cluster" / "slurm" / script).read_text())
+        copy.write_text((CHECKOUT / "cluster/slurm/job.sbatch").read_text())
         return Child(
             ["bash", copy, *words],
             cwd=root,
-            env=variables | self.variables(job) | {"SLURM_SUBMIT_DIR": str(root)},
+            env=variables | self.variables(job),
             text=True,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,

@@ -1,0 +1,150 @@
+"""Test the decisions of the job script, with fake `harness` and `ray`; test_real_slurm.py has the real ones."""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+from ray.scripts.scripts import start
+
+from tests.support import CHECKOUT
+from tests.support.processes import Child
+from tests.support.programs.slurm import FakeSlurm, kill_processes_with, processes_with, write_program
+
+JOB = 10 * os.getpid()  # the script derives its port from this number
+RECORD = """
+import json, os, pathlib, signal, socket, sys, time
+def record(name):
+    pathlib.Path(f"{name}.part").write_text(json.dumps([sys.argv[1:], dict(os.environ)]))
+    os.rename(f"{name}.part", name)
+"""
+# Its exit code is the variable CODE, or CODE_WHEN_TOLD after SIGTERM.
+HARNESS = """
+signal.signal(signal.SIGTERM, lambda *_: (record("told"), sys.exit(int(os.environ.get("CODE_WHEN_TOLD", "143")))))
+record("command")
+while "CODE" not in os.environ:
+    time.sleep(0.05)
+sys.exit(int(os.environ["CODE"]))
+"""
+RAY = """
+if "RAY_FAILS" in os.environ:
+    sys.exit("no memory")
+if "--head" in sys.argv:
+    head = socket.create_server(("127.0.0.1", int(os.environ["RAY_ADDRESS"].rpartition(":")[2])))
+record(os.environ["SLURMD_NODENAME"])
+time.sleep(600)
+"""
+WAIT_FOR_NODES = """
+while "NODES_WAIT" in os.environ or not (os.path.exists("node0") and os.path.exists("node1")):
+    time.sleep(0.02)
+"""
+
+
+class Submitter:
+    """A folder with the fake programs in its .venv, and a simulated SLURM."""
+
+    def __init__(self, folder: Path) -> None:
+        self.root, self.slurm = folder, FakeSlurm(folder / "slurm")
+        (folder / ".venv" / "bin").mkdir(parents=True)
+        for name, program in {"harness": HARNESS, "ray": RAY, "python3": WAIT_FOR_NODES}.items():
+            write_program(folder / ".venv" / "bin" / name, RECORD + program)
+
+    def start(self, *words: str, **variables: str) -> Child:
+        return self.slurm.start_job(*words, job=JOB, root=self.root, **variables)
+
+    def finish(self, *words: str, stop_after: str = "", **variables: str) -> tuple[int, str]:
+        """Return the exit code and the log of a job, which gets SIGTERM once the program `stop_after` has started."""
+        with self.start(*words, **variables) as job:
+            if stop_after:
+                job.until((self.root / stop_after).exists)
+                job.send_signal(signal.SIGTERM)
+            log, _ = job.communicate()
+        return job.returncode, log
+
+    def recorded(self, program: str) -> Any:
+        """Return the arguments and the environment of a program."""
+        return json.loads((self.root / program).read_text())
+
+
+@pytest.fixture
+def user(tmp_path: Path) -> Iterator[Submitter]:
+    yield Submitter(tmp_path)
+    kill_processes_with(str(tmp_path / "slurm"))
+
+
+def test_any_command_gets_a_private_ray(user: Submitter) -> None:
+    """Check the command's arguments and exit code, and with Ray's own parser what each node offers."""
+    with socket.create_server(("127.0.0.1", 20_000 + JOB % 10_000)):  # another job on the node
+        code, log = user.finish("harness", "sweep", "--caption", "two words", CODE="1", SLURM_GPUS="a100:3")
+    assert (code, user.slurm.asked) == (1, []), log
+    words, environment = user.recorded("command")
+    assert words == ["sweep", "--caption", "two words"]
+    assert environment["RAY_ADDRESS"] == f"127.0.0.1:{20_001 + JOB % 10_000}"
+    assert (environment["RAY_AUTH_MODE"], len(environment["RAY_AUTH_TOKEN"])) == ("token", 64)
+    assert environment["RAY_AUTH_TOKEN"] not in log + str(user.recorded("node1")[0]), "others can read arguments"
+    assert environment["PYTHONSAFEPATH"] == "1", "Ray's daemons must not import modules from the working folder"
+    head, worker = (start.make_context("start", user.recorded(f"node{node}")[0][1:]).params for node in range(2))
+    assert [(node["head"], node["num_cpus"], node["num_gpus"]) for node in (head, worker)] == [
+        (True, 1, 1),
+        (False, 2, 2),
+    ]
+    assert head["include_dashboard"] is False, "the dashboard would accept jobs from any user of the node"
+    assert worker["address"] == environment["RAY_ADDRESS"]
+    assert not list(Path("/tmp").glob(f"*-{JOB}-????"))
+
+
+def test_a_launcher_stands_before_every_program(user: Submitter) -> None:
+    inside = (user.root / ".venv").rename(user.root / "image") / "bin"
+    code, log = user.finish("harness", "run", CODE="0", HARNESS_LAUNCHER=f"env PATH={inside}")
+    assert code == 0, log
+    assert "has no .venv" in user.finish("harness", "run")[1]
+
+
+@pytest.mark.parametrize(("words", "problem"), [((), "name a command"), (("table5b",), "table5b is no program")])
+def test_a_missing_command(user: Submitter, words: tuple[str, ...], problem: str) -> None:
+    code, log = user.finish(*words)
+    assert (code, problem in log, (user.root / "node0").exists()) == (2, True, False)
+
+
+@pytest.mark.parametrize(
+    ("state", "variables", "code", "is_requeued"),
+    [
+        pytest.param("RUNNING", {}, 143, True, id="time limit"),
+        pytest.param("COMPLETING", {}, 143, False, id="cancelled"),
+        pytest.param("RUNNING", {"CODE_WHEN_TOLD": "0"}, 0, False, id="finished just in time"),
+        pytest.param("RUNNING", {"SLURM_RESTART_COUNT": "5"}, 143, False, id="always stopped at once"),
+        pytest.param("RUNNING", {"NODES_WAIT": "1"}, 143, True, id="still waiting for nodes"),
+    ],
+)
+def test_sigterm(user: Submitter, state: str, variables: dict[str, str], code: int, is_requeued: bool) -> None:
+    user.slurm.state(state)
+    ended, log = user.finish("harness", stop_after="node1" if "NODES_WAIT" in variables else "command", **variables)
+    assert (ended, user.slurm.asked) == (code, [f"requeue {JOB}"] * is_requeued), log
+    assert not processes_with(str(user.slurm.folder))
+
+
+def test_sigterm_passes_through_make(user: Submitter) -> None:
+    make = ("make", f"--file={CHECKOUT}/Makefile", "--old-file=.venv/ready", "table5b", "CELL=a*", 'LABEL="x"')
+    _, log = user.finish(*make, stop_after="command")
+    assert user.recorded("told")[0][:2] == ["run", "table5b"]
+    assert user.slurm.asked == [f"requeue {JOB}"], log
+
+
+def test_a_command_that_needs_other_nodes(user: Submitter) -> None:
+    with user.start("harness") as job:
+        job.until((user.root / "command").exists)
+        Path(user.recorded("command")[1]["HARNESS_REQUEUE_FILE"]).touch()
+        log, _ = job.communicate()
+    assert user.slurm.asked == [f"requeue {JOB}"], log
+
+
+def test_a_head_that_does_not_start(user: Submitter) -> None:
+    code, log = user.finish("harness", RAY_FAILS="1")
+    assert (code, user.slurm.asked) == (1, [])
+    assert "no memory" in log

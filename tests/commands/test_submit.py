@@ -1,0 +1,118 @@
+"""Test what `--submit` refuses, and what it hands to sbatch."""
+
+from __future__ import annotations
+
+import json
+import os
+import shlex
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from harness.cli import main
+from harness.commands.submit import choose_options, count_gpus
+from tests.support import CHECKOUT
+from tests.support.programs.slurm import FakeSlurm
+
+SITE = {"nodes": "4", "gpus-per-node": "8", "cpus-per-gpu": "12", "mem-per-gpu": "48G"}
+
+
+@pytest.fixture
+def queued(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return the file in which sbatch leaves its arguments and its environment."""
+    slurm = FakeSlurm(own_checkout / "slurm")
+    (own_checkout / "site.yaml").write_text("sbatch: --account=lab --time=24:00:00\nlauncher: apptainer exec x.sif\n")
+    variables = {
+        "PATH": f"{slurm.folder}:{os.defpath}",
+        "HARNESS_SITE": "site.yaml",
+        "RAY_ADDRESS": "",
+        "SLURM_JOB_ID": "",
+    }
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    monkeypatch.chdir(own_checkout)
+    return slurm.folder / "queued"
+
+
+@pytest.mark.parametrize(
+    ("command", "said"),
+    [
+        ("run 5b --cell 'byol*'", "hours"),
+        ("sweep byol_r50_300ep --grid objective.tau_base=0.9,0.99", "2 pretrainings"),
+        ("search byol_r50_300ep --over optimizer.base_lr=log:0.1:1 --trials 3", "3 pretrainings"),
+        ("rehearse 5b", "hours"),
+        ("doctor 5b --profile imagenet", "submitted"),
+        ("accept --profile laptop", "1 pretraining"),
+        ("prepare digits", "1797 images"),
+    ],
+)
+def test_the_job_gets_the_command(queued: Path, command: str, said: str, capsys: pytest.CaptureFixture[str]) -> None:
+    verb, *words = shlex.split(command)
+    assert main([verb, "--time", "1:00:00", *words, "--subm", "--sbatch=--qos=long --exclusive"]) == 0
+    arguments, environment = json.loads(queued.read_text())
+    assert arguments[arguments.index("harness") + 1 :] == [verb, *words]
+    assert {"--account=lab", "--time=1:00:00", "--qos=long", "--exclusive"} < set(arguments)
+    assert "--time=24:00:00" not in arguments
+    assert environment["HARNESS_LAUNCHER"] == "apptainer exec x.sif"
+    assert (Path(environment["PATH"].split(":")[0]) / "harness").exists()
+    printed = capsys.readouterr().out
+    assert said in printed
+    assert "slurm-17.out" in printed
+    assert not list(queued.parents[1].glob("home/*/*/*")), "nothing may be saved or run on the login node"
+
+
+@pytest.mark.parametrize(
+    ("command", "problem"),
+    [
+        ("run 5x --submit", "5x"),
+        ("run 5b --set optimizer.lr=1 --submit", "base_lr"),
+        ("run 5b --profile imagenet --submit", "harness prepare imagenet"),
+        ("run 5b --redo-changed --submit", "--yes"),
+        ("run 5b --nodes 2", "add --submit"),
+        ("run 5b --submit --sbatch=-N2", "long option"),
+        ("run 5b --submit --partition mian", "invalid partition"),
+        ("doctor 5b --cell byl --submit", "byl"),
+        ("prepare imagenet --source nowhere --submit", "nowhere"),
+        ("prepare mine --parquet nowhere.parquet --submit", "nowhere"),
+        ("pretrain nowhere --submit", "nowhere"),
+        ("embed resnet50 nowhere --out x.npz --submit", "nowhere"),
+    ],
+)
+def test_a_mistake_is_not_queued(queued: Path, command: str, problem: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(command.split()) == 2
+    assert problem in capsys.readouterr().err.splitlines()[-1]
+    assert not queued.exists()
+
+
+def test_a_job_submits_no_job(queued: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SLURM_JOB_ID", "3")
+    assert (main(["run", "5b", "--submit"]), queued.exists()) == (2, False)
+
+
+def test_finished_work_needs_no_job(queued: Path, data: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HARNESS_DATA", str(data))
+    assert (main(["prepare", "digits", "--submit"]), queued.exists()) == (0, False)
+
+
+@pytest.mark.parametrize(
+    ("typed", "most_gpus", "expected", "gpus"),
+    [
+        ({"nodes": "2"}, None, SITE | {"nodes": "2"}, (16, None)),
+        ({"gpus": "h100:3", "mem": "0"}, None, {"gpus": "h100:3", "mem": "0", "cpus-per-gpu": "12"}, (3, "h100")),
+        ({}, 1, SITE | {"nodes": "1", "gpus-per-node": "1"}, (1, None)),
+        ({}, 0, {"nodes": "1", "cpus-per-task": "12", "mem": "48G"}, (None, None)),
+        ({"gpus-per-node": "1"}, 0, SITE | {"nodes": "1", "gpus-per-node": "1"}, (1, None)),
+    ],
+)
+def test_options_never_contradict_each_other(
+    typed: dict[str, str], most_gpus: int | None, expected: dict[str, str], gpus: tuple[object, object]
+) -> None:
+    assert choose_options(SITE, typed, most_gpus) == expected
+    assert tuple(count_gpus(expected).values()) == gpus
+
+
+def test_make_takes_a_job_only_from_its_command_line() -> None:
+    command = ["make", "--silent", "--dry-run", "--old-file=.venv/ready", "table5b", "SUBMIT=1", "NODES=2"]
+    printed = subprocess.check_output(command, cwd=CHECKOUT, text=True, env={"PATH": os.defpath, "TIME": "%E"})
+    assert shlex.split(printed)[-2:] == ["--submit", "--nodes=2"]
