@@ -1,0 +1,206 @@
+"""Execute the commands of docs/slurm.md on a real SLURM, and disturb their jobs: `make test-cluster`."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.support import CHECKOUT
+from tests.support.programs.real_slurm import USER, RealSlurm
+
+pytestmark = [pytest.mark.cluster, pytest.mark.timeout(1800)]
+
+SMALL_PROFILE = """\
+profile: small
+extends: laptop
+description: a few epochs
+machine: cpu
+pretrain:
+  schedule.epochs: {table: {300: 10}}
+linear:
+  epochs: {value: 1}
+"""
+# what the page and the site file say, and what this cluster has instead
+SMALLER = {
+    "imagenet --source /shared/raw/imagenet": "digits",
+    "PROFILE=imagenet": "PROFILE=small SEEDS=1",
+    "--profile imagenet": "--profile small --seeds 1",
+    "make accept": "make accept PROFILE=small",
+    "NODES=8": "NODES=2",
+    "--gpus=16": "--gpus=3",
+    "--gpus-per-node=8": "--gpus-per-node=0",
+    "--cpus-per-gpu=12": "--cpus-per-gpu=1",
+}
+CHECKPOINTS = "*/checkpoints/*"
+
+
+def shrink(text: str) -> str:
+    for large, small in SMALLER.items():
+        text = text.replace(large, small)
+    return text
+
+
+def documented(beginning: str) -> str:
+    """Return the command of the page that begins so, at the size of this cluster."""
+    (line,) = (line for line in (CHECKOUT / "docs/slurm.md").read_text().splitlines() if line.startswith(beginning))
+    return shrink(line)
+
+
+def make_table(home: str, variables: str = "") -> str:
+    return f"{documented('make table5b')} HARNESS_HOME=/shared/{home} {variables}"
+
+
+@pytest.fixture(scope="module")
+def slurm() -> Iterator[RealSlurm]:
+    """Start the cluster and prepare the data. CLUSTER_FOLDER keeps its system, and the logs, for the next time."""
+    if os.geteuid() or not all(map(shutil.which, ("debootstrap", "ip", "pgrep"))) or not Path("/dev/fuse").exists():
+        pytest.exit(
+            "make test-cluster needs root, FUSE, 10 GB of disk, and: apt-get install debootstrap iproute2 procps"
+        )
+    with ExitStack() as stack:
+        folder = os.environ.get("CLUSTER_FOLDER") or stack.enter_context(tempfile.TemporaryDirectory(prefix="slurm-"))
+        cluster = RealSlurm(Path(folder).resolve())
+        cluster.control("down")  # if an earlier test was killed
+        cluster.install()
+        site = cluster.checkout / "cluster/sites/slurm.yaml"
+        site.write_text(shrink(site.read_text()))
+        (cluster.checkout / "experiments/profiles/small.yaml").write_text(SMALL_PROFILE)
+        stack.callback(cluster.control, "down")
+        cluster.control("up")
+        # at their usual low priority, Ray's workers would starve on a busy machine
+        cluster.preamble = "\n".join((documented("source"), documented("export"), "export RAY_worker_niceness=0"))
+        assert f"/shared/{USER}/byol" in cluster.run(documented("harness config"))
+        cluster.finish(cluster.submit(documented("harness prepare")))
+        yield cluster
+
+
+@pytest.fixture(autouse=True)
+def _empty_queue(slurm: RealSlurm) -> Iterator[None]:
+    yield
+    slurm.run(f"scancel --user={USER}")
+
+
+@pytest.fixture(scope="module")
+def table_log(slurm: RealSlurm) -> str:
+    return slurm.finish(slurm.submit(make_table("table")))
+
+
+@pytest.fixture(scope="module")
+def undisturbed(slurm: RealSlurm, table_log: str) -> dict[str, Any]:
+    results = slurm.read_results("table")
+    assert len(results) == 16, table_log
+    return results
+
+
+def check_whole_table(log: str) -> None:
+    """Check that a log ends with a table that lacks no number, and not with complaints of Ray or SLURM."""
+    assert "| BYOL" in log, log
+    assert not [word for word in ("| -- ", "outdated", "Traceback", "locked") if word in log], log
+    assert "table5b" in log.splitlines()[-1], log
+
+
+def pause_workers(slurm: RealSlurm, job: str, home: str) -> None:
+    """Hold the trainings after a first checkpoint, so that they cannot end before the fault that a test prepares."""
+    slurm.wait_until(job, lambda: slurm.find_files(home, CHECKPOINTS))
+    signal_workers(slurm, slurm.list_nodes(job), "STOP")
+
+
+def signal_workers(slurm: RealSlurm, nodes: list[str], signal: str) -> None:
+    for node in nodes:  # each has its own namespace of processes
+        slurm.control("on", node, USER, f"pkill -{signal} -f '^ray::(ImplicitFunc|RayTrainWorker)' || true")
+
+
+def test_mistakes_are_refused_before_the_queue(slurm: RealSlurm) -> None:
+    for mistake, answer in (("SET=optimizer.lr=1", "base_lr"), ("PARTITION=mian", "invalid partition")):
+        assert answer in slurm.run(make_table("mistakes", mistake), check=False)
+    assert not slurm.run("squeue --noheader")
+
+
+def test_a_table_on_two_nodes(slurm: RealSlurm, table_log: str) -> None:
+    assert "Ray on 2 of 2 nodes" in table_log
+    check_whole_table(table_log)
+    assert "error" not in table_log
+    assert not slurm.list_leftovers()
+
+
+def test_a_sweep_on_two_nodes(slurm: RealSlurm) -> None:
+    log = slurm.finish(slurm.submit(documented("harness sweep")))
+    rows = [line for line in log.splitlines() if line.startswith("| 0.9")]
+    assert [float(row.split("|")[2].strip(" *†")) > 10 for row in rows] == [True, True], log
+    assert log.splitlines()[-1].startswith("notes:")
+
+
+@pytest.mark.usefixtures("table_log")
+@pytest.mark.parametrize(
+    ("command", "outcome"), [("doctor", " 0 fail"), ("rehearse", "0 problems"), ("accept", "acceptance.json")]
+)
+def test_the_steps_before_a_table(slurm: RealSlurm, command: str, outcome: str) -> None:
+    job = slurm.submit(f"{documented(f'make {command}')} HARNESS_HOME=/shared/table CELL=byol")
+    assert outcome in slurm.finish(job)
+
+
+@pytest.mark.usefixtures("table_log")
+def test_plain_sbatch_with_unequal_nodes(slurm: RealSlurm) -> None:
+    """Check that Ray gets all that was allocated; the runs have finished before, because these GPUs cannot compute."""
+    log = slurm.finish(slurm.submit(f"{documented('sbatch')} HARNESS_HOME=/shared/table"))
+    assert "3 cores and 3 GPUs" in log
+    check_whole_table(log)
+
+
+def test_a_time_limit(slurm: RealSlurm, undisturbed: dict[str, Any]) -> None:
+    """Move the limit so close that SLURM itself sends its warning, which make has to pass on."""
+    job = slurm.submit(
+        shrink("sbatch --nodes=2 cluster/slurm/job.sbatch make table5b PROFILE=imagenet HARNESS_HOME=/shared/limit")
+    )
+    pause_workers(slurm, job, "limit")
+    slurm.run(f"scontrol update JobId={job} EndTime=now+120")
+    slurm.wait_until(job, lambda: "stopping" in slurm.log(job))
+    signal_workers(slurm, slurm.list_nodes(job), "CONT")
+    slurm.wait_until(job, lambda: slurm.query(job, "State") == "PENDING")
+    assert len(slurm.read_results("limit")) < len(undisturbed)
+    slurm.control("on", "login", "root", f"scontrol update JobId={job} TimeLimit=1:00:00")
+    check_whole_table(slurm.finish(job))
+    assert slurm.read_results("limit") == undisturbed
+
+
+def test_a_cancelled_job_and_then_two_at_once(slurm: RealSlurm, undisturbed: dict[str, Any]) -> None:
+    command = make_table("two", "NODES=1")
+    cancelled = slurm.submit(command)
+    slurm.wait_until(cancelled, lambda: slurm.find_files("two", CHECKPOINTS))
+    slurm.run(f"scancel {cancelled}")
+    slurm.finish(cancelled, "CANCELLED")
+    assert not slurm.list_leftovers()
+    assert not slurm.run("find /mnt ~ -name .venv -prune -o -name .cache -prune -o -name '*token' -print")
+
+    jobs = [slurm.submit(f"{command} SBATCH='--hold --nodelist={node}'") for node in ("n2", "n3")]
+    slurm.run(f"scontrol release {','.join(jobs)}")
+    for job in jobs:
+        check_whole_table(slurm.finish(job))
+    assert slurm.read_results("two") == undisturbed
+    count = (
+        "import sqlite3; print(*sqlite3.connect('/mnt/two/mlflow.db').execute('select count(*) from runs').fetchone())"
+    )
+    assert int(slurm.run(f'python -c "{count}"')) == len(undisturbed)
+
+
+def test_a_lost_node_that_a_run_needs(slurm: RealSlurm) -> None:
+    """Cut the power of one of the two nodes over which a training is spread; the job must get the third node."""
+    spread = "CELL=byol HARNESS_WORKERS=2"
+    slurm.finish(slurm.submit(make_table("spread", spread)))
+    job = slurm.submit(make_table("lost", spread))
+    pause_workers(slurm, job, "lost")
+    first, second = slurm.list_nodes(job)
+    slurm.control("crash", second)
+    signal_workers(slurm, [first], "CONT")
+    log = slurm.finish(job)
+    assert "back into the queue" in log
+    assert log.count("Ray on 2 of 2 nodes") == 2
+    assert slurm.read_results("lost") == slurm.read_results("spread") != {}
+    slurm.control("boot", second)
