@@ -80,6 +80,7 @@ if [ -z "${HARNESS_LAUNCHER:-}" ]; then
   command -v "$1" >/dev/null || fail "$1 is no program; give the whole command, such as: make table5b PROFILE=imagenet"
 fi
 say "job $SLURM_JOB_ID on $SLURM_JOB_NODELIST${SLURM_RESTART_COUNT:+, restart $SLURM_RESTART_COUNT}"
+ulimit -Sn "$(ulimit -Hn)" # Ray needs a connection for each process; srun passes the limit on
 RAY_ADDRESS=$(find_address) || fail "$SLURMD_NODENAME has no IPv4 address"
 # Without a token, anyone who can reach Ray could execute code as this user. No file holds it, so none can be left behind.
 RAY_AUTH_TOKEN=$(od -An -N32 -tx1 /dev/urandom | tr -d ' \n')
