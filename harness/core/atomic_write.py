@@ -12,6 +12,7 @@ from typing import Any, BinaryIO
 
 from harness.core.errors import ConfigError, is_disk_full
 from harness.core.processes import pid_namespace_id, process_exists
+from harness.core.storage_failures import make_folder, shared_path_exists
 
 DAY_SECONDS = 86_400.0
 
@@ -75,7 +76,7 @@ def link_once(file: Path, name: Path) -> bool:
         os.link(file, name)
     except FileExistsError:
         # if the answer of an NFS server is lost, the request is repeated, and fails because the name exists already
-        return name.samefile(file)
+        return shared_path_exists(name) and name.samefile(file)
     fsync_folder(name.parent)
     return True
 
@@ -103,7 +104,7 @@ def stale_temporary_files(folder: Path) -> Iterator[Path]:
 @contextmanager
 def _open_replacement(path: Path) -> Iterator[BinaryIO]:
     """Open a temporary file in the folder of `path`, and rename it to `path` once it is complete."""
-    path.parent.mkdir(parents=True, exist_ok=True)
+    make_folder(path.parent)
     temporary = temporary_path(path)
     try:
         with temporary.open("wb") as file:

@@ -12,6 +12,7 @@ from dataclasses import replace
 from typing import Any
 
 from harness.core.errors import ConfigError
+from harness.core.storage_failures import shared_path_exists
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation import knn
 from harness.evaluation.depth import DepthTraining
@@ -216,7 +217,7 @@ def _read_candidates(spec: ChoiceSpec, runs: RunsFolder) -> list[ScoredCandidate
 def _load_saved_candidate(run: ActiveRun, key: str) -> Callable[[], dict[str, float]]:
     """Load the network that the fine-tuning `key` has saved, and return a function that tests it."""
     spec, path = read_spec(run.runs, key, FinetuneSpec), run.runs.attempt_folder(key) / NETWORK_FILE
-    if not path.exists():
+    if not shared_path_exists(path):
         raise FileNotFoundError(f"{path} is missing; the next `harness run` trains it again")
     return load_finetuned_test(
         spec, build_encoder(run.runs, spec.subject), path, run.dataset, run.ranks, run.observer.meter

@@ -9,6 +9,7 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 
 from harness.core.devices import wait_for_gpu
+from harness.core.storage_failures import shared_path_exists
 from harness.execution.context import KILLED_FILE
 from harness.execution.run_observer import RunObserver
 from harness.specs.base import REHEARSED_UPDATES
@@ -55,7 +56,7 @@ class RehearsalObserver(RunObserver):
     def resumed(self, step: int) -> None:
         """Raise CheckpointLostError if an interrupted run starts again without its checkpoint."""
         super().resumed(step)
-        if step == 0 and self._interrupted.exists():
+        if step == 0 and shared_path_exists(self._interrupted):
             problem = "was interrupted after its first checkpoint and did not find the checkpoint when it resumed"
             raise CheckpointLostError(f"the run {problem}; HARNESS_HOME must be the same folder on every node")
 
@@ -89,7 +90,7 @@ class RehearsalObserver(RunObserver):
         """
         if self._interrupts and self._has_updated:
             self._interrupts = False
-            if not self._interrupted.exists():
+            if not shared_path_exists(self._interrupted):
                 if self._claim_kill():
                     self._interrupted.touch()
                     os.kill(os.getpid(), signal.SIGKILL)

@@ -20,6 +20,7 @@ from harness.core.errors import ConfigError, first_line
 from harness.core.notice import print_notice
 from harness.core.redaction import escape_controls
 from harness.core.signals import StopSignal
+from harness.core.storage_failures import shared_path_exists
 from harness.execution.context import (
     RunContext,
     online_classifier_enabled,
@@ -124,7 +125,7 @@ def _check_encoder(path: Path, subject: str, runs: RunsFolder) -> None:
 
     An untrained encoder needs no file, because it is created when it is evaluated.
     """
-    if (runs.attempt_folder(subject) / ENCODER_FILE).exists():
+    if shared_path_exists(runs.attempt_folder(subject) / ENCODER_FILE):
         return
     if (
         not (runs.run_folder(subject) / "spec.json").exists()

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import os
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from harness.config.site_settings import SiteSetting, data_folder, experiments_folder, home_folder, read_site_settings
+from harness.core.atomic_write import temporary_path
 from harness.core.errors import ConfigError
+from harness.core.storage_failures import make_folder
 from harness.execution.context import online_classifier_enabled, online_knn_enabled, requested_compilation
 from harness.tracking.runs_folder import REHEARSAL_FOLDER, RunsFolder
 
@@ -101,9 +102,9 @@ def check_tables_writable(folder: Path) -> None:
 
 
 def _check_folder_writable(folder: Path, name: str, remedy: str) -> None:
-    probe = folder / f".probe.{os.getpid()}"
+    probe = temporary_path(folder / "probe")
     try:
-        folder.mkdir(parents=True, exist_ok=True)
+        make_folder(folder)
         probe.touch()
         probe.unlink()
     except OSError as error:

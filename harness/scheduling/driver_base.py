@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from harness.core.errors import ConfigError
+from harness.core.storage_failures import make_folder, shared_path_exists
 from harness.execution.context import RunContext
 from harness.planning.gpus import ClusterGpus
 from harness.planning.plan import Plan, PlannedRun, RunStatus, read_status
@@ -42,7 +43,7 @@ class DriverOutcome:
 @contextmanager
 def driver_folder(site: Site) -> Iterator[Path]:
     """Yield a temporary folder that all nodes can read, whose lease tells `harness clean` that a driver is running."""
-    site.ray_folder.mkdir(parents=True, exist_ok=True)
+    make_folder(site.ray_folder)
     with ExitStack() as stack:
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="sweep-", dir=site.ray_folder)))
         write_lease(folder)
@@ -107,6 +108,6 @@ def check_imported_encoders(plan: Plan, runs: RunsFolder) -> None:
     for run in plan.missing:
         encoder = plan.subjects.get(subject_key(run.spec) or run.key)
         key = None if encoder is None else find_import_key(encoder)
-        if key and not (runs.attempt_folder(key) / ENCODER_FILE).exists():
+        if key and not shared_path_exists(runs.attempt_folder(key) / ENCODER_FILE):
             remedy = "import its file again with `harness import`, under the name that the table uses"
             raise ConfigError(f"{run.cells[0]}: its imported encoder is not in {runs.path}; {remedy}")

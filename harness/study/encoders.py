@@ -23,7 +23,10 @@ from harness.core.errors import ConfigError, UserError
 from harness.core.limited_process import memory_limit_for, run_with_memory_limit
 from harness.core.notice import print_notice
 from harness.core.parallel_map import usable_cores
-from harness.core.storage_failures import path_exists
+from harness.core.storage_failures import (
+    path_exists,
+    shared_path_exists,
+)
 from harness.interop.hub import HUB_NAME, fetch_model, list_timm_names
 from harness.interop.import_options import NO_OPTIONS, ImportOptions, files_sha256
 from harness.interop.model_folders import is_model_folder, list_model_files, with_its_folder
@@ -188,7 +191,7 @@ def _find_own_encoder(word: str, profile: str) -> str:
     if (runs.run_folder(key) / "spec.json").exists():
         key = subject_key(read_spec(runs, key)) or key
         is_untrained = read_spec(runs, key, EncoderSpec).initial_seed is not None
-        if is_untrained or (runs.attempt_folder(key) / ENCODER_FILE).exists():
+        if is_untrained or shared_path_exists(runs.attempt_folder(key) / ENCODER_FILE):
             return key
     raise ConfigError(f"{word} has no encoder yet at the profile {profile}", "`harness status` shows what is missing")
 
@@ -220,7 +223,7 @@ def _content_sha256(path: Path, word: str) -> str | None:
 def _is_stored(spec: ImportedEncoderSpec) -> bool:
     runs, key = read_site().runs, run_key(spec)
     record = runs.read(key)
-    return record is not None and record.state == "done" and (runs.attempt_folder(key) / ENCODER_FILE).exists()
+    return record is not None and record.state == "done" and shared_path_exists(runs.attempt_folder(key) / ENCODER_FILE)
 
 
 def _warn_if_source_changed(name: str, described: EncoderDescription) -> None:

@@ -32,7 +32,13 @@ from harness.core.atomic_write import (
     temporary_path,
     write_json,
 )
-from harness.core.storage_failures import list_folder, path_exists, read_file
+from harness.core.storage_failures import (
+    is_listed,
+    list_folder,
+    path_exists,
+    read_file,
+    shared_path_exists,
+)
 from harness.tracking.inputs import inputs_differ
 from harness.tracking.lease import Heartbeat, find_abandoned, is_abandoned, read_lease, seems_abandoned, write_lease
 from harness.tracking.record import FINISHED_STATES, Record, add_checksum
@@ -62,7 +68,7 @@ class Attempt:
     def raise_if_taken_over(self) -> None:
         """Raise TakenOverError if another process has taken over the run, because further work would be useless."""
         with suppress(OSError):  # shared storage fails now and then
-            if (self.folder / RECORD_FILE).exists():
+            if is_listed(self.folder / RECORD_FILE):
                 raise self._lost()
 
     def end(self, record: Record) -> None:
@@ -169,21 +175,20 @@ def record_failure(runs: RunsFolder, key: str, error: str) -> None:
 
 
 def _has_ended(folder: Path) -> bool:
-    try:
-        return not attempt_number(folder) or (folder / RECORD_FILE).exists()
-    except PermissionError:  # this user may not read the folder; `is_abandoned` returns False in this case too
-        return False
+    return not attempt_number(folder) or shared_path_exists(folder / RECORD_FILE)
 
 
 def _inherit_files(previous_folder: Path, folder: Path) -> None:
     """Give a new attempt the files from which it continues; files that are never changed are linked, not copied."""
     for name in INHERITED_FILES:
+        if not shared_path_exists(previous_folder / name):
+            continue
         files = [previous_folder / name]
         if path_exists(f"{files[0]}/"):  # a folder; `is_dir` may hide a failure of the storage
             files = [file for file in list_folder(files[0]) if not file.name.startswith(".")]
             (folder / name).mkdir()
         for file in files:
-            # a file is missing if it never existed, or if the earlier attempt's process is still alive and deleted it
+            # a file is missing if the earlier attempt's process is still alive and deleted it
             with suppress(FileNotFoundError):
                 (_copy_file if name == SPOOL_FILE else _link)(file, folder / file.relative_to(previous_folder))
     for path in (folder / "checkpoints", folder):

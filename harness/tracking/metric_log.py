@@ -15,7 +15,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from harness.core.storage_failures import path_exists, read_file
+from harness.core.storage_failures import (
+    path_exists,
+    read_file,
+    shared_path_exists,
+)
 from harness.tracking.record import RecordError, permission_message
 
 
@@ -47,7 +51,7 @@ class MetricLog:
     def history(self) -> tuple[list[MetricPoint], int]:
         """Return the valid entries, and how many times earlier entries were marked as invalid."""
         try:
-            lines = read_file(self.path).split(b"\n")[:-1]
+            lines = read_file(self.path).split(b"\n")[:-1] if shared_path_exists(self.path) else []
         except FileNotFoundError:
             return [], 0
         except PermissionError:

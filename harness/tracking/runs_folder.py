@@ -17,7 +17,11 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
 from harness.core.atomic_write import write_json
-from harness.core.storage_failures import list_folder, path_exists
+from harness.core.storage_failures import (
+    list_folder,
+    path_exists,
+    shared_path_exists,
+)
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record, RecordError, add_checksum, read_record_file
 
@@ -77,7 +81,7 @@ class RunsFolder:
         """Return the path of the last record of a run; this file need not exist."""
         folder = self.attempt_folder(key)
         return folder / (
-            RECORD_FILE if folder == self.run_folder(key) or path_exists(folder / RECORD_FILE) else STARTED_FILE
+            RECORD_FILE if folder == self.run_folder(key) or shared_path_exists(folder / RECORD_FILE) else STARTED_FILE
         )
 
     def metric_log(self, key: str) -> MetricLog:

@@ -8,13 +8,16 @@ from __future__ import annotations
 
 import gzip
 import json
+import os
 import threading
 import zlib
 from collections.abc import Callable, Container, Iterable, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from harness.core.atomic_write import write_atomically
+from harness.core.storage_failures import list_folder
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.mlflow_tags import (
     NAME_TAG,
@@ -38,9 +41,14 @@ RUNS_PER_TURN = 16  # how many runs a sweep sends at a time; each takes about 15
 def run_stamp(runs: RunsFolder, key: str) -> str:
     """Return a text that changes with the record and metrics of a run, by which unchanged runs are recognised."""
     record = runs.record_file(key)
-    spool = record.with_name(SPOOL_FILE)
-    stopped = STOPPED_EARLY_FILE if record.with_name(STOPPED_EARLY_FILE).exists() else ""
-    return f"{STAMP_VERSION}:{record.stat().st_mtime_ns}:{spool.stat().st_size if spool.exists() else 0}{stopped}"
+    spool, files = record.with_name(SPOOL_FILE), list_folder(record.parent)
+    stopped = STOPPED_EARLY_FILE if record.with_name(STOPPED_EARLY_FILE) in files else ""
+    size = 0
+    if spool in files:
+        # NFS asks its server for the size only when a file is opened. Whoever reads the metrics reports these errors.
+        with suppress(FileNotFoundError, PermissionError), spool.open("rb") as file:
+            size = os.fstat(file.fileno()).st_size
+    return f"{STAMP_VERSION}:{record.stat().st_mtime_ns}:{size}{stopped}"
 
 
 def merge_tags(key: str, stored_tags: Mapping[str, str], new_tags: Mapping[str, str]) -> dict[str, str]:

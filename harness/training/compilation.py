@@ -17,6 +17,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from harness.core.devices import can_compile_kernels, compiler_warning
+from harness.core.storage_failures import shared_path_exists
 from harness.models.heads import MLP
 from harness.models.norm import BatchNorm
 from harness.models.resnet import BasicBlock, Bottleneck, Stem, find_foreign_encoders
@@ -58,7 +59,7 @@ def all_ranks_can_compile(device: torch.device, options: CompileOptions) -> bool
     if options.requested is not None:
         return options.requested
     own = compiler_warning(device)
-    if own is None and options.failure_file.exists():
+    if own is None and shared_path_exists(options.failure_file):
         own = f"updates are not compiled, because a trial ended an earlier attempt: see {options.failure_file}"
     reasons = [reason for reason in gather_objects(own) if reason is not None]
     if reasons:

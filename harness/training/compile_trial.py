@@ -14,6 +14,7 @@ import torch
 from torch import Tensor, nn
 
 from harness.core.atomic_write import write_atomically
+from harness.core.storage_failures import shared_path_exists
 from harness.models.encoder import Encoder
 from harness.models.norm import copy_network
 from harness.models.resnet import set_residual_scales
@@ -66,7 +67,9 @@ def run_shared_trial(trial: Callable[[], T], options: CompileOptions) -> list[T]
             options.note(f"updates are not compiled, because a trial failed ({reason})")
             return []
         problem = f"the trial of compiled updates failed on rank {rank} ({reason})"
-        if not options.failure_file.exists():  # the other ranks may fail later, only because this one has gone
+        if not shared_path_exists(
+            options.failure_file
+        ):  # the other ranks may fail later, only because this one has gone
             write_atomically(options.failure_file, f"{problem}; delete this file to try again\n".encode())
         raise SharedTrialError(f"{problem}; the next attempt runs uncompiled") from error
     return gather_objects(own)
