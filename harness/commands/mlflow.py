@@ -24,6 +24,7 @@ from harness.study.plans import collect_tags_and_definitions, plan_all_tables
 from harness.tracking.local_store import open_tracking_store
 from harness.tracking.mlflow_view import runs_view_url, save_runs_view
 from harness.tracking.results import mlflow_runs_url
+from harness.tracking.sqlite_file import connection_uri
 from harness.tracking.store import ARTIFACTS_FOLDER, SQLITE_PREFIX, TrackingError
 from harness.tracking.sync import sync_cached
 
@@ -113,7 +114,7 @@ def _serve(site: Site, port: int, ready: str) -> None:
     command += ["--app-name", "basic-auth"]
     password, uri = secrets.token_hex(16), site.tracking_uri
     if uri.startswith(SQLITE_PREFIX):
-        uri = SQLITE_PREFIX + os.path.abspath(uri.removeprefix(SQLITE_PREFIX))
+        uri = connection_uri(SQLITE_PREFIX + os.path.abspath(uri.removeprefix(SQLITE_PREFIX)))
     environment = {
         **os.environ,
         "MLFLOW_BACKEND_STORE_URI": uri,  # `ps` would show the password of a database in an argument

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 import time
@@ -78,6 +79,21 @@ def link_once(file: Path, name: Path) -> bool:
         # if the answer of an NFS server is lost, the request is repeated, and fails because the name exists already
         return shared_path_exists(name) and name.samefile(file)
     fsync_folder(name.parent)
+    return True
+
+
+def rename_once(prepared: Path, folder: Path) -> bool:
+    """Rename a prepared folder; return False if the new name is taken."""
+    inode = prepared.stat().st_ino
+    try:
+        prepared.rename(folder)
+    except OSError as error:
+        if error.errno not in (errno.EEXIST, errno.ENOTEMPTY, errno.ENOENT):
+            raise
+        # if the first answer of an NFS server was lost, the repeated request finds that the folder was already renamed
+        with suppress(FileNotFoundError):
+            return folder.stat().st_ino == inode
+        return False
     return True
 
 

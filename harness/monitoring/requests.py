@@ -17,8 +17,8 @@ from pathlib import Path
 
 from harness.core.atomic_write import write_json
 from harness.core.from_dict import from_dict
+from harness.core.lease import Heartbeat, read_lease, seems_abandoned, write_lease
 from harness.core.storage_failures import is_storage_failure, list_folder, read_file
-from harness.tracking.lease import Heartbeat, read_lease, seems_abandoned, write_lease
 
 REQUESTS_FOLDER = "requests"  # the folder in HARNESS_HOME; no result depends on its files
 IN_USE_FOLDER = "in-use"  # in .venv; tools/setup.sh installs nothing while a lease in it is being renewed

@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 from harness.core.errors import ConfigError
+from harness.core.lease import Heartbeat, write_lease
 from harness.core.storage_failures import make_folder, shared_path_exists
 from harness.execution.context import RunContext
 from harness.planning.gpus import ClusterGpus
@@ -21,7 +22,6 @@ from harness.specs.base import ENCODER_FILE, subject_key
 from harness.specs.datasets import DATASETS
 from harness.tracking.attempt import end_dead_attempt
 from harness.tracking.git_commit import current_commit
-from harness.tracking.lease import Heartbeat, write_lease
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 

@@ -15,6 +15,7 @@ from ray import cloudpickle
 from ray.tune import Callback
 
 from harness.core.errors import CustomCodeError
+from harness.core.lease import read_lease
 from harness.scheduling.failures import (
     PlacementError,
     UnsuitableNodeError,
@@ -24,7 +25,6 @@ from harness.scheduling.failures import (
     last_error_line,
 )
 from harness.tracking.attempt import record_failure
-from harness.tracking.lease import read_lease
 from harness.tracking.record import RecordError
 from harness.tracking.runs_folder import RunsFolder
 

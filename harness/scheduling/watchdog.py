@@ -12,11 +12,11 @@ from typing import Any
 import ray
 from ray.tune import Callback
 
+from harness.core.lease import LeaseOwner, last_heartbeat_ns, read_lease
 from harness.core.units import format_duration
 from harness.execution.progress_file import read_progress
 from harness.monitoring.progress import stall_timeout_s
 from harness.scheduling.nodes import pin_to_node
-from harness.tracking.lease import LeaseOwner, last_heartbeat_ns, read_lease
 from harness.tracking.runs_folder import RunsFolder
 
 POLL_INTERVAL_S = 60.0

@@ -14,7 +14,6 @@ ended. Mistaking a frozen process for a dead one therefore costs time, but no re
 
 from __future__ import annotations
 
-import errno
 import os
 import shutil
 import time
@@ -28,10 +27,12 @@ from harness.core.atomic_write import (
     create_json_once,
     fsync_folder,
     link_once,
+    rename_once,
     stale_temporary_files,
     temporary_path,
     write_json,
 )
+from harness.core.lease import Heartbeat, find_abandoned, is_abandoned, read_lease, seems_abandoned, write_lease
 from harness.core.storage_failures import (
     is_listed,
     list_folder,
@@ -40,7 +41,6 @@ from harness.core.storage_failures import (
     shared_path_exists,
 )
 from harness.tracking.inputs import inputs_differ
-from harness.tracking.lease import Heartbeat, find_abandoned, is_abandoned, read_lease, seems_abandoned, write_lease
 from harness.tracking.record import FINISHED_STATES, Record, add_checksum
 from harness.tracking.runs_folder import RECORD_FILE, SPOOL_FILE, STARTED_FILE, RunsFolder, attempt_number
 
@@ -115,8 +115,9 @@ def begin_attempt(
             _inherit_files(previous_folder, prepared)
         write_lease(prepared)
         write_json(prepared / STARTED_FILE, add_checksum(record))
-        if not _rename_once(prepared, folder) or runs.attempt_folder(key) != folder:
+        if not rename_once(prepared, folder) or runs.attempt_folder(key) != folder:
             return None
+        fsync_folder(run_folder)
     finally:
         shutil.rmtree(prepared, ignore_errors=True)
     if continues:  # the old checkpoints can be deleted, because the new attempt has its own links or copies
@@ -211,20 +212,6 @@ def _copy_file(file: Path, name: Path) -> None:
         target.write(content)
         target.flush()
         os.fsync(target.fileno())
-
-
-def _rename_once(prepared: Path, folder: Path) -> bool:
-    """Rename a prepared folder; return False if the new name is taken."""
-    inode = prepared.stat().st_ino
-    try:
-        prepared.rename(folder)
-    except OSError as error:
-        if error.errno not in (errno.EEXIST, errno.ENOTEMPTY, errno.ENOENT):
-            raise
-        # if the first answer of an NFS server was lost, the repeated request finds that the folder was already renamed
-        return folder.exists() and folder.stat().st_ino == inode
-    fsync_folder(folder.parent)
-    return True
 
 
 def _count_deaths(previous_folder: Path, previous: Record | None) -> int:

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness.core.atomic_write import stale_temporary_files
+from harness.core.lease import find_abandoned
 from harness.core.storage_failures import list_folder, path_exists
 from harness.specs.base import ENCODER_FILE
 from harness.tracking.attempt import find_busy_attempts
-from harness.tracking.lease import find_abandoned
 from harness.tracking.record import FINISHED_STATES, Record, RecordError, read_record_file
 from harness.tracking.retire import FINISHED_FILE
 from harness.tracking.runs_folder import (

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import importlib.metadata
 import textwrap
+from contextlib import nullcontext
 from pathlib import Path
 
 from harness.tracking import mlflow_store  # noqa: F401  # sets environment variables before MLflow is imported
@@ -22,6 +23,7 @@ from sqlalchemy.exc import SQLAlchemyError
 
 from harness.core.check_result import CheckResult, fail_result, ok_result, warn_result
 from harness.core.redaction import mask_secrets
+from harness.tracking.sqlite_file import connection_uri, take_turn
 from harness.tracking.store import EXPERIMENT_NAME
 
 DATABASE_SCHEMES = ("sqlite", "postgresql", "mysql", "mssql")
@@ -78,9 +80,9 @@ def _check_database(uri: str) -> CheckResult:
     is_file = url.get_backend_name() == "sqlite" and not (url.database or "").startswith("file:")
     if is_file and not Path(url.database or "").exists():
         return ok_result("mlflow", f"{where} does not exist yet; the first sweep creates it")
-    engine = create_engine(url)
+    engine = create_engine(connection_uri(uri))
     try:
-        with engine.connect() as connection:
+        with take_turn(Path(url.database or "")) if is_file else nullcontext(), engine.connect() as connection:
             return _check_tables(connection, uri, where)
     finally:
         engine.dispose()

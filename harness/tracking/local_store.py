@@ -7,6 +7,7 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 
 from harness.core.redaction import mask_secrets
+from harness.core.storage_failures import shared_path_exists
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
 from harness.tracking.store import SQLITE_PREFIX, TrackedRun, TrackingError, TrackingStore
@@ -21,7 +22,7 @@ class LocalStore:
         self._opened: TrackingStore | None = None
 
     def experiment_id(self) -> str:
-        if not self._path.exists():
+        if not shared_path_exists(self._path):
             self._check_writable()
         return self._mlflow().experiment_id()
 
@@ -30,18 +31,22 @@ class LocalStore:
         self._mlflow().tag_experiment(name, value)
 
     def read_experiment_tags(self) -> dict[str, str]:
-        return self._mlflow().read_experiment_tags() if self._path.exists() else {}
+        return self._mlflow().read_experiment_tags() if shared_path_exists(self._path) else {}
 
     def revision(self) -> str | None:
         try:
-            status = self._path.stat()
-        except OSError:  # the database does not exist yet, or the next query reports what is wrong with it
+            if not shared_path_exists(self._path):
+                return None
+            with self._path.open("rb") as file:  # NFS asks its server only when a file is opened
+                # SQLite counts its writes in bytes 24 to 27; the times of some file systems are whole seconds
+                status, writes = os.fstat(file.fileno()), file.read(28)[24:].hex()
+        except OSError:  # the next query reports what is wrong with the database
             return None
-        return f"{status.st_ino}:{status.st_size}:{status.st_ctime_ns}"
+        return f"{status.st_ino}:{status.st_size}:{status.st_ctime_ns}:{writes}"
 
     def find(self, keys: Iterable[str], start_times: Mapping[str, float] | None = None) -> dict[str, TrackedRun]:
         requested = list(keys)
-        return self._mlflow().find(requested, start_times) if requested and self._path.exists() else {}
+        return self._mlflow().find(requested, start_times) if requested and shared_path_exists(self._path) else {}
 
     def curve(self, stored: TrackedRun) -> list[MetricPoint]:
         return self._mlflow().curve(stored)
@@ -67,7 +72,7 @@ class LocalStore:
         """
         folder = next(parent for parent in self._path.absolute().parents if parent.exists())
         # the database's folder must be writable too, because SQLite writes a temporary file to it
-        needed = [folder, self._path] if self._path.exists() else [folder]
+        needed = [folder, self._path] if shared_path_exists(self._path) else [folder]
         if not (folder.is_dir() and all(os.access(path, os.W_OK) for path in needed)):
             raise TrackingError(f"MLflow at {mask_secrets(self.uri)} cannot be written")
 

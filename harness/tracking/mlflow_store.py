@@ -10,10 +10,11 @@ import tempfile
 import textwrap
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from urllib.parse import unquote
 
 # By default, MLflow repeats a failed call for four minutes, so a dead server would delay every report.
 os.environ.setdefault("MLFLOW_HTTP_REQUEST_MAX_RETRIES", "1")
@@ -27,14 +28,16 @@ os.environ.setdefault("GIT_PYTHON_REFRESH", "quiet")
 from mlflow.entities import Metric, Param, Run, RunTag
 from mlflow.exceptions import MlflowException
 from mlflow.tracking import MlflowClient
-from sqlalchemy import NullPool, create_engine, text
+from sqlalchemy import Connection, Engine, NullPool, create_engine, event, text
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
 from harness.core.atomic_write import link_once, temporary_path, write_durably
 from harness.core.redaction import mask_secrets
+from harness.core.storage_failures import make_folder, shared_path_exists
 from harness.tracking import mlflow_tags, store
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
+from harness.tracking.sqlite_file import connection_uri, take_turn
 from harness.tracking.store import EXPERIMENT_NAME, TrackedRun, TrackingError
 
 METRICS_PER_CALL = 1000  # MLflow accepts at most this many metrics in a call
@@ -79,7 +82,7 @@ class MlflowStore:
         if uri.startswith(store.SQLITE_PREFIX) and "?" not in uri:
             self._file = Path(uri.removeprefix(store.SQLITE_PREFIX)).absolute()
             folder = self._file.parent
-            folder.mkdir(parents=True, exist_ok=True)
+            make_folder(folder)
             self._artifacts = str(folder / store.ARTIFACTS_FOLDER)
         self._client: Any = None
         self._experiment_id = ""
@@ -251,14 +254,13 @@ class MlflowStore:
     @contextmanager
     def _connected(self) -> Iterator[Any]:
         try:
-            if self._client is None:
-                if self._file is not None and not os.path.lexists(self._file):
-                    _create_database(self._file)
-                with _schema_lock(self.uri):
-                    client = MlflowClient(self.uri)
-                    self._experiment_id = _get_or_create_experiment(client, self._artifacts)
-                self._client = client
-            yield self._client
+            with nullcontext() if self._file is None else _open_database(self._file):
+                if self._client is None:
+                    with _schema_lock(self.uri):
+                        client = MlflowClient(connection_uri(self.uri))
+                        self._experiment_id = _get_or_create_experiment(client, self._artifacts)
+                    self._client = client
+                yield self._client
         except (
             MlflowException,
             SQLAlchemyError,
@@ -271,6 +273,30 @@ class MlflowStore:
             # hide passwords before shortening the text
             reason = textwrap.shorten(mask_secrets(_database_error(error)), 120, placeholder=" ...")
             raise TrackingError(f"MLflow at {mask_secrets(self.uri)} does not answer: {reason}") from error
+
+
+_sqlite_engines: set[Engine] = set()  # those that may have a file open; MLflow's client has no way to close it
+
+
+@event.listens_for(Engine, "engine_connect")
+def _remember_engine(connection: Connection) -> None:
+    if connection.dialect.name == "sqlite":
+        _sqlite_engines.add(connection.engine)
+
+
+@contextmanager
+def _open_database(path: Path) -> Iterator[None]:
+    """Take a turn with a SQLite file, create it if necessary, and close it before another host gets its turn."""
+    with take_turn(path):
+        if not shared_path_exists(path):
+            _create_database(path)
+        try:
+            yield
+        finally:
+            for engine in _sqlite_engines.copy():
+                if unquote(engine.url.database or "").endswith(path.name):
+                    _sqlite_engines.discard(engine)
+                    engine.dispose()
 
 
 def _create_database(path: Path) -> None:

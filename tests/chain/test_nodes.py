@@ -21,10 +21,10 @@ import psutil
 import pytest
 
 from harness.core.driver_shutdown import RESUME_HINT
+from harness.core.lease import read_lease
 from harness.execution.context import RunContext
 from harness.execution.progress_file import read_progress
 from harness.execution.run import execute_run
-from harness.tracking.lease import read_lease
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder

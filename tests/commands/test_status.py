@@ -14,10 +14,10 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.core.errors import DataError
+from harness.core.lease import LEASE_FILE, LeaseOwner
 from harness.planning.site import read_site
 from harness.study.study import Study
 from harness.tracking.attempt import Attempt, begin_attempt
-from harness.tracking.lease import LEASE_FILE, LeaseOwner
 from harness.tracking.record import Record
 from tests.support.sweeps import declare
 

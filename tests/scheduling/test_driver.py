@@ -18,10 +18,10 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
+from harness.core.lease import read_lease
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 from harness.specs.base import subject_key
-from harness.tracking.lease import read_lease
 from harness.tracking.runs_folder import RunsFolder, last_attempt_folder
 
 pytest.importorskip("ray.tune")

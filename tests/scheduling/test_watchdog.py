@@ -13,10 +13,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from harness.core.lease import LEASE_FILE, LeaseOwner, _process_start_time, write_lease
 from harness.core.processes import pid_namespace_id
 from harness.execution.progress_file import RunProgress
 from harness.tracking.attempt import Attempt
-from harness.tracking.lease import LEASE_FILE, LeaseOwner, _process_start_time, write_lease
 from harness.tracking.runs_folder import RunsFolder
 from tests.support.processes import Child
 

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
+from harness.core import lease
 from harness.tracking import attempt as module
-from harness.tracking import lease
 from harness.tracking.attempt import (
     MAX_DEATHS_IN_A_ROW,
     Attempt,

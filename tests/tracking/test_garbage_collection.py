@@ -12,15 +12,15 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
+from harness.core import lease
+from harness.core.lease import Heartbeat, write_lease
 from harness.core.processes import pid_namespace_id
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking import lease
 from harness.tracking.attempt import Attempt
 from harness.tracking.garbage_collection import find_garbage, find_unreferenced_runs
-from harness.tracking.lease import Heartbeat, write_lease
 from harness.tracking.record import Record
 from harness.tracking.retire import retire_run
 from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RunsFolder

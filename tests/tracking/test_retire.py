@@ -11,6 +11,7 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
+from harness.core import lease
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
@@ -18,7 +19,6 @@ from harness.planning.plan import read_status
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking import lease
 from harness.tracking.attempt import Attempt
 from harness.tracking.record import Record
 from harness.tracking.retire import retire_run

@@ -21,6 +21,7 @@ from typing import Any
 
 import pytest
 
+from harness.core import lease
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.execution import local_copies, run_observer
 from harness.execution.context import RunContext
@@ -28,7 +29,6 @@ from harness.execution.run import execute_run
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking import lease
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec

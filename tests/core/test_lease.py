@@ -16,9 +16,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.core.processes import pid_namespace_id
-from harness.tracking import lease
-from harness.tracking.lease import (
+from harness.core import lease
+from harness.core.lease import (
     Heartbeat,
     LeaseOwner,
     find_abandoned,
@@ -27,11 +26,12 @@ from harness.tracking.lease import (
     seems_abandoned,
     write_lease,
 )
+from harness.core.processes import pid_namespace_id
 
 OWNER = """
 import sys
 from pathlib import Path
-from harness.tracking import lease
+from harness.core import lease
 lease.HEARTBEAT_SECONDS = 0.05
 lease.write_lease(Path(sys.argv[1]))
 heartbeat = lease.Heartbeat(Path(sys.argv[1]))

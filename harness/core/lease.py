@@ -7,20 +7,23 @@ mistake costs time, but never a result.
 
 from __future__ import annotations
 
+import errno
 import json
 import os
+import shutil
 import signal
 import socket
 import threading
 import time
-from collections.abc import Iterable
-from contextlib import suppress
+import uuid
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from harness.core.atomic_write import write_atomically
+from harness.core.atomic_write import rename_once, temporary_path, write_atomically
 from harness.core.processes import pid_namespace_id, process_exists
-from harness.core.storage_failures import retry_read
+from harness.core.storage_failures import list_folder, retry_read
 
 LEASE_FILE = "lease.json"
 HEARTBEAT_SECONDS = 5.0
@@ -28,6 +31,7 @@ HEARTBEAT_SECONDS = 5.0
 LEASE_TIMEOUT_SECONDS = 30.0
 # the largest expected difference in seconds between the clocks of two machines
 MAX_CLOCK_SKEW_SECONDS = 300.0
+LOCK_POLL_SECONDS = 0.2
 
 
 @dataclass(frozen=True)
@@ -165,3 +169,52 @@ def last_heartbeat_ns(folder: Path) -> int | None:
         return None
     except PermissionError:  # this user cannot read the lease, so it counts as renewed just now
         return time.time_ns()
+
+
+@contextmanager
+def hold_lease(lock: Path, while_busy: Callable[[], object] = lambda: None) -> Iterator[Path]:
+    """Let one thread of all hosts at a time into this context, without file locks, which some storage lacks.
+
+    The folder `lock` contains one folder with the holder's lease, which is yielded, and is gone if the holder was taken
+    for dead. A process renames a prepared folder to `lock`, which the server refuses unless `lock` is missing or empty.
+    No holder's name is used twice, so removing a dead holder never removes its successor.
+
+    `while_busy` is called repeatedly while the holder is known to be alive, and may raise an error to stop waiting.
+    """
+    name = uuid.uuid4().hex
+    prepared = temporary_path(lock.with_name(name))
+    try:
+        write_lease(prepared / name)
+        first_beats: dict[Path, int | None] = {}
+        while not rename_once(prepared, lock):
+            if _has_living_holder(lock, first_beats):
+                while_busy()
+            time.sleep(LOCK_POLL_SECONDS)
+            write_lease(prepared / name)  # it may have been cleaned up during a long wait
+        heartbeat = Heartbeat(lock / name)
+        try:
+            yield lock / name
+        finally:
+            heartbeat.stop()
+    finally:
+        for folder in (prepared, lock / name):
+            shutil.rmtree(folder, ignore_errors=True)
+        with suppress(OSError):  # it has another holder
+            lock.rmdir()
+
+
+def _has_living_holder(lock: Path, first_beats: dict[Path, int | None]) -> bool:
+    """Return whether a lock's holder runs on this machine or was seen to renew its lease; remove a dead holder."""
+    for holder in list_folder(lock):
+        owner, beat = read_lease(holder), last_heartbeat_ns(holder)
+        if owner is not None and owner.space == pid_namespace_id() and not owner.is_dead:
+            return True  # even if it is suspended
+        if is_abandoned(holder):
+            try:
+                shutil.rmtree(holder)
+            except OSError as error:  # others are removing it too, or still have its lease open
+                if error.errno not in (errno.ENOENT, errno.ESTALE, errno.ENOTEMPTY, errno.EBUSY):
+                    raise
+        elif first_beats.setdefault(holder, beat) != beat:
+            return True
+    return False
