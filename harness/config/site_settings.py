@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 from urllib.parse import parse_qsl, urlsplit
@@ -28,6 +28,7 @@ SITE_VARIABLES = {
     "launcher": "HARNESS_LAUNCHER",
 }
 _SHARED_FOLDERS = ("home", "data", "experiments")
+_URL_SCHEME = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://")
 _VARIABLE_REFERENCE = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
 
 
@@ -73,6 +74,10 @@ def read_site_settings() -> dict[str, SiteSetting]:
     for key, variable in SITE_VARIABLES.items():
         if text := os.environ.get(variable):  # `make` passes an empty text for each variable that is not set
             values[key] = SiteSetting(key, text, variable)
+    for key in (*_SHARED_FOLDERS, "scratch"):
+        if key in values and (url := _URL_SCHEME.match(values[key].text)):
+            shown = replace(values[key], text=f"{url[0]}...")  # the rest may contain a password
+            raise shown.error("is a URL; name a folder on a mounted file system, such as a disk, NFS or Lustre")
     return values
 
 

@@ -228,3 +228,11 @@ def test_a_home_that_the_user_may_not_read(tmp_path: Path, monkeypatch: pytest.M
     problem = pytest.raises(ConfigError, match=f"{theirs} cannot be opened by this user; name another folder")
     with variables(HARNESS_HOME=str(tmp_path / named)), problem:
         read_site()
+
+
+@pytest.mark.parametrize("variable", ["HARNESS_HOME", "HARNESS_DATA", "HARNESS_EXPERIMENTS", "HARNESS_SCRATCH"])
+def test_a_url_is_no_folder(variable: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(variable, "s3://me:hunter2@bucket/byol")
+    with pytest.raises(ConfigError, match=f"{variable}.*URL") as refused:
+        read_site()
+    assert "hunter2" not in str(refused.value)
