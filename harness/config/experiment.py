@@ -28,7 +28,9 @@ from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict, unknown_name_message
 from harness.core.paths import display_path
 from harness.core.redaction import escape_controls
-from harness.core.storage_failures import path_exists
+from harness.core.storage_failures import (
+    shared_path_exists,
+)
 
 EVALUATION_PREFIX = "evaluate."  # prefix of settings that belong to the evaluation
 NO_EVALUATION = "none"
@@ -340,7 +342,8 @@ def find_experiment(name: str) -> Experiment:
 def read_saved(name: str) -> Experiment | None:
     """Return the experiment that is saved under a name; its folder may be the copy of another."""
     path = experiments_folder() / name / EXPERIMENT_FILE
-    return replace(read_experiment(path), name=name) if _NAME.fullmatch(name) and path_exists(path) else None
+    is_saved = _NAME.fullmatch(name) and shared_path_exists(path.parent) and shared_path_exists(path)
+    return replace(read_experiment(path), name=name) if is_saved else None
 
 
 def saved_names() -> list[str]:

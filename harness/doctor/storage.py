@@ -18,8 +18,9 @@ from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.core.atomic_write import link_once, write_json
+from harness.core.atomic_write import link_once, rename_once, write_json
 from harness.core.check_result import CheckResult, fail_result, ok_result, warn_result
+from harness.tracking.sqlite_file import has_file_locks
 
 SMALL_FILE_WRITES = 5  # how many times a small file is written and read
 SLOW_WRITE_S = 1.0  # a warning is given if writing and reading a small file takes longer than 1 s
@@ -113,6 +114,8 @@ def _judge_folder(probe: FolderProbe, seconds: float, skew: float, exclusive: bo
     name = probe.name
     later = "" if probe.folder.exists() else " (will be created)"
     summary = f"{probe.folder}{later}: {seconds * 1000:.0f} ms per small file"
+    if not has_file_locks(probe.path):
+        summary += "; no file locks, so leases alone keep commands apart"
     if not exclusive:
         remedy = "mount it so that O_EXCL works (NFS version 3 or later), or two sweeps could execute the same run"
         return fail_result(name, f"{summary}; a file could be created twice", remedy)
@@ -161,6 +164,9 @@ def _exclusivity_problem(folder: Path) -> str:
     with suppress(OSError):
         (folder / "one").rename(folder / "two")
         return "a renamed folder can replace an existing folder"
+    (folder / "free").mkdir()
+    if not rename_once(folder / "one", folder / "free"):
+        return "a renamed folder cannot replace an empty one, so the lock of a dead process would stay"
     return ""
 
 

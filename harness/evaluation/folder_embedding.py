@@ -6,7 +6,6 @@ part that another encoder or other images have left is therefore never found.
 
 from __future__ import annotations
 
-import fcntl
 import hashlib
 import io
 import json
@@ -24,9 +23,14 @@ from numpy.typing import NDArray
 
 from harness.core.atomic_write import fsync_folder, write_durably
 from harness.core.errors import ConfigError, DataError
+from harness.core.lease import hold_lease
 from harness.core.parallel_map import parallel_map
 from harness.core.progress_bar import ProgressBar
-from harness.core.storage_failures import is_storage_failure, read_file
+from harness.core.storage_failures import (
+    is_storage_failure,
+    make_folder,
+    read_file,
+)
 from harness.core.version import VERSION
 from harness.evaluation.embedding import Embedder, hash_image_file
 from harness.evaluation.embedding_file import WRITERS, Embeddings
@@ -85,13 +89,14 @@ class FolderEmbedding:
     @contextmanager
     def _lock(self) -> Iterator[None]:
         """Keep other commands away from the parts, and turn errors of the disk into one sentence."""
+
+        def refuse() -> None:
+            raise ConfigError(f"another command is writing {self._out}", "wait for it, or give another --out")
+
         try:
-            self._unfinished.mkdir(parents=True, exist_ok=True)
-            with (self._unfinished / "lock").open("w") as lock:
-                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            with hold_lease(self._out.with_name(f".{self._out.name}.lease"), refuse):
+                make_folder(self._unfinished)
                 yield
-        except BlockingIOError:
-            raise ConfigError(f"another command is writing {self._out}", "wait for it, or give another --out") from None
         except OSError as error:
             if is_storage_failure(error):  # it may be that of the images
                 raise

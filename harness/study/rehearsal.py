@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-import fcntl
 import shutil
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 
 from harness.config.expanded_table import ExpandedTable
 from harness.config.rehearsal import map_short_to_full_keys, shorten_for_rehearsal
 from harness.core.errors import ConfigError
+from harness.core.lease import hold_lease
 from harness.core.notice import Say
 from harness.core.wording import pluralize
 from harness.execution.context import KILLED_FILE
@@ -54,7 +54,7 @@ def rehearse_runs(selection: Selection, real: Site, say: Say) -> Rehearsal:
         for one in selection.requested
     ]
     short = shorten_for_rehearsal(once)
-    with _rehearsal_lock(site):
+    with hold_lease(site.home / ".lease", partial(_refuse_second_rehearsal, site)):
         plan = _reset_and_plan(short, profile, site, real.runs)
         check_custom_methods(plan, site, say)
         say(f"rehearsing {pluralize(len(plan.runs), 'form')} of run for a few updates each; records in {site.home}")
@@ -72,15 +72,8 @@ def rehearse_runs(selection: Selection, real: Site, say: Say) -> Rehearsal:
     return Rehearsal(problems, plan, records, gpus)
 
 
-@contextmanager
-def _rehearsal_lock(site: Site) -> Iterator[None]:
-    site.home.mkdir(parents=True, exist_ok=True)
-    with (site.home / "lock").open("w") as lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise ConfigError(f"another rehearsal is running in {site.home}; wait until it ends") from None
-        yield
+def _refuse_second_rehearsal(site: Site) -> None:
+    raise ConfigError(f"another rehearsal is running in {site.home}; wait until it ends")
 
 
 def _reset_and_plan(short: Sequence[ExpandedTable], profile: str, site: Site, real: RunsFolder) -> Plan:

@@ -10,6 +10,7 @@ import shutil
 import tempfile
 import weakref
 from collections.abc import Iterable, Sequence
+from contextlib import ExitStack
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -45,6 +46,7 @@ from harness.core.atomic_write import write_json, write_user_file
 from harness.core.custom_code import read_code
 from harness.core.errors import ConfigError
 from harness.core.from_dict import from_dict
+from harness.core.lease import hold_lease
 from harness.core.notice import print_notice
 from harness.core.paths import display_path
 from harness.core.redaction import escape_controls, mask_secrets
@@ -174,6 +176,15 @@ def save_experiment(experiment: Experiment, profile: str) -> None:
 
     Raises ConfigError if another command has saved something else under its name since `match_saved`.
     """
+    with ExitStack() as stack:
+        try:
+            stack.enter_context(hold_lease(experiments_folder() / f".{experiment.name}.lease"))
+        except OSError as error:
+            raise ConfigError(f"{experiments_folder()} cannot be written ({error.strerror})", _REMEDY) from None
+        _write_experiment(experiment, profile)
+
+
+def _write_experiment(experiment: Experiment, profile: str) -> None:
     folder, saved, files = experiments_folder() / experiment.name, read_saved(experiment.name), dict[str, bytes]()
     if saved and not (saved.best_of and saved.best_of == experiment.best_of) and _list_conflicts(saved, experiment):
         raise ConfigError(f"another command has just saved the experiment '{saved.name}'", "repeat this command")

@@ -24,7 +24,7 @@ from sqlalchemy.exc import SQLAlchemyError
 from harness.core.check_result import CheckResult, fail_result, ok_result, warn_result
 from harness.core.redaction import mask_secrets
 from harness.tracking.sqlite_file import connection_uri, take_turn
-from harness.tracking.store import EXPERIMENT_NAME
+from harness.tracking.store import EXPERIMENT_NAME, TrackingError
 
 DATABASE_SCHEMES = ("sqlite", "postgresql", "mysql", "mssql")
 MIGRATIONS_FOLDER = Path(mlflow.__file__).parent / "store" / "db_migrations"
@@ -48,7 +48,7 @@ def check_mlflow(uri: str) -> CheckResult:
         return fail_result(
             "mlflow", f"{mask_secrets(uri)} needs a driver that is not installed ({error.name})", DRIVER_REMEDY
         )
-    except (MlflowException, SQLAlchemyError) as error:
+    except (MlflowException, SQLAlchemyError, TrackingError) as error:
         reason = str(getattr(error, "orig", None) or error).rpartition("(Caused by ")[2]
         remedy = (
             CREDENTIALS_REMEDY

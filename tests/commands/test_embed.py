@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import fcntl
 import json
 import os
 import signal
@@ -27,6 +26,7 @@ import harness
 from harness.cli import main
 from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError, DataError
+from harness.core.lease import hold_lease
 from harness.data.raw_files.images import decode_image
 from harness.evaluation import embedding, folder_embedding
 from harness.evaluation.embedding import Embedder
@@ -356,11 +356,9 @@ def test_vectors_are_never_all_in_memory(suffix: str, tmp_path: Path) -> None:
 def test_mistakes_get_one_sentence(
     words: str, said: str, checkout: Checkout, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    for folder in ("busy.npz.unfinished", "broken"):
-        Path(folder).mkdir()
+    Path("broken").mkdir()
     Path("broken/empty.jpg").touch()
-    with Path("busy.npz.unfinished/lock").open("w") as lock:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with hold_lease(Path(".busy.npz.lease")):
         assert main(["embed", *words.split()]) == 2
     (line,) = capsys.readouterr().err.splitlines()
     assert said in line

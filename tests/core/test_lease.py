@@ -10,6 +10,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
 from dataclasses import asdict, replace
 from pathlib import Path
 from unittest.mock import Mock
@@ -186,3 +187,17 @@ def test_an_incomplete_lease_has_to_expire(tmp_path: Path, clock: list[float], c
     assert not is_abandoned(tmp_path)
     clock[0] += lease.LEASE_TIMEOUT_SECONDS
     assert is_abandoned(tmp_path)
+
+
+def test_a_lock_has_one_holder_until_it_dies_on_another_host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    lock, refuse = tmp_path / "lock", Mock(side_effect=BlockingIOError)
+    monkeypatch.setattr(lease, "LEASE_TIMEOUT_SECONDS", 0.0)
+    with ExitStack() as first:
+        held = first.enter_context(lease.hold_lease(lock))
+        with pytest.raises(BlockingIOError):
+            first.enter_context(lease.hold_lease(lock, refuse))
+        (held / lease.LEASE_FILE).write_text(json.dumps(asdict(replace(LeaseOwner.this_process(), space="far"))))
+        with lease.hold_lease(lock, refuse) as successor:
+            first.close()  # it was only frozen, and must not release the lock of its successor
+            assert list(lock.iterdir()) == [successor]
+    assert list(tmp_path.iterdir()) == []

@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
-import fcntl
 import shutil
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 
 from harness.core.errors import DataError, is_disk_full
-from harness.core.storage_failures import is_storage_failure, path_exists
+from harness.core.lease import hold_lease
+from harness.core.storage_failures import (
+    is_listed,
+    is_storage_failure,
+    shared_path_exists,
+)
 
 PrintLine = Callable[[str], None]
 
@@ -20,6 +25,7 @@ class StagingFolders:
     """The temporary folders that are used while a dataset is written."""
 
     final: Path
+    lease: Path  # gone if another process has taken over
 
     @property
     def new(self) -> Path:
@@ -46,7 +52,7 @@ class StagingFolders:
 
     def clear(self) -> None:
         """Remove the temporary folders, except those from which an interrupted preparation can be resumed."""
-        kept = (self.new, self.journal) if path_exists(self.journal) and path_exists(self.new) else ()
+        kept = (self.new, self.journal) if shared_path_exists(self.journal) and shared_path_exists(self.new) else ()
         for path in {self.new, self.journal, self.old, self.stand_in_source}.difference(kept):
             if path.is_symlink():  # the user has stored the dataset in another place and linked to it
                 path.unlink()
@@ -55,6 +61,8 @@ class StagingFolders:
 
     def finish(self) -> None:
         """Give the new folder its final name; if the dataset already exists, rename the existing folder first."""
+        if not is_listed(self.lease):
+            raise DataError(f"another process has taken over the preparation of {self.final}", "repeat the command")
         if self.final.exists() or self.final.is_symlink():
             self.final.rename(self.old)
         self.new.rename(self.final)
@@ -63,21 +71,18 @@ class StagingFolders:
 @contextmanager
 def lock_dataset(name: str, directory: Path, say: PrintLine) -> Iterator[StagingFolders]:
     """Lock a dataset, so that no other process can prepare it at the same time, and yield its temporary folders."""
-    staging = StagingFolders(directory / name)
-    with explain_write_errors(directory):
-        directory.mkdir(parents=True, exist_ok=True)
-        lock = (directory / f".{name}.lock").open("w")
-    with lock:
-        try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            say(f"{name}: waiting for another process that is preparing it")
-            fcntl.flock(lock, fcntl.LOCK_EX)
+    say_once = cache(lambda: say(f"{name}: waiting for another process that is preparing it"))
+    with ExitStack() as stack:
+        with explain_write_errors(directory):
+            lease = stack.enter_context(hold_lease(directory / f".{name}.lease", say_once))
+        staging = StagingFolders(directory / name, lease)
+        shared_path_exists(staging.final)  # waits until this host sees what the last holder has prepared
         try:
             staging.clear()
             yield staging
         finally:
-            staging.clear()
+            if is_listed(lease):  # otherwise, the folders belong to the process that has taken over
+                staging.clear()
 
 
 @contextmanager

@@ -96,7 +96,7 @@ def made(tmp_path: Path) -> Path:
 
 def leftovers(directory: Path) -> set[str]:
     """Return the names of all hidden files in a data directory, except lock files."""
-    return {path.name for path in directory.iterdir() if path.name.startswith(".") and not path.name.endswith(".lock")}
+    return {path.name for path in directory.iterdir() if path.name.startswith(".")}
 
 
 def test_images_arrive_unchanged_in_their_splits(owner: Owner, folder: Path, made: Path) -> None:
@@ -423,4 +423,4 @@ def test_the_source_files_of_a_stand_in_are_deleted(tmp_path: Path) -> None:
     manifest = prepare_dataset("pets-stand-in", tmp_path, silent)
     assert manifest.counts == {"train": 120, "valid": 30, "test": 50}
     assert manifest.images["converted"] == {"PNG RGB": 5}
-    assert sorted(path.name for path in tmp_path.iterdir()) == [".pets-stand-in.lock", "pets-stand-in"]
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["pets-stand-in"]

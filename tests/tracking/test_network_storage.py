@@ -1,0 +1,106 @@
+"""Check that runs and MLflow's file work on storage with client caches, or without file locks."""
+
+from __future__ import annotations
+
+import errno
+import fcntl
+import io
+import os
+import sqlite3
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import Mock
+
+import pytest
+
+from harness.core import storage_failures
+from harness.core.atomic_write import write_atomically
+from harness.doctor.storage import check_local_folder
+from harness.tracking import sqlite_file
+from harness.tracking.attempt import Attempt, attempt_is_over, begin_attempt
+from harness.tracking.local_store import open_tracking_store
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.store import TrackingError
+from harness.tracking.sync import run_stamp
+
+KEY = "0" * 16
+
+
+@pytest.fixture
+def pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Mock:
+    """Behave as MooseFS does: lists are current, but a name that was missing stays so until the returned pause."""
+    missing = set[str]()
+
+    def look_up(real: Callable[..., Any], path: Any, *arguments: Any, **options: Any) -> Any:
+        if str(path) in missing:
+            raise FileNotFoundError(errno.ENOENT, "remembered as missing", str(path))
+        try:
+            return real(path, *arguments, **options)
+        except FileNotFoundError:
+            if str(path).startswith(str(tmp_path)):
+                missing.add(str(path))
+            raise
+
+    for module, name in ((os, "stat"), (os, "lstat"), (io, "open")):
+        monkeypatch.setattr(module, name, partial(look_up, getattr(module, name)))
+    sleep = Mock(side_effect=lambda _: missing.clear())
+    monkeypatch.setattr(storage_failures, "time", SimpleNamespace(sleep=sleep))
+    return sleep
+
+
+def test_the_end_of_a_watched_run_is_seen_at_once(runs: RunsFolder, record: Callable[..., Record], pause: Mock) -> None:
+    attempt = begin_attempt(runs, KEY, lambda _: record(state="running", ended_unix_s=None))
+    assert isinstance(attempt, Attempt)
+    attempt.raise_if_taken_over()
+    stamp = run_stamp(runs, KEY)
+    assert not attempt_is_over(attempt.folder)
+    assert runs.metric_log(KEY).read() == []
+    runs.metric_log(KEY).append(1, {"loss": 0.5})
+    attempt.end(record())
+    attempt.release()
+    assert runs.read(KEY) == record()
+    assert len(runs.metric_log(KEY).read()) == 1
+    assert run_stamp(runs, KEY) != stamp
+    pause.assert_not_called()
+
+
+def test_names_that_this_host_remembers_as_missing_are_waited_for(tmp_path: Path, pause: Mock) -> None:
+    file = tmp_path / "run" / "spec.json"
+    assert not storage_failures.path_exists(file.parent)
+    file.parent.mkdir()
+    storage_failures.make_folder(file.parent)
+    assert not storage_failures.path_exists(file)
+    write_atomically(file, b"{}")
+    assert storage_failures.read_file(file) == b"{}"
+
+
+def test_the_database_is_used_in_turns_and_closed_after_each(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A file that stays open does not show the writes of other hosts; replacing it has the same effect."""
+    file = tmp_path / "mlflow.db"
+    store = open_tracking_store(f"sqlite:///{file}")
+    store.tag_experiment("by", "another host")
+    theirs = file.read_bytes()
+    store.tag_experiment("by", "this host")
+    write_atomically(file, theirs)
+    assert store.read_experiment_tags()["by"] == "another host"
+    monkeypatch.setattr(sqlite_file, "TURN_TIMEOUT_S", 0.0)
+    with sqlite_file.take_turn(file), pytest.raises(TrackingError, match="busy"):
+        store.read_experiment_tags()
+
+
+def test_storage_without_file_locks_is_used_without_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    file = tmp_path / "my home" / "mlflow.db"
+    assert "no file locks" not in check_local_folder("HARNESS_HOME", tmp_path).found
+    monkeypatch.setattr(fcntl, "lockf", Mock(side_effect=OSError(errno.ENOSYS, "not implemented")))
+    assert "no file locks" in check_local_folder("HARNESS_HOME", tmp_path).found
+    store = open_tracking_store(f"sqlite:///{file}")
+    store.experiment_id()
+    with closing(sqlite3.connect(file, isolation_level=None)) as other:
+        other.execute("BEGIN EXCLUSIVE")  # now SQLite gets no lock either
+        store.tag_experiment("written", "yes")
+    assert store.read_experiment_tags()["written"] == "yes"
