@@ -26,6 +26,7 @@ from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.atomic_write import create_json_once, write_user_file
 from harness.core.errors import ConfigError
 from harness.core.redaction import escape_controls
+from harness.core.storage_failures import make_folder
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.run_key import run_key, to_json_value
 
@@ -112,7 +113,7 @@ def _claim_name(word: str, spec: ImportedEncoderSpec, image_size: int) -> str:
     content, claim = _hash_content(spec, image_size), _claim_path(stem)
     named = read_description(stem) if (folder_for_kind("imported") / f"{stem}.yaml").exists() else None
     if stem != UNTRAINED_CELL and (named is None or (named.spec, named.image_size) == (spec, image_size)):
-        claim.parent.mkdir(parents=True, exist_ok=True)
+        make_folder(claim.parent)
         # several commands may import a `last.ckpt` at the same time
         if create_json_once(claim, content) or json.loads(claim.read_bytes()) == content:
             return stem

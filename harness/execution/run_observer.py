@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import math
-import os
 import time
 from collections.abc import Callable, Collection
 from dataclasses import asdict
@@ -13,6 +12,7 @@ from pathlib import Path
 from harness.config.search import RUNG_METRICS
 from harness.core.atomic_write import write_atomically
 from harness.core.notice import print_notice
+from harness.core.storage_failures import is_listed
 from harness.data.augmentation.augment import compiled_colours
 from harness.evaluation.work_meter import WorkMeter
 from harness.execution.progress_file import read_progress
@@ -164,7 +164,10 @@ class RunObserver:
         if now - self._stop_checked_at < FILE_INTERVAL_S:
             return False
         self._stop_checked_at = now
-        return any(os.path.exists(path) for path in self._stop_files)
+        try:
+            return any(is_listed(Path(path)) for path in self._stop_files)
+        except OSError:  # shared storage fails now and then, and the next look follows soon
+            return False
 
     def share_time(self, run_count: int) -> None:
         """From now on, count only 1 / `run_count` of the elapsed time as the cost of this run."""

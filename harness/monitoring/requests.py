@@ -18,7 +18,12 @@ from pathlib import Path
 from harness.core.atomic_write import write_json
 from harness.core.from_dict import from_dict
 from harness.core.lease import Heartbeat, read_lease, seems_abandoned, write_lease
-from harness.core.storage_failures import is_storage_failure, list_folder, read_file
+from harness.core.storage_failures import (
+    is_storage_failure,
+    list_folder,
+    make_folder,
+    read_file,
+)
 
 REQUESTS_FOLDER = "requests"  # the folder in HARNESS_HOME; no result depends on its files
 IN_USE_FOLDER = "in-use"  # in .venv; tools/setup.sh installs nothing while a lease in it is being renewed
@@ -61,7 +66,7 @@ def announce_command(home: Path) -> Iterator[None]:
             own_folder = folder / f"{DRIVER_PREFIX}{uuid.uuid4().hex}"
             stack.callback(shutil.rmtree, own_folder, ignore_errors=True)
             with suppress(OSError):  # `save_request` warns of the home, and an environment may be another user's
-                own_folder.mkdir(parents=True)
+                make_folder(own_folder)
                 write_lease(own_folder)
                 stack.callback(_stop_heartbeat, Heartbeat(own_folder))
                 for other in folder.glob(f"{DRIVER_PREFIX}*"):

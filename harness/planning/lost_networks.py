@@ -4,7 +4,9 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from harness.core.storage_failures import path_exists
+from harness.core.storage_failures import (
+    shared_path_exists,
+)
 from harness.planning.plan import Plan
 from harness.specs.choice import ChoiceSpec
 from harness.tracking.record import FINISHED_STATES, RecordError
@@ -30,7 +32,7 @@ def retire_lost_candidates(plan: Plan, runs: RunsFolder) -> list[str]:
         if len(finished) < len(records) or not scored:
             continue
         best = max(scored, key=lambda record: max(record.results.values()))  # it has only a validation score
-        if not path_exists(runs.attempt_folder(best.key) / NETWORK_FILE):
+        if not shared_path_exists(runs.attempt_folder(best.key) / NETWORK_FILE):
             runs.write(replace(best, state="retired", error="its network was deleted, and another choice needs it"))
             retired.append(best.key)
     return retired

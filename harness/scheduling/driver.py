@@ -123,6 +123,7 @@ def execute_plan(
         execution_started - started,
         ended - execution_started,
         gpus,
+        frozenset(scheduler.begun - scheduler.dropped - {run.key for run in scheduler.failed}),
     )
 
 

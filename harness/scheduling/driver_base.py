@@ -38,6 +38,7 @@ class DriverOutcome:
     start_s: float
     execution_s: float
     gpus: ClusterGpus
+    finished: frozenset[str] = frozenset()  # the keys of the runs that have a result, according to their workers
 
 
 @contextmanager

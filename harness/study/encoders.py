@@ -24,6 +24,7 @@ from harness.core.limited_process import memory_limit_for, run_with_memory_limit
 from harness.core.notice import print_notice
 from harness.core.parallel_map import usable_cores
 from harness.core.storage_failures import (
+    make_folder,
     path_exists,
     shared_path_exists,
 )
@@ -140,7 +141,7 @@ def import_reference(
         return _import_path(path, name, options, say, word)
     if not _has_form_of_hub_name(word):
         raise _unknown_reference(word)
-    unnamed_encoders_folder().mkdir(parents=True, exist_ok=True)
+    make_folder(unnamed_encoders_folder())
     with tempfile.TemporaryDirectory(prefix="fetching-", dir=unnamed_encoders_folder()) as folder:
         fetched = Path(folder) / path.name
         fetch_model(word, fetched, say)

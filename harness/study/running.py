@@ -12,6 +12,7 @@ from harness.core.custom_code import has_packages
 from harness.core.errors import ConfigError
 from harness.core.notice import Say, print_notice
 from harness.core.paths import display_path
+from harness.core.storage_failures import CACHE_POLL_S, CLIENT_CACHE_S
 from harness.execution.run_log import log_path
 from harness.monitoring.progress import describe_notes, name_runs, run_title
 from harness.planning.gpus import find_local_machine
@@ -128,6 +129,9 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
     advise_on_stand_ins(plan.expansions, say)
     rewrite = partial(_rewrite_tables, selection, site, say, set())
     outcome = (_execute_here if debug else _execute_with_ray)(ready, site, say, rewrite)
+    for run in wait_for_records([run for run in ready.missing if run.key in outcome.finished], site):
+        problems.append(f"{run_title(run)} has finished, but this host does not see its record; repeat the command")
+        print_notice(problems[-1])
     records = _read_records(ready, site)
     notes = describe_notes(
         (run, note) for run in ready.missing if run.key in records for note in records[run.key].notes
@@ -177,6 +181,22 @@ def _rewrite_tables(selection: Selection, site: Site, say: Say, shown: set[str])
             for line in render_markdown(table).split("\n") if len(selection.tables) == 1 else ():
                 say(line)
             say(f"a first seed is complete; the others update {display_path(folders[name] / table.layout.name)}.md")
+
+
+def wait_for_records(finished: list[PlannedRun], site: Site) -> list[PlannedRun]:
+    """Wait until this host sees the ends of runs, for storage that caches even lists; return those that stay hidden."""
+
+    def is_hidden(run: PlannedRun) -> bool:
+        try:
+            record = site.runs.read(run.key)
+        except (OSError, RecordError):  # `_read_records` warns of these
+            return False
+        return record is None or record.state == "running"
+
+    deadline = time.monotonic() + CLIENT_CACHE_S
+    while (finished := list(filter(is_hidden, finished))) and time.monotonic() < deadline:
+        time.sleep(CACHE_POLL_S)
+    return finished
 
 
 def _read_records(plan: Plan, site: Site) -> dict[str, Record]:

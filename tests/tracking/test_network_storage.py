@@ -10,6 +10,7 @@ import sqlite3
 from collections.abc import Callable
 from contextlib import closing
 from functools import partial
+from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -20,6 +21,7 @@ import pytest
 from harness.core import storage_failures
 from harness.core.atomic_write import write_atomically
 from harness.doctor.storage import check_local_folder
+from harness.study import running
 from harness.tracking import sqlite_file
 from harness.tracking.attempt import Attempt, attempt_is_over, begin_attempt
 from harness.tracking.local_store import open_tracking_store
@@ -77,6 +79,16 @@ def test_names_that_this_host_remembers_as_missing_are_waited_for(tmp_path: Path
     assert not storage_failures.path_exists(file)
     write_atomically(file, b"{}")
     assert storage_failures.read_file(file) == b"{}"
+
+
+def test_a_sweep_waits_for_hidden_records_and_names_those_that_stay_so(
+    runs: RunsFolder, record: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    late, lost = Mock(key=KEY), Mock(key="1" * 16)
+    runs.write(record(state="running", ended_unix_s=None))
+    clock = SimpleNamespace(monotonic=count().__next__, sleep=lambda _: runs.write(record()))
+    monkeypatch.setattr(running, "time", clock)
+    assert running.wait_for_records([late, lost], Mock(runs=runs)) == [lost]
 
 
 def test_the_database_is_used_in_turns_and_closed_after_each(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
