@@ -45,8 +45,8 @@ def run_stamp(runs: RunsFolder, key: str) -> str:
     stopped = STOPPED_EARLY_FILE if record.with_name(STOPPED_EARLY_FILE) in files else ""
     size = 0
     if spool in files:
-        # NFS asks its server for the size only when a file is opened. Whoever reads the metrics reports these errors.
-        with suppress(FileNotFoundError, PermissionError), spool.open("rb") as file:
+        # NFS asks its server for the size only when a file is opened. Whoever reads the metrics reports errors.
+        with suppress(OSError), spool.open("rb") as file:
             size = os.fstat(file.fileno()).st_size
     return f"{STAMP_VERSION}:{record.stat().st_mtime_ns}:{size}{stopped}"
 
