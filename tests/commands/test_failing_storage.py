@@ -11,7 +11,9 @@ import pytest
 import torch
 
 from harness.cli import main
-from harness.config.experiment import read_saved
+from harness.config.experiment import EXPERIMENT_FILE, read_saved
+from harness.config.site_settings import experiments_folder
+from harness.core.atomic_write import write_atomically
 from harness.models.resnet import ResNet
 from tests.support.failing_storage import STAT, failing
 
@@ -48,5 +50,6 @@ def test_an_import_does_not_blame_the_file(capsys: pytest.CaptureFixture[str]) -
 
 def test_a_saved_experiment_does_not_seem_missing() -> None:
     """Check that its name does not seem free, after which another experiment would overwrite it."""
+    write_atomically(experiments_folder() / "mine" / EXPERIMENT_FILE, b"")
     with failing("*/mine/*", calls=STAT), pytest.raises(OSError, match="Input/output error"):
         read_saved("mine")
