@@ -356,7 +356,8 @@ def test_vectors_are_never_all_in_memory(suffix: str, tmp_path: Path) -> None:
 def test_mistakes_get_one_sentence(
     words: str, said: str, checkout: Checkout, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    Path("broken").mkdir()
+    for folder in ("busy.npz.unfinished", "broken"):
+        Path(folder).mkdir()
     Path("broken/empty.jpg").touch()
     with hold_lease(Path(".busy.npz.lease")):
         assert main(["embed", *words.split()]) == 2
