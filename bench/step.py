@@ -42,7 +42,7 @@ from harness.models.pass_cost import count_multiply_adds
 from harness.specs.base import Precision
 from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks
-from harness.training.gradient_exchange import _Exchange
+from harness.training.gradient_exchange import average_gradients
 from harness.training.precision import prepare_device
 from harness.training.step import train_step
 from tests.support.runs.small_pretrainings import BYOL, VIEW, initial_state, pretrain_spec
@@ -90,14 +90,11 @@ def build_own_steps(
         state.optimizer.zero_grad(set_to_none=True)
         loss().backward()
 
-    def exchange() -> None:
-        _Exchange(state.trained_parameters(), 1).finish()
-
     return {
         "whole": lambda: train_step(state, [views]),
         "loss": loss,
         "gradients": gradients,
-        "gradient exchange": exchange,
+        "gradient exchange": lambda: average_gradients(state.method.parameters(), dist.group.WORLD),
         "optimizer": state.optimizer.step,
         "target network": lambda: state.method.target.follow(state.method.online, TAU),
         "running statistics": lambda: norm.update_running_stats(state.batch_norms),

@@ -316,9 +316,8 @@ def reckon(spec: PretrainSpec, *, compiled: bool = True) -> tuple[list[Kernel], 
 # ASSUMED for a cluster: a node has 8 GPUs.
 # A small exchange of data takes 20 us within a node, and 5 us more for each doubling of the number of nodes.
 # A GPU exchanges 200 GB/s with GPUs in the same node, and 40 GB/s with GPUs in other nodes.
-# Gradients can be exchanged during 60 % of the time that an update computes.
 # A GPU of 80 GB processes at most 512 images in one pass. Larger batches are split into several passes.
-NODE, NEAR, FARTHER, WITHIN, BEYOND, BACKWARD, AT_ONCE = 8, 20e-6, 5e-6, 200e9, 40e9, 0.6, 512
+NODE, NEAR, FARTHER, WITHIN, BEYOND, AT_ONCE = 8, 20e-6, 5e-6, 200e9, 40e9, 512
 # MEASURED (docs/notes/loader.md): images a second that a core decodes, with two crops of each; bytes of an image file.
 CROPPED, IMAGE = 660, 113e3
 
@@ -326,9 +325,9 @@ CROPPED, IMAGE = 660, 113e3
 def scaling(
     kernels: list[Kernel], messages: int, images: int, gpu: Machine, update: int, host_s: float
 ) -> Iterator[dict[str, Any]]:
-    """Estimate the time of an update on 1 to 512 GPUs, given the kernels that process `images` images on one GPU."""
+    """Estimate the time of an update on 1 to 64 GPUs, given the kernels that process `images` images on one GPU."""
     gradients = 4 * sum(parameter.numel() for parameter in ResNet("resnet50").parameters())
-    for gpus in (2**power for power in range(10)):
+    for gpus in (2**power for power in range(7)):
         passes = max(1, update // gpus // AT_ONCE)
         own, nodes = update // gpus // passes, max(1, gpus // NODE)
         each = [replace(one, bytes=one.bytes * own / images, flops=one.flops * own / images) for one in kernels]
@@ -337,7 +336,7 @@ def scaling(
         shared = gpus > 1 and passes == 1
         statistics = messages * (NEAR + FARTHER * math.log2(nodes)) if shared else 0.0
         exchange = 2 * gradients / (WITHIN if nodes == 1 else BEYOND) if gpus > 1 else 0.0
-        seconds = max(passes * host_s, passes * computing + statistics + max(0.0, exchange - BACKWARD * computing))
+        seconds = max(passes * host_s, passes * computing + statistics + exchange)
         speed = update / seconds
         yield {
             "GPUs": gpus,
@@ -360,7 +359,7 @@ def main() -> None:
     options.add_argument("--precision", default="bfloat16")
     options.add_argument("--eager", action="store_true", help="do not compile the networks")
     options.add_argument("--json", action="store_true", help="print one line of JSON")
-    options.add_argument("--scaling", choices=list(GPUS), help="print the speed of 4096-image updates on 1 to 512 GPUs")
+    options.add_argument("--scaling", choices=list(GPUS), help="print the speed of 4096-image updates on 1 to 64 GPUs")
     options.add_argument("--table", default="5b")
     options.add_argument("--cell", default="byol")
     options.add_argument("--profile", default="imagenet")

@@ -33,6 +33,7 @@ from harness.specs.pretraining import peak_learning_rate
 from harness.specs.views import ViewSpec
 from harness.training.batches import ViewFeed
 from harness.training.distributed import Ranks
+from harness.training.gradient_exchange import average_gradients
 from harness.training.loop import Diverged
 from harness.training.schedules import cosine_decay, total_updates
 
@@ -81,8 +82,8 @@ class LinearEvaluation:
         features, labels = batch
         self.optimizer.zero_grad(set_to_none=True)
         losses = classification_losses(self._logits(features, self.heads), labels, self.spec)
-        with self.ranks.average_gradients([parameter for head in self.heads for parameter in head.parameters()]):
-            losses.sum().backward()  # the gradient of each head depends only on its own loss
+        losses.sum().backward()  # the gradient of each head depends only on its own loss
+        average_gradients((parameter for head in self.heads for parameter in head.parameters()), self.ranks.world_group)
         for group, base in zip(self.optimizer.param_groups, self.spec.learning_rates, strict=True):
             group["lr"] = self._learning_rate(step, base)
         self.optimizer.step()

@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
@@ -15,7 +14,6 @@ from torch import Tensor
 
 from harness.methods.base import gather_in_one_process
 from harness.training.batch_plan import BatchPlan, BatchPlanError
-from harness.training.gradient_exchange import average_gradients
 
 T = TypeVar("T")
 CPU = torch.device("cpu")
@@ -111,21 +109,6 @@ class Ranks:
     def world_group(self) -> dist.ProcessGroup | None:
         """The group of all processes; None if there is only one process."""
         return dist.group.WORLD if self.plan.world > 1 else None
-
-    def average_gradients(
-        self, parameters: Sequence[Tensor], in_same_order: bool = True
-    ) -> AbstractContextManager[None]:
-        """Return a context in which the gradients of a backward pass are averaged over all processes.
-
-        The loss of each process is a mean over its own images, so the averaged gradient is that of the whole batch.
-        Unless all processes compute their gradients `in_same_order`, these are sent only after the backward pass.
-        """
-        # If ranks share statistics in several groups, gradients are averaged only after the backward pass, which itself
-        # exchanges data within these groups. With NCCL, torch's documentation of new_group forbids operations of two
-        # groups at the same time, because the ranks could block each other. NCCL_LAUNCH_ORDER_IMPLICIT would order the
-        # operations, but torch does not promise that the order suffices.
-        one_group = self.group is None or self.group is self.world_group
-        return average_gradients(parameters, self.plan.world, during_backward=one_group and in_same_order)
 
     def average(self, value: Tensor) -> Tensor:
         """Return the mean of a value over all processes, for reports; no gradients are passed back."""

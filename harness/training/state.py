@@ -5,7 +5,6 @@ from __future__ import annotations
 import copy
 import math
 from collections.abc import Callable
-from contextlib import AbstractContextManager
 from functools import cached_property, partial
 from typing import Any
 
@@ -98,10 +97,6 @@ class TrainingState:
         self.optimizer.zero_grad(set_to_none=True)
         for parameter in self.trained_parameters() if self.may_skip_layers else ():
             parameter.grad = torch.zeros_like(parameter)
-
-    def average_gradients(self) -> AbstractContextManager[None]:
-        """Return a context in which the gradients of a backward pass are averaged over all processes."""
-        return self.ranks.average_gradients(self.trained_parameters(), in_same_order=not self.may_skip_layers)
 
     def join_views(self) -> None:
         """From now on, pass the views of one size through a network in one batch, each with its own statistics."""

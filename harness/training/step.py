@@ -11,6 +11,7 @@ from torch import Tensor
 
 from harness.methods.base import Outputs
 from harness.models.norm import update_running_stats
+from harness.training.gradient_exchange import average_gradients
 from harness.training.state import TrainingState
 
 
@@ -25,13 +26,12 @@ def train_step(state: TrainingState, groups: Sequence[tuple[Any, ...]]) -> tuple
     method.step, method.total = state.step, state.total
     state.clear_gradients()
     losses, outputs = [], []
-    for number, group in enumerate(groups, start=1):
+    for group in groups:
         loss, output = method.loss(*group)
-        # the processes exchange their gradients once, during the last backward pass
-        with state.average_gradients() if number == len(groups) else nullcontext():
-            (loss / len(groups)).backward(scaler.scale if scaler else None)  # only float16 scales the gradients
+        (loss / len(groups)).backward(scaler.scale if scaler else None)  # only float16 scales the gradients
         losses.append(loss.detach())
         outputs.append({name: tensor.detach() for name, tensor in output.items()})
+    average_gradients(method.parameters(), ranks.world_group)
 
     for part in optimizer.param_groups:  # the multiplier is 1, except for the heads in Tables 21 and 22
         rate = state.learning_rate(state.peak_step if "constant_rate" in part else state.step)

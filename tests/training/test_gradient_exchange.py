@@ -1,17 +1,15 @@
-"""Check gradients that are averaged in buckets during the backward pass, on two processes."""
+"""Check gradients that are averaged over two processes."""
 
 from __future__ import annotations
 
-from types import SimpleNamespace
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 import torch
 import torch.distributed as dist
-from torch import Tensor, nn
+from torch import nn
 
-from harness.training import gradient_exchange
-from harness.training.distributed import Ranks
 from harness.training.gradient_exchange import average_gradients
 from harness.training.step import train_step
 from tests.support.ranks import pretend_rank0, run_on_two_ranks
@@ -21,7 +19,7 @@ UNREACHED = "0.weight"
 
 
 def network() -> nn.Sequential:
-    """Return a network whose gradients are exchanged in three buckets; one layer is unused, and another is frozen."""
+    """Return a network in which one layer is unused, and another is frozen."""
     torch.manual_seed(0)
     made = nn.Sequential(nn.Linear(4, 4), nn.Conv2d(3, 8, 3), nn.Conv2d(8, 8, 3), nn.Conv2d(8, 8, 1)).double()
     made[3].requires_grad_(False)
@@ -35,31 +33,18 @@ def loss(net: nn.Sequential, rank: int, seed: int) -> torch.Tensor:
 
 
 def _work(rank: int) -> dict[str, Any]:
-    gradient_exchange.BUCKET_BYTES = 2048
-    order: list[str] = []
-    all_reduce = dist.all_reduce
-
-    def noted(*args: Any, **kwargs: Any) -> Any:
-        order.append("sent")
-        return all_reduce(*args, **kwargs)
-
-    dist.all_reduce = noted
     net = network()
-    net[1].weight.register_post_accumulate_grad_hook(lambda _weight: order.append("last gradient"))
-    loss(net, rank, 0).backward()  # this pass only accumulates gradients; the next one averages them over the ranks
-    order.clear()
-    with average_gradients(list(net.parameters()), 2):
-        loss(net, rank, 1).backward()
+    for seed in range(2):
+        loss(net, rank, seed).backward()
+    average_gradients(net.parameters(), dist.group.WORLD)
     gradients = {name: parameter.grad for name, parameter in net.named_parameters()}
     strides = all(p.grad is None or p.grad.stride() == p.stride() for p in net.parameters())
-    net.zero_grad()
-    loss(net, rank, 0).backward()  # by now, all hooks must have been removed
-    return {"gradients": gradients, "order": order, "strides": strides}
+    return {"gradients": gradients, "strides": strides}
 
 
 @pytest.fixture(scope="module")
 def found() -> list[dict[str, Any]]:
-    """Return the gradients of both ranks, and the order in which they were exchanged."""
+    """Return the gradients of both ranks, and whether they have the memory layout of their parameters."""
     return run_on_two_ranks(_work)
 
 
@@ -79,36 +64,13 @@ def test_gradients_are_the_mean_over_ranks(found: list[dict[str, Any]]) -> None:
             torch.testing.assert_close(one["gradients"][name], gradient, rtol=1e-12, atol=1e-12)
 
 
-def test_the_exchange_overlaps_with_the_backward_pass(found: list[dict[str, Any]]) -> None:
-    """Check that the exchange overlaps with the backward pass and keeps the gradients' memory layout."""
-    for one in found:
-        assert one["order"][0] == "sent"
-        assert one["order"].count("sent") > 1
-        assert one["strides"]
+def test_gradients_keep_the_memory_layout(found: list[dict[str, Any]]) -> None:
+    assert all(one["strides"] for one in found)
 
 
-@pytest.mark.parametrize("statistics", [8, 4], ids=["one group", "two groups"])
-def test_groups_do_not_communicate_at_the_same_time(statistics: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that no other process group is used during the exchange of gradients: this could block NCCL for ever."""
-    used: list[bool] = []  # for each all-reduce: whether another process group was exchanging gradients at that time
-    under_way: list[dist.ProcessGroup] = []
-    all_reduce = dist.all_reduce
-
-    def watched(tensor: Tensor, group: Any = None, async_op: bool = False) -> Any:
-        group = group or dist.group.WORLD
-        used.append(any(other is not group for other in under_way))
-        all_reduce(tensor, group=group)
-        if async_op:
-            under_way.append(group)
-        return SimpleNamespace(wait=under_way.pop)
-
-    monkeypatch.setattr(dist, "all_reduce", watched)
-    monkeypatch.setattr(gradient_exchange, "BUCKET_BYTES", 2048)
-    spec = pretrain_spec(BYOL, update=8, statistics=statistics)
-    with pretend_rank0(4):
-        ranks = Ranks.join(8, statistics)
-        views = noise_views(ranks.plan.microbatch)
-        train_step(initial_state(spec, ranks.device), [views])
-    assert len(used) > 10
-    assert not any(used)
-    assert not under_way
+def test_an_update_of_several_passes_sends_its_gradients_once() -> None:
+    with pretend_rank0(2), patch.object(dist, "all_reduce") as all_reduce:
+        state = initial_state(pretrain_spec(BYOL, update=16, statistics=4))
+        train_step(state, [noise_views(4)] * 2)
+    gradients, _running_statistics = (call.args[0] for call in all_reduce.call_args_list)
+    assert len(gradients) == sum(parameter.numel() for parameter in state.trained_parameters())

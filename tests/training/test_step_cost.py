@@ -22,8 +22,8 @@ pytestmark = pytest.mark.timeout(900)
 # batch-norm statistics (ResNet-50, 256 images per GPU, bfloat16).
 ONCE_EAGER = {1: (3670, 346), 8: (12_529, 1064)}
 # Each batch norm needs one collective for both views: 55 in the forward pass, 55 in the backward pass, and 54 in the
-# target network. The exchange of gradients needs up to 8 more collectives.
-COLLECTIVES = {1: 0, 8: 55 + 54 + 55 + 8}
+# target network. The exchange of gradients needs one more.
+COLLECTIVES = {1: 0, 8: 55 + 54 + 55 + 1}
 # 0.85 of the speeds that were calculated from the counts, as fractions of each GPU's peak in bfloat16
 COUNTED_FRACTIONS = {"a10": 0.175, "a100": 0.211, "l4": 0.106, "l40s": 0.103, "h100": 0.136, "h200": 0.174}
 
