@@ -1,4 +1,4 @@
-"""Compile the updates of a training if a trial shows that compiled updates give the same numbers and are faster.
+"""Compile the updates of a training if a trial shows that compiled updates give the same numbers.
 
 Compilers have bugs, and a network can be trained with wrong gradients without any error message. For each new
 combination of network, batch, device and torch version, a few updates are therefore computed both with and without
@@ -9,10 +9,9 @@ differences do not add up. The gradient is compared as a whole in the run's prec
 from __future__ import annotations
 
 import json
-import time
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext
-from dataclasses import asdict, dataclass, fields, replace
+from dataclasses import asdict, astuple, dataclass, fields, replace
 from functools import partial
 from pathlib import Path
 
@@ -63,8 +62,7 @@ class CompileCheck:
     """The result of comparing compiled updates with updates that are not compiled.
 
     Each difference in this class is the largest relative difference in any of the compared updates. Differences in the
-    running statistics and in the target network are relative to the change that an update makes. `plain_update_s` and
-    `compiled_update_s` are the shortest measured durations, because the first update also includes compilation.
+    running statistics and in the target network are relative to the change that an update makes.
     """
 
     loss_difference: float
@@ -73,8 +71,6 @@ class CompileCheck:
     length_difference: float
     statistics_difference: float
     target_difference: float
-    plain_update_s: float
-    compiled_update_s: float
 
     def agrees(self, precision: Precision) -> bool:
         """Return whether compiled and plain updates give similar enough results; a difference of NaN is too large."""
@@ -98,7 +94,7 @@ class CompileCheck:
 def compile_if_verified(
     task: Pretraining, key: str, runs: RunsFolder, device: torch.device, options: CompileOptions
 ) -> bool:
-    """Compile the networks of a training if trial updates show that compiled code gives the same numbers and is faster.
+    """Compile the networks of a training if trial updates show that compiled code gives the same numbers.
 
     The trial's result is stored in the folder UPDATE_CHECKS_FOLDER, under a hash of everything that the kernels depend
     on, and reused by later runs. Nothing is compiled if a rank's device cannot compile kernels. Returns whether the
@@ -118,26 +114,19 @@ def compile_if_verified(
         if check is None:
             return False
         if world_and_rank()[1] == 0:
-            content = {"facts": facts, "run": key, "updates": task.total, "found": asdict(check)}
-            # `harness plan` reads the entry "agrees"
-            write_json(path, content | {"agrees": check.agrees(task.spec.precision)})
+            write_json(path, {"facts": facts, "run": key, "found": asdict(check)})
     if not check.agrees(task.spec.precision):
         off = ", ".join(f"{name} {difference:.2g}" for name, difference in check.differences.items())
         options.note(f"updates are not compiled, because compiled ones differ from plain torch ({off}): {path}")
-    elif check.compiled_update_s < check.plain_update_s:
-        compile_networks(task.state, options.backend)
-        return True
-    return False
+        return False
+    compile_networks(task.state, options.backend)
+    return True
 
 
 def _compare_on_all_ranks(task: Pretraining, options: CompileOptions) -> CompileCheck | None:
     """Compare updates on all ranks; return the worst of their results, or None if the trial has failed."""
     checks = run_shared_trial(lambda: _compare_in_both_precisions(task, options.backend), options)
-    if not checks:
-        return None
-    return CompileCheck(
-        **{part.name: _worst([getattr(check, part.name) for check in checks]) for part in fields(CompileCheck)}
-    )
+    return _combine_worst(checks) if checks else None
 
 
 def _compare_in_both_precisions(task: Pretraining, backend: Backend) -> CompileCheck:
@@ -195,49 +184,28 @@ def compare_compiled_updates(
         # epsilon, the steps are proportional to the gradient, and the target networks differ no more than it does.
         for group in plain.optimizer.param_groups:
             group["eps"] = 1.0
-    rows: list[tuple[float, ...]] = []
-    while (number := len(rows)) < (updates or TRIAL_UPDATES):
+    checks: list[CompileCheck] = []
+    while (number := len(checks)) < (updates or TRIAL_UPDATES):
         damp_residuals(plain.networks)
         fast = plain.copy()
         compile_networks(fast, backend)
         statistics, target, scale = _statistics(plain), _target(plain), _loss_scale(plain)
-        (fast_loss, fast_s), (plain_loss, plain_s) = (
-            _time_update(update, fast, number),
-            _time_update(update, plain, number),
-        )
+        fast_loss, plain_loss = float(update(fast, number)), float(update(plain, number))
         # all ranks have the same scales; a gradient that is not finite at any scale is compared, and gives NaN
         if plain.loss_scaler and MIN_SCALE <= (lowered := min(_loss_scale(fast), _loss_scale(plain))) < scale:
             plain.loss_scaler.scale.fill_(lowered)
             continue
         actual, expected = _gradients(fast), _gradients(plain)
-        differences = (
-            abs(fast_loss - plain_loss) / max(abs(plain_loss), 1.0),  # RAFT's loss is a difference that can be 0
-            _distance(torch.cat(actual), torch.cat(expected)),
-            worst_tensor_distance(actual, expected),
-            _distance(torch.cat(actual).norm(), torch.cat(expected).norm()),
-            _change_distance(_statistics(fast), _statistics(plain), statistics),
-            _change_distance(_target(fast), _target(plain), target),
+        check = CompileCheck(
+            loss_difference=abs(fast_loss - plain_loss) / max(abs(plain_loss), 1.0),  # RAFT's loss can be 0
+            gradient_difference=_distance(torch.cat(actual), torch.cat(expected)),
+            tensor_difference=worst_tensor_distance(actual, expected),
+            length_difference=_distance(torch.cat(actual).norm(), torch.cat(expected).norm()),
+            statistics_difference=_change_distance(_statistics(fast), _statistics(plain), statistics),
+            target_difference=_change_distance(_target(fast), _target(plain), target),
         )
-        rows.append((*differences, plain_s, fast_s))
-    losses, gradients, tensors, lengths, moved_statistics, moved_targets, plain_times, fast_times = zip(
-        *rows, strict=True
-    )
-    return CompileCheck(
-        loss_difference=_worst(losses),
-        gradient_difference=_worst(gradients),
-        tensor_difference=_worst(tensors),
-        length_difference=_worst(lengths),
-        statistics_difference=_worst(moved_statistics),
-        target_difference=_worst(moved_targets),
-        plain_update_s=min(plain_times),
-        compiled_update_s=min(fast_times),
-    )
-
-
-def _time_update(update: UpdateFunction, state: TrainingState, number: int) -> tuple[float, float]:
-    began = time.monotonic()
-    loss = float(update(state, number))  # converting the loss to a number waits until the device has finished
-    return loss, time.monotonic() - began
+        checks.append(check)
+    return _combine_worst(checks)
 
 
 def _loss_scale(state: TrainingState) -> float:
@@ -275,6 +243,7 @@ def _distance(actual: Tensor, expected: Tensor) -> float:
     return float((actual - expected).norm() / expected.norm().clamp_min(torch.finfo(expected.dtype).tiny))
 
 
-def _worst(differences: Sequence[float]) -> float:
-    """Return the largest difference; if any difference is NaN, return NaN, which the built-in `max` may miss."""
-    return float(torch.tensor(differences, dtype=torch.float64).max())
+def _combine_worst(checks: Sequence[CompileCheck]) -> CompileCheck:
+    """Return the largest difference of each kind; if any is NaN, return NaN, which the built-in `max` may miss."""
+    worst = torch.tensor([astuple(check) for check in checks], dtype=torch.float64).amax(0).tolist()
+    return CompileCheck(**{part.name: off for part, off in zip(fields(CompileCheck), worst, strict=True)})

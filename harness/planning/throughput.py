@@ -16,7 +16,7 @@ from harness.specs.base import RunSpec, subject_key
 from harness.specs.costs import Workload, WorkloadShape
 from harness.specs.kinds import parse_spec
 from harness.tracking.record import Record, RecordError
-from harness.tracking.runs_folder import UPDATE_CHECKS_FOLDER, RunsFolder
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec
 
 REFERENCE_MACHINE = "a100"  # gives an unlisted GPU the ratios between the speeds of networks and of precisions
@@ -27,8 +27,7 @@ def measured_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, S
 
     The speed is the number of operations of all finished runs with the same `WorkloadShape`, divided by their device
     time. Device time includes reading images. If no run with the same `WorkloadShape` has finished, the speed that a
-    rehearsal measured is used. Without a rehearsal, the speed is that of the trial updates by which a run decides
-    whether to compile its networks. Records that are damaged, or whose operations cannot be counted, are skipped; the
+    rehearsal measured is used. Records that are damaged, or whose operations cannot be counted, are skipped; the
     plan reports damaged records elsewhere.
     """
     samples: defaultdict[WorkloadShape, list[tuple[float, float]]] = defaultdict(list)
@@ -43,7 +42,7 @@ def measured_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, S
         except (RecordError, StructureError, ConfigError, OSError, KeyError, json.JSONDecodeError):
             continue
         samples[work.shape].append((work.flops, seconds))
-    return _compile_check_speeds(runs, machine) | _rehearsal_speeds(runs.rehearsed, machine) | _mean_speeds(samples)
+    return _rehearsal_speeds(runs.rehearsed, machine) | _mean_speeds(samples)
 
 
 def _fraction_after_first_update(record: Record) -> float:
@@ -81,26 +80,6 @@ def _rehearsal_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape,
             devices = _devices_per_worker(record) * float(record.environment.get("world", 1))
             flops = work.flops / read_spec(runs, key, RunSpec).updates
             samples[work.shape].append((flops, record.cost["update_s"] * devices))
-        except (RecordError, StructureError, ConfigError, OSError, ValueError, KeyError, TypeError, ZeroDivisionError):
-            continue
-    return _mean_speeds(samples)
-
-
-def _compile_check_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, Speed]:
-    """Return the speeds of the trial updates that harness/execution/compile_check.py has stored.
-
-    The speed of compiled updates is used only if they gave the same numbers as updates that are not compiled.
-    """
-    samples: defaultdict[WorkloadShape, list[tuple[float, float]]] = defaultdict(list)
-    for path in sorted((runs.path.parent / UPDATE_CHECKS_FOLDER).glob("*.json")):
-        try:
-            check = json.loads(path.read_text(encoding="utf-8"))
-            if check["facts"]["device"] not in machine.reported:
-                continue
-            work = read_spec(runs, check["run"], RunSpec).workload(read_network_costs(), {})
-            usable = ("plain_update_s", "compiled_update_s") if check["agrees"] else ("plain_update_s",)
-            update_s = min(check["found"][name] for name in usable)
-            samples[work.shape].append((work.flops / check["updates"], update_s * check["facts"]["world"]))
         except (RecordError, StructureError, ConfigError, OSError, ValueError, KeyError, TypeError, ZeroDivisionError):
             continue
     return _mean_speeds(samples)

@@ -53,7 +53,6 @@ def test_both_variants_agree() -> None:
     found, state = checked("eager")
     assert found.agrees("float64")
     assert found.gradient_difference > 0, "the variants must have computed differently"
-    assert min(found.plain_update_s, found.compiled_update_s) > 0
     fresh = initial_state(pretrain_spec(BYOL, precision="float64"))
     assert (state.step, state.method.joins_views) == (0, False)
     assert all(torch.equal(p, q) for p, q in zip(state.trained_parameters(), fresh.trained_parameters(), strict=True))

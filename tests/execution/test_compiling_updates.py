@@ -1,4 +1,4 @@
-"""Check that updates are compiled only if a trial has shown that compilation gives the same result and is faster."""
+"""Check that updates are compiled only if a trial has shown that compilation gives the same result."""
 
 from __future__ import annotations
 
@@ -20,11 +20,7 @@ from harness.execution.compile_check import CompileCheck, compile_if_verified
 from harness.execution.context import requested_compilation
 from harness.models.norm import find_batch_norms
 from harness.models.resnet import Stem, enable_recomputation
-from harness.planning.cost_model import read_network_costs
-from harness.planning.machines import find_machine
-from harness.planning.throughput import measured_speeds
 from harness.tracking.runs_folder import UPDATE_CHECKS_FOLDER, RunsFolder
-from harness.tracking.spec_file import write_spec
 from harness.training import compilation, loss_scaling
 from harness.training.compilation import CompileOptions, all_ranks_can_compile
 from harness.training.compile_trial import SharedTrialError, run_shared_trial
@@ -57,7 +53,7 @@ def compiled(task: Pretraining) -> bool:
     return any(part._compiled_call_impl is not None for part in parts)
 
 
-def checked(gradient: float, plain_s: float, compiled_s: float) -> CompileCheck:
+def checked(gradient: float) -> CompileCheck:
     """Return a comparison of compiled and plain updates that differ only in the gradient, by the given amount."""
     return CompileCheck(
         loss_difference=0.0,
@@ -66,8 +62,6 @@ def checked(gradient: float, plain_s: float, compiled_s: float) -> CompileCheck:
         length_difference=0.0,
         statistics_difference=0.0,
         target_difference=0.0,
-        plain_update_s=plain_s,
-        compiled_update_s=compiled_s,
     )
 
 
@@ -109,13 +103,13 @@ def test_ranks_agree_whether_to_compile(tmp_path: Path) -> None:
 
 
 def _wrong_on_rank_1(rank: int, folder: Path) -> CompileCheck | None:
-    with patch.object(compile_check, "_compare_in_both_precisions", return_value=checked(float(rank), 2.0, 1.0)):
+    with patch.object(compile_check, "_compare_in_both_precisions", return_value=checked(float(rank))):
         return compile_check._compare_on_all_ranks(Mock(), CompileOptions(pytest.fail, folder / "failure"))
 
 
 def test_the_worst_rank_decides(tmp_path: Path) -> None:
     """Check that a wrong result counts on all ranks, even if the first rank has a correct one."""
-    assert run_on_two_ranks(_wrong_on_rank_1, tmp_path) == [checked(1.0, 2.0, 1.0)] * 2
+    assert run_on_two_ranks(_wrong_on_rank_1, tmp_path) == [checked(1.0)] * 2
 
 
 def test_a_compiler_that_fails_does_not_stop_the_run(task: Pretraining, tmp_path: Path) -> None:
@@ -138,26 +132,20 @@ def test_a_compiler_that_fails_does_not_stop_the_run(task: Pretraining, tmp_path
 
 
 @pytest.mark.parametrize(
-    ("gradient", "compiled_s", "uses", "says"),
-    [
-        (1e-5, 1.0, True, []),
-        (1e-5, 3.0, False, []),
-        (1.0, 1.0, False, ["gradient 1"]),
-        (math.nan, 1.0, False, ["nan"]),
-    ],
-    ids=["well", "slower", "wrong", "no number"],
+    ("gradient", "uses", "says"),
+    [(1e-5, True, []), (1.0, False, ["gradient 1"]), (math.nan, False, ["nan"])],
+    ids=["well", "wrong", "no number"],
 )
 def test_the_result_of_the_trial_applies_to_later_runs(
     task: Pretraining,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
     gradient: float,
-    compiled_s: float,
     uses: bool,
     says: list[str],
 ) -> None:
     """Check that later runs use the first run's comparison of compiled and plain updates, and note a wrong gradient."""
-    found = checked(gradient, 2.0, compiled_s)
+    found = checked(gradient)
     for known in (lambda *_: found, None):
         monkeypatch.setattr(compile_check, "compare_compiled_updates", known)
         notes: list[str] = []
@@ -172,28 +160,6 @@ def test_the_result_of_the_trial_applies_to_later_runs(
         assert [text in note for text, note in zip(says, notes, strict=True)] == [True] * len(says)
 
 
-@pytest.mark.parametrize(("gradient", "update_s"), [(1e-5, 1.0), (1.0, 2.0)], ids=["well", "wrong"])
-def test_the_planner_uses_the_measured_speed(
-    task: Pretraining, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, gradient: float, update_s: float
-) -> None:
-    """Check that until a run has finished, plans use the speed that was measured when compilation was tested."""
-    runs, machine = RunsFolder(tmp_path / "runs"), find_machine("cpu", "here")
-    assert not measured_speeds(runs, machine)
-    monkeypatch.setattr(compile_check, "compare_compiled_updates", lambda *_: checked(gradient, 2.0, 1.0))
-    compile_if_verified(
-        task,
-        write_spec(runs, task.spec),
-        runs,
-        CPU,
-        CompileOptions(lambda _: None, tmp_path / "failure", backend="eager"),
-    )
-    (tmp_path / UPDATE_CHECKS_FOLDER / "damaged.json").write_text("{")
-    (speed,) = measured_speeds(runs, machine).values()
-    assert speed.tflops == pytest.approx(
-        task.spec.workload(read_network_costs(), {}).flops / task.total / update_s / 1e12
-    )
-
-
 def test_runs_that_recompute_activations_have_their_own_trial(
     task: Pretraining, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -202,7 +168,7 @@ def test_runs_that_recompute_activations_have_their_own_trial(
 
     def compare(*_given: object) -> CompileCheck:
         tried.append(task)
-        return checked(0.0, 1.0, 2.0)
+        return checked(0.0)
 
     monkeypatch.setattr(compile_check, "compare_compiled_updates", compare)
     for _ in range(2):
