@@ -26,7 +26,7 @@ from harness.data.loading.sampler import ShuffledEpochs
 from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.views import ViewSpec
-from harness.training.distributed import Ranks
+from harness.training.distributed import Ranks, world_and_rank
 from harness.training.prefetch import Prefetcher
 
 if TYPE_CHECKING:
@@ -165,16 +165,24 @@ class ViewFeed(BatchFeed[TrainingBatch]):
 
 
 def noise_images(shape: tuple[int, ...], seed: int, device: torch.device, dtype: torch.dtype) -> Tensor:
-    """Return random numbers that are distributed like normalised images; torch's global random numbers are not used."""
-    return torch.randn(shape, generator=torch.Generator(device).manual_seed(seed), device=device, dtype=dtype)
+    """Return noise in place of this process's normalised images, for a trial of compiled code."""
+    world, rank = world_and_rank()
+    generator = torch.Generator(device).manual_seed(seed * world + rank)
+    noise = torch.randn(shape, generator=generator, device=device, dtype=dtype)
+    # Large batches of any noise have the same statistics, which would hide collectives that exchange nothing.
+    # Each process therefore has its own contrast and brightness.
+    noise.mul_(1 + rank / world).add_(rank / world)
+    # views have this layout on a GPU, and a foreign network is compiled anew for each layout
+    return noise.contiguous(memory_format=torch.channels_last)
 
 
 def noise_groups(
     sizes: list[int], groups: int, images: int, seed: int, device: torch.device, dtype: torch.dtype
 ) -> list[tuple[Tensor, ...]]:
-    """Return noise in place of `TrainingBatch.groups`, for views of these sizes."""
+    """Return noise in place of `TrainingBatch.groups`, for views of these sizes; it is equal in all processes."""
     lengths = [groups * images * 3 * size * size for size in sizes]
-    parts = noise_images((sum(lengths),), seed, device, dtype).split(lengths)
+    generator = torch.Generator(device).manual_seed(seed)
+    parts = torch.randn(sum(lengths), generator=generator, device=device, dtype=dtype).split(lengths)
     views = [part.view(groups, images, 3, size, size) for part, size in zip(parts, sizes, strict=True)]
     return list(zip(*views, strict=True))
 

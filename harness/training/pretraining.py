@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -19,7 +20,7 @@ from harness.models.encoder import Encoder
 from harness.specs.diagnosis import LAST_REPORTS, is_collapsed
 from harness.specs.pretraining import PretrainSpec, peak_learning_rate
 from harness.training import collapse_diagnostics, invariants
-from harness.training.batches import TrainingBatch, ViewFeed, noise_groups
+from harness.training.batches import TrainingBatch, ViewFeed, noise_images
 from harness.training.checkpoint import save_encoder
 from harness.training.directions import DirectionLog
 from harness.training.distributed import Ranks
@@ -145,7 +146,11 @@ class Pretraining:
         """Execute an update of `state` on random noise, as in the middle of the training, and return its loss."""
         plan, method, device = self.ranks.plan, state.method, self.ranks.device
         sizes, dtype = [size for _, size in self.spec.sized_views(image_size)], parameter_dtype(self.spec.precision)
-        groups = noise_groups(sizes, plan.groups_per_rank, plan.microbatch, number, device, dtype)
+        seeds = itertools.count(number * plan.groups_per_rank * len(sizes))
+        groups = [
+            [noise_images((plan.microbatch, 3, size, size), next(seeds), device, dtype) for size in sizes]
+            for _ in range(plan.groups_per_rank)
+        ]
         labels = [torch.arange(plan.microbatch, device=device) % 2] if method.uses_labels else []
         state.step = self.total // 2 + number
         self._seed_random_layers(state.step)

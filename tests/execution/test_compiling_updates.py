@@ -14,16 +14,16 @@ from unittest.mock import Mock, patch
 import pytest
 import torch
 
-from harness.data.storage.prepared_dataset import Dataset
+from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.execution import compile_check
 from harness.execution.compile_check import CompileCheck, compile_if_verified
 from harness.execution.context import requested_compilation
-from harness.models.norm import find_batch_norms
+from harness.models.norm import find_batch_norms, set_process_group
 from harness.models.resnet import Stem, enable_recomputation
 from harness.tracking.runs_folder import UPDATE_CHECKS_FOLDER, RunsFolder
 from harness.training import compilation, loss_scaling
 from harness.training.compilation import CompileOptions, all_ranks_can_compile
-from harness.training.compile_trial import SharedTrialError, run_shared_trial
+from harness.training.compile_trial import ROUNDING_TOLERANCES, SharedTrialError, run_shared_trial
 from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining
 from harness.training.state import TrainingState
@@ -110,6 +110,25 @@ def _wrong_on_rank_1(rank: int, folder: Path) -> CompileCheck | None:
 def test_the_worst_rank_decides(tmp_path: Path) -> None:
     """Check that a wrong result counts on all ranks, even if the first rank has a correct one."""
     assert run_on_two_ranks(_wrong_on_rank_1, tmp_path) == [checked(1.0)] * 2
+
+
+def _compare_with_and_without_exchange(_rank: int, data: Path) -> list[CompileCheck]:
+    def keep_statistics_local(state: TrainingState, _backend: object) -> None:
+        set_process_group(state.method, None)
+
+    spec, checks = pretrain_spec(BYOL, update=64, statistics=64), []
+    with closing(Pretraining(spec, open_dataset("digits", data), Ranks.join(64, 64))) as task:
+        for compiler in (Mock(), keep_statistics_local):
+            with patch.object(compile_check, "compile_networks", compiler):
+                checks.append(compile_check.compare_compiled_updates(task.state, task.trial_update, updates=1))
+    return checks
+
+
+def test_collectives_that_exchange_nothing_are_detected(data: Path) -> None:
+    """Check that the ranks' images differ so much that statistics of a single rank exceed the widest tolerance."""
+    for shared, local in run_on_two_ranks(_compare_with_and_without_exchange, data):
+        assert shared.agrees("float32")
+        assert local.gradient_difference > ROUNDING_TOLERANCES["bfloat16"]
 
 
 def test_a_compiler_that_fails_does_not_stop_the_run(task: Pretraining, tmp_path: Path) -> None:

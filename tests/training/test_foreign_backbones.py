@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 import torch
 
+from harness.data.augmentation import augment
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.execution.compile_check import compare_compiled_updates
 from harness.specs.pretraining import PretrainSpec
@@ -66,3 +67,17 @@ def test_the_trial_of_compilation_is_not_misled_by_stochastic_depth(name: str, d
             check = compare_compiled_updates(task.state, task.trial_update, backend, 1)
             assert check.agrees("float32") == (backend is correct), check
     assert any("gelu" in graph.code for graph in graphs)
+
+
+def test_the_trial_has_the_memory_layout_of_the_training(digits: Dataset, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check the strides at every convolution, for each of which torch would compile code that no trial has seen."""
+    monkeypatch.setattr(augment, "_numba_make_views", lambda: None)  # augment as on a GPU
+    strides = []
+    with closing(Pretraining(backbone_spec("test_efficientnet"), digits, Ranks.join(8, 8))) as task:
+        for layer in task.state.method.modules():
+            if isinstance(layer, torch.nn.Conv2d):
+                layer.register_forward_pre_hook(lambda _layer, given: strides.append(given[0].stride()))
+        task.update(0, next(task.feed(0)))
+        trained = len(strides)
+        task.trial_update(task.state, 0)
+    assert strides[trained:] == strides[:trained] != []
