@@ -74,7 +74,8 @@ class FinetuneTask(ABC, Generic[N]):
         assert self._last is not None, "metrics follow an update"
         self._first_updates.check()
         loss, outputs = self._last
-        return self.state.last_update_metrics(loss) | self.output_metrics(outputs)
+        metrics = self.state.last_update_metrics(loss)
+        return metrics | self.output_metrics(outputs) if "loss" in metrics else metrics
 
     def state_dict(self) -> dict[str, Any]:
         return self.state.state_dict()

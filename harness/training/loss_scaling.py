@@ -28,7 +28,7 @@ class LossScaler:
         self.scale = torch.full((), INITIAL_SCALE, dtype=torch.float32, device=device)
         self.good_updates = torch.zeros((), dtype=torch.int32, device=device)  # since the scale last changed
         self.skipped_updates = torch.zeros((), dtype=torch.int32, device=device)
-        self._overflow = torch.zeros((), dtype=torch.bool, device=device)  # in the last update
+        self.overflow = torch.zeros((), dtype=torch.bool, device=device)  # in the last update
 
     @contextmanager
     def undo_on_overflow(self, optimizer: TorchOptimizer, norms: Sequence[BatchNorm]) -> Iterator[None]:
@@ -54,7 +54,7 @@ class LossScaler:
             for tensor in (*weights, *statistics, *_list_moments(optimizer)):
                 # moments that the optimizer has only just created go back to 0
                 torch.where(overflow, before.get(id(tensor), zero), tensor, out=tensor)
-        self._overflow = overflow
+        self.overflow = overflow
         self.skipped_updates += overflow
         torch._amp_update_scale_(self.scale, self.good_updates, found, 2.0, 0.5, GROWTH_INTERVAL)
 
@@ -68,7 +68,7 @@ class LossScaler:
         before = {name: buffer.clone() for name, buffer in list_buffers().items()}
         yield
         for name, buffer in list_buffers().items():
-            buffer.copy_(torch.where(self._overflow, before[name], buffer))
+            buffer.copy_(torch.where(self.overflow, before[name], buffer))
 
     def metrics(self) -> dict[str, float]:
         """Return the scale and the number of updates that were undone, for which the CPU waits for the device."""

@@ -33,7 +33,8 @@ class OnlineClassifier:
     def update(self, step: int, representations: Tensor, labels: Tensor) -> None:
         """Classify the images of an update, then train on them."""
         self.state.step = step  # the classifier may have been added when the run was resumed
-        self._correct = train_step(self.state, [(representations.detach(), labels)])[1]["correct"]
+        finite = representations.detach().nan_to_num(0, 0, 0)  # one overflow in float16 would ruin the weights
+        self._correct = train_step(self.state, [(finite, labels)])[1]["correct"]
 
     def top1(self) -> float:
         """Return the percentage of correctly classified images in the last update."""

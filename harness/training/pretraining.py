@@ -24,6 +24,7 @@ from harness.training.batches import TrainingBatch, ViewFeed, noise_images
 from harness.training.checkpoint import save_encoder
 from harness.training.directions import DirectionLog
 from harness.training.distributed import Ranks
+from harness.training.loop import Diverged
 from harness.training.online_classifier import OnlineClassifier
 from harness.training.precision import parameter_dtype
 from harness.training.random_layers import seed_random_layers
@@ -137,6 +138,9 @@ class Pretraining:
             self.directions.keep(step + 1, outputs["representations"])
         if step >= self._sum_from and "projections" in outputs:
             metrics = alignment_and_uniformity(outputs, self.ranks)
+            if metrics and self.state.loss_scaler:
+                lost = (metrics["align"] + metrics["uniform"]).isnan()
+                metrics = {name: value.masked_fill(lost, 0) for name, value in metrics.items()} | {"overflows": lost}
             self._sums = {name: self._sums.get(name, 0.0) + value for name, value in metrics.items()}
         if step < invariants.CHECKED_UPDATES:
             invariants.check_state(self.state, self.spec)
@@ -170,6 +174,14 @@ class Pretraining:
         state, (loss, outputs) = self.state, self._last
         metrics = state.last_update_metrics(loss)
         self.directions.count(state.step)
+        reported = self.history[-1]["updates"] if self.history else 0
+        knn = self._online_knn
+        if knn and knn.times * state.step // self.total > knn.times * reported // self.total:
+            metrics |= knn.measure_metrics(state.method.encoder)
+        if "loss" not in metrics:  # the outputs have overflowed in float16
+            if state.step == self.total and not self.history:
+                raise Diverged(state.step, metrics)
+            return metrics
         if "correct" in outputs:
             metrics["train_top1"] = self.ranks.percentage(outputs["correct"])
         if "projections" in outputs:
@@ -182,10 +194,6 @@ class Pretraining:
             metrics |= {name: float(value) for name, value in alignment_and_uniformity(outputs, self.ranks).items()}
         if self._classifier is not None:
             metrics["online_top1"] = self._classifier.top1()
-        reported = self.history[-1]["updates"] if self.history else 0
-        knn = self._online_knn
-        if knn and knn.times * state.step // self.total > knn.times * reported // self.total:
-            metrics |= knn.measure_metrics(state.method.encoder)
         self.history = [*self.history, metrics][-LAST_REPORTS:]
         return metrics
 
@@ -193,7 +201,9 @@ class Pretraining:
         """Return each metric's mean over the last reports; for alignment and uniformity, over the last ten epochs."""
         names = [name for name in RESULT_METRICS if name in self.history[-1]]
         means = {name: float(np.mean([report[name] for report in self.history])) for name in names}
-        means |= {name: float(total) / (self.total - self._sum_from) for name, total in self._sums.items()}
+        sums = {name: float(total) for name, total in self._sums.items()}
+        if summed := self.total - self._sum_from - sums.pop("overflows", 0):
+            means |= {name: total / summed for name, total in sums.items()}
         return {f"{self.name}.{name}": mean for name, mean in means.items()}
 
     def collapse_flags(self) -> dict[str, bool]:

@@ -105,7 +105,11 @@ class TrainingState:
             norm.set_views_per_batch(self.method, self.method.views_in_batch, usual=2)
 
     def last_update_metrics(self, loss: Tensor) -> dict[str, float]:
-        """Return the metrics of the last update, given its loss in this process; raise Diverged if it is not finite."""
+        """Return the metrics of the last update, given its loss in this process; raise Diverged if it is not finite.
+
+        An update that overflowed in float16's forward pass was undone, and just has no loss. If the overflows go on,
+        the scale falls below MIN_SCALE, which is a divergence.
+        """
         metrics = {
             "loss": float(self.ranks.average(loss)),
             "learning_rate": self.learning_rate(self.step - 1),
@@ -113,9 +117,12 @@ class TrainingState:
             **self.method.metrics(),
             **(self.loss_scaler.metrics() if self.loss_scaler else {}),
         }
-        if not math.isfinite(metrics["loss"]) or metrics.get("loss_scale", 1.0) < MIN_SCALE:
+        is_finite, is_undone = math.isfinite(metrics["loss"]), self.loss_scaler and bool(self.loss_scaler.overflow)
+        # a training may be too short for its scale to fall that far
+        may_learn = metrics.get("skipped_updates") != self.total
+        if not (is_finite or (is_undone and may_learn)) or metrics.get("loss_scale", 1.0) < MIN_SCALE:
             raise Diverged(self.step, metrics)
-        return metrics
+        return metrics if is_finite else {name: value for name, value in metrics.items() if math.isfinite(value)}
 
     def copy(self) -> TrainingState:
         """Return an independent copy of a state whose networks are not compiled."""

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import copy
+import math
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -22,6 +24,7 @@ from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import CPU, Ranks
 from harness.training.loop import Diverged
 from harness.training.loss_scaling import INITIAL_SCALE, MIN_SCALE
+from harness.training.pretraining import Pretraining
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support.ranks import run_on_two_ranks
@@ -134,6 +137,30 @@ def test_endless_overflows_count_as_divergence() -> None:
     state.loss_scaler.scale.fill_(MIN_SCALE)
     with pytest.raises(Diverged):
         state.last_update_metrics(update(state))
+
+
+def test_an_overflow_in_a_reported_forward_pass_is_no_divergence(digits: Dataset) -> None:
+    """Check that the report leaves out what has overflowed, and that results and online classifier stay finite."""
+    reports = []
+    with closing(Pretraining(LARS, digits, Ranks.join(8, 8), online_classifier=True)) as task:
+        task.total, task._sum_from = 3, 0
+        for step, batch in enumerate(task.feed(0)):
+            batch.groups[0][0].mul_(1 if step == 1 else 1e6)
+            task.update(step, batch)
+            reports.append(task.last_metrics())
+    assert ["loss" in report for report in reports] == [False, True, False]
+    assert all(math.isfinite(value) for report in reports for value in report.values())
+    for name in ("loss", "spread", "align", "uniform"):
+        assert task.results()[f"pretrain.{name}"] == pytest.approx(reports[1][name])
+    assert task._classifier.layer.weight.isfinite().all()
+
+
+def test_a_short_training_whose_forward_passes_all_overflow_has_diverged() -> None:
+    state = initial_state(LARS)
+    state.total = 2
+    state.last_update_metrics(update(state, brightness=1e6))
+    with pytest.raises(Diverged):
+        state.last_update_metrics(update(state, brightness=1e6))
 
 
 def test_float16_resumes_exactly(device: torch.device, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
