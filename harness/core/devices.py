@@ -15,6 +15,7 @@ from torch import Tensor
 
 from harness.core.errors import ConfigError, first_line
 from harness.core.gpu_driver import read_driver_version, suggest_gpu_remedy
+from harness.core.notice import print_notice
 
 ALIGNMENT_BYTES = 8  # a tensor of any dtype may start at a memory address that is a multiple of this number of bytes
 COMPILER_REMEDY = "install a C compiler and Python's headers on the machine with the GPU (Debian: gcc python3-dev)"
@@ -26,9 +27,15 @@ def is_accelerator(device: torch.device) -> bool:
 
 
 def choose_device(name: str | None) -> torch.device:
-    """Return the device of this name, or else a GPU if there is one; raise ConfigError if torch cannot use it."""
+    """Return the device of this name, or raise ConfigError; without a name, a GPU that works, or else the CPU."""
+    if not name:
+        try:  # torch also counts GPUs whose driver is too old for it
+            return choose_device("cuda" if torch.cuda.device_count() else "cpu")
+        except ConfigError as error:
+            print_notice(f"using the CPU, which is slower: {error}")
+            return torch.device("cpu")
     try:
-        device = torch.device(name or ("cuda" if torch.cuda.is_available() else "cpu"))
+        device = torch.device(name)
     except RuntimeError:
         raise ConfigError(f"there is no device '{name}'", "give cpu, cuda or cuda:1") from None
     if is_accelerator(device):
