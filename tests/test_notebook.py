@@ -58,7 +58,7 @@ def test_the_time_on_a_t4_is_predicted_first(
     execute_cells(notebook, "plan")
     told = capsys.readouterr().out
     assert "3 pretrainings and 4 evaluations" in told
-    assert re.search(r"1 x .*T4.*: [0-9.]+ hours", told, re.IGNORECASE)
+    assert re.search(r"1 x .*T4.*: [0-9.]+ to [0-9.]+ hours", told, re.IGNORECASE)
     monkeypatch.chdir(notebook["checkout"])
     byol = expand_table("5b", "notebook", seeds=1, cell="byol").replicates[0].pretraining
     assert (byol.data.dataset, byol.model.encoder, byol.schedule.epochs) == ("cifar10", "resnet18_cifar", 10)

@@ -15,7 +15,7 @@ from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
 from harness.planning.plan import Plan, PlannedRun, total_device_hours
 from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, utilisation, wall_hours
 from harness.planning.workers import fewest_gpus
-from harness.study.plans import Estimate, count_finished, expected_speeds, format_hours
+from harness.study.plans import Estimate, count_finished, expected_speeds, format_hours, format_hours_range
 
 
 def print_estimate(estimate: Estimate, every_run: bool) -> None:
@@ -40,9 +40,10 @@ def print_cost(estimate: Estimate) -> None:
         print_line(_wall_line(estimate, estimate.cluster))
     if (first := estimate.first_table_hours) is not None:
         where = "" if estimate.cluster else f" on one {estimate.plan.speeds.machine.device}"
-        print_line(
-            f"a whole first seed after {format_hours(first)} of {format_hours(estimate.wall_hours)} hours{where}"
+        one, every = (
+            format_hours_range(end, estimate.todo, estimate.plan.speeds) for end in (first, estimate.wall_hours)
         )
+        print_line(f"a whole first seed after {one} hours, all after {every}{where}")
     for name, hours in estimate.shortcut_savings.items():
         print_line(f"shortcut: {name} saves {format_hours(hours)} {estimate.plan.speeds.machine.device} hours")
     print_line(_disk_line(estimate))
@@ -128,6 +129,7 @@ def _speed_lines(plan: Plan) -> list[str]:
             f"{machine.device}{memory}, assumed speed where nothing was measured yet: "
             f"{machine.assumed_tflops:.3g} TFLOP/s (a ResNet-50 in {machine.assumed_precision})"
         )
+        lines.append("until `harness rehearse` has measured the speed, single numbers of hours are low estimates")
     costs = [run.cost for run in plan.missing]
     beyond = (cost.loader_hours - max(cost.compute_hours, cost.host_hours) for cost in costs)
     if waits := [hours for hours in beyond if hours > 0]:
@@ -177,6 +179,7 @@ def _print_budget(purchase: BudgetSelection, device: str) -> None:
 
 def _wall_line(estimate: Estimate, cluster: GpuAllocation) -> str:
     todo, wall = estimate.todo, wall_hours(estimate.todo, cluster)
+    hours = format_hours_range(wall, todo, estimate.plan.speeds)
     each = sorted({cluster.device_count(run) for run in todo}) or [cluster.gpus_per_run]
     a_run = f"{each[0]} to {each[-1]}" if len(each) > 1 else str(each[0])
     saving = (
@@ -185,7 +188,7 @@ def _wall_line(estimate: Estimate, cluster: GpuAllocation) -> str:
         else ""
     )
     return (
-        f"{cluster.gpus} x {estimate.plan.speeds.machine.device}, {a_run} per run: {format_hours(wall)} hours for "
+        f"{cluster.gpus} x {estimate.plan.speeds.machine.device}, {a_run} per run: {hours} hours for "
         f"{pluralize(len(todo), 'run')}; device utilisation {utilisation(todo, wall, cluster):.0%}{saving}"
     )
 

@@ -19,6 +19,9 @@ DEFAULT_CORES_A_GPU = 12  # ASSUMED if the site does not say how many CPU cores 
 RESNET18_HOST_S, RESNET50_HOST_S = 0.0225, 0.0432
 # ASSUMED: the time for launching the kernels of these graphs; bench/step_cost.py counts 1,216 of 4 microseconds each.
 LAUNCH_S = 0.005
+# A run may take this many times as long as its assumed speed says. The lowest published speed of an H100 is half of
+# the assumed one (docs/notes/costs.md), and a Xeon with 2.0 GHz took 1.4 to 2 times as long as the assumed core.
+UNMEASURED_SLOWDOWN = 2
 CUDA_OVERHEAD_BYTES = 2e9  # ASSUMED: bytes of GPU memory for CUDA itself and for cuDNN, and bytes that torch cannot use
 
 

@@ -6,6 +6,7 @@ import itertools
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
+from decimal import Decimal
 
 from harness.config.expand import expand_experiment
 from harness.config.expanded_table import ExpandedTable, describe_conversions, describe_size_differences, list_shortcuts
@@ -18,7 +19,7 @@ from harness.core.wording import pluralize
 from harness.monitoring.progress import name_runs
 from harness.monitoring.requests import read_requests
 from harness.planning.budget import BudgetSelection, TableRuns
-from harness.planning.cost_model import DEFAULT_CORES_A_GPU, MachineSpeeds, Speed, estimate_cost
+from harness.planning.cost_model import DEFAULT_CORES_A_GPU, UNMEASURED_SLOWDOWN, MachineSpeeds, Speed, estimate_cost
 from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
 from harness.planning.gpu_sharing import with_gpu_sharing
 from harness.planning.gpus import find_local_machine
@@ -76,11 +77,12 @@ class Estimate:
 
     def __repr__(self) -> str:
         plan, (pretrainings, evaluations) = self.plan, count_kinds(self.plan)
+        hours = format_hours_range(total_device_hours(plan.missing), plan.missing, plan.speeds)
         return (
             f"{pluralize(pretrainings, 'pretraining')} and {pluralize(evaluations, 'evaluation')} "
             f"({plan.runs_saved_by_sharing} saved by sharing); "
             f"{count_finished(plan.runs)} finished, {len(plan.missing)} to run: "
-            f"{format_hours(total_device_hours(plan.missing))} {plan.speeds.machine.device} hours{_speed_basis(plan)}"
+            f"{hours} {plan.speeds.machine.device} hours{_speed_basis(plan)}"
         )
 
 
@@ -206,7 +208,9 @@ def announce_work(plan: Plan, say: Say, with_ray: bool = True) -> None:
     )
     if not todo:
         return
-    duration = format_rough_duration(3600 * total_device_hours(todo))
+    seconds = 3600 * total_device_hours(todo)
+    ends = (format_rough_duration(factor * seconds) for factor in (1, _largest_slowdown(todo, plan.speeds)))
+    duration = " to ".join(dict.fromkeys(ends))
     stops = "; less if trainings are stopped early" if stops_early else ""
     is_on_cpu = plan.speeds.machine.memory_gb is None
     start = ", plus a few minutes to start Ray and compile the loader" if is_on_cpu and with_ray else ""
@@ -220,15 +224,28 @@ def _speed_basis(plan: Plan) -> str:
     speeds = expected_speeds(plan).values()
     measured, assumed = sum(speed.runs for speed in speeds), any(not speed.runs for speed in speeds)
     if not measured:
-        # the assumption is a fraction of a fast core's peak; a Xeon with 2.0 GHz took 1.4 to 2 times as long
-        caution = "; a slow core takes twice as long" if plan.speeds.machine.memory_gb is None else ""
-        return f" (assumed speed{caution})" if assumed else ""
+        return " (assumed speed)" if assumed else ""
     return f" (measured on {pluralize(measured, 'run')}{', partly assumed' if assumed else ''})"
 
 
+def _largest_slowdown(runs: Sequence[PlannedRun], speeds: MachineSpeeds) -> float:
+    """Return by which factor the runs may exceed their estimated hours; 1 if all their speeds were measured."""
+    assumed = total_device_hours([run for run in runs if run.cost.shape not in speeds.measured])
+    return 1 + (UNMEASURED_SLOWDOWN - 1) * assumed / total_device_hours(runs) if assumed else 1
+
+
+def format_hours_range(hours: float, runs: Sequence[PlannedRun], speeds: MachineSpeeds) -> str:
+    """Format hours that were estimated for the runs; unless all speeds were measured, as in `1,200 to 2,300`."""
+    slowdown = _largest_slowdown(runs, speeds)
+    if slowdown == 1:
+        return format_hours(hours)
+    ends = (Decimal(f"{end:.2g}") for end in (hours, slowdown * hours))
+    return " to ".join(dict.fromkeys(f"{end:,f}" for end in ends))
+
+
 def format_hours(value: float) -> str:
-    """Format a number of hours with two decimals, or with two significant digits if it is below 1."""
-    return f"{value:.2f}" if abs(value) >= 1 or value == 0 else f"{value:#.2g}"
+    """Format hours without decimals from 100, with two decimals from 1, and with two significant digits below."""
+    return format(value, ",.0f" if abs(value) >= 100 else ".2f" if abs(value) >= 1 or value == 0 else "#.2g")
 
 
 def advise_on_stand_ins(expansions: Sequence[ExpandedTable], say: Say) -> None:

@@ -20,6 +20,7 @@ from harness.planning.machines import find_machine
 from harness.planning.plan import make_plan
 from harness.planning.site import Site
 from harness.specs.run_key import to_json_value
+from harness.study.plans import format_hours
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 
@@ -93,11 +94,13 @@ def test_the_json_has_every_printed_number(capsys: pytest.CaptureFixture[str]) -
     tables = next(number for number, line in enumerate(lines) if "hours not counted above" in line) + 1
     for one, line in zip(data["tables"], lines[tables : tables + 3], strict=True):
         counts = [one[name] for name in ("table", "cells", "runs", "done", "to_run")]
-        costs = f"{one['gpu_hours']:.2f} {one['beyond_gpu_hours']:.2f} {one['kept_bytes'] / 1e9:.2f}"
+        costs = (
+            f"{format_hours(one['gpu_hours'])} {format_hours(one['beyond_gpu_hours'])} {one['kept_bytes'] / 1e9:.2f}"
+        )
         assert line.split() == [*map(str, counts), *costs.split()]
-    bought = [[one["table"], str(one["to_run"]), f"{one['gpu_hours']:.2f}"] for one in data["budget"]["bought"]]
+    bought = [[one["table"], str(one["to_run"]), format_hours(one["gpu_hours"])] for one in data["budget"]["bought"]]
     left = [
-        [one["table"], str(one["to_run"]), f"{one['gpu_hours']:.2f}", f"{one['short_gpu_hours']:.2f}"]
+        [one["table"], str(one["to_run"]), format_hours(one["gpu_hours"]), format_hours(one["short_gpu_hours"])]
         for one in data["budget"]["left_out"]
     ]
     assert bought
@@ -107,8 +110,10 @@ def test_the_json_has_every_printed_number(capsys: pytest.CaptureFixture[str]) -
     last = next(number for number, line in enumerate(lines) if line.startswith("tables beyond the budget")) + 2
     assert [line.split() for line in lines[last : last + len(left)]] == left
     wall = next(line for line in lines if line.startswith("64 x H100, 8 per run: "))
-    assert f"{data['cluster']['wall_hours']:.2f} hours for {data['cluster']['runs']} runs; device utilisation" in wall
-    assert f"{data['to_run']} to run: {data['gpu_hours']:.2f} H100 hours (assumed speed)" in lines[-1]
+    hours = data["cluster"]["wall_hours"]
+    assert f"{hours:.0f} to {2 * hours:.0f} hours for {data['cluster']['runs']} runs; device utilisation" in wall
+    low, high = (round(factor * data["gpu_hours"], -2) for factor in (1, 2))
+    assert f"{data['to_run']} to run: {low:,.0f} to {high:,.0f} H100 hours (assumed speed)" in lines[-1]
     assert f"({data['shared']} saved by sharing)" in lines[-1]
     kept, peak = (f"{data['disk'][name] / 1e9:.2f} GB" for name in ("kept_bytes", "peak_bytes"))
     assert f"disk for {data['cluster']['runs']} runs: {kept} kept, at most {peak} at once on 64 x H100" in lines

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from pathlib import Path
 
@@ -26,18 +25,18 @@ def test_the_plan_prints_the_lines_in_the_guide(capsys: pytest.CaptureFixture[st
 
 @pytest.mark.slow
 def test_the_cheaper_routes_cost_what_the_guide_states(capsys: pytest.CaptureFixture[str]) -> None:
-    routes = re.findall(r"^harness (plan .+?) +# ([\d,]+) hours$", IMAGENET_GUIDE, re.MULTILINE)
+    routes = re.findall(r"^harness (plan .+?) +# ([\d,]+ to [\d,]+) hours$", IMAGENET_GUIDE, re.MULTILINE)
     assert len(routes) == 2
     for command, hours in routes:
-        assert main([*command.split(), "--json"]) == 0
-        assert round(json.loads(capsys.readouterr().out)["gpu_hours"], -2) == int(hours.replace(",", ""))
+        assert main(command.split()) == 0
+        assert f"to run: {hours} H100 hours" in capsys.readouterr().out
 
 
 def test_the_machines_on_ec2_take_as_long_as_the_guide_states(capsys: pytest.CaptureFixture[str]) -> None:
     guide = (CHECKOUT / "docs" / "cloud.md").read_text(encoding="utf-8")
-    ((hours, command),) = re.findall(r"(\d+) hours\*\* \(`harness (plan .+?)`\)", guide)
-    assert main([*command.split(), "--json"]) == 0
-    assert round(json.loads(capsys.readouterr().out)["cluster"]["wall_hours"], -1) == int(hours)
+    ((hours, command),) = re.findall(r"(\d+ to \d+ hours)\*\* \(`harness (plan .+?)`\)", guide)
+    assert main(command.split()) == 0
+    assert f"per run: {hours}" in capsys.readouterr().out
 
 
 def test_the_profile_in_the_guide_reads_smaller_images(own_checkout: Path, capsys: pytest.CaptureFixture[str]) -> None:

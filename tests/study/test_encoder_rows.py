@@ -170,7 +170,7 @@ def test_with_one_dataset_its_cells_run_cheapest_first(
     assert "no GPU here, so 12 cells" in said
     main([*command, "--cell", "*"])
     assert executed[2:] == ["finetune_custom.mine_caltech101"]
-    assert " on one CPU core (assumed speed; a slow core takes twice as long)" in capfd.readouterr().out
+    assert " on one CPU core (assumed speed)" in capfd.readouterr().out
     assert "Linear evaluation, mine: Caltech-101 91.2 (BYOL in the paper: 94.2)" in said
     assert "harness prepare food101" in said
     assert said.count("an imported encoder") == 1

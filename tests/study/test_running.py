@@ -174,6 +174,8 @@ def test_tables_and_sweeps_open_with_their_runs_and_time(
     assert main(["plan", name, "--json"]) == 0
     minutes = 60 * json.loads(capsys.readouterr().out)["gpu_hours"]
     assert to_do.startswith(f"to do: {runs} evaluations")
-    assert time.startswith(f"time: about {minutes:.0f} minutes on one CPU core (assumed speed")
+    assert time.startswith(
+        f"time: about {minutes:.0f} minutes to {2 * minutes:.0f} minutes on one CPU core (assumed speed"
+    )
     assert time.endswith(f"the loader{remark}")
     assert starting.startswith("starting Ray")
