@@ -34,7 +34,7 @@ help: ## list these commands
 .venv/ready: requirements.lock pyproject.toml tools/setup.sh $(wildcard tools/torch/*.txt)
 	@bash tools/setup.sh
 
-setup: ## create .venv with all packages; run it again to add what was missing
+setup: ## create .venv with the packages that make tables; run it again to add what was missing
 	@bash tools/setup.sh
 
 ##@ Make tables and figures
@@ -90,6 +90,13 @@ sync: .venv/ready ## send all records and metrics to MLflow
 ui: .venv/ready ## show the runs in MLflow's web interface [PORT=5000]
 	@$(HARNESS) mlflow ui $(if $(PORT),--port $(PORT))
 
+# The Python packages for tests and checks are installed on first use: tables need none of their many files.
+.venv/dev: .venv/ready tests/requirements.txt
+	@echo "setup: installing the packages for tests and checks"
+	@.venv/bin/uv pip install --quiet --python .venv/bin/python --no-deps --require-hashes --build-constraints requirements.lock \
+	  -r tests/requirements.txt
+	@touch $@
+
 .venv/test_tools: .venv/ready tools/test_tools.sh
 	@bash tools/test_tools.sh
 
@@ -99,24 +106,24 @@ PYTEST = OMP_NUM_THREADS=1 .venv/bin/python -m pytest
 CORES = $$(nproc)
 
 ##@ Test the code
-test: .venv/ready ## run the main tests, including a whole table and two workers; takes minutes
+test: .venv/dev ## run the main tests, including a whole table and two workers; takes minutes
 	@$(PYTEST) -n $$(($(CORES) + 1)) --dist worksteal -m "not (slow or server or browser or soak or calibrate or cluster)"
 
 # The tests of a file stay on one worker, where they share clusters and servers; tests/conftest.py orders the files.
-test-all: .venv/ready .venv/test_tools ## run what CI runs: the main tests, and those with faults, clusters, servers, browsers
+test-all: .venv/dev .venv/test_tools ## run what CI runs: the main tests, and those with faults, clusters, servers, browsers
 	@$(PYTEST) -n $$(($(CORES) + 2)) --dist loadfile --no-loadscope-reorder -m "not (soak or calibrate or cluster)"
 
-soak: .venv/ready .venv/test_tools ## run the exhaustive and random tests, then a sweep under random faults [SEED="0 1"]
+soak: .venv/dev .venv/test_tools ## run the exhaustive and random tests, then a sweep under random faults [SEED="0 1"]
 	@$(PYTEST) -n $$(($(CORES) + 2)) --dist worksteal -m soak
 	@.venv/bin/python -m tests.support.stress.chaos $(if $(SEED),--seed $(SEED))
 
-test-cluster: .venv/ready ## run the commands of docs/slurm.md on a real SLURM on this machine; needs root [CLUSTER_FOLDER=keep]
+test-cluster: .venv/dev ## run the commands of docs/slurm.md on a real SLURM on this machine; needs root [CLUSTER_FOLDER=keep]
 	@$(PYTEST) --verbose --durations=0 -m cluster tests/cluster/test_real_slurm.py
 
-calibrate: .venv/ready ## compare the stored costs of networks and updates (operations, memory) with new counts
+calibrate: .venv/dev ## compare the stored costs of networks and updates (operations, memory) with new counts
 	@$(PYTEST) -n $(CORES) --dist worksteal -m calibrate
 
-check: .venv/ready ## check style, types, import contracts, and known vulnerabilities of the locked packages
+check: .venv/dev ## check style, types, import contracts, and known vulnerabilities of the locked packages
 	@.venv/bin/ruff check
 	@.venv/bin/ruff format --check
 	@.venv/bin/mypy
@@ -134,11 +141,11 @@ bench-loader: .venv/bench/ready ## compare the data loader's speed with others: 
 	@.venv/bin/python bench/loader.py $(if $(SAMPLE),$(SAMPLE),$(error name a parquet of JPEGs: SAMPLE=FILE)) \
 	  $(if $(JSON),--json $(JSON))
 
-bench-step: .venv/bench/ready ## compare the speed of an update with lightly's and plain torch's, on CPU or GPU [JSON=FILE]
+bench-step: .venv/dev .venv/bench/ready ## compare the speed of an update with lightly's and plain torch's, on CPU or GPU [JSON=FILE]
 	@.venv/bin/python -W ignore -m bench.step --feed $(if $(JSON),--json $(JSON))
 	@.venv/bin/python -W ignore -m bench.step_host $(if $(JSON),--json $(basename $(JSON))-host.json)
 
-bench-multi-crop: .venv/ready ## compare DINO's update and multi-crop loader with lightly's, on CPU or GPU
+bench-multi-crop: .venv/dev ## compare DINO's update and multi-crop loader with lightly's, on CPU or GPU
 	@.venv/bin/python -W ignore -m bench.multi_crop
 
 bench-frozen: .venv/ready ## compare the speed of frozen encoders on a CPU with their libraries' plain loops
@@ -147,7 +154,7 @@ bench-frozen: .venv/ready ## compare the speed of frozen encoders on a CPU with 
 bench-memory: .venv/ready ## check that memory use stays constant over five epochs of 100,000 images
 	@.venv/bin/python bench/memory.py
 
-bench-report: .venv/ready ## measure how long reports take with 10,000 runs [HOME_OF_RUNS=FOLDER] [SERVER=1] [JSON=FILE]
+bench-report: .venv/dev ## measure how long reports take with 10,000 runs [HOME_OF_RUNS=FOLDER] [SERVER=1] [JSON=FILE]
 	@.venv/bin/python -m bench.report $(if $(SERVER),--server,--strict) $(if $(HOME_OF_RUNS),--home $(HOME_OF_RUNS)) \
 	  $(if $(JSON),--json $(JSON))
 
@@ -164,12 +171,12 @@ docs: .venv/docs/ready ## update the generated parts of docs/, and build the sit
 	  --doctree-dir build/site-sources/.doctrees build/site-sources build/site
 	@echo "site: build/site/index.html"
 
-format: .venv/ready ## format the code with ruff
+format: .venv/dev ## format the code with ruff
 	@.venv/bin/ruff check --fix
 	@.venv/bin/ruff format
 
 try-fresh: ## test the README's first commands in bare Debian systems; needs root, debootstrap [FRESH="trixie:root"]
 	@bash tools/try_fresh.sh $(FRESH)
 
-lock: .venv/ready ## update requirements.lock, docs/requirements.txt and the versions of torch in tools/torch/ from pyproject.toml
+lock: .venv/ready ## update requirements.lock, the locks of tests/ and docs/, and the versions of torch in tools/torch/ from pyproject.toml
 	@bash tools/lock.sh

@@ -1,4 +1,4 @@
-"""Check the packages of requirements.lock for known vulnerabilities, as the last step of `make check`.
+"""Check the locked packages for known vulnerabilities, as the last step of `make check`.
 
 pip-audit queries a database of security advisories. Without a connection to this database, pip-audit reports every
 package as unknown and succeeds. If no package could be checked, this script prints a message but does not fail, so that
@@ -13,7 +13,7 @@ import sys
 from pathlib import Path
 from typing import Any
 
-LOCK = Path(__file__).parents[1] / "requirements.lock"
+LOCKS = [Path(__file__).parents[1] / name for name in ("requirements.lock", "tests/requirements.txt")]
 NOT_DONE = "audit: NOT DONE: the advisory database was not reached"
 # Security advisories to ignore, by id; each has the reason, and the date or version until which the reason applies.
 IGNORED: dict[str, str] = {}
@@ -28,8 +28,9 @@ def main() -> int:
 
 
 def _run_pip_audit() -> str:
-    """Return the JSON that pip-audit prints for the lock file, or an empty string after a timeout."""
-    arguments = ["-m", "pip_audit", "--requirement", str(LOCK), "--disable-pip", "--require-hashes", "--format", "json"]
+    """Return the JSON that pip-audit prints for the lock files, or an empty string after a timeout."""
+    locks = [f"--requirement={lock}" for lock in LOCKS]
+    arguments = ["-m", "pip_audit", *locks, "--disable-pip", "--require-hashes", "--format", "json"]
     quiet = ["--progress-spinner", "off", "--timeout", "15"]
     try:
         process = subprocess.run(

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Update requirements.lock from pyproject.toml, and then the files in tools/torch/. Each of these files locks another
 # version of torch with its CUDA libraries, which tools/setup.sh can install in place of those in requirements.lock.
-# docs/requirements.txt locks what `make docs` needs in addition.
+# tests/requirements.txt and docs/requirements.txt lock what the tests and `make docs` need in addition.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -10,7 +10,11 @@ resolve() {
 }
 
 resolve pyproject.toml --extra data --extra ffcv --extra cluster --extra tracking --extra postgres --extra transformers \
-  --extra dev --output-file requirements.lock
+  --extra search --output-file requirements.lock
+
+locked=$(sed -nE 's/^([^ ].*) \\$/\1/p' requirements.lock)
+mapfile -t left_out < <(sed -E 's/==.*//; s/^/--no-emit-package=/' <<<"$locked")
+resolve pyproject.toml --extra dev --constraint - "${left_out[@]}" --output-file tests/requirements.txt <<<"$locked"
 
 # All other packages keep their versions, and stand only in requirements.lock.
 shared=$(sed -nE '/^(torch==|torchvision==|triton==|nvidia-|cuda-)/d; s/^([^ ].*) \\$/\1/p' requirements.lock)

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Create .venv from requirements.lock: install the system packages that FFCV is compiled against, then the locked Python
+# Create .venv from requirements.lock: install the libraries that FFCV is compiled against, then the locked Python
 # packages. `make` runs this script on first use, and `make setup` runs it again, which only adds missing packages.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -30,27 +30,38 @@ if not os.path.exists(os.path.join(sysconfig.get_paths()["include"], "Python.h")
 PYTHON
 }
 
-# Install the Debian packages that FFCV needs. If this user may not install packages, the setup continues without FFCV.
-install_for_ffcv() {
-  local packages command
-  packages=$(missing_for_ffcv | xargs)
-  [ -n "$packages" ] || return 0
-  command="apt-get update && apt-get install -y --no-install-recommends $packages"
-  if ! command -v apt-get >/dev/null; then
-    say "going on without FFCV, which needs what Debian calls $packages; install that and run \`make setup\` again to have it"
-    return 1
-  fi
-  local as_root=()
+# Install the Debian packages $1, if this user may.
+install_with_apt() {
+  local as_root=() command="apt-get update && apt-get install -y --no-install-recommends $1"
   [ "$(id -u)" = 0 ] || as_root=(sudo -n)
-  if ! "${as_root[@]}" true 2>/dev/null; then
-    say "going on without FFCV; to have it, ask for: sudo bash -c '$command', and run \`make setup\` again"
-    return 1
+  { command -v apt-get && "${as_root[@]}" true; } >/dev/null 2>&1 || return 1
+  say "installing $1"
+  "${as_root[@]}" bash -c "export DEBIAN_FRONTEND=noninteractive; $command" >.venv/apt.log 2>&1 ||
+    { say "apt-get failed, see .venv/apt.log"; return 1; }
+}
+
+# Compile FFCV with packages of conda-forge. Conda is often a shell function, whose program only a variable names.
+install_with_conda() {
+  local conda
+  conda=${HARNESS_CONDA:-$(command -v micromamba mamba "${MAMBA_EXE:-}" conda "${CONDA_EXE:-}" | sed -n '\|/|{p;q}')}
+  [ -n "$conda" ] || return 1
+  say "compiling FFCV with packages of conda-forge, through $conda"
+  bash tools/conda_ffcv.sh "$conda" >.venv/conda.log 2>&1 || { say "that failed, see .venv/conda.log"; return 1; }
+  touch .venv/conda_ffcv
+}
+
+# Provide FFCV or the system packages that it needs; fail if the setup must continue without FFCV.
+install_for_ffcv() {
+  local packages
+  [ ! -e .venv/conda_ffcv ] || return 0
+  packages=$(missing_for_ffcv | xargs)
+  if [ -z "${HARNESS_CONDA:-}" ] && { [ -z "$packages" ] || install_with_apt "$packages"; }; then
+    return 0
   fi
-  say "installing $packages"
-  if ! "${as_root[@]}" bash -c "export DEBIAN_FRONTEND=noninteractive; $command" >.venv/apt.log 2>&1; then
-    say "going on without FFCV: apt-get failed, see .venv/apt.log"
-    return 1
-  fi
+  install_with_conda && return 0
+  say "going on without FFCV, so images load more slowly; to have it, run \`make setup\` again with conda, mamba or" \
+    "micromamba on the PATH${packages:+, or after root has installed what Debian calls $packages}"
+  return 1
 }
 
 # Succeed if nvidia-smi reports, for some GPU, a value of the property $1 that is below $2.
@@ -99,6 +110,13 @@ if [ ! -x .venv/bin/python ]; then
   say "creating .venv with $("$python" --version)"
   "$python" -m venv .venv
 fi
+.venv/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes -r tools/uv.txt
+export UV_BUILD_CONSTRAINT=requirements.lock # also check the hashes of packages that build others, such as setuptools
+# A cache holds every file again, which counts against a quota. Leave none behind, unless the user has or names one.
+if [ -z "${UV_CACHE_DIR:-}" ] && [ ! -d "$(.venv/bin/uv cache dir)" ]; then
+  export UV_CACHE_DIR=$PWD/.venv/cache
+  trap 'rm -rf .venv/cache' EXIT
+fi
 left_out=
 if [ -n "${HARNESS_WITHOUT_FFCV:-}" ] || ! install_for_ffcv; then
   left_out=ffcv
@@ -110,7 +128,6 @@ else
   lock_without "$torch_packages${left_out:+|$left_out}" | cat - "tools/torch/$torch.txt" >"$lock"
 fi
 say "installing the locked Python packages with HARNESS_TORCH=$torch (torch brings several GB)"
-.venv/bin/python -m pip install --quiet --disable-pip-version-check --require-hashes -r tools/uv.txt
 if [ "$torch" != "$installed_torch" ]; then
   # The libraries for CUDA 12 and 13 are different packages that write the same files, so the old ones must go first.
   rm -f .venv/ready
@@ -118,10 +135,10 @@ if [ "$torch" != "$installed_torch" ]; then
     xargs -r .venv/bin/uv pip uninstall --quiet --python .venv/bin/python
 fi
 echo "$torch" >.venv/torch
-export UV_BUILD_CONSTRAINT=requirements.lock # also check the hashes of packages that build others, such as setuptools
 .venv/bin/uv pip install --quiet --python .venv/bin/python --require-hashes -r "$lock"
 .venv/bin/uv pip install --quiet --python .venv/bin/python --no-deps --editable .
-# Compile all byte code now, in parallel, instead of module by module when a process first imports it.
-.venv/bin/python -m compileall -q -j 0 .venv/lib >/dev/null || say "some package could not be byte-compiled (harmless)"
+rm -rf .venv/cache # before the byte code adds its files
+# Compile the byte code now, in parallel, instead of module by module when a process first imports it.
+.venv/bin/python -m compileall -q -j 0 -x '/site-packages/.*/tests/' .venv/lib >/dev/null || say "some package could not be byte-compiled (harmless)"
 touch .venv/ready
 say "done in $((SECONDS - started)) s"

@@ -3,6 +3,7 @@
 # commit is tested. The script needs root, debootstrap and about 20 GB of disk.
 #   tools/try_fresh.sh [RELEASE:USER ...]     default: bookworm:root bookworm:someone trixie:root trixie:someone
 #   FRESH_ROOTS=FOLDER keeps the bare systems and logs in FOLDER; FRESH_COMMANDS="..." runs other commands there.
+#   If this machine has micromamba, the systems get it too, and FFCV must then work for the ordinary user as well.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 checkout=$PWD
@@ -11,7 +12,9 @@ checkout=$PWD
 command -v debootstrap >/dev/null || { echo "try-fresh: needs debootstrap (Debian: debootstrap)" >&2; exit 2; }
 roots=${FRESH_ROOTS:-$(mktemp -d)}
 mkdir -p "$roots"
-commands=${FRESH_COMMANDS:-"make table5b SEEDS=1 && make test"}
+micromamba=$(command -v micromamba || true)
+import_ffcv=".venv/bin/python -c 'import harness.data.loading.ffcv_reader'"
+commands=${FRESH_COMMANDS:-"make table5b SEEDS=1 && ${micromamba:+$import_ffcv && }make test"}
 # Only the packages that the README asks for.
 readme_packages=git,make,g++,python3,python3-venv,python3-pip,ca-certificates
 
@@ -31,6 +34,7 @@ try_in() {
   local release=$1 user=$2 system=$roots/$1-$2
   rm -rf "$system"
   mkdir -p "$system"/{changes,work,root}
+  [ -z "$micromamba" ] || install -D "$micromamba" "$system/changes/usr/local/bin/micromamba"
   # shellcheck disable=SC2016  # the inner shell expands these
   unshare --mount --pid --fork bash -euc '
     system=$1 base=$2 checkout=$3 user=$4 commands=$5

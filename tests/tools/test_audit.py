@@ -78,8 +78,8 @@ def test_a_known_vulnerability_fails_the_check(
     monkeypatch.setattr(audit.subprocess, "run", run)
     assert audit.main() == 1
     assert "pillow 1.0 has PYSEC-1-1" in capsys.readouterr().err
-    assert {"--disable-pip", "--require-hashes", str(audit.LOCK)} <= set(commands[0])
-    assert audit.LOCK.exists()
+    assert {"--disable-pip", "--require-hashes", *(f"--requirement={lock}" for lock in audit.LOCKS)} <= set(commands[0])
+    assert all(lock.exists() for lock in audit.LOCKS)
 
 
 def test_ignored_vulnerabilities_have_a_reason() -> None:

@@ -122,3 +122,20 @@ def test_no_package_is_replaced_under_a_running_command(tmp_path: Path, monkeypa
         assert not (tmp_path / "requested").exists()
     run_setup(tmp_path, None)
     assert (tmp_path / "requested").exists()
+
+
+def test_a_failing_conda_leaves_a_setup_without_ffcv(tmp_path: Path) -> None:
+    """Check that the setup names the log, installs all other packages, and tries again the next time."""
+    for _ in range(2):
+        ended = run_setup(tmp_path, None, HARNESS_WITHOUT_FFCV="", HARNESS_CONDA="false")
+        assert ended.returncode == 0, ended.stderr
+        assert ".venv/conda.log" in ended.stdout
+        assert {"ffcv", "ray"} & read_lock_file(tmp_path / "requested").keys() == {"ray"}
+
+
+def test_tables_do_not_install_the_packages_for_tests() -> None:
+    """Check that the packages for tests have their own lock, which replaces no package under a running command."""
+    tables, tests = (read_lock_file(CHECKOUT / name).keys() for name in ("requirements.lock", "tests/requirements.txt"))
+    assert {"pytest", "mypy", "kubernetes-validate"} <= tests
+    assert not tables & tests
+    assert "opencv-python" not in tables | tests, "it cannot be imported on a node without libGL"

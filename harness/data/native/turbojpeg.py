@@ -8,6 +8,7 @@ missing.
 from __future__ import annotations
 
 import ctypes
+import sys
 from typing import Any
 
 import llvmlite.binding as llvm
@@ -34,8 +35,8 @@ _LONGEST_MESSAGE = 200
 
 
 def _load_library() -> ctypes.CDLL:
-    """Load the system's libjpeg-turbo."""
-    for name in _LIBRARIES:
+    """Load the libjpeg-turbo of this Python environment, where a setup without root puts it, or else the system's."""
+    for name in (f"{sys.prefix}/lib/{_LIBRARIES[0]}", *_LIBRARIES):
         try:
             library = ctypes.CDLL(name)
         except OSError:
