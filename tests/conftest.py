@@ -156,6 +156,13 @@ def _no_pauses_between_reads() -> Iterator[None]:
         yield
 
 
+@pytest.fixture(scope="session", autouse=True)
+def _same_plans_without_ffcv() -> Iterator[None]:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("harness.study.plans.find_spec", lambda _name: True)
+        yield
+
+
 @pytest.fixture
 def forbid(monkeypatch: pytest.MonkeyPatch) -> Callable[[Path], None]:
     """Return a function that makes a folder unreadable, even for root, as mode 0700 does for other users."""

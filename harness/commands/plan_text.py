@@ -96,6 +96,8 @@ def _print_dataset_sizes(plan: Plan) -> None:
             cores = (f"{dataset.cores_a_gpu:.1f}", f"{dataset.evaluation_cores_a_gpu:.1f}")
             table.add_row(dataset.dataset, f"{dataset.disk_bytes / 1e9:.0f}", *cores)
         print_table(table)
+        if (speed := plan.speeds.loader_speed) < 1:
+            print_line(f"FFCV is not installed here, so this plan loads images at {speed:.0%} speed (docs/install.md)")
 
 
 def _print_gpus_per_run(estimate: Estimate, cluster: GpuAllocation) -> None:

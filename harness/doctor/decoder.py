@@ -7,6 +7,10 @@ import importlib.util
 
 from harness.core.check_result import CheckResult, fail_result, ok_result, warn_result
 from harness.doctor.packages import SETUP_REMEDY
+from harness.planning.cost_model import SPEED_WITHOUT_FFCV
+
+FALLBACK = f"torchvision decodes instead (same views, at about {SPEED_WITHOUT_FFCV:.0%} of the speed)"
+FFCV_REMEDY = "`HARNESS_CONDA=conda make setup` (or mamba, micromamba) installs FFCV and its libraries without root"
 
 
 def check_decoder() -> CheckResult:
@@ -19,14 +23,12 @@ def check_decoder() -> CheckResult:
     if decode_jpeg(encode_jpeg(torch.zeros(3, 8, 8, dtype=torch.uint8))).shape != (3, 8, 8):
         return fail_result("images", "torchvision cannot decode a JPEG that it wrote", SETUP_REMEDY)
     if importlib.util.find_spec("ffcv") is None:
-        return warn_result(
-            "images", "FFCV is not installed: torchvision decodes instead (same views, but slower)", SETUP_REMEDY
-        )
+        return warn_result("images", f"FFCV is not installed: {FALLBACK}", FFCV_REMEDY)
     try:
         with preserve_torch_threads():
             import harness.data.loading.ffcv_reader  # noqa: F401, PLC0415
     except ImportError as error:
-        summary = f"FFCV does not work ({error}): torchvision decodes instead (same views, but slower)"
-        remedy = "`.venv/bin/python -c 'import ffcv'` shows more; FFCV needs libopencv-dev and libturbojpeg0-dev"
+        summary = f"FFCV does not work ({error}): {FALLBACK}"
+        remedy = f"{FFCV_REMEDY}; with root, install libopencv-dev and libturbojpeg0-dev"
         return warn_result("images", summary, remedy)
     return ok_result("images", f"FFCV {importlib.metadata.version('ffcv')} with OpenCV and libjpeg-turbo")

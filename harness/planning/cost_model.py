@@ -22,6 +22,7 @@ LAUNCH_S = 0.005
 # A run may take this many times as long as its assumed speed says. The lowest published speed of an H100 is half of
 # the assumed one (docs/notes/costs.md), and a Xeon with 2.0 GHz took 1.4 to 2 times as long as the assumed core.
 UNMEASURED_SLOWDOWN = 2
+SPEED_WITHOUT_FFCV = 0.7  # MEASURED: the speed of the loader, as a fraction of that with FFCV (docs/notes/loader.md)
 CUDA_OVERHEAD_BYTES = 2e9  # ASSUMED: bytes of GPU memory for CUDA itself and for cuDNN, and bytes that torch cannot use
 
 
@@ -43,6 +44,7 @@ class MachineSpeeds:
     machine: Machine
     measured: Mapping[WorkloadShape, Speed] = field(default_factory=dict)
     cores_a_gpu: int = DEFAULT_CORES_A_GPU
+    loader_speed: float = 1.0  # as a fraction of the speeds in experiments/costs.yaml
 
     def speed(self, shape: WorkloadShape) -> Speed:
         traffic = 0.0 if self.machine.memory_gb is None else _traffic(shape)  # a CPU is bound by its operations
@@ -112,7 +114,8 @@ def estimate_cost(spec: RunSpec, others: Mapping[str, Spec], speeds: MachineSpee
         return replace(cost, host_hours=min(host_hours, hours))
     photographs = read_network_costs().photographs.get(spec.data.dataset)
     images = training.updates * training.update_batch
-    loader_hours = images / (photographs.images_s_a_core * speeds.cores_a_gpu * 3600) if photographs else 0.0
+    cores = speeds.cores_a_gpu * speeds.loader_speed
+    loader_hours = images / (photographs.images_s_a_core * cores * 3600) if photographs else 0.0
     return replace(
         cost,
         device_hours=max(hours, loader_hours, host_hours),

@@ -128,8 +128,8 @@ class Plan:
             DatasetFootprint(
                 dataset=name,
                 disk_bytes=stored.image_bytes * sum(DATASETS[name].images(split) for split in ("train+valid", "test")),
-                cores_a_gpu=pretraining / stored.images_s_a_core,
-                evaluation_cores_a_gpu=evaluation / stored.images_s_a_core,
+                cores_a_gpu=pretraining / (stored.images_s_a_core * self.speeds.loader_speed),
+                evaluation_cores_a_gpu=evaluation / (stored.images_s_a_core * self.speeds.loader_speed),
             )
             for name, stored in photographs.items()
             if readers

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from decimal import Decimal
+from importlib.util import find_spec
 
 from harness.config.expand import expand_experiment
 from harness.config.expanded_table import ExpandedTable, describe_conversions, describe_size_differences, list_shortcuts
@@ -19,7 +20,14 @@ from harness.core.wording import pluralize
 from harness.monitoring.progress import name_runs
 from harness.monitoring.requests import read_requests
 from harness.planning.budget import BudgetSelection, TableRuns
-from harness.planning.cost_model import DEFAULT_CORES_A_GPU, UNMEASURED_SLOWDOWN, MachineSpeeds, Speed, estimate_cost
+from harness.planning.cost_model import (
+    DEFAULT_CORES_A_GPU,
+    SPEED_WITHOUT_FFCV,
+    UNMEASURED_SLOWDOWN,
+    MachineSpeeds,
+    Speed,
+    estimate_cost,
+)
 from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
 from harness.planning.gpu_sharing import with_gpu_sharing
 from harness.planning.gpus import find_local_machine
@@ -99,7 +107,8 @@ def plan_runs(
     if not gpu and expansions and all(expansion.ignores_profile for expansion in expansions):
         machine = find_real_machine(site)
     speeds = measured_speeds(site.runs, machine) if measured else {}
-    plan = make_plan(expansions, site.runs, MachineSpeeds(machine, speeds, site.threads or DEFAULT_CORES_A_GPU))
+    cores, loader_speed = site.threads or DEFAULT_CORES_A_GPU, 1.0 if find_spec("ffcv") else SPEED_WITHOUT_FFCV
+    plan = make_plan(expansions, site.runs, MachineSpeeds(machine, speeds, cores, loader_speed))
     for run in plan.runs:
         if run.status == "unreadable":
             _warn_of_unreadable_record(run.key, site)
@@ -115,7 +124,7 @@ def price_on_machine(plan: Plan, machine: Machine, site: Site) -> Plan:
     """Return a plan with the costs of its runs on another machine."""
     if machine == plan.speeds.machine:
         return plan
-    speeds = MachineSpeeds(machine, measured_speeds(site.runs, machine), plan.speeds.cores_a_gpu)
+    speeds = replace(plan.speeds, machine=machine, measured=measured_speeds(site.runs, machine))
     runs = tuple(replace(run, cost=estimate_cost(run.spec, plan.specs, speeds)) for run in plan.runs)
     return with_gpu_sharing(replace(plan, runs=runs, speeds=speeds), site.gpu_share)
 

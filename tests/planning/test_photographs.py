@@ -2,10 +2,14 @@
 
 from __future__ import annotations
 
+import re
+from pathlib import Path
+
 import pytest
 
+from harness.cli import main
 from harness.config.expand import expand_table
-from harness.planning.cost_model import MachineSpeeds, read_network_costs
+from harness.planning.cost_model import SPEED_WITHOUT_FFCV, MachineSpeeds, read_network_costs
 from harness.planning.machines import find_machine
 from harness.planning.plan import Plan, make_plan
 from harness.tracking.runs_folder import RunsFolder
@@ -33,6 +37,26 @@ def test_imagenet_on_h100s(runs: RunsFolder) -> None:
     disks = [one.disk_bytes for one in (original, *smaller)]
     cores = [one.cores_a_gpu for one in (original, *smaller)]
     assert (disks, cores) == (sorted(disks, reverse=True), sorted(cores, reverse=True))
+
+
+def test_a_plan_without_ffcv_needs_more_cores_and_says_why(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
+    cores = []
+    for installed in ({"ffcv": True}, {}):
+        monkeypatch.setattr("harness.study.plans.find_spec", installed.get)
+        assert main(["plan", "5b", "--profile", "imagenet", "--seeds", "1", "--gpu", "h100"]) == 0
+        printed = capsys.readouterr().out
+        assert ("FFCV" in printed) == (not installed)
+        cores.append(float(re.findall(r"imagenet-500px +\d+ +([\d.]+)", printed)[0]))
+    assert cores[0] / cores[1] == pytest.approx(SPEED_WITHOUT_FFCV, rel=0.03)
+
+
+def test_a_slower_loader_takes_more_hours(runs: RunsFolder) -> None:
+    fast = plan_of(runs, "imagenet")
+    slow = make_plan(fast.expansions, runs, MachineSpeeds(fast.speeds.machine, loader_speed=0.5))
+    assert slow.runs[0].cost.loader_hours == 2 * fast.runs[0].cost.loader_hours > 0
 
 
 def test_datasets_in_memory_are_not_listed(runs: RunsFolder) -> None:
