@@ -85,7 +85,10 @@ def read_size(handle: int, data: NDArray[np.uint8]) -> tuple[int, int]:
     """Return the height and width of a JPEG file, or (0, 0) if the data is not a JPEG file."""
     header = np.zeros(4, np.int32)  # the array receives the width, the height, and two values that are not used
     where = header.ctypes.data
-    _read_header(handle, data.ctypes.data, np.uintp(data.size), where, where + 4, where + 8, where + 12)
+    failed = _read_header(handle, data.ctypes.data, np.uintp(data.size), where, where + 4, where + 8, where + 12)
+    # without a valid header, libjpeg-turbo 3 reports -1, or the size of the previous image
+    if min(header[0], header[1]) < 0 or (failed and _error_code(handle) != _WARNING):
+        header[:] = 0
     return header[1], header[0]
 
 
