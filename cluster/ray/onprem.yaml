@@ -7,13 +7,13 @@ provider:
   head_ip: head.cluster.example
   worker_ips: [gpu1.cluster.example, gpu2.cluster.example]
 auth:
-  ssh_user: byol  # a user for this purpose only: `ray down` ends every Ray of this user on these machines
+  ssh_user: byol  # a user for this purpose only: `ray down` ends every Ray of this user on the head
   ssh_private_key: ~/.ssh/id_ed25519
 min_workers: 2  # as many as worker_ips, because a sweep only uses machines that are running
 max_workers: 2
 
 setup_commands:
-  # `ray down` runs `ray stop` on every machine, so ray must be in PATH.
+  # `ray down` runs `ray stop` on the head, so ray must be in PATH. The workers stop a minute after they lose the head.
   - grep -qs /shared/byol-tables ~/.bashrc || echo 'export PATH=/shared/byol-tables/.venv/bin:$PATH' >>~/.bashrc
 head_setup_commands:
   - make -C /shared/byol-tables setup
@@ -26,8 +26,10 @@ head_setup_commands:
 head_start_ray_commands:
   # Ray lets every user write to its folder, so that folder is put into one that only this user can enter.
   - mkdir -p -m 700 /tmp/byol-ray && test ! -L /tmp/byol-ray && test -O /tmp/byol-ray && chmod 700 /tmp/byol-ray
+  # Version 2 of Ray's autoscaler counts the head as one of min_workers, and would leave one machine unused.
   - >-
     ulimit -n 65536; PYTHONSAFEPATH=1 RAY_AUTH_MODE=token RAY_AUTH_TOKEN_PATH=/shared/byol/ray-token RAY_USAGE_STATS_ENABLED=0
+    RAY_enable_autoscaler_v2=0
     /shared/byol-tables/.venv/bin/ray start --head --port=6379 --num-cpus=0 --num-gpus=0 --temp-dir=/tmp/byol-ray/ray
     --object-store-memory=200000000 --dashboard-host=127.0.0.1 --autoscaling-config=~/ray_bootstrap_config.yaml
 worker_start_ray_commands:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import subprocess
 from pathlib import Path
@@ -11,7 +12,7 @@ import pytest
 import yaml
 
 pytest.importorskip("ray")
-from ray.autoscaler._private.util import prepare_config, validate_config
+from ray.autoscaler._private.util import prepare_config, validate_config, with_envs
 from ray.scripts.scripts import start
 
 from harness.core.paths import project_root
@@ -76,6 +77,18 @@ def test_all_machines_start_at_once() -> None:
     workers = {name: kind for name, kind in aws["available_node_types"].items() if name != aws["head_node_type"]}
     assert all(kind["min_workers"] == kind["max_workers"] > 0 for kind in workers.values())
     assert sum(kind["max_workers"] for kind in workers.values()) == aws["max_workers"]
+
+
+def test_the_head_is_not_counted_as_a_worker() -> None:
+    """Check that own machines get version 1 of the autoscaler, although `ray up` exports the choice of version 2.
+
+    Version 2 counts all nodes of a type towards min_workers, and here the head has the same type as the workers.
+    """
+    onprem = prepare_config(yaml.safe_load((project_root() / "cluster" / "ray" / "onprem.yaml").read_text()))
+    assert list(onprem["available_node_types"]) == [onprem["head_node_type"]]
+    command = with_envs(onprem["head_start_ray_commands"], {"RAY_enable_autoscaler_v2": "1"})[-1]
+    before_ray, _ = re.split(r"\S+/ray start", command)
+    assert subprocess.check_output(["bash", "-c", f"{before_ray} printenv RAY_enable_autoscaler_v2"]) == b"0\n"
 
 
 def test_only_workers_are_spot_machines() -> None:
