@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import subprocess
 import sys
+import tomllib
 from importlib.metadata import requires
 from pathlib import Path
 
@@ -107,6 +108,13 @@ def test_ray_txt_agrees_with_the_lock_file() -> None:
     for one in wanted:
         version = have[one.name.replace("_", "-").lower()]
         assert one.specifier.contains(version), f"{version} does not satisfy {one}"
+
+
+def test_the_image_has_every_optional_feature() -> None:
+    """Check that the image has all extras but the tools for development, because it has no installer to add one."""
+    extras = tomllib.loads((CHECKOUT / "pyproject.toml").read_text())["project"]["optional-dependencies"]
+    commands = " ".join(rest for word, rest in dockerfile_stages()["build"] if word == "RUN")
+    assert set(re.findall(r"--extra (\S+)", commands)) == extras.keys() - {"all", "dev"}
 
 
 def test_the_server_image_has_the_packages_for_accounts() -> None:
