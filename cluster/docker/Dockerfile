@@ -53,12 +53,12 @@ RUN mkdir --parents tables/built /harness /data \
  && chown harness:harness tables/built /harness /data \
  && touch .venv/ready
 
-# ---- the harness. OpenCV's wheel needs libGL and GLib, and KubeRay's probes need wget.
+# ---- the harness. KubeRay's probes need wget.
 FROM python AS runtime
 # hadolint ignore=DL3008
 RUN apt-get update \
  && apt-get install --yes --no-install-recommends \
-      libgl1 libglib2.0-0 libopencv-core406 libopencv-imgproc406 libturbojpeg0 make wget \
+      libopencv-core406 libopencv-imgproc406 libturbojpeg0 make wget \
  && rm -rf /var/lib/apt/lists/*
 COPY --from=build /opt/harness /opt/harness
 COPY --from=build --chown=harness:harness /harness /harness
