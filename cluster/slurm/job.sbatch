@@ -47,7 +47,8 @@ run_ray() {
   [ -n "$stopping" ] || wait $!
   if [ -n "$stopping" ]; then
     kill -TERM $! 2>/dev/null
-    while is_alive $!; do wait $!; done
+    for _ in {1..20}; do is_alive $! && sleep 0.5; done
+    disown $! 2>/dev/null && kill -KILL $! 2>/dev/null # without its head, Ray outlasts the 30 s that SLURM allows
     return 0
   fi
   say "Ray has ended on $SLURMD_NODENAME; its last lines:"
@@ -68,7 +69,8 @@ supervise() {
   "${launcher[@]}" "$@" &
   while is_alive $! && is_alive "$head_step" && [ ! -e "$HARNESS_REQUEUE_FILE" ]; do sleep 0.5; done
   kill -TERM $! 2>/dev/null
-  while is_alive $!; do sleep 0.5; done
+  while is_alive $! && is_alive "$head_step"; do sleep 0.5; done
+  kill -KILL $! 2>/dev/null # without Ray, nothing is left to save
   wait $!
 }
 
