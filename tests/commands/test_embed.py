@@ -316,7 +316,7 @@ def test_a_gpu_is_the_default(checkout: Checkout, monkeypatch: pytest.MonkeyPatc
     def refuse(device: str) -> None:
         raise LookupError(device)
 
-    monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
+    monkeypatch.setattr(torch.cuda, "device_count", lambda: 1)
     monkeypatch.setattr("harness.core.devices.require_gpu", refuse)
     with pytest.raises(LookupError, match="cuda"):
         main(["embed", CELL, "photos", "--out", "out.npz"])
