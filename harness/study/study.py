@@ -191,13 +191,16 @@ class Study:
                 )
 
     @hide_working_folder()
-    def check(self, *, debug: bool = False) -> Plan:
+    def check(self) -> Plan:
         """Raise the errors that can be found before the first run, and return the plan; nothing is saved or started."""
+        plan = self._plan_and_check(debug=False)
+        find_absent_datasets(plan, self.site)  # `run` looks for them later, once the experiments are saved
+        return plan
+
+    def _plan_and_check(self, *, debug: bool) -> Plan:
         self._require_home()
         check_site_writable(self.site)
         plan = plan_execution(self.selection, self.site, self._say)
-        if plan.missing:
-            find_absent_datasets(plan, self.site)
         with nullcontext() if debug else refuse_breakpoints():
             check_custom_methods(plan, self.site, self._say)
         folders = find_folders(self.selection, self.profile)
@@ -224,7 +227,7 @@ class Study:
                 after their cost has been said.
 
         """
-        plan = self.check(debug=debug)
+        plan = self._plan_and_check(debug=debug)
         self._save()
         with announce_command(self.site.home):
             if redo_changed:
