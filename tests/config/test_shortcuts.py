@@ -16,6 +16,7 @@ from harness.core.errors import ConfigError
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.build import build_table
+from harness.study.plans import format_hours
 from harness.study.selection import read_targets
 from tests.support.memory_store import MemoryStore
 from tests.support.table_notes import note_lines
@@ -83,7 +84,7 @@ def test_the_savings_add_up_to_the_paper_s_plan(
     assert cheap["gpu_hours"] + sum(saved.values()) == pytest.approx(paper["gpu_hours"])
     assert main([*command, CHEAP]) == 0
     text = capfd.readouterr().out
-    assert all(f"shortcut: {name} saves {hours:.2f} " in text for name, hours in saved.items())
+    assert all(f"shortcut: {name} saves {format_hours(hours)} " in text for name, hours in saved.items())
 
 
 def test_a_table_is_left_out_with_its_figures() -> None:

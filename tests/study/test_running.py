@@ -38,7 +38,7 @@ def sweeping(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[], None]], 
     def replace_by(act: Callable[[], None]) -> None:
         def execute_plan(*_: object, **__: object) -> SimpleNamespace:
             act()
-            return SimpleNamespace(failed=(), skipped=(), reasons={}, start_s=0.0, execution_s=0.0)
+            return SimpleNamespace(finished=(), failed=(), skipped=(), reasons={}, start_s=0.0, execution_s=0.0)
 
         monkeypatch.setitem(sys.modules, "harness.scheduling.driver", SimpleNamespace(execute_plan=execute_plan))
 
