@@ -68,8 +68,9 @@ def files(folder: Path, pattern: str = "*") -> set[Path]:
 def test_the_wheel_contains_the_current_files(source: Path, installed: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the wheel has all declarations, templates and modules, none of an earlier build, and its commit."""
     package = installed / "harness"
-    for folder in ("experiments", "tables", "cluster/sites", "cluster/slurm"):
+    for folder in ("experiments", "tables", "cluster/sites"):
         assert files(package / folder) == files(source / folder, "*.yaml") | files(source / folder, "*.bib") != set()
+    assert (package / "cluster/slurm/job.sbatch").is_file()
     assert files(package / "reporting" / "templates") == files(source / "harness" / "reporting" / "templates")
     assert files(package, "*.py") == files(source / "harness", "*.py")
     head = subprocess.run([*GIT, "rev-parse", "HEAD"], cwd=source, capture_output=True, text=True, check=True).stdout

@@ -262,5 +262,5 @@ def test_clean_and_export_results_know_the_runs_of_custom_rows(finish: Finish, m
 def test_make_passes_encoders_and_label(target: str) -> None:
     command = ["make", "-sn", "-o", ".venv/ready", target, "ENCODER=a/b epoch=9.ckpt", "LABEL=Jo's net"]
     typed = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout
-    parsed = parse_arguments(shlex.split(typed)[1:])
+    parsed = parse_arguments(shlex.split(typed.removeprefix("exec "))[1:])
     assert (parsed.encoder, parsed.labels) == (["a/b", "epoch=9.ckpt"], {"epoch=9.ckpt": "Jo's net"})

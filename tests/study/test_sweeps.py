@@ -200,7 +200,7 @@ def test_an_unwritable_folder(capsys: pytest.CaptureFixture[str]) -> None:
     Path("experiments").touch()  # even root cannot write below a file
     assert main(["sweep", "byol_r50_300ep"]) == 2
     (line,) = capsys.readouterr().err.splitlines()
-    assert ".yaml cannot be written" in line
+    assert "/experiments cannot be written" in line
     assert "HARNESS_EXPERIMENTS" in line
 
 
