@@ -68,7 +68,8 @@ def test_the_reference_explains_every_option(
             main([verb, "--help"])
         options = re.findall(r"^  (--[\w-]+)", capsys.readouterr().out, re.MULTILINE)
         if "(#harness-run)" in section:
-            options = [option for option in options if option not in of_run]
+            own = ["--gpus"] if verb == "plan" else []  # for `run`, they are those of a job
+            options = [option for option in options if option in own or option not in of_run]
         assert re.findall(r"^`(--[\w-]+)", section, re.MULTILINE) == options
     assert "`--from FILE|ADDRESS`\n" in sections["report"]
     assert "[docs/methods.md](../methods.md)" in sections["run"]
