@@ -32,16 +32,15 @@ def draining_nodes() -> set[str]:
 
 def exclude_node(stop_file: str | Path, node: str) -> None:
     """Tell the driver with this stop file not to use a node; unlike draining, this leaves the node to others."""
-    folder = Path(f"{stop_file}-excluded")
     with suppress(OSError):  # shared storage fails now and then; the next run on the node tries again
-        folder.mkdir(exist_ok=True)
-        (folder / node).touch()
+        Path(f"{stop_file}-excluded-{node}").touch()
 
 
 def excluded_nodes(stop_file: str | Path) -> set[str]:
     """Return the ids of the nodes that the driver with this stop file must not use."""
-    try:
-        return set(os.listdir(f"{stop_file}-excluded"))
+    folder, prefix = os.path.split(f"{stop_file}-excluded-")
+    try:  # network storage would remember for a while that a name which was asked for is absent
+        return {name.removeprefix(prefix) for name in os.listdir(folder) if name.startswith(prefix)}
     except OSError:
         return set()
 

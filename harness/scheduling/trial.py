@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import gc
-import os
 import socket
+from contextlib import suppress
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any
@@ -19,6 +19,7 @@ from ray.train.v2.api.exceptions import TrainingFailedError
 from harness.core.breakpoints import refuse_breakpoints
 from harness.core.devices import require_gpu
 from harness.core.errors import CustomCodeError
+from harness.core.storage_failures import is_listed
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.scheduling.demand import ResourceDemand
@@ -63,8 +64,9 @@ def _bind_to_node(context: RunContext) -> RunContext:
     Tune ends a process that raises an error, and does not use it for further runs.
     """
     node = current_node_id()
-    if context.stop and os.path.exists(f"{context.stop}-{node}"):
-        raise PlacementError("its node will soon be shut down")
+    with suppress(OSError):  # shared storage fails now and then, and the run itself keeps looking for this file
+        if context.stop and is_listed(Path(f"{context.stop}-{node}")):
+            raise PlacementError("its node will soon be shut down")
     if mismatch := describe_version_mismatch(package_versions(), context.versions):
         raise UnsuitableNodeError(f"node {socket.gethostname()} has {mismatch}; {VERSIONS_REMEDY}", node)
     # the folder of the stop file is in HARNESS_HOME, and only this driver has made it
