@@ -36,7 +36,7 @@ from harness.scheduling.nodes import exclude_node, usable_nodes
 from harness.scheduling.ray_cluster import connect_and_check_nodes
 from harness.scheduling.rehearsal import assign_images, describe_duration
 from harness.scheduling.scheduler import Scheduler
-from harness.scheduling.slurm_job import is_job_short_of_nodes, request_nodes
+from harness.scheduling.slurm_job import is_job_short_of_nodes, request_requeue
 from harness.scheduling.versions import package_versions
 
 if TYPE_CHECKING:  # importing Tune takes seconds, because it imports the rest of Ray
@@ -141,7 +141,8 @@ def _choose_demands(
         check_demands_fit(nodes, demands.values())
     except ConfigError:
         if is_job_short_of_nodes(len(nodes)):
-            say(f"a node is missing; {request_nodes()}")
+            say("a node is missing; the job needs other nodes")
+            request_requeue()
         raise
     if idle := describe_idle_gpus(nodes, site.threads):
         say("; ".join(idle))

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from harness.planning.plan import PlannedRun, RunStatus
 from harness.scheduling.capacity import ClusterCapacity, NodeResources, WorkerSlot
 from harness.scheduling.demand import ResourceDemand, describe_demand
-from harness.scheduling.slurm_job import request_nodes
+from harness.scheduling.slurm_job import request_requeue
 from harness.specs.base import subject_key
 from harness.tracking.record import FINISHED_STATES
 
@@ -184,7 +184,9 @@ class Scheduler:
         outstanding = {self._demands[run.key] for run in (*self._waiting, *self._running.values(), *watched)}
         unplaceable = {demand for demand in set(self._demands.values()) if not self._capacity.fits(demand)}
         for demand in (unplaceable - self._unplaceable) & outstanding:
-            self._say(f"no living node has room for a run with {describe_demand(demand)}; {request_nodes()}")
+            is_requeued = request_requeue()
+            outcome = "the job needs other nodes" if is_requeued else "such runs wait for a new node"
+            self._say(f"no living node has room for a run with {describe_demand(demand)}; {outcome}")
         self._unplaceable = unplaceable
 
     def on_trial_complete(self, trial_id: str, result: dict[str, Any] | None = None, error: bool = False) -> None:

@@ -12,12 +12,11 @@ from harness.core.notice import print_line
 JOIN_TIMEOUT_S = 300.0  # loading Python from shared storage on many nodes at once can take minutes
 
 
-def request_nodes() -> str:
-    """Send this SLURM job back into the queue, because no node can join it; return what becomes of the runs."""
+def request_requeue() -> bool:
+    """Send this SLURM job back into the queue, because no node can join it; return False outside a job."""
     if file := os.environ.get("HARNESS_REQUEUE_FILE"):
         Path(file).touch()
-        return "the job needs other nodes"
-    return "such runs wait for a new node"
+    return bool(file)
 
 
 def is_job_short_of_nodes(alive: int) -> bool:
