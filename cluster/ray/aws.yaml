@@ -57,13 +57,13 @@ head_start_ray_commands:
   # Ray lets every user write to its folder, so that folder is put into one that only this user can enter.
   - mkdir -p -m 700 /tmp/byol-ray && test ! -L /tmp/byol-ray && test -O /tmp/byol-ray && chmod 700 /tmp/byol-ray
   - >-
-    ulimit -n 65536; PYTHONSAFEPATH=1 RAY_AUTH_MODE=token RAY_USAGE_STATS_ENABLED=0
+    ulimit -Sn "$(ulimit -Hn)"; PYTHONSAFEPATH=1 RAY_AUTH_MODE=token RAY_USAGE_STATS_ENABLED=0
     ~/byol-tables/.venv/bin/ray start --head --port=6379 --num-cpus=0 --num-gpus=0 --temp-dir=/tmp/byol-ray/ray
     --object-store-memory=200000000 --dashboard-host=127.0.0.1 --autoscaling-config=~/ray_bootstrap_config.yaml
 worker_start_ray_commands:
   - mkdir -p -m 700 /tmp/byol-ray && test ! -L /tmp/byol-ray && test -O /tmp/byol-ray && chmod 700 /tmp/byol-ray
   - >-
-    ulimit -n 65536; PYTHONSAFEPATH=1 RAY_AUTH_MODE=token RAY_USAGE_STATS_ENABLED=0
+    ulimit -Sn "$(ulimit -Hn)"; PYTHONSAFEPATH=1 RAY_AUTH_MODE=token RAY_USAGE_STATS_ENABLED=0
     ~/byol-tables/.venv/bin/ray start --address=$RAY_HEAD_IP:6379 --object-store-memory=200000000
     --temp-dir=/tmp/byol-ray/ray
   # Lets runs save their progress before EC2 takes the machine back. With nohup, the script outlives this SSH session.

@@ -28,13 +28,13 @@ head_start_ray_commands:
   - mkdir -p -m 700 /tmp/byol-ray && test ! -L /tmp/byol-ray && test -O /tmp/byol-ray && chmod 700 /tmp/byol-ray
   # Version 2 of Ray's autoscaler counts the head as one of min_workers, and would leave one machine unused.
   - >-
-    ulimit -n 65536; PYTHONSAFEPATH=1 RAY_AUTH_MODE=token RAY_AUTH_TOKEN_PATH=/shared/byol/ray-token RAY_USAGE_STATS_ENABLED=0
+    ulimit -Sn "$(ulimit -Hn)"; PYTHONSAFEPATH=1 RAY_AUTH_MODE=token RAY_AUTH_TOKEN_PATH=/shared/byol/ray-token RAY_USAGE_STATS_ENABLED=0
     RAY_enable_autoscaler_v2=0
     /shared/byol-tables/.venv/bin/ray start --head --port=6379 --num-cpus=0 --num-gpus=0 --temp-dir=/tmp/byol-ray/ray
     --object-store-memory=200000000 --dashboard-host=127.0.0.1 --autoscaling-config=~/ray_bootstrap_config.yaml
 worker_start_ray_commands:
   - mkdir -p -m 700 /tmp/byol-ray && test ! -L /tmp/byol-ray && test -O /tmp/byol-ray && chmod 700 /tmp/byol-ray
   - >-
-    ulimit -n 65536; PYTHONSAFEPATH=1 RAY_AUTH_MODE=token RAY_AUTH_TOKEN_PATH=/shared/byol/ray-token RAY_USAGE_STATS_ENABLED=0
+    ulimit -Sn "$(ulimit -Hn)"; PYTHONSAFEPATH=1 RAY_AUTH_MODE=token RAY_AUTH_TOKEN_PATH=/shared/byol/ray-token RAY_USAGE_STATS_ENABLED=0
     /shared/byol-tables/.venv/bin/ray start --address=$RAY_HEAD_IP:6379 --object-store-memory=200000000
     --temp-dir=/tmp/byol-ray/ray
