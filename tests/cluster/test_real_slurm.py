@@ -170,6 +170,17 @@ def test_a_time_limit(slurm: RealSlurm, undisturbed: dict[str, Any]) -> None:
     assert slurm.read_results("limit") == undisturbed
 
 
+def test_a_preemption(slurm: RealSlurm, undisturbed: dict[str, Any]) -> None:
+    job = slurm.submit(make_table("preempted", "CELL=byol"))
+    pause_workers(slurm, job, "preempted")
+    slurm.finish(slurm.submit("sbatch --partition=urgent --nodes=3 --exclusive --wrap=true"))
+    assert "restart 1" in slurm.finish(job)
+    results = slurm.read_results("preempted")
+    assert len(results) > 1
+    assert results == {key: undisturbed[key] for key in results}
+    assert not slurm.list_leftovers()
+
+
 def test_a_cancelled_job_and_then_two_at_once(slurm: RealSlurm, undisturbed: dict[str, Any]) -> None:
     command = make_table("two", "NODES=1")
     cancelled = slurm.submit(command)

@@ -50,6 +50,9 @@ SchedulerParameters=sched_interval=5
 AuthInfo=cred_expire=30
 NodeName=n[1-3] CPUs=2 RealMemory=300000 Gres=gpu:2
 PartitionName=main Nodes=ALL Default=YES MaxTime=48:00:00
+PartitionName=urgent Nodes=ALL PriorityTier=2
+PreemptType=preempt/partition_prio
+PreemptMode=REQUEUE
 CONF
 }
 
