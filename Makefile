@@ -7,7 +7,9 @@ export PROFILE HARNESS_PRECISION HARNESS_SITE HARNESS_DATA HARNESS_HOME HARNESS_
 unexport PYTHONDONTWRITEBYTECODE
 ROWS = $(if $(ENCODER)$(METHOD),$(foreach word,$(ENCODER),--encoder '$(word)') $(foreach word,$(METHOD),--method '$(word)') \
   $(if $(LABEL),--label '$(subst ','\'',$(LABEL))'))
-SCALE = --profile $(PROFILE) $(if $(SEEDS),--seeds $(SEEDS)) $(foreach value,$(SET),--set '$(value)') $(ROWS)
+STATISTICS = $(if $(BASELINE),--baseline '$(BASELINE)') $(if $(filter-out 0,$(DIFFERENCES)),--differences) \
+  $(if $(PLUS_MINUS),--plus-minus $(PLUS_MINUS))
+SCALE = --profile $(PROFILE) $(if $(SEEDS),--seeds $(SEEDS)) $(foreach value,$(SET),--set '$(value)') $(ROWS) $(STATISTICS)
 OPTIONS = $(SCALE) $(if $(CELL),--cell '$(CELL)')
 PLANNING = $(if $(GPU),--gpu $(GPU)) $(if $(GPUS),--gpus $(GPUS)) $(if $(GPUS_PER_RUN),--gpus-per-run $(GPUS_PER_RUN)) \
   $(if $(BUDGET),--budget $(BUDGET))
@@ -28,7 +30,7 @@ HARNESS = exec .venv/bin/harness
 ##@ Begin
 help: ## list these commands
 	@awk -F ':.*## ' '/^##@ / {printf "\n%s:\n", substr($$0, 5)} /^[a-z% -]+:.*## / {printf "  make %-27s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
-	@echo; echo "Variables: PROFILE SEEDS CELL SET ENCODER METHOD LABEL PRECISION SITE RAY_ADDRESS MLFLOW_TRACKING_URI HARNESS_DATA HARNESS_HOME HARNESS_WORKERS"
+	@echo; echo "Variables: PROFILE SEEDS CELL SET ENCODER METHOD LABEL BASELINE DIFFERENCES PLUS_MINUS PRECISION SITE RAY_ADDRESS MLFLOW_TRACKING_URI HARNESS_DATA HARNESS_HOME HARNESS_WORKERS"
 	@echo "On SLURM: SUBMIT=1 ACCOUNT PARTITION NODES GPUS_PER_NODE GPUS TIME SBATCH"
 
 .venv/ready: requirements.lock pyproject.toml tools/setup.sh $(wildcard tools/torch/*.txt)

@@ -1,6 +1,7 @@
 # The layout of Table 11 and the paper's numbers, by cell and metric.
 table: "11"
 caption: Object detection (VOC 2007) and semantic segmentation (VOC 2012) beside more published numbers
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {method: Method, backbone: Larger backbone}
 groups:
   detection: {title: AP50, metrics: [detection.ap50]}

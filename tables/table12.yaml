@@ -2,6 +2,7 @@
 table: "12"
 caption: Depth estimation (NYU v2) beside more published numbers
 metrics: [depth.pct_1.25, depth.pct_1.25_2, depth.pct_1.25_3, depth.rms, depth.rel]
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {method: Method, backbone: Larger backbone}
 rows:
   - {cell: supervised, method: Supervised-IN}

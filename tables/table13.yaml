@@ -1,6 +1,8 @@
 # The layout of Table 13 and the paper's numbers, by cell and metric.
 table: "13"
 caption: Pretraining on Places365 (linear evaluation, ResNet-50, 1000 epochs)
+task: From Places365
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {method: Method, pretraining: Pretraining}
 settings: {pretraining: data.dataset}
 groups:

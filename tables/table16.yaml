@@ -2,6 +2,8 @@
 table: "16"
 caption: Batch size (300 epochs, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1, linear_imagenet.top5]
+task: Batch size
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {batch: Batch size}
 groups:
   byol: {title: BYOL}

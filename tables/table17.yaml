@@ -2,6 +2,8 @@
 table: "17"
 caption: Image transformations (300 epochs, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1, linear_imagenet.top5]
+task: Augmentations
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {views: Image transformations}
 groups:
   byol: {title: BYOL}

@@ -2,6 +2,7 @@
 table: "19"
 caption: Variants between BYOL and SimCLR (300 epochs, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1]
+simclr: the variant with BYOL's projector and loss scale, 69.4 in the paper, not its reproduction with 67.9
 columns: {label: Method, predictor: Predictor, target: Target, beta: β}
 rows:
   - {cell: byol, label: BYOL, predictor: true, target: moving average, beta: 0}

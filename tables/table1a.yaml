@@ -2,6 +2,8 @@
 table: "1a"
 caption: Linear evaluation on ImageNet with a ResNet-50 (1000 epochs)
 metrics: [linear_imagenet.top1, linear_imagenet.top5]
+task: Linear probe
+simclr: trained like the BYOL paper's reproduction, whereas the published number is from SimCLR's own paper
 columns: {method: Method}
 rows:
   - {cell: local_agg, method: Local Agg.}

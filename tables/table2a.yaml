@@ -2,6 +2,8 @@
 table: "2a"
 caption: Fine-tuning on 1 % and 10 % of ImageNet's labels with a ResNet-50
 metrics: [semi.top1, semi.top5]
+task: Semi-supervised
+simclr: trained like the BYOL paper's reproduction, whereas the published number is from SimCLR's own paper
 columns: {method: Method}
 groups:
   1pct: {title: 1 %}

@@ -1,6 +1,8 @@
 # The layout of Table 3 and the paper's numbers, by cell and metric.
 table: "3"
 caption: Transfer of a ResNet-50 from ImageNet to other classification datasets
+task: Transfer
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {protocol: Protocol, method: Method}
 custom_row: {keep: [protocol]}
 groups:

@@ -1,6 +1,8 @@
 # The layout of Table 4a and the paper's numbers, by cell and metric.
 table: "4a"
 caption: Transfer to object detection (VOC 2007) and semantic segmentation (VOC 2012)
+task: VOC
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {method: Method}
 groups:
   detection: {title: AP50, metrics: [detection.ap50]}

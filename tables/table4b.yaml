@@ -2,6 +2,8 @@
 table: "4b"
 caption: Transfer to depth estimation (NYU v2)
 metrics: [depth.pct_1.25, depth.pct_1.25_2, depth.pct_1.25_3, depth.rms, depth.rel]
+task: Depth
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {method: Method}
 rows:
   - {cell: supervised, method: Supervised-IN}

@@ -2,6 +2,9 @@
 table: "5b"
 caption: Variants between BYOL and SimCLR (300 epochs, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1]
+shows_collapse: true
+task: Ablation
+simclr: the variant with BYOL's projector and loss scale, 69.4 in the paper, not its reproduction with 67.9
 columns: {label: Method, predictor: Predictor, target: Target network, beta: β}
 rows:
   - {cell: byol, label: BYOL, predictor: true, target: true, beta: 0}

@@ -1,6 +1,8 @@
 # The layout of Table 8 and the paper's numbers, by cell and metric.
 table: "8"
 caption: Training with all labels of ImageNet, from scratch and from a pretrained ResNet-50
+task: Fine-tuning
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {method: Method}
 groups:
   supervised: {title: Supervised, metrics: [pretrain.top1, pretrain.top5]}

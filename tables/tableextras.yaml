@@ -2,6 +2,8 @@
 table: extras
 caption: Experiments that BYOL's authors mention only in their text (300 epochs unless stated, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1, linear_imagenet.top5]
+task: Extras
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {label: Variant, dimensions: Dimensions, batch: Batch size, epochs: Epochs}
 settings: {dimensions: "model.projector[-1]", batch: schedule.update_batch, epochs: schedule.epochs}
 bold: {best: false}

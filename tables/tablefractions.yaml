@@ -2,6 +2,8 @@
 table: fractions
 caption: Fine-tuning a ResNet-50 on balanced subsets of ImageNet's labels (Figure 4)
 metrics: [finetune.top1, finetune.top5]
+task: Label fractions
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {method: Method}
 groups:
   "1": {title: 1 %}

@@ -6,6 +6,7 @@ recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: linear_imagenet
 custom_cells: {"byol_imagenet_*": "{custom}_*"}
+baseline: simclr
 cells:
   - {id: byol_imagenet_places365, evaluation: linear_places365}
   - {id: byol_imagenet_imagenet}

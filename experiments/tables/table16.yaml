@@ -9,6 +9,7 @@ evaluate: linear_imagenet
 custom_cells: {"byol_*": "{custom}_*"}
 custom_needs_method: true
 custom_fixed: [schedule.update_batch, schedule.statistics_batch]
+baseline: simclr
 cells:
   - id: "byol_{statistics_batch}"
     grid: {schedule.statistics_batch: [4096, 2048, 1024, 512, 256, 128, 64]}

@@ -7,6 +7,7 @@ seeds: [0, 1, 2]
 evaluate: linear_imagenet
 custom_cells: {"byol_*": "{custom}_*"}
 custom_needs_method: true
+baseline: simclr
 cells:
   - {id: byol_baseline, set: {}}
   - id: "byol_{views}"

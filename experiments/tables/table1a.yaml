@@ -5,6 +5,7 @@ recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: linear_imagenet
 custom_cells: {byol: "{custom}"}
+baseline: simclr
 cells:
   - {id: simclr, recipe: simclr_r50_1000ep}
   - {id: byol, set: {}}

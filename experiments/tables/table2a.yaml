@@ -7,6 +7,7 @@ recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: finetune_semi
 custom_cells: {"byol_*": "{custom}_*"}
+baseline: simclr
 cells:
   - id: supervised_1pct
     untrained: true

@@ -6,6 +6,7 @@ recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: transfer_linear
 custom_cells: {"linear_byol_*": "linear_{custom}_*", "finetune_byol_*": "finetune_{custom}_*"}
+baseline: simclr
 cells:
   - id: "linear_byol_{dataset}"
     grid:

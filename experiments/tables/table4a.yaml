@@ -7,6 +7,7 @@ seeds: [0, 1, 2, 3, 4]
 seeds_of: evaluation
 evaluate: segmentation_voc
 custom_cells: {"byol_*": "{custom}_*"}
+baseline: simclr
 cells:
   - {id: supervised_detection, recipe: supervised_r50, evaluation: detection_voc, seeds: 1}
   - {id: supervised_segmentation, recipe: supervised_r50}

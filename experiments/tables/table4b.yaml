@@ -5,6 +5,7 @@ recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: depth_nyu
 custom_cells: {byol: "{custom}"}
+baseline: simclr
 cells:
   - {id: supervised, recipe: supervised_r50}
   - {id: simclr_repro, recipe: simclr_r50_1000ep}

@@ -5,6 +5,7 @@ question: Which of predictor, target network and negatives make the difference b
 recipe: byol_r50_300ep
 seeds: [0, 1, 2]
 evaluate: linear_imagenet
+baseline: simclr
 cells:
   - {id: byol, set: {}}
   - {id: pred_ema_beta1, set: {objective.beta: 1.0, objective.temperature: 0.1}}

@@ -6,6 +6,7 @@ question: Does BYOL still work with other initial scales or without batch norm, 
 recipe: byol_r50_300ep
 seeds: [0, 1, 2]
 evaluate: linear_imagenet
+baseline: simclr
 cells:
   - {id: byol, set: {}}
   - {id: "initial_scale_{initial_scale}", grid: {model.initial_scale: [0.1, 10.0]}}

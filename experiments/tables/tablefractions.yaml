@@ -6,6 +6,7 @@ recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: finetune_imagenet
 custom_cells: {"byol_*": "{custom}_*"}
+baseline: simclr
 cells:
   - {id: supervised_1, untrained: true, evaluate: {data.train: balanced-1}}
   - {id: supervised_2, untrained: true, evaluate: {data.train: balanced-2}}

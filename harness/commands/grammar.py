@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 import re
-from argparse import Action, ArgumentError, ArgumentParser, Namespace
+from argparse import Action, ArgumentError, ArgumentParser, BooleanOptionalAction, Namespace
 from collections.abc import Mapping
 from typing import Any
 
@@ -110,6 +110,9 @@ def add_study_arguments(parser: ArgumentParser) -> None:
         help="what tables call a setting, method, cell or metric, or the --method or --encoder before it",
     )
     add("--caption", metavar="TEXT", help="the caption of the table")
+    add("--baseline", metavar="NAME", help="the method, encoder or cell from which the others get paired differences")
+    add("--differences", action=BooleanOptionalAction, help="show these differences and their intervals as a column")
+    add("--plus-minus", choices=["range", "std"], help="± is half the seeds' range (default), or a standard deviation")
 
     add = parser.add_argument_group("modifiers that search for the best values").add_argument
     add(

@@ -38,6 +38,7 @@ DEFAULT_RECIPE = "byol_r50_300ep"
 BUILT_IN_METHODS = ("byol", "simclr")
 EXPERIMENT_FILE = "experiment.yaml"  # in the folder of a saved experiment
 ENCODER_KEYS = ("encoders", "imported", "encoder", "weights")  # the last parts of the keys that name encoders
+STATISTICS_KEYS = ("baseline", "differences", "plus_minus")  # they change neither the runs nor the name of a table
 MAX_SEEDS = 1000  # more can only be a typing mistake
 MAX_NAME_LENGTH = 100
 _NAME = re.compile(rf"[A-Za-z0-9][A-Za-z0-9_.+-]{{0,{MAX_NAME_LENGTH - 1}}}")
@@ -102,6 +103,9 @@ class Experiment:
         best_of: the search whose best combination this experiment tests.
         labels: what tables and figures call settings, values, methods, encoders, cells and metrics.
         caption: what the table shows; the epochs, data and evaluation are always added to it.
+        baseline: the cell, method or encoder from which all others get their paired differences.
+        differences: whether these also get a column in the table.
+        plus_minus: whether ± is half the `range` of the seeds, as in the paper, or their standard deviation (`std`).
         published, source: the test result that somebody has published for each cell, and where.
         custom_cells: the cells of BYOL that `methods` and `encoders` repeat, the cheapest first, and the ids that they
             get. A `*` at the end stands for the rest of an id, and `{custom}` for the encoder or method.
@@ -133,6 +137,9 @@ class Experiment:
     best_of: str | None = None
     labels: dict[str, str] = field(default_factory=dict)
     caption: str = ""
+    baseline: str = ""
+    differences: bool = False
+    plus_minus: Literal["range", "std"] = "range"
     notes: tuple[str, ...] = ()
     published: dict[str, float] = field(default_factory=dict)
     source: str = ""
@@ -270,7 +277,11 @@ def check_experiment_name(experiment: Experiment) -> None:
 
 def _is_reserved(name: str) -> bool:
     is_id = name.isdigit() or name.partition("-")[0] in table_ids()
-    return is_id or name.startswith(("table", "figure")) or name in ("results", *experiment_file_names("recipes"))
+    return (
+        is_id
+        or name.startswith(("table", "figure"))
+        or name in ("results", "versus", *experiment_file_names("recipes"))
+    )
 
 
 def is_method_file(reference: str) -> bool:

@@ -29,7 +29,7 @@ from harness.reporting.tables.footer import legend_lines
 from harness.reporting.tables.html import html_body_rows, html_header_rows, typeset_powers
 from harness.reporting.tables.markdown import escape_markdown
 from harness.reporting.tables.notes import note_sections
-from harness.reporting.tables.number_text import format_our_number, format_paper_number
+from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.table import Table
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
@@ -138,7 +138,6 @@ def template_environment() -> Environment:
     templates.policies["json.dumps_kwargs"] = {"sort_keys": True, "separators": (",", ":")}
     templates.filters |= {
         "ours": lambda number: typeset_powers(format_our_number(number)),
-        "paper": lambda number: typeset_powers(format_paper_number(number)),
         "powers": typeset_powers,
         "image": _data_url,
         "markdown": lambda value: escape_markdown(str(value)),

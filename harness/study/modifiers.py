@@ -16,6 +16,7 @@ from harness.config.experiment import (
     ENCODER_KEYS,
     MAX_NAME_LENGTH,
     NO_EVALUATION,
+    STATISTICS_KEYS,
     Experiment,
     check_experiment,
     check_experiment_name,
@@ -68,6 +69,9 @@ class Modifiers(TypedDict, total=False):
     name: str
     labels: Mapping[str, str]
     caption: str
+    baseline: Reference
+    differences: bool
+    plus_minus: Literal["range", "std"]
     trials: int
     budget_gpu_hours: float
     budget_hours: float
@@ -154,11 +158,11 @@ def import_inputs(data: Mapping[str, Any], profile: str, say: Say) -> dict[str, 
     resolved: dict[str, Any] = map_values(data, ENCODER_KEYS, resolve)
     if "encoders" in data:
         resolved["encoders"] = list(dict.fromkeys(resolved["encoders"]))
+    by_file = {Path(reference).name: name for reference, name in names.items()} | names
     if labels := data.get("labels"):
-        by_file = {Path(reference).name: name for reference, name in names.items()} | names
-        resolved["labels"] = {
-            by_file.get(key) or (short_name(key) if is_file_name(key) else key): text for key, text in labels.items()
-        }
+        resolved["labels"] = {_name_row(key, by_file): text for key, text in labels.items()}
+    if baseline := data.get("baseline"):
+        resolved["baseline"] = _name_row(baseline, by_file)
     images, labelled = data.get("data"), data.get("evaluate_on")
     if any(one and (os.path.isdir(one) or "/" in one or one.endswith(".parquet")) for one in (images, labelled)):
         from harness.study.images import list_named_datasets, prepare_images  # noqa: PLC0415  # imports the readers
@@ -171,6 +175,10 @@ def import_inputs(data: Mapping[str, Any], profile: str, say: Say) -> dict[str, 
             {"evaluate_on": prepared.labelled} if labelled else {}
         )
     return resolved
+
+
+def _name_row(typed: str, imports: Mapping[str, str]) -> str:
+    return imports.get(typed) or (short_name(typed) if is_file_name(typed) else typed)
 
 
 def _needs_import(reference: str) -> bool:
@@ -210,7 +218,7 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
     else:
         seeds = experiment.seeds if experiment.table else max(experiment.seeds, experiment.select_seeds(count), key=len)
         experiment = replace(experiment, seeds=seeds, seed_count=count)
-    if changes or not target.name:
+    if changes.keys() - STATISTICS_KEYS or not target.name:
         check_experiment(experiment)
         experiment = replace(experiment, name=changes.get("name") or _name_experiment(target, experiment))
         check_experiment_name(experiment)

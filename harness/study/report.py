@@ -27,9 +27,11 @@ from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.agreement import measure_rank_agreement
 from harness.reporting.tables.build import build_table
+from harness.reporting.tables.difference import INTERVAL_NAME, welch_interval
 from harness.reporting.tables.markdown import escape_markdown, render_markdown
 from harness.reporting.tables.number_text import format_marked_mean, format_our_number, format_paper_number
 from harness.reporting.tables.table import Table
+from harness.reporting.tables.versus import VERSUS_LAYOUT, build_versus_table
 from harness.reporting.tables.write import NOTES_SUFFIX, write_table
 from harness.specs.metrics import METRICS
 from harness.study.saving import experiment_folder
@@ -80,6 +82,10 @@ def build_tables(
     """Return the tables by id, with the numbers of all runs that have finished so far, compared with the paper."""
     expansions, claims, tables = _shown_runs(selection, results), read_claims(), {}
     for name, layout in selection.layouts.items():
+        if layout is VERSUS_LAYOUT:
+            table = build_versus_table(selection.experiments[name], selection.profile, results)
+            tables[name] = replace(table, origin=origin)
+            continue
         expansion = expansions.get(name)
         scored = add_rung_scores(layout, expansion, results) if expansion else layout
         if expansion and (expansion.experiment.methods or expansion.experiment.encoders):
@@ -175,6 +181,7 @@ def write_report(
         notes = folder / f"{stem}.{NOTES_SUFFIX}"
         report.add_files("written", [path for path in written[name] if path != notes])
         report.add_files("notes", [notes])
+        report.lines += ["", *table.conclusions] if table.conclusions else []
     for _, paths in drawn:
         report.add_files("drawn", paths)
     if empty := [figure.figure for figure, paths in drawn if not paths]:
@@ -268,7 +275,7 @@ def write_comparison(first: Mapping[str, Table], second: Mapping[str, Table], ti
     )
     if not (common := [name for name in before if name in after]):
         raise ConfigError(f"{title}: they have no results in common for these tables")
-    rows = [["cell", "metric", "first", "second", "second - first", "90 % interval", "seeds"], ["---"] * 7]
+    rows = [["cell", "metric", "first", "second", "second - first", INTERVAL_NAME, "seeds"], ["---"] * 7]
     rows += [[*name, *map(escape_markdown, _comparison_row(before[name], after[name]))] for name in common]
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     report = Report(
@@ -285,8 +292,6 @@ def write_comparison(first: Mapping[str, Table], second: Mapping[str, Table], ti
 
 def _comparison_row(first: CellNumber, second: CellNumber) -> list[str]:
     """Return the means with their marks, their difference with its interval, and the numbers of seeds, as text."""
-    from harness.reporting.tables.difference import welch_interval  # noqa: PLC0415  # scipy takes a second to import
-
     metric, interval = METRICS[first.metric], welch_interval(first.values.values(), second.values.values())
     ends = [metric.format_value(end) for end in interval or ()]
     return [

@@ -21,6 +21,7 @@ from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import (
     ENCODER_KEYS,
     EXPERIMENT_FILE,
+    STATISTICS_KEYS,
     Experiment,
     find_experiment,
     format_yaml,
@@ -112,11 +113,10 @@ def match_saved(asked: Experiment) -> tuple[Experiment, str]:
     is_typed, extended, refusal = asked.where("name") == "--name", None, ""
     for saved in (find_experiment(name) for name in names if name == asked.name or not is_typed):
         merged = _inherit(asked, saved)
+        looks = {key: getattr(saved, key) for key in ("labels", "caption", *STATISTICS_KEYS)}
         if differences := _list_conflicts(saved, merged):
             refusal = refusal or f"'{saved.name}' differs in {join_words(differences)}"
-        elif _copy_files(replace(merged, labels=saved.labels, caption=saved.caption).to_dict(), {}) == _copy_files(
-            saved.to_dict(), {}
-        ):
+        elif _copy_files(replace(merged, **looks).to_dict(), {}) == _copy_files(saved.to_dict(), {}):
             return merged, f"this continues the experiment '{saved.name}'"
         else:
             extended = merged
@@ -144,8 +144,7 @@ def _inherit(asked: Experiment, saved: Experiment) -> Experiment:
         search=search,
         paired=saved.paired if search and saved.search else asked.paired,
         labels={name: text for name, text in (kept.labels | asked.labels).items() if text},
-        test=asked.test if "test" in asked.origins else kept.test,
-        caption=asked.caption if "caption" in asked.origins else kept.caption,
+        **{key: getattr(kept, key) for key in ("test", "caption", *STATISTICS_KEYS) if key not in asked.origins},
     )
 
 
@@ -161,7 +160,7 @@ def _list_conflicts(saved: Experiment, asked: Experiment) -> list[str]:
         before["search"] |= {name: after["search"][name] for name in _SEARCH_LENGTHS}
     growing, texts = (
         ("seeds", "cells", "methods", "encoders", "grid"),
-        ("labels", "caption", "notes", "published", "source", "question", "test"),
+        ("labels", "caption", "notes", "published", "source", "question", "test", *STATISTICS_KEYS),
     )
     return [
         key

@@ -14,9 +14,11 @@ from harness.config.encoder_descriptions import read_description
 from harness.config.expand import declared_cell_ids, expand_experiment
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import (
+    STATISTICS_KEYS,
     Experiment,
     find_base,
     find_experiment,
+    find_recipe,
     read_saved,
     read_table,
     saved_names,
@@ -33,6 +35,8 @@ from harness.reporting.layouts.figure_layout import FigureLayout
 from harness.reporting.layouts.figure_yaml import check_references, figure_ids, read_figure_layout
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
+from harness.reporting.tables.difference import match_baseline_rows
+from harness.reporting.tables.versus import VERSUS_LAYOUT
 from harness.specs.datasets import DATASETS
 from harness.study.modifiers import (
     Reference,
@@ -75,6 +79,7 @@ class Selection:
     def layouts(self) -> dict[str, TableLayout]:
         """Return the layout of each experiment's table."""
         layouts = {expansion.table: build_layout(expansion) for expansion in self.expansions}
+        layouts[VERSUS_LAYOUT.table] = VERSUS_LAYOUT
         return {name: layouts.get(name) or read_table_layout(name, ()) for name in self.experiments}
 
     @cached_property
@@ -121,7 +126,7 @@ def select_experiments(
     if not targets and changes.keys() & {"methods", "encoders"}:
         targets = [Experiment()]
     named, figure_names, everything = read_targets(targets, profile, say, source)
-    is_modified, refusals = bool(changes.keys() - {"seeds"}), dict[str, list[str]]()
+    is_modified, refusals = bool(changes.keys() - {"seeds", *STATISTICS_KEYS}), dict[str, list[str]]()
     figures = _read_figures(figure_names, changes, refusals)
     of_figures = [
         _read_papers_table(name) for name in dict.fromkeys(name for one in figures for name in one.table_ids())
@@ -154,6 +159,7 @@ def select_experiments(
         raise ConfigError(f"two of these targets are named {clashing[0]}", "give one of them another `name`")
     tables = tuple(dict.fromkeys(experiment.id for base, experiment, _, _ in made if base in named))
     expansions = {expansion.table: expansion for _, _, expansion, _ in made if expansion}
+    _check_baselines(list(expansions.values()))
     by_table = {base.table: expansion for base, _, expansion, _ in made if expansion and base.is_packaged}
     drawn = _adapt_figures(figures, by_table, [expansions[name] for name in tables if name in expansions])
     for name in expansions.keys() - tables:
@@ -202,9 +208,8 @@ def read_targets(
         elif word.startswith("figure"):
             figures += _match_ids(word.removeprefix("figure"), figure_ids(), "figure", custom)
         else:
-            found += map(
-                _read_papers_table, _match_ids(word.removeprefix("table"), table_layout_ids(), "table", custom)
-            )
+            known = [*table_layout_ids(), VERSUS_LAYOUT.table]
+            found += map(_read_papers_table, _match_ids(word.removeprefix("table"), known, "table", custom))
     for word in exclusions:
         left_out = _match_ids(word.removeprefix("no-").removeprefix("table"), table_layout_ids(), "table", ())
         found = [one for one in found if one.id not in left_out]
@@ -273,7 +278,7 @@ def _list_fitting_keys(
     base: Experiment, changes: Mapping[str, Any], refusals: dict[str, list[str]]
 ) -> list[str] | None:
     """Return the modifiers that apply to a target, and note why others do not; None if the target is left out."""
-    if base.table and not base.has_runs and changes.keys() - {"seeds"}:
+    if base.table and not base.has_runs and changes.keys() - {"seeds", *STATISTICS_KEYS}:
         refusals.setdefault("no runs are declared that could be changed", []).append(base.name)
         return None
 
@@ -323,6 +328,18 @@ def _settle(
     _check_runs(expansion)
     build_layout(expansion)
     return experiment, expansion, opening
+
+
+def _check_baselines(expansions: Sequence[ExpandedTable]) -> None:
+    """Raise ConfigError if a baseline has nothing to compare, or if differences are requested without any."""
+    for expansion in (one for one in expansions if one.experiment.baseline and not match_baseline_rows(one)):
+        name, rows = expansion.experiment.baseline, dict.fromkeys(cell.row for cell in expansion.declared.values())
+        problem = unknown_name_message(name, [*rows, *expansion.cells], "cell, method or encoder")
+        if {name, find_recipe(name, expansion.experiment.recipe)} & rows.keys():
+            problem = f"there is no other method than {name}; name one of its cells, such as {expansion.cells[0]}"
+        raise expansion.experiment.error("baseline", problem)
+    if expansions and all(one.experiment.differences and not one.experiment.baseline for one in expansions):
+        raise expansions[0].experiment.error("differences", "needs a baseline; name one with --baseline")
 
 
 def _check_runs(expansion: ExpandedTable) -> None:

@@ -263,6 +263,8 @@ class Study:
 
         The columns are `experiment`, `cell`, `seed`, `metric`, `value`, `state` (done, diverged, failed, outdated or
         pending), `encoder_key`, `evaluation_key`, one for each mark such as `collapsed`, and one for each setting.
+        A score that is compared with a `baseline` cell has `seed_difference`, and the `difference` of all seeds with
+        its 95 % interval from `difference_low` to `difference_high`.
         """
         self._require_runs("tabulate")
         results = self._source.results if self._source else read_results(self.site.runs, (), warn=print_notice)

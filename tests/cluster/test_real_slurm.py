@@ -103,7 +103,7 @@ def check_whole_table(log: str) -> None:
     """Check that a log ends with a table that lacks no number, and not with complaints of Ray or SLURM."""
     assert "| BYOL" in log, log
     assert not [word for word in ("| -- ", "outdated", "Traceback", "locked") if word in log], log
-    assert "table5b" in log.splitlines()[-1], log
+    assert log.splitlines()[-1].startswith("BYOL minus SimCLR"), log
 
 
 def pause_workers(slurm: RealSlurm, job: str, home: str) -> None:

@@ -142,7 +142,7 @@ def test_two_files_are_compared(tmp_path: Path) -> None:
     first = exported(tmp_path / "a.json", {"byol": (90.0, 91.0, 92.0), "simclr": (80.0,)})
     second = exported(tmp_path / "b.json.gz", {"byol": (92.0, 93.0, 95.5)})
     (head, rule, row), lines = read_comparison(first, second, "5b")
-    assert head == ["cell", "metric", "first", "second", "second - first", "90 % interval", "seeds"]
+    assert head == ["cell", "metric", "first", "second", "second - first", "95 % interval", "seeds"]
     assert rule == ["---"] * len(head)
     assert row == ["table5b:byol", "linear_imagenet.top1", "91.0", "93.5", "2.5", "-0.3 to 5.3", "3, 3"]
     assert lines == ["first: a, second: b, profile: laptop", "1 more number is in only one of them"]

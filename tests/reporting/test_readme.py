@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
+from harness.study.study import Study
 from tests.support import CHECKOUT
 
 # a command that rebuilds tables from docs/results/, in a block of code or between backticks
@@ -32,7 +33,8 @@ def test_the_table_of_a_page_is_what_its_command_prints(
     monkeypatch.chdir(own_checkout)
     assert main(list(commands.pop())) == 0
     printed, _, paths = capfd.readouterr().out.partition("written: ")
-    written, notes = paths.splitlines()
+    written, notes, _, conclusion = paths.splitlines()
+    assert conclusion in " ".join(text.split())
     assert re.fullmatch(r"tables/built/laptop-from-laptop/table5b\.\{[\w.,]+\}, \S+/harness\.bib", written)
     assert notes == "notes: tables/built/laptop-from-laptop/table5b.notes.md"
     assert printed == "".join(f"\n{table}\n" for table in TABLE.findall(text))
@@ -46,15 +48,15 @@ def test_what_the_documents_say_about_the_laptop_profile(own_checkout: Path) -> 
 
     def ours(name: str) -> dict[str, float]:
         rows = csv.DictReader((built / f"table{name}.csv").open())
-        return {row["cell"]: float(row["ours"]) for row in rows if row["ours"]}
+        return {row["cell"]: float(row["ours"]) for row in rows if row["ours"] and row["metric"].endswith("top1")}
 
     numbers, targets = ours("5b"), ours("5a")
+    untrained = numbers.pop("untrained")
     collapsed = {"pred_online_beta0", "nopred_ema_beta0", "nopred_online_beta0"}
     learned = min(number for cell, number in numbers.items() if cell not in collapsed)
     assert max(numbers[cell] for cell in collapsed) < learned == numbers["byol"], "BYOL is last of the other rows"
-    (untrained,) = re.findall(r"untrained encoder has Top-1 ([\d.]+\d)", (built / "table5b.notes.md").read_text())
-    assert f"an untrained one ({untrained})" in (CHECKOUT / "README.md").read_text()
-    assert sum(numbers[cell] > float(untrained) for cell in collapsed) == 1
+    assert f"an untrained one ({untrained:.1f})" in (CHECKOUT / "README.md").read_text()
+    assert sum(numbers[cell] > untrained for cell in collapsed) == 1
     assert learned > 90
     assert sum("†" in line for line in table if line.startswith("|")) == len(collapsed)
     assert targets["stop_gradient"] > 90, "the documents say that a copy of the online network learns here"
@@ -122,3 +124,14 @@ def test_the_findings_on_photographs(own_checkout: Path) -> None:
     assert "\n".join(f"| {' | '.join(map(str, trial))} |" for trial in trials) in page
     ((*_, byol, simclr),) = list_trials("evening-search-best")
     assert f"gave {byol} for BYOL and {simclr} for SimCLR" in page
+
+
+def test_the_rank_on_photographs() -> None:
+    """Check that the effective rank orders the rows that learn as their accuracy does, with the page's numbers."""
+    kept = CHECKOUT / "docs" / "results"
+    frame = Study("5b", profile="cpu-evening", seeds=1, source=kept / "cpu-evening.json.gz").results()
+    cells = frame[~frame.collapsed].pivot_table(index="cell", columns="metric", values="value").drop("untrained")
+    ranks = cells.sort_values("linear_imagenet.top1")["pretrain.effective_rank"]
+    assert len(ranks) == 5
+    assert ranks.is_monotonic_increasing
+    assert re.search(".*".join(f"{rank:.1f}" for rank in ranks), (kept / "README.md").read_text())

@@ -29,6 +29,7 @@ from harness.core.wording import join_words
 from harness.reporting.frame import list_hidden_cells, score_cells, score_trials
 from harness.reporting.layouts.custom_rows import add_custom_rows
 from harness.reporting.layouts.table_layout import (
+    COLLAPSE_METRIC,
     MEAN_COLUMN,
     STOPPED_COLUMN,
     TRIAL_COLUMN,
@@ -123,6 +124,10 @@ def _adapt_papers_layout(expansion: ExpandedTable) -> TableLayout | None:
         for row in rows
     ]
     layout = replace(layout, rows=tuple(rows), caption=experiment.caption or layout.caption)
+    if layout.shows_collapse and UNTRAINED_CELL in expansion.cells:
+        untrained = Row({"cell": UNTRAINED_CELL, first: expansion.name_all_cells()[UNTRAINED_CELL]})
+        metrics, of_untrained = (*layout.metrics, COLLAPSE_METRIC), {UNTRAINED_CELL: layout.metrics}
+        layout = replace(layout, rows=(*layout.rows, untrained), metrics=metrics, cell_metrics=of_untrained)
     layout = add_custom_rows(layout, expansion) if expansion.custom_cells else layout
     if changes := describe_changes(experiment):
         note = f"Changed from the paper's table: {changes}. The paper's numbers are those without this change."

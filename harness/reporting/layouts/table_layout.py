@@ -12,6 +12,7 @@ from harness.specs.metrics import METRICS, is_test_metric
 
 LabelValue = bool | int | float | str | None
 Row = dict[str, LabelValue | dict[str, str]]
+COLLAPSE_METRIC = "pretrain.spread"
 NO_GROUP = ""  # used in place of the name of a group in tables that have no groups
 # the columns that only the table of a search has; the mean is that of the scores of a trial's recipes
 TRIAL_COLUMN, STOPPED_COLUMN, MEAN_COLUMN = "trial", "stopped", "mean"
@@ -92,12 +93,17 @@ class TableLayout:
         paper: the numbers that the paper prints, by cell and metric.
         doubts: the places where the paper or its sources contradict themselves; what we made of them is in `notes`.
         notes: everything else that a reader of the table should know.
+        legend: the few notes without which its numbers would be misread, and which therefore stand below it.
         merged: the label columns in which a label is printed only once if several neighbouring rows have it.
         settings: the label columns that show a setting of the run. If the profile changes a setting that a label shows,
             the new value is added to the label. A row may leave such a column blank.
         quoted: the cells whose numbers the paper quotes from other work.
         citations: for a label or the title of a group, the keys of the works in tables/references.bib that the paper
             cites for it.
+        simclr: which SimCLR the table compares with BYOL, in words that follow its name.
+        task: what `tableversus` calls the table; it leaves out those without, which only repeat others.
+        shows_collapse: whether small profiles, at which even a collapsed encoder may score well, add a column for the
+            spread of the projections and a row for the untrained encoder.
         name, title: what commands and files, and what readers call the table. No file sets these and the following.
         paper_table: the id of the paper's table whose form this one has, if any.
         custom_rows: the label of the custom method or encoder in each cell that repeats one of BYOL's.
@@ -121,6 +127,7 @@ class TableLayout:
     paper: dict[str, dict[str, PaperNumber]]
     source: str
     notes: tuple[str, ...] = ()
+    legend: tuple[str, ...] = ()
     doubts: tuple[str, ...] = ()
     groups: dict[str, ColumnGroup] = field(default_factory=dict)
     merged: tuple[str, ...] = ()
@@ -129,6 +136,9 @@ class TableLayout:
     custom_row: CustomRowLabels = CustomRowLabels()
     quoted: tuple[str, ...] = ()
     citations: dict[str, tuple[str, ...]] = field(default_factory=dict)
+    simclr: str = ""
+    task: str = ""
+    shows_collapse: bool = False
     name: str = ""
     title: str = ""
     paper_table: str = ""
@@ -154,6 +164,10 @@ class TableLayout:
         """Return whether our numbers stand beside the paper's, as they also do for released encoders."""
         return self.has_paper or bool(self.paper)
 
+    def is_diagnostic(self, metric: str) -> bool:
+        """Return whether a column only explains the scores beside it, and so has no ±, marks or published numbers."""
+        return self.shows_collapse and metric == COLLAPSE_METRIC
+
     def compares_group(self, group: str) -> bool:
         """Return whether the columns of a group are the paper's, and so have a place for its numbers."""
         return self.has_paper and not group.startswith(CUSTOM_PREFIX)
@@ -171,7 +185,7 @@ class TableLayout:
         )
 
     def metric_title(self, metric: str) -> str:
-        return self.metric_titles.get(metric) or METRICS[metric].title
+        return self.metric_titles[metric] if metric in self.metric_titles else METRICS[metric].title
 
     def group_metrics(self, group: str) -> tuple[str, ...]:
         own = self.groups[group].metrics if group in self.groups else ()
@@ -188,7 +202,7 @@ class TableLayout:
         titles = {name: group.title for name, group in self.groups.items()}
         if not any(group.metrics for group in self.groups.values()):
             return [
-                NumberColumn(name, metric, (self.metric_title(metric), title))
+                NumberColumn(name, metric, tuple(filter(None, (self.metric_title(metric), title))))
                 for metric in self.metrics
                 for name, title in titles.items()
             ]

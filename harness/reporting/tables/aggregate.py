@@ -10,7 +10,7 @@ from typing import Any, Literal
 
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.marks import MARK_COLUMNS, MarkCounts
-from harness.reporting.tables.equivalence import Verdict
+from harness.reporting.tables.equivalence import Verdict, standard_deviation
 
 NumberStatus = Literal["complete", "partial", "pending", "outdated", "failed", "diverged", "quoted"]
 
@@ -40,6 +40,12 @@ class CellNumber:
     # the verdict is None if data or scale differ from the paper's, or if a seed has no result yet
     verdict: Verdict | None = None
     commands: tuple[str, ...] = ()  # the commands that prepare missing datasets
+    shows_std: bool = False  # whether ± is the standard deviation, and not `half_range`
+
+    @property
+    def std(self) -> float | None:
+        """Return the sample standard deviation of the seeds."""
+        return standard_deviation(self.values.values()) if len(self.values) > 1 else None
 
     @property
     def collapsed(self) -> int:

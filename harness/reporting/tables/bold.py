@@ -15,12 +15,14 @@ from harness.specs.metrics import METRICS
 def best_numbers(table: Table) -> set[tuple[str, str, Side]]:
     """Return the numbers to print in bold: the best of at least two numbers, and all that equal it after rounding.
 
-    Our best number is printed in bold only when all numbers compared with it have results for all seeds.
+    Our best number is printed in bold only when all numbers compared with it have results for all seeds. A
+    difference is bold if its verdict says which side is better.
     """
-    if not table.layout.bold.best:
-        return set()
-    best: set[tuple[str, str, Side]] = set()
-    for numbers in _comparison_groups(table):
+    shown = table.differences.items() if table.shows_differences else ()
+    best: set[tuple[str, str, Side]] = {
+        (*place, "ours difference") for place, one in shown if one.verdict in ("better", "worse")
+    }
+    for numbers in _comparison_groups(table) if table.layout.bold.best else ():
         ours = [number for number in numbers if number.status != "quoted"]
         finished = all(number.ours is not None and number.seeds == number.seeds_required for number in ours)
         if finished:
@@ -36,7 +38,7 @@ def _comparison_groups(table: Table) -> Iterator[list[CellNumber]]:
     for column in table.layout.number_columns():
         for row in visible_rows(table) if "ours" in column_sides(table, column) else ():
             number = table.numbers.get((cells_by_group(row).get(column.group, ""), column.metric))
-            if number is not None:
+            if number is not None and not table.layout.is_diagnostic(column.metric):
                 group = None if bold.across_groups else column.group
                 sets[column.metric, group, row.get(bold.within or "")].append(number)
     yield from sets.values()

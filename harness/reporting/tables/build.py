@@ -10,6 +10,7 @@ from typing import Any
 
 from harness.config.cells import UNTRAINED_CELL
 from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_conversions, describe_size_differences
+from harness.config.labels import METHOD_COLUMN
 from harness.core.redaction import escape_controls
 from harness.core.wording import join_words
 from harness.reporting.frame import tabulate_results
@@ -18,6 +19,7 @@ from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE, Prepare
 from harness.reporting.layouts.table_layout import PaperNumber, TableLayout, cells_by_group
 from harness.reporting.seed_results import PRETRAIN_METRIC_PREFIX, SeedResult
 from harness.reporting.tables.aggregate import CellNumber, NumberStatus, aggregate_seeds
+from harness.reporting.tables.difference import Difference, compare_with_baseline
 from harness.reporting.tables.equivalence import Verdict, judge_equivalence
 from harness.reporting.tables.replacements import (
     describe_evaluation_scale,
@@ -28,6 +30,8 @@ from harness.reporting.tables.replacements import (
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 from harness.specs.pretraining import PretrainSpec
+
+MAX_CONCLUSIONS = 4  # more comparisons than these are better read in a column
 
 
 def _number_without_runs(
@@ -63,13 +67,13 @@ def build_table(
     conditions: dict[str, tuple[object, ...]] = {}
     for replicate in replicates:
         conditions[replicate.cell] = (*conditions.get(replicate.cell, ()), replicate.condition)
-    numbers = {}
+    numbers, shows_std = {}, expansion is not None and expansion.experiment.plus_minus == "std"
     for cell, metric in _printed_numbers(layout, collected):
         paper = layout.paper.get(cell, {}).get(metric)
         if cell in collected:
             cell_replicates = [replicate for replicate in replicates if replicate.cell == cell]
             number = _number_from_runs(cell, metric, seeds[cell, metric], cell_replicates, paper)
-            numbers[cell, metric] = replace(number, condition=conditions[cell])
+            numbers[cell, metric] = replace(number, condition=conditions[cell], shows_std=shows_std)
         elif (cell, metric) in protocol_values:
             protocol_number = _number_without_runs(cell, metric, paper, "complete", protocol_values[cell, metric])
             numbers[cell, metric] = replace(
@@ -83,7 +87,7 @@ def build_table(
             numbers[cell, metric] = replace(numbers[cell, metric], commands=commands)
     # a sweep has a row for the untrained encoder, and the papers' tables have a note
     apart = None if any(row.get("cell") == UNTRAINED_CELL for row in layout.rows) else UNTRAINED_CELL
-    return Table(
+    table = Table(
         layout=layout,
         profile=profile,
         stand_in=any(number.stand_in for number in numbers.values()),
@@ -109,6 +113,35 @@ def build_table(
             for spec in (replicate.subject, *replicate.candidates, replicate.evaluation)
         ),
     )
+    return _add_differences(table, expansion) if expansion and expansion.experiment.baseline else table
+
+
+def _add_differences(table: Table, expansion: ExpandedTable) -> Table:
+    """Return a table with its differences from the baseline, and with a sentence on each if the main ones are few."""
+    experiment, layout, cells = expansion.experiment, table.layout, expansion.declared
+    names = layout.cell_names() | {UNTRAINED_CELL: "the untrained encoder"}
+    # a method's name is enough where it says which cell is meant
+    rows = expansion.row_values if layout.row_names else {}
+    methods = names | {cell: str(row[METHOD_COLUMN]) for cell, row in rows.items()}
+    of_baseline = names if experiment.baseline in cells else methods
+    which = layout.simclr if experiment.baseline == "simclr" else ""
+    numbers = table.numbers | {(one.cell, one.metric): one for one in table.untrained.values()}
+    differences, main = {}, dict[str, Difference]()
+    for found in compare_with_baseline(expansion, numbers):
+        cell, name = found.number.cell, "SimCLR" if which else of_baseline[found.baseline.cell]
+        differences[cell, found.number.metric] = difference = replace(found, baseline_name=name)
+        if not which or is_byol_cell(cell) or cell in layout.custom_rows:
+            main.setdefault(cell, difference)
+    compared = {*main, *(one.baseline.cell for one in main.values())}
+    subjects = methods if len({methods[cell] for cell in compared}) == len(compared) else names
+    sentences = (one.describe(subjects[cell], which) for cell, one in main.items() if len(main) <= MAX_CONCLUSIONS)
+    conclusions = tuple(filter(None, sentences))
+    return replace(table, differences=differences, shows_differences=experiment.differences, conclusions=conclusions)
+
+
+def is_byol_cell(cell: str) -> bool:
+    """Return whether a cell of the paper's tables is BYOL itself, and not a variant or another method."""
+    return "byol" in cell.split("_")
 
 
 def _fewer_seeds(expansion: ExpandedTable | None) -> tuple[int, int] | None:

@@ -6,9 +6,18 @@ import csv
 import io
 
 from harness.reporting.marks import MARK_COLUMNS, mark_fields
+from harness.reporting.tables.difference import Difference
 from harness.reporting.tables.row_labels import all_replacements
 from harness.reporting.tables.table import Table
 
+DIFFERENCE_COLUMNS = (
+    "baseline",
+    "difference",
+    "difference_low",
+    "difference_high",
+    "paper_difference",
+    "difference_verdict",
+)
 CSV_COLUMNS = (
     "table",
     "cell",
@@ -24,6 +33,8 @@ CSV_COLUMNS = (
     "run_keys",
     "replaced",
     "equal_to",
+    "ours_std",
+    *DIFFERENCE_COLUMNS,
     *MARK_COLUMNS,
 )
 
@@ -41,7 +52,7 @@ def render_csv(table: Table) -> str:
     out = io.StringIO()
     writer = csv.writer(out, lineterminator="\n")
     writer.writerow(CSV_COLUMNS)
-    for number in table.numbers.values():
+    for place, number in table.numbers.items():
         paper = number.paper
         writer.writerow(
             [
@@ -59,6 +70,8 @@ def render_csv(table: Table) -> str:
                 " ".join(number.run_keys),
                 "; ".join(f"{setting}={value}" for setting, value in all_replacements(table, number.cell)),
                 " ".join(equal.get(number.cell, ())),
+                _format_number(number.std),
+                *_format_difference(table.differences.get(place)),
                 *mark_fields(number.marks),
             ]
         )
@@ -87,6 +100,13 @@ def render_agreement_csv(table: Table) -> str:
         for name, count in zip(CLAIM_MEASURES, table.claim_counts, strict=True)
     )
     return out.getvalue()
+
+
+def _format_difference(difference: Difference | None) -> list[str]:
+    if difference is None:
+        return [""] * len(DIFFERENCE_COLUMNS)
+    numbers = (difference.ours, *(difference.interval or (None, None)), difference.paper)
+    return [difference.baseline.cell, *map(_format_number, numbers), difference.verdict]
 
 
 def _format_number(number: float | None) -> str:

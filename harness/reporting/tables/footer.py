@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.marks import used_marks
 from harness.reporting.tables.aggregate import CellNumber
+from harness.reporting.tables.difference import INTERVAL_NAME
 from harness.reporting.tables.number_text import (
     MISSING_TEXT,
     UNCERTAIN_LEGEND,
@@ -17,6 +18,7 @@ from harness.reporting.tables.number_text import (
 )
 from harness.reporting.tables.row_labels import REPLACED_MARK, replacements_without_column
 from harness.reporting.tables.table import Side, Table, column_sides, visible_rows
+from harness.specs.diagnosis import COLLAPSED_BELOW_SPREAD
 from harness.specs.metrics import METRICS, is_test_metric
 
 
@@ -30,7 +32,9 @@ def legend_lines(table: Table) -> list[str]:
         *_mark_lines(ours),
         *(f"{symbol} {words}." for name, (symbol, words) in VERDICT_MARKS.items() if name in verdicts),
         *([f"{UNCERTAIN_MARK} {UNCERTAIN_LEGEND}."] if uncertain else []),
+        *_difference_lines(table),
         *_label_lines(table),
+        *table.layout.legend,
         *_absence_lines(table, ours, of_paper),
     ]
 
@@ -70,7 +74,21 @@ def _mark_lines(ours: list[CellNumber]) -> Iterator[str]:
         yield "(k/n) mean of only k of n seeds."
 
 
+def _difference_lines(table: Table) -> Iterator[str]:
+    shown = list(table.differences.values()) if table.shows_differences else []
+    if shown:
+        interval = f" [{INTERVAL_NAME} of the paired t-test]" * any(one.interval for one in shown)
+        bold = "; bold if significant" * any(one.verdict in ("better", "worse") for one in shown)
+        yield f"vs: difference of the means{interval}{bold}."
+    if any(one.ours is not None and not one.is_paired for one in shown):
+        yield "(unpaired) the two have different seeds, so an interval is Welch's."
+    if any(one.interval and not one.repeats_training for one in shown):
+        yield "Seeds that repeat only the evaluation show no significance."
+
+
 def _label_lines(table: Table) -> Iterator[str]:
+    if any(map(table.layout.is_diagnostic, table.layout.metrics)):
+        yield f"Spread: of the projections, from 0 (all equal) to 1; below {COLLAPSED_BELOW_SPREAD} is a collapse."
     if table.layout.rung_columns:
         yield "kNN at x %: held-out accuracy after x % of the updates, which decided whether to stop."
     if table.used_values:

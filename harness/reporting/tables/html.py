@@ -13,11 +13,9 @@ from harness.reporting.tables.number_text import (
     MISSING_TEXT,
     POWER_OF_TEN,
     split_at_point,
-    split_our_number,
-    split_paper_number,
 )
 from harness.reporting.tables.row_labels import format_row_labels
-from harness.reporting.tables.table import Side, Table, column_headings, column_sides, visible_rows
+from harness.reporting.tables.table import Side, Table, column_headings, column_sides, format_entry, visible_rows
 
 MAX_INDENT = 3  # page.css has a class for each indent up to this one
 _RAISED = str.maketrans("-0123456789", "⁻⁰¹²³⁴⁵⁶⁷⁸⁹")
@@ -70,6 +68,7 @@ class HtmlCell:
 
     number: CellNumber
     side: Side
+    text: str
     first: bool
     best: bool
     column: str
@@ -95,7 +94,7 @@ def html_body_rows(table: Table) -> Iterator[HtmlRow]:
     rows = visible_rows(table)
     widest = {
         (column, side): max(
-            _count_whole_digits(table.numbers.get((cells_by_group(row).get(column.group, ""), column.metric)), side)
+            _count_whole_digits(format_entry(table, cells_by_group(row).get(column.group, ""), column.metric, side))
             for row in rows
         )
         for column, shown_sides in columns
@@ -108,17 +107,15 @@ def html_body_rows(table: Table) -> Iterator[HtmlRow]:
             number = table.numbers.get((cells.get(column.group, ""), column.metric))
             heading_text = ", ".join(column.headings)
             for side in shown_sides:
-                is_best = number is not None and (number.cell, number.metric, side) in best
-                indent = min(widest[column, side] - _count_whole_digits(number, side), MAX_INDENT)
+                entry = (cells.get(column.group, ""), column.metric, side)
+                text, is_first = format_entry(table, *entry), side == shown_sides[0]
+                indent = min(widest[column, side] - _count_whole_digits(text), MAX_INDENT)
                 html_cells.append(
-                    HtmlCell(number, side, side == shown_sides[0], is_best, heading_text, indent) if number else None
+                    HtmlCell(number, side, text, is_first, entry in best, heading_text, indent) if number else None
                 )
         yield HtmlRow(table.layout.row_name(row), format_row_labels(table, row), tuple(html_cells))
 
 
-def _count_whole_digits(number: CellNumber | None, side: Side) -> int:
+def _count_whole_digits(text: str) -> int:
     """Return how many characters stand before the decimal point of a printed number."""
-    if number is None:
-        return 0
-    text = split_our_number(number) if side == "ours" else split_paper_number(number)
-    return 1 if text.value == MISSING_TEXT else len(split_at_point(text.value)[0])
+    return 1 if text.startswith(MISSING_TEXT) else len(split_at_point(text)[0])

@@ -30,7 +30,7 @@ def render_number_macros(table: Table) -> str:
     named without its evaluation, unless a cell has two metrics of that name. The half range is given even where it is
     too small for the table.
     """
-    layout = table.layout
+    layout, cell_names = table.layout, table.layout.cell_names()
     lines = [f"% {escape_latex(table.caption)}", NUMBER_MACROS.read_text(encoding="ascii").rstrip()]
 
     def define(macro: str, cell: str, names: tuple[str, ...], texts: tuple[str, ...]) -> None:
@@ -40,20 +40,33 @@ def render_number_macros(table: Table) -> str:
             arguments = (layout.table, name, *names, *(escape_latex(text or MISSING_TEXT) for text in texts))
             lines.append(f"\\{macro}{{{'}{'.join(arguments)}}}%")
 
-    short_names = Counter((cell, metric.partition(".")[2]) for cell, metric in table.numbers)
-    for (cell, metric), number in table.numbers.items():
+    short_names = Counter((one.cell, one.metric.partition(".")[2]) for one in table.numbers.values())
+    for place, number in table.numbers.items():
+        cell, metric = number.cell, number.metric
         short = metric.partition(".")[2]
         name = short if short_names[cell, short] == 1 else metric
         ours, paper = split_our_number(replace(number, verdict=None)), split_paper_number(number)
-        half_range = "" if number.half_range is None else METRICS[metric].format_value(number.half_range)
-        define("harnessdefine", cell, (name,), (ours.value, half_range, paper.value, paper.half_range))
+        half_range, std = (
+            "" if one is None else METRICS[metric].format_value(one) for one in (number.half_range, number.std)
+        )
+        define("harnessdefine", cell, (name,), (ours.value, half_range, paper.value, paper.half_range, std))
         if ours.marks:
             define("harnessdefinemarks", cell, (name, "ours"), (ours.marks, _describe_marks(number)))
         if paper.marks:
             define("harnessdefinemarks", cell, (name, "paper"), (paper.marks, UNCERTAIN_LEGEND))
-    if layout.row_names:
-        for row in layout.rows:
-            define("harnessdefinelabel", str(row["cell"]), (), (layout.row_name(row),))
+        if difference := table.differences.get(place):
+            value = "" if difference.ours is None else difference.format_value(difference.ours)
+            seeds = difference.describe_seeds(cell_names[cell])
+            texts = (value, difference.format_interval(), difference.format_paper(), seeds)
+            define("harnessdefinedifference", cell, (name,), texts)
+            if not (difference.is_complete and difference.is_paired):
+                define("harnessdefinewarning", cell, (name,), (seeds,))
+    if table.conclusions:
+        lines.append(
+            f"\\harnessstore{{{layout.table}//}}{{conclusion}}{{{escape_latex(' '.join(table.conclusions))}}}%"
+        )
+    for row in layout.rows if layout.row_names else ():
+        define("harnessdefinelabel", str(row["cell"]), (), (layout.row_name(row),))
     return "\n".join([*lines, ""])
 
 

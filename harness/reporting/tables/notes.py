@@ -43,6 +43,7 @@ def note_sections(table: Table) -> dict[str, list[str]]:
         ],
         "Marks": explain_marks([*table.numbers.values(), *table.untrained.values()]),
         "Missing results": [*_missing_notes(table)],
+        "Comparison with the baseline": [*_baseline_notes(table)],
         "Comparison with the paper": [
             *([f"Paper: {table.layout.source}."] if table.layout.shows_paper else []),
             *_verdict_notes(table),
@@ -51,6 +52,16 @@ def note_sections(table: Table) -> dict[str, list[str]]:
         MISPRINTS_HEADING: [*table.layout.doubts],
     }
     return {heading: sentences for heading, sentences in sections.items() if sentences}
+
+
+def _baseline_notes(table: Table) -> Iterator[str]:
+    """Yield the conclusions, or else the differences in which a seed is missing, has diverged or has no partner."""
+    yield from table.conclusions
+    names = table.layout.cell_names()
+    by_cell = {cell: one for (cell, _), one in table.differences.items() if one.ours is not None}
+    for cell, one in by_cell.items() if table.shows_differences and not table.conclusions else ():
+        if not (one.is_complete and one.is_paired):
+            yield one.describe(names[cell])
 
 
 def _choice_notes(table: Table) -> Iterator[str]:

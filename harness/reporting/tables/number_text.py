@@ -14,7 +14,7 @@ MAX_HIDDEN_HALF_RANGE = 0.25  # half-ranges up to 0.25 points are not printed, a
 MISSING_TEXT = "--"
 # the sign of the exponent is required, because a run key or a commit may look like 12e45
 POWER_OF_TEN = re.compile(r"(?<![\w.])(\d+(?:\.\d+)?)e([+-]\d+)(?!\w|\.\d)")
-_PRINTED_NUMBER = re.compile(rf"(-?\d+)?((?:\.\d+)?(?:e[+-]\d+)?|{MISSING_TEXT})( .*)?")
+_PRINTED_NUMBER = re.compile(rf"([-+]?\d+)?((?:\.\d+)?(?:e[+-]\d+)?|{MISSING_TEXT})( .*)?")
 UNCERTAIN_MARK, UNCERTAIN_LEGEND = "°", "uncertain transcription"
 # the symbol of each verdict, and its words in the legend
 VERDICT_MARKS: dict[VerdictName, tuple[str, str]] = {
@@ -55,8 +55,8 @@ def split_our_number(number: CellNumber) -> NumberText:
     if number.status == "quoted":
         return NumberText("")
     metric = METRICS[number.metric]
-    largest_hidden = MAX_HIDDEN_HALF_RANGE if metric.unit == "percent" else 0.0
-    half_range = number.half_range or 0.0
+    largest_hidden = MAX_HIDDEN_HALF_RANGE if metric.unit == "percent" and not number.shows_std else 0.0
+    half_range = (number.std if number.shows_std else number.half_range) or 0.0
     marks = (
         f"({number.seeds}/{number.seeds_required})" if lacks_seeds(number) else "",
         format_marks(number.marks, number.seeds_required, has_value=number.ours is not None).strip(),

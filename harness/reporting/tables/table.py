@@ -11,7 +11,13 @@ from harness.config.expanded_table import ReplacedSetting
 from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE
 from harness.reporting.layouts.table_layout import NumberColumn, Row, TableLayout, cells_by_group
 from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.number_text import MAX_HIDDEN_HALF_RANGE
+from harness.reporting.tables.difference import Difference
+from harness.reporting.tables.number_text import (
+    MAX_HIDDEN_HALF_RANGE,
+    MISSING_TEXT,
+    format_our_number,
+    format_paper_number,
+)
 from harness.specs.metrics import METRICS
 
 if TYPE_CHECKING:  # importing agreement.py would load numpy, which takes long
@@ -40,6 +46,8 @@ class Table:
         claim_counts: how many of the papers' claims about this table alone hold, fail, and are undecided.
         tuned_on: the tables by whose results the profile's settings were chosen; None if the profile does not say.
         in_float16: whether any of the runs uses float16, which only HARNESS_PRECISION or a user's sweep selects.
+        differences, shows_differences: each number minus that of the baseline, and whether they have columns.
+        conclusions: a sentence on each of the main differences.
 
     """
 
@@ -62,6 +70,9 @@ class Table:
     claim_counts: tuple[int, int, int] = (0, 0, 0)
     tuned_on: tuple[str, ...] | None = None
     in_float16: bool = False
+    differences: Mapping[tuple[str, str], Difference] = field(default_factory=dict)
+    shows_differences: bool = False
+    conclusions: tuple[str, ...] = ()
 
     @property
     def expected_numbers(self) -> list[CellNumber]:
@@ -131,18 +142,26 @@ def _describe_seeds(table: Table) -> str:
         seeds += f" ({' or '.join(map(str, fewer))} {where})"
     elif table.fewer_seeds:
         seeds += f" instead of {table.fewer_seeds[1]}"
-    in_percent = [METRICS[number.metric].unit == "percent" for number in table.numbers.values()]
+    if any(number.shows_std for number in table.numbers.values()):
+        has_ranges = any(number.paper and number.paper.half_range for number in table.numbers.values())
+        return f"mean of {seeds} ± standard deviation" + " (published: half the range)" * has_ranges
+    scores = (number.metric for number in table.numbers.values() if not table.layout.is_diagnostic(number.metric))
+    in_percent = [METRICS[metric].unit == "percent" for metric in scores]
     limit = f"if above {MAX_HIDDEN_HALF_RANGE}"
     hidden = f" {limit}" if all(in_percent) else f" (of a percentage only {limit})" if any(in_percent) else ""
     return f"mean of {seeds}, ± half the range{hidden}"
 
 
-Side = Literal["ours", "paper"]
+Side = Literal["ours", "paper", "ours difference", "paper difference"]
 
 
 def column_headings(table: Table, column: NumberColumn, side: Side) -> tuple[str, ...]:
     """Return the headings of a column from top to bottom; the last one says whose numbers the column shows."""
-    return (*column.headings, side) if table.layout.shows_paper else column.headings
+    (*above, last), (whose, *is_difference) = column.headings, side.split()
+    if is_difference:
+        names = {difference.baseline_name for difference in table.differences.values()}
+        last += f" vs {names.pop() if len(names) == 1 else 'baseline'}"
+    return (*above, last, whose) if table.layout.shows_paper else (*above, last)
 
 
 def visible_rows(table: Table) -> list[Row]:
@@ -155,6 +174,30 @@ def column_sides(table: Table, column: NumberColumn) -> tuple[Side, ...]:
     numbers = [table.numbers[cell, column.metric] for cell in cells if (cell, column.metric) in table.numbers]
     if not numbers:
         return ()
-    if not (table.layout.compares_group(column.group) or any(number.paper for number in numbers)):
-        return ("ours",)
-    return ("paper",) if all(number.status == "quoted" for number in numbers) else ("ours", "paper")
+    is_papers = table.layout.compares_group(column.group) and not table.layout.is_diagnostic(column.metric)
+    has_paper = is_papers or any(number.paper for number in numbers)
+    compared = [table.differences.get((cell, column.metric)) for cell in cells if table.shows_differences]
+    sides: dict[Side, bool] = {
+        "ours": not has_paper or any(number.status != "quoted" for number in numbers),
+        "paper": has_paper,
+        "ours difference": any(compared),
+        "paper difference": any(one and one.paper is not None for one in compared),
+    }
+    return tuple(side for side, is_shown in sides.items() if is_shown)
+
+
+def format_entry(table: Table, cell: str, metric: str, side: Side) -> str:
+    """Return the text that a table has for a cell in one column; empty if it has none."""
+    number, difference = table.numbers.get((cell, metric)), table.differences.get((cell, metric))
+    if number and number.ours is not None and table.layout.is_diagnostic(metric):
+        return f"{number.ours:.2f}"
+    if side in ("ours", "paper"):
+        return "" if number is None else format_our_number(number) if side == "ours" else format_paper_number(number)
+    if difference is None:
+        return ""
+    if side == "paper difference":
+        return difference.format_paper() or MISSING_TEXT
+    if difference.ours is None:
+        return MISSING_TEXT
+    interval = f" [{difference.format_interval(', ')}]" if difference.interval else ""
+    return difference.format_value(difference.ours) + interval + " (unpaired)" * (not difference.is_paired)

@@ -7,9 +7,8 @@ from dataclasses import dataclass, replace
 
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.tables.bold import best_numbers
-from harness.reporting.tables.number_text import format_our_number, format_paper_number
 from harness.reporting.tables.row_labels import format_row_labels
-from harness.reporting.tables.table import Table, column_headings, column_sides, visible_rows
+from harness.reporting.tables.table import Table, column_headings, column_sides, format_entry, visible_rows
 
 
 @dataclass(frozen=True)
@@ -47,12 +46,8 @@ def build_text_table(table: Table) -> TextTable:
     for row in visible_rows(table):
         cells = [TextCell(text) for text in format_row_labels(table, row)]
         for column, side in columns:
-            number = table.numbers.get((cells_by_group(row).get(column.group, ""), column.metric))
-            text = (
-                "" if number is None else format_our_number(number) if side == "ours" else format_paper_number(number)
-            )
-            bold = number is not None and (number.cell, number.metric, side) in best
-            cells.append(TextCell(text, bold))
+            entry = (cells_by_group(row).get(column.group, ""), column.metric, side)
+            cells.append(TextCell(format_entry(table, *entry), entry in best))
         body.append(cells)
     for place in reversed([list(layout.columns).index(name) for name in layout.merged]):
         _merge_equal_labels(body, place)

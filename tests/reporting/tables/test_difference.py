@@ -1,12 +1,44 @@
-"""Check the intervals of differences between two sets of runs against scipy."""
+"""Check the intervals of differences against scipy, and what tables say of a comparison with their baseline."""
 
 from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
 
 import numpy as np
 import pytest
 from scipy import stats
 
-from harness.reporting.tables.difference import welch_interval
+from harness.config.expand import expand_table
+from harness.core.errors import ConfigError
+from harness.reporting.layouts.protocol_tables import PreparedDatasets
+from harness.reporting.tables.difference import match_baseline_rows, paired_interval, welch_interval
+from harness.reporting.tables.footer import legend_lines
+from harness.reporting.tables.markdown import render_markdown
+from harness.reporting.tables.table import Table, format_entry
+from harness.reporting.tables.write import write_table
+from harness.study.report import build_tables
+from harness.study.study import Study
+from harness.tracking.record import Record
+from tests.support import CHECKOUT
+from tests.support.generated_results import GeneratedResults, StateRule, always_done
+from tests.support.latex import compile_latex, needs_pdflatex
+from tests.support.sweeps import declare, finish
+
+TOP1 = "linear_imagenet.top1"
+BYOL, SIMCLR = (72.0, 73.1, 71.2, 72.4, 72.2), (69.1, 70.0, 68.0, 69.5, 69.0)
+RECORDED = CHECKOUT / "docs/results/laptop.json.gz"
+
+
+def build(name: str = "5b", state: StateRule = always_done, **modifiers: Any) -> Table:
+    """Return a table at the paper's scale in which SimCLR's cells have one series of scores, and the others another."""
+    selection = Study(name, profile="imagenet", **modifiers).selection
+    results = GeneratedResults(
+        selection.expansions, state, lambda cell, _, seed: (SIMCLR if "simclr" in cell else BYOL)[seed]
+    )
+    return build_tables(selection, results, PreparedDatasets())[name]
 
 
 def test_the_interval_is_that_of_welchs_test() -> None:
@@ -14,7 +46,7 @@ def test_the_interval_is_that_of_welchs_test() -> None:
     rng = np.random.default_rng(0)
     for sizes in ((2, 2), (3, 3), (3, 10), (20, 2)):
         first, second = (rng.normal(70, spread, size) for spread, size in zip((0.2, 3), sizes, strict=True))
-        truth = stats.ttest_ind(second, first, equal_var=False).confidence_interval(0.9)
+        truth = stats.ttest_ind(second, first, equal_var=False).confidence_interval(0.95)
         assert welch_interval(first.tolist(), second.tolist()) == pytest.approx(tuple(truth))
 
 
@@ -23,3 +55,136 @@ def test_without_variation() -> None:
     assert welch_interval([70.0], [71.0, 72.0]) is None
     assert welch_interval([70.0, 70.0], [71.0, 71.0]) == (1.0, 1.0)
     assert welch_interval([1e300, -1e300], [0.0, 0.0]) is not None, "extreme results must not cause an error"
+
+
+@pytest.mark.parametrize("seeds", [2, 3, 5])
+def test_paired_intervals_cover_as_they_say(seeds: int) -> None:
+    """Simulate two methods that are one point apart, and whose seeds share most of their noise."""
+    rng = np.random.default_rng(seeds)
+    shared = rng.normal(70, 1, (4000, seeds))
+    first, second = (shared + rng.normal(gain, 0.15, shared.shape) for gain in (1, 0))
+    low, high = np.array([paired_interval(row) for row in (first - second).tolist()]).T
+    np.testing.assert_allclose((low, high), stats.ttest_rel(first, second, axis=1).confidence_interval(0.95))
+    assert np.mean((low < 1) & (high > 1)) == pytest.approx(0.95, abs=0.01)
+
+
+@pytest.mark.usefixtures("own_checkout")
+def test_the_recorded_runs_in_the_frame_and_in_the_last_line() -> None:
+    study = Study("5b", source=RECORDED)
+    frame = study.results().query("metric == @TOP1")
+    byol, simclr = frame[frame.cell == "byol"], frame[frame.cell == "simclr"]
+    low, high = stats.ttest_rel(byol.value, simclr.value).confidence_interval()
+    assert byol.seed_difference.tolist() == pytest.approx(byol.value.to_numpy() - simclr.value.to_numpy())
+    assert (byol.difference_low.iloc[0], byol.difference_high.iloc[0]) == pytest.approx((low, high))
+    assert set(byol.baseline) == {"simclr"}
+    assert simclr.difference.isna().all()
+    sentence = study.report().lines[-1]
+    for part in (f"{byol.seed_difference.mean():+.2f}", f"{low:+.2f} to {high:+.2f}", "69.4", "67.9", "no verdict"):
+        assert part in sentence
+
+
+def test_a_column_on_request_keeps_the_name_of_the_table() -> None:
+    low, high = stats.ttest_rel(BYOL[:3], SIMCLR[:3]).confidence_interval()
+    entry = f"**+3.07 [{low:+.2f}, {high:+.2f}]**"
+    assert entry in render_markdown(build(differences=True))
+    assert "+3.07" not in render_markdown(build())
+
+
+@pytest.mark.parametrize(
+    ("name", "modifiers", "place", "verdict"),
+    [
+        ("5b", {}, ("byol", TOP1), "better"),
+        ("5b", {"baseline": "byol"}, ("simclr", TOP1), "worse"),
+        ("4b", {"seeds": 3}, ("byol", "depth.rms"), "worse"),  # a higher error
+        ("5b", {"seeds": 1}, ("byol", TOP1), ""),
+        ("5b", {"baseline": "byol"}, ("pred_ema_beta1", TOP1), ""),  # no variation
+        ("4a", {}, ("byol_segmentation", "segmentation.miou"), ""),  # five evaluations of one pretraining
+    ],
+)
+def test_verdicts(name: str, modifiers: dict[str, Any], place: tuple[str, str], verdict: str) -> None:
+    difference = build(name, **modifiers).differences[place]
+    assert difference.ours is not None
+    assert difference.verdict == verdict
+
+
+def test_an_interval_around_zero_is_undecided() -> None:
+    difference = build().differences["byol", TOP1]
+    close = replace(difference.baseline, values={0: 72.2, 1: 72.7, 2: 71.1})
+    assert replace(difference, baseline=close).verdict == "undecided"
+
+
+@pytest.mark.parametrize("fate", ["pending", "failed"])
+def test_a_seed_without_a_partner_is_said_and_kept(fate: str) -> None:
+    table = build(state=lambda cell, seed: fate if (cell, seed) == ("simclr", 2) else "done", differences=True)
+    truth = stats.ttest_ind(BYOL[:3], SIMCLR[:2], equal_var=False).confidence_interval()
+    assert table.differences["byol", TOP1].interval == pytest.approx(tuple(truth))
+    assert all(part in table.conclusions[0] for part in ("unpaired", "SimCLR: 1 of 3", "no verdict"))
+    assert "unpaired" in format_entry(table, "byol", TOP1, "ours difference")
+    assert any("Welch" in line for line in legend_lines(table))
+
+
+def test_a_diverged_seed_is_said_and_counts_as_chance() -> None:
+    table = build(state=lambda cell, seed: "diverged" if (cell, seed) == ("byol", 1) else "done")
+    assert table.differences["byol", TOP1].by_seed[1] == pytest.approx(0.1 - SIMCLR[1])
+    assert all(part in table.conclusions[0] for part in ("BYOL: 1 of 3 diverged", "no verdict"))
+
+
+@pytest.mark.parametrize(
+    ("table", "cell", "partner"),
+    [
+        ("3", "finetune_byol_cifar10", "finetune_simclr_repro_cifar10"),
+        ("13", "byol_places365_dtd", "simclr_places365_dtd"),
+        ("13", "byol_imagenet_dtd", None),
+        ("17", "byol_remove_blur", "simclr_remove_blur"),
+        ("17", "simclr_remove_blur", None),
+        ("extras", "byol", None),
+    ],
+)
+def test_only_equal_conditions_are_compared(table: str, cell: str, partner: str | None) -> None:
+    assert match_baseline_rows(expand_table(table, "imagenet", seeds=1)).get(cell) == partner
+
+
+def test_in_a_sweep_the_winners_meet(
+    write: Callable[..., Record], own_checkout: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that a saved baseline stays, and that no difference gives away a hidden test result."""
+    monkeypatch.setenv("HARNESS_HOME", str(own_checkout))  # where `write` puts its records
+    grid = ["--grid", "optimizer.base_lr=0.1,0.2"]
+    declare(["sweep", "byol_r50_300ep", "--method", "simclr", *grid, "--baseline", "simclr", "--name", "lr"])
+    (byol_low, byol_high), (simclr_low, simclr_high) = expand_table("lr", "laptop").group_cells("row")
+    finish(write, "lr", {byol_low: 60, byol_high: 70, simclr_low: 65, simclr_high: 50})
+
+    def list_pairs(**modifiers: Any) -> set[tuple[str, str, float]]:
+        frame = Study("lr", **modifiers).results().dropna(subset="difference")
+        return set(zip(frame.cell, frame.baseline, frame.difference, strict=True))
+
+    assert list_pairs() == {(byol_high, simclr_low, 5)}
+    assert list_pairs(test="all") == {(byol_low, simclr_low, -5), (byol_high, simclr_high, 20)}
+
+
+@pytest.mark.parametrize(
+    ("name", "modifiers", "hint"),
+    [("5b", {"baseline": "simclrr"}, "'simclr'"), ("5a", {"differences": True}, "--baseline")],
+)
+def test_mistakes_are_refused(name: str, modifiers: dict[str, Any], hint: str) -> None:
+    with pytest.raises(ConfigError, match=hint):
+        Study(name, **modifiers)
+
+
+def test_plus_minus_as_the_standard_deviation() -> None:
+    table = build(seeds=5, plus_minus="std")
+    assert f"± {np.std(BYOL, ddof=1):.1f}" in format_entry(table, "byol", TOP1, "ours")
+    assert "standard deviation" in table.caption
+
+
+@needs_pdflatex
+def test_the_macros_warn_of_a_difference_whose_missing_seed_is_not_told(tmp_path: Path) -> None:
+    table = build(state=lambda cell, seed: "failed" if (cell, seed) == ("byol", 2) else "done", differences=True)
+    write_table(table, tmp_path)
+    text = r"\harnessconclusion{5b} \input{table5b}"
+    for macro in ("difference", "interval", "paperdifference", "std"):
+        text += rf" \harness{macro}{{5b}}{{byol}}{{top1}} \harness{macro}{{5b}}{{pred_ema_beta1}}{{top1}}"
+    preamble = r"\documentclass[twocolumn]{article}\usepackage{booktabs,amssymb}\input{table5b.numbers}"
+    (tmp_path / "main.tex").write_text(rf"{preamble}\begin{{document}}{text}\end{{document}}")
+    (warning,) = (line for line in compile_latex(tmp_path / "main.tex").log.splitlines() if "harness Warning" in line)
+    assert "BYOL: 1 of 3" in warning
