@@ -5,7 +5,6 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
-from statistics import mean
 from typing import Any, Literal
 
 from harness.config.profile import PublishedResult
@@ -13,7 +12,7 @@ from harness.core.redaction import mask_secrets
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.marks import count_marks, used_marks
 from harness.reporting.seed_results import SeedResult
-from harness.reporting.tables.equivalence import MAX_MARGIN_POINTS, judge_equivalence
+from harness.reporting.tables.verdict import MARGIN_POINTS, judge_number
 from harness.specs.base import RunSpec
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
@@ -41,11 +40,7 @@ class Acceptance:
 
 
 def judge_acceptance(seeds: Sequence[SeedResult], metric: str, published: PublishedResult | None) -> Acceptance:
-    """Compare the mean of our seeds with a published number.
-
-    A single run cannot pass the tables' test of equivalence. It is therefore accepted if it lies within the largest
-    margin of that test, and rejected only if that test finds it different.
-    """
+    """Compare the mean of our seeds with a published number, by the rule of the tables' verdicts."""
     ours = tuple(value for seed in seeds if (value := seed.value(metric)) is not None)
     marks = used_marks([count_marks(seeds, [metric])])
     meanings = tuple(mark.explain() for mark in marks)
@@ -55,12 +50,11 @@ def judge_acceptance(seeds: Sequence[SeedResult], metric: str, published: Publis
         return Acceptance("unfinished", f"a run is {' or '.join(states)}; the same command continues", ours, meanings)
     if published is None:
         return Acceptance("finished", "this profile names no published number to compare with", ours, meanings)
-    difference = round(mean(ours) - published.top1, 2)
-    distance = f"{difference:+.2f} points from the published number"
-    if abs(difference) <= MAX_MARGIN_POINTS:
-        return Acceptance("accepted", f"{distance}, within {MAX_MARGIN_POINTS:.1f}", ours, meanings)
-    test = judge_equivalence(ours, PaperNumber(mean=published.top1, half_range=published.half_range))
-    if test is not None and test.name == "different":
+    verdict = judge_number(ours, PaperNumber(mean=published.top1, half_range=published.half_range))
+    distance = f"{verdict.difference:+.2f} points from the published number"
+    if verdict.name == "close":
+        return Acceptance("accepted", f"{distance}, within {MARGIN_POINTS:.1f}", ours, meanings)
+    if verdict.name == "different":
         return Acceptance("rejected", f"{distance}, more than seeds can explain", ours, meanings)
     return Acceptance("undecided", f"{distance}, which chance may explain; try SEEDS={len(ours) + 2}", ours, meanings)
 

@@ -24,13 +24,13 @@ from harness.reporting.page_curves import collect_curves
 from harness.reporting.page_outline import find_best_number, outline_page
 from harness.reporting.provenance import collect_provenance
 from harness.reporting.tables.aggregate import NumberStatus
-from harness.reporting.tables.equivalence import VerdictName
 from harness.reporting.tables.footer import legend_lines
 from harness.reporting.tables.html import html_body_rows, html_header_rows, typeset_powers
 from harness.reporting.tables.markdown import escape_markdown
 from harness.reporting.tables.notes import note_sections
 from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.table import Table
+from harness.reporting.tables.verdict import VerdictName
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
 

@@ -27,10 +27,11 @@ from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.agreement import measure_rank_agreement
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.difference import INTERVAL_NAME, welch_interval
+from harness.reporting.tables.difference import welch_interval
 from harness.reporting.tables.markdown import escape_markdown, render_markdown
 from harness.reporting.tables.number_text import format_marked_mean, format_our_number, format_paper_number
 from harness.reporting.tables.table import Table
+from harness.reporting.tables.verdict import INTERVAL_NAME
 from harness.reporting.tables.versus import VERSUS_LAYOUT, build_versus_table
 from harness.reporting.tables.write import NOTES_SUFFIX, write_table
 from harness.specs.metrics import METRICS

@@ -205,9 +205,9 @@ def test_filters(page: Opened) -> None:
     page.browser.click("#filter [type=reset]")
     page.browser.run("new Promise(requestAnimationFrame)")
     assert len(page.browser.run(shown)) == sum(len(table.numbers) for table in begun)
-    page.browser.click("#filter input[value=equivalent]")
-    equivalent = sum(number.verdict is not None and number.verdict.name == "equivalent" for number in numbers)
-    assert len(page.browser.run(shown)) == equivalent > 0
+    page.browser.click("#filter input[value=close]")
+    close = sum(number.verdict is not None and number.verdict.name == "close" for number in numbers)
+    assert len(page.browser.run(shown)) == close > 0
 
 
 def test_a_click_on_a_number_opens_its_dialog(page: Opened) -> None:

@@ -153,7 +153,7 @@ def test_the_legend_is_shown_and_the_notes_are_folded(small: Page) -> None:
     article = read(replace(small, tables=(table,))).one("article")
     (legend,) = (child for child in article.children if child.attributes.get("class") == "legend")
     assert legend.text.startswith("Legend:")
-    assert "≈ equivalent to the published number." in legend.text
+    assert "Within a point of the published number" in legend.text
     notes = next(article.all("details"))
     assert "open" not in notes.attributes
     assert [child.text.strip() for child in notes.children[-2:]] == [MISPRINTS_HEADING, "The text says 0.2."]

@@ -10,7 +10,7 @@ from typing import Any, Literal
 
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.marks import MARK_COLUMNS, MarkCounts
-from harness.reporting.tables.equivalence import Verdict, standard_deviation
+from harness.reporting.tables.verdict import Verdict, standard_deviation
 
 NumberStatus = Literal["complete", "partial", "pending", "outdated", "failed", "diverged", "quoted"]
 
@@ -54,6 +54,10 @@ class CellNumber:
     @property
     def diverged(self) -> int:
         return self.marks.get("diverged", 0)
+
+    @property
+    def differs(self) -> bool:
+        return self.verdict is not None and self.verdict.name == "different"
 
     @property
     def delta(self) -> float | None:

@@ -20,7 +20,6 @@ from harness.reporting.layouts.table_layout import PaperNumber, TableLayout, cel
 from harness.reporting.seed_results import PRETRAIN_METRIC_PREFIX, SeedResult
 from harness.reporting.tables.aggregate import CellNumber, NumberStatus, aggregate_seeds
 from harness.reporting.tables.difference import Difference, compare_with_baseline
-from harness.reporting.tables.equivalence import Verdict, judge_equivalence
 from harness.reporting.tables.replacements import (
     describe_evaluation_scale,
     describe_scale,
@@ -28,6 +27,7 @@ from harness.reporting.tables.replacements import (
     notable_replacements_by_method,
 )
 from harness.reporting.tables.table import Table
+from harness.reporting.tables.verdict import Verdict, judge_number
 from harness.specs.metrics import METRICS
 from harness.specs.pretraining import PretrainSpec
 
@@ -214,7 +214,7 @@ def _verdict(number: CellNumber) -> Verdict | None:
         return None
     if number.stand_in or "unrecorded" in number.marks or not number.at_paper_scale:
         return None
-    return judge_equivalence(list(number.values.values()), number.paper)
+    return judge_number(list(number.values.values()), number.paper)
 
 
 def _used_values(layout: TableLayout, replicates: Iterable[CellReplicate]) -> dict[tuple[str, str], Any]:

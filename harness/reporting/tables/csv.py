@@ -28,6 +28,8 @@ CSV_COLUMNS = (
     "paper",
     "paper_half_range",
     "delta",
+    "delta_low",
+    "delta_high",
     "status",
     "verdict",
     "run_keys",
@@ -53,7 +55,7 @@ def render_csv(table: Table) -> str:
     writer = csv.writer(out, lineterminator="\n")
     writer.writerow(CSV_COLUMNS)
     for place, number in table.numbers.items():
-        paper = number.paper
+        paper, verdict = number.paper, number.verdict
         writer.writerow(
             [
                 table.layout.table,
@@ -65,8 +67,10 @@ def render_csv(table: Table) -> str:
                 _format_number(paper.mean if paper else None),
                 _format_number(paper.half_range if paper else None),
                 _format_number(None if number.stand_in else number.delta),
+                _format_number(round(verdict.low, 3) if verdict else None),
+                _format_number(round(verdict.high, 3) if verdict else None),
                 number.status,
-                number.verdict.text if number.verdict else "",
+                verdict.name if verdict else "",
                 " ".join(number.run_keys),
                 "; ".join(f"{setting}={value}" for setting, value in all_replacements(table, number.cell)),
                 " ".join(equal.get(number.cell, ())),

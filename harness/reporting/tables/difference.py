@@ -14,11 +14,9 @@ from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import find_recipe
 from harness.core.wording import pluralize
 from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.equivalence import standard_deviation
+from harness.reporting.tables.verdict import INTERVAL_NAME, critical_value, standard_deviation
 from harness.specs.metrics import METRICS, is_test_metric
 
-CONFIDENCE = 0.95
-INTERVAL_NAME = f"{100 * CONFIDENCE:g} % interval"
 Place = tuple[str, str]  # a cell and a metric
 
 
@@ -50,9 +48,7 @@ def welch_interval(first: Collection[float], second: Collection[float]) -> tuple
 
 
 def _t_interval(centre: float, error: float, freedom: float) -> tuple[float, float]:
-    from scipy import special  # noqa: PLC0415  # scipy takes a second to import
-
-    half = float(special.stdtrit(freedom, (1 + CONFIDENCE) / 2)) * error
+    half = critical_value(freedom) * error
     return centre - half, centre + half
 
 

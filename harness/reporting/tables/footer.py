@@ -8,16 +8,17 @@ from collections.abc import Iterator
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.marks import used_marks
 from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.difference import INTERVAL_NAME
 from harness.reporting.tables.number_text import (
+    DIFFERENT_LEGEND,
+    DIFFERENT_MARK,
     MISSING_TEXT,
     UNCERTAIN_LEGEND,
     UNCERTAIN_MARK,
-    VERDICT_MARKS,
     lacks_seeds,
 )
 from harness.reporting.tables.row_labels import REPLACED_MARK, replacements_without_column
 from harness.reporting.tables.table import Side, Table, column_sides, visible_rows
+from harness.reporting.tables.verdict import INTERVAL_NAME
 from harness.specs.diagnosis import COLLAPSED_BELOW_SPREAD
 from harness.specs.metrics import METRICS, is_test_metric
 
@@ -25,18 +26,24 @@ from harness.specs.metrics import METRICS, is_test_metric
 def legend_lines(table: Table) -> list[str]:
     """Return a short line for each mark that a reader sees in the table; a dash and an empty cell are marks too."""
     ours, of_paper = _shown_numbers(table, "ours"), _shown_numbers(table, "paper")
-    verdicts = {number.verdict.name for number in ours if number.verdict}
     uncertain = any(number.paper and number.paper.uncertain for number in of_paper)
     return [
         *_metric_lines(table),
         *_mark_lines(ours),
-        *(f"{symbol} {words}." for name, (symbol, words) in VERDICT_MARKS.items() if name in verdicts),
+        *([f"{DIFFERENT_MARK} {DIFFERENT_LEGEND}."] if any(number.differs for number in ours) else []),
         *([f"{UNCERTAIN_MARK} {UNCERTAIN_LEGEND}."] if uncertain else []),
         *_difference_lines(table),
         *_label_lines(table),
         *table.layout.legend,
         *_absence_lines(table, ours, of_paper),
+        *summarize_verdicts(table),
     ]
+
+
+def summarize_verdicts(table: Table) -> Iterator[str]:
+    """Yield a line that counts the numbers close to the paper's, which have no mark to show that they were compared."""
+    if names := [number.verdict.name for number in table.numbers.values() if number.verdict]:
+        yield f"Within a point of the published number: {names.count('close')} of {len(names)} compared."
 
 
 def _shown_numbers(table: Table, side: Side) -> list[CellNumber]:

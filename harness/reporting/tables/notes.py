@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING, get_args
+from typing import TYPE_CHECKING
 
 from harness.config.cells import is_before_training
 from harness.core.redaction import escape_controls
@@ -12,10 +12,11 @@ from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE, IMAGE_
 from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
 from harness.reporting.marks import explain_marks
 from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.equivalence import FEW_RUNS, PAPER_MAX_HIDDEN_HALF_RANGE, VerdictName
+from harness.reporting.tables.footer import summarize_verdicts
 from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.row_labels import REPLACED_MARK, replacements_without_column
 from harness.reporting.tables.table import Table
+from harness.reporting.tables.verdict import PAPER_MAX_HIDDEN_HALF_RANGE
 from harness.specs.metrics import METRICS, is_test_metric
 
 if TYPE_CHECKING:  # importing agreement.py would load numpy, which takes long
@@ -46,6 +47,7 @@ def note_sections(table: Table) -> dict[str, list[str]]:
         "Comparison with the baseline": [*_baseline_notes(table)],
         "Comparison with the paper": [
             *([f"Paper: {table.layout.source}."] if table.layout.shows_paper else []),
+            *summarize_verdicts(table),
             *_verdict_notes(table),
             *_agreement_notes(table),
         ],
@@ -193,25 +195,19 @@ def _seed_count_notes(table: Table) -> Iterator[str]:
 
 
 def _verdict_notes(table: Table) -> Iterator[str]:
-    """Yield a line for each verdict, such as `equivalent`, with the cells to which the verdict applies.
-
-    If the table has several metrics, the line names the metrics too.
-    """
+    """Yield the difference and its interval for each number that is more than a point from the paper's."""
     names = table.layout.cell_names()
     several = len({number.metric for number in table.numbers.values()}) > 1
-    for kind in get_args(VerdictName):
+    for kind, title in (("different", "Different"), ("undecided", "Further away, but within the noise")):
         listed = []
         for number in table.numbers.values():
-            if number.verdict is not None and number.verdict.name == kind:
+            if number.verdict and number.verdict.name == kind:
                 name = f"{names[number.cell]} {METRICS[number.metric].title}" if several else names[number.cell]
-                detail = f" ({number.verdict.detail})" if number.verdict.detail else ""
-                listed.append(f"{name}{detail}")
+                listed.append(f"{name} ({number.verdict.detail})")
         if listed:
-            yield f"{kind.capitalize()}, compared with the paper: {'; '.join(listed)}."
-    if any(number.verdict and number.verdict.seeds in FEW_RUNS for number in table.numbers.values()):
-        yield (
-            f"Verdicts on one or two runs assume the paper's spread, ± {PAPER_MAX_HIDDEN_HALF_RANGE} if it prints none."
-        )
+            yield f"{title}: {'; '.join(listed)}."
+    if any(number.verdict and number.seeds == 1 for number in table.numbers.values()):
+        yield f"A single run is assumed to have the paper's spread, ± {PAPER_MAX_HIDDEN_HALF_RANGE} if it prints none."
 
 
 def _agreement_notes(table: Table) -> Iterator[str]:

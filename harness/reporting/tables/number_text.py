@@ -7,7 +7,6 @@ from dataclasses import dataclass
 
 from harness.reporting.marks import format_marks
 from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.equivalence import VerdictName
 from harness.specs.metrics import METRICS
 
 MAX_HIDDEN_HALF_RANGE = 0.25  # half-ranges up to 0.25 points are not printed, as in the paper
@@ -16,12 +15,7 @@ MISSING_TEXT = "--"
 POWER_OF_TEN = re.compile(r"(?<![\w.])(\d+(?:\.\d+)?)e([+-]\d+)(?!\w|\.\d)")
 _PRINTED_NUMBER = re.compile(rf"([-+]?\d+)?((?:\.\d+)?(?:e[+-]\d+)?|{MISSING_TEXT})( .*)?")
 UNCERTAIN_MARK, UNCERTAIN_LEGEND = "°", "uncertain transcription"
-# the symbol of each verdict, and its words in the legend
-VERDICT_MARKS: dict[VerdictName, tuple[str, str]] = {
-    "equivalent": ("≈", "equivalent to the published number"),
-    "different": ("≠", "different from the published number"),
-    "underpowered": ("?", "underpowered: too uncertain to tell"),
-}
+DIFFERENT_MARK, DIFFERENT_LEGEND = "≠", "over a point from the published number, beyond the noise of seeds"
 
 
 @dataclass(frozen=True)
@@ -60,7 +54,7 @@ def split_our_number(number: CellNumber) -> NumberText:
     marks = (
         f"({number.seeds}/{number.seeds_required})" if lacks_seeds(number) else "",
         format_marks(number.marks, number.seeds_required, has_value=number.ours is not None).strip(),
-        VERDICT_MARKS[number.verdict.name][0] if number.verdict else "",
+        DIFFERENT_MARK if number.differs else "",
     )
     return NumberText(
         MISSING_TEXT if number.ours is None else metric.format_value(number.ours),

@@ -15,8 +15,8 @@ from harness.reporting.tables.table import Table
 
 Build = Callable[..., Table]
 COLUMNS = (
-    "table,cell,metric,ours,ours_half_range,seeds,paper,paper_half_range,delta,status,verdict,run_keys,"
-    "replaced,equal_to,"
+    "table,cell,metric,ours,ours_half_range,seeds,paper,paper_half_range,delta,delta_low,delta_high,status,verdict,"
+    "run_keys,replaced,equal_to,"
     "ours_std,baseline,difference,difference_low,difference_high,paper_difference,difference_verdict,"
     "collapsed,diverged,not_finite,unrecorded,trivial,grid_edge,changed_code,shortcut"
 )
@@ -36,6 +36,7 @@ def test_csv_columns(table: Build) -> None:
     assert float(byol["ours"]) == pytest.approx(72.55)
     assert float(byol["ours_half_range"]) == pytest.approx(0.175)
     assert float(byol["delta"]) == pytest.approx(0.05)
+    assert (float(byol["delta_low"]), float(byol["delta_high"])) == pytest.approx((-0.505, 0.605), abs=1e-3)
     assert byol["run_keys"] == "byol.0.linear byol.1.linear byol.2.linear"
     assert (unfinished["ours"], unfinished["delta"], unfinished["status"]) == ("", "", "pending")
     assert unfinished["paper"] == "69.4"
@@ -44,7 +45,7 @@ def test_csv_columns(table: Build) -> None:
 def test_only_finished_cells_have_a_verdict(table: Build) -> None:
     """Check that only finished cells have a verdict on the comparison with the paper."""
     verdicts = {row["cell"]: row["verdict"] for row in _rows(table())}
-    assert verdicts["byol"] == "underpowered: 1 more seed"
+    assert verdicts["byol"] == "close"
     assert {cell for cell, text in verdicts.items() if text} == {
         *("byol", "pred_ema_beta1", "pred_online_beta0", "nopred_ema_beta0")
     }
@@ -54,7 +55,7 @@ def test_stand_in_data_is_not_compared(table: Build) -> None:
     """Check that results on stand-in data have neither a difference to the paper nor a verdict."""
     rows = _rows(table("laptop"))
     assert rows[0]["ours"]
-    assert not any(row["delta"] or row["verdict"] for row in rows)
+    assert not any(row["delta"] or row["delta_low"] or row["verdict"] for row in rows)
 
 
 def test_replaced_settings_and_equal_rows(example: Build) -> None:

@@ -20,7 +20,7 @@ Build = Callable[..., Table]
 TOP1 = "linear_imagenet.top1"
 # how each mark looks in a row, by the beginning of its line in the legend
 PATTERNS = {
-    **{symbol: re.escape(symbol) for symbol in (*(mark.symbol for mark in MARKS), "≈", "≠", "?", "◊", "°")},
+    **{symbol: re.escape(symbol) for symbol in (*(mark.symbol for mark in MARKS), "≠", "◊", "°")},
     "--": " -- ",
     "(k/n)": r"\(\d/\d\)",
     "k/n": r" \d/\d[ *]",
@@ -62,7 +62,7 @@ def test_the_caption_names_scale_and_seeds(table: Build, example: Build) -> None
 
 
 def test_verdicts_and_missing_seeds_are_marks(table: Build) -> None:
-    """Check each verdict in its cell, and that a mean of too few seeds has a mark instead of a verdict."""
+    """Check that only a different number is marked, and that a mean of too few seeds is not compared."""
     told = {
         "byol": ("72.5", "72.5", "72.5"),
         "simclr": ("60.0", "60.1", "60.2"),
@@ -71,7 +71,8 @@ def test_verdicts_and_missing_seeds_are_marks(table: Build) -> None:
     }
     numbers = table(results=told).numbers
     texts = [format_our_number(numbers[cell, TOP1]) for cell in told]
-    assert texts == ["72.5 ≈", "60.1 ≠", "70.9 ± 0.3 ?", "70.7 (2/3)"]
+    assert texts == ["72.5", "60.1 ≠", "70.9 ± 0.3", "70.7 (2/3)"]
+    assert "2 of 3 compared" in legend_lines(table(results=told))[-1]
 
 
 def test_a_table_without_a_finished_run(example: Build) -> None:

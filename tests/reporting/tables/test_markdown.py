@@ -62,9 +62,9 @@ def test_an_unfinished_cell_shows_a_dash(table: Build) -> None:
 def test_spread_and_collapse(table: Build) -> None:
     """Check that a spread is printed only if it is above 0.25, and that collapsed seeds are marked."""
     rows = {row[0]: line for row, line in zip(table().numbers, render_markdown(table()).splitlines()[4:], strict=False)}
-    assert re.search(r"\| 72\.5 \? +\| \*\*72\.5\*\* ", rows["byol"])
+    assert re.search(r"\| 72\.5 +\| \*\*72\.5\*\* ", rows["byol"])
     assert "| 70.5 ± 0.5 " in rows["pred_ema_beta1"]
-    assert re.search(r"\| +0\.2 † \? +\|", rows["pred_online_beta0"])
+    assert re.search(r"\| +0\.2 † +\|", rows["pred_online_beta0"])
     assert "|  0.2 † 1/3 " in rows["nopred_ema_beta0"]
 
 

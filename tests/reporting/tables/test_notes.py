@@ -107,23 +107,20 @@ def test_the_paper_s_misprints_come_last_and_apart(example: Build) -> None:
 
 
 def test_verdicts_are_listed_by_kind(table: Build) -> None:
-    """Check that the notes list which cells are equivalent, different or underpowered."""
+    """Check that the notes count the close numbers, and give the difference and interval of each other one."""
     told = {
         "byol": ("72.5", "72.5", "72.5"),
         "simclr": ("60.0", "60.1", "60.2"),
-        "pred_ema_beta1": ("70.6", "70.9", "71.2"),
+        "pred_ema_beta1": ("66.9", "68.9", "70.9"),
         "nopred_ema_beta1": ("70.7", "70.7", "pending"),
     }
-    lines = [line for line in note_lines(table(results=told)) if "compared with the paper" in line]
-    assert lines[:2] == [
-        "Equivalent, compared with the paper: BYOL.",
-        "Different, compared with the paper: SimCLR (-9.3).",
-    ]
-    assert re.fullmatch(
-        r"Underpowered, compared with the paper: predictor, target network, β 1 \(\d+ more seeds?\)\.", lines[2]
+    count, different, undecided = (
+        line for line in note_lines(table(results=told)) if re.search("a point|, 95 %", line)
     )
-    assert len(lines) == 3
-    assert not [line for line in note_lines(table("laptop", told)) if "compared with the paper" in line]
+    assert "1 of 3" in count
+    assert different == "Different: SimCLR (-9.30, 95 % interval -9.80 to -8.80)."
+    assert "within the noise: predictor, target network, β 1 (-2.00, " in undecided
+    assert not any(re.search("a point|, 95 %", line) for line in note_lines(table("laptop", told)))
 
 
 def test_a_number_that_no_run_recorded(table: Build) -> None:
@@ -147,9 +144,9 @@ def test_claims_are_counted_even_if_all_are_undecided(table: Build) -> None:
 def test_the_verdict_on_a_single_run_is_marked(table: Build) -> None:
     """Check that a cell with one seed gets a verdict, and that the notes say on what this verdict rests."""
     lines = note_lines(table(results={"byol": ("70.0",)}, seeds=1))
-    assert "Different, compared with the paper: BYOL (-2.5, single run)." in lines
-    assert sum(line.startswith("Verdicts on one or two runs assume") for line in lines) == 1
-    assert not any("one or two runs" in line for line in note_lines(table()))
+    assert "Different: BYOL (-2.50, 95 % interval -3.97 to -1.03)." in lines
+    assert sum(line.startswith("A single run is assumed") for line in lines) == 1
+    assert not any("single run" in line for line in note_lines(table()))
 
 
 @pytest.mark.parametrize(
