@@ -1,40 +1,27 @@
 # Statements of the papers about their tables, in our words. Each claim has a condition that its cells must fulfil.
 #
 # A cell is written as table:cell, such as 5b:byol, and the difference of two cells as "a - b". The condition of a claim
-# is one of above, below, within, falling, collapsed, not_collapsed and diverged.
-# If a claim states a number, our result may differ from this number by half a percentage point, unless the claim gives
-# another limit.
+# is one of above, below, within, falling and marked.
+# The text says exactly what the condition tests. A statement that only repeats numbers of a table is no claim, because
+# the verdicts compare those.
 # `known_failure` says how the paper's own numbers contradict its text. docs/verdicts.md explains how claims are judged.
 claims:
   # --- Section 4: linear evaluation on ImageNet (Tables 1, 7, 8, 9)
-  - id: r50_linear_top1
-    text: A ResNet-50 pretrained by BYOL reaches 74.3 % top-1.
-    source: Abstract and Section 4
-    within: {cells: ["1a:byol"], of: 74.3, points: 0.5}
-  - id: r50_linear_top5
-    text: A ResNet-50 pretrained by BYOL reaches 91.6 % top-5.
-    source: Section 4
-    metric: linear_imagenet.top5
-    within: {cells: ["1a:byol"], of: 91.6, points: 0.5}
   - id: best_r50
     text: With a ResNet-50, BYOL is more accurate than every earlier self-supervised method.
     source: Section 4
     each: [local_agg, pirl, cpc_v2, cmc, simclr, moco_v2, infomin]
     above: {cells: ["1a:byol"], than: "1a:{each}"}
-  - id: gain_over_previous_best_top1
-    text: With a ResNet-50, BYOL's top-1 accuracy is 1.3 points higher than that of the best earlier method.
-    source: Section 4
-    within: {cells: ["1a:byol - 1a:infomin"], of: 1.3, points: 0.5}
-  - id: gain_over_previous_best_top5
-    text: With a ResNet-50, BYOL's top-5 accuracy is 0.5 points higher than that of the best earlier method.
+  - id: best_r50_top5
+    text: With a ResNet-50, BYOL's top-5 accuracy is higher than that of the best earlier method.
     source: Section 4
     metric: linear_imagenet.top5
-    within: {cells: ["1a:byol - 1a:infomin"], of: 0.5, points: 0.5}
+    above: {cells: ["1a:byol"], than: "1a:infomin"}
   - id: below_supervised_baselines
-    text: A supervised ResNet-50 is more accurate than BYOL's, and stronger augmentation (MaxUp) improves it further.
+    text: The published supervised ResNet-50, with or without MaxUp, is more accurate than BYOL's.
     source: Section 4
     metric: "*.top1"
-    falling: {cells: ["8:maxup", "9:supervised_simclr_50x1", "1a:byol"]}
+    above: {cells: ["8:maxup", "9:supervised_simclr_50x1"], than: "1a:byol"}
   - id: best_at_twice_the_width
     text: With a ResNet-50 (2×), BYOL is more accurate than the earlier methods with the same encoder.
     source: Section 4, Table 1(b)
@@ -46,60 +33,40 @@ claims:
     each: [simclr_50x4, moco_50x4]
     above: {cells: ["1b:byol_50x4"], than: "1b:{each}"}
   - id: r200x2_best
-    text: BYOL's ResNet-200 (2×) is the most accurate encoder in Table 1(b), and smaller than a ResNet-50 (4×).
+    text: BYOL's ResNet-200 (2×) is the most accurate encoder in Table 1(b).
     source: Section 4
     each: [simclr_50x2, cmc_50x2, byol_50x2, cpc_v2_161, moco_50x4, simclr_50x4, byol_50x4]
     above: {cells: ["1b:byol_200x2"], than: "1b:{each}"}
-  - id: r200x2_linear_top1
-    text: BYOL's ResNet-200 (2×) reaches 79.6 % top-1.
-    source: Abstract and Section 4
-    within: {cells: ["1b:byol_200x2"], of: 79.6, points: 0.5}
   - id: r50x4_near_supervised
-    text: BYOL's ResNet-50 (4×) is almost as accurate as the best supervised one (78.6 % and 78.9 %).
+    text: BYOL's ResNet-50 (4×) is within half a point of the supervised one of the SimCLR paper.
     source: Section 4
     metric: "*.top1"
     within: {cells: ["1b:byol_50x4"], of: "9:supervised_simclr_50x4", points: 0.5}
-  - id: previous_best_any_encoder
-    text: Before BYOL, the best self-supervised top-1 accuracy with any encoder was 76.8 %.
-    source: Section 6
-    each: [simclr_50x2, cmc_50x2, cpc_v2_161, moco_50x4, simclr_50x4]
-    at_least: 1
-    within: {cells: ["1b:{each}"], of: 76.8, points: 0.1}
-    known_failure: the best earlier number in Table 1 is 76.5, by SimCLR with a ResNet-50 (4×)
   - id: modified_protocol_helps
     text: Linear evaluation of each encoder improves with pretraining's augmentations and regularised logits.
     source: Appendix C.1, Table 7
     each: [r50x1, r50x4, r200x2]
     above: {cells: ["7:{each}_aug_reg"], than: "7:{each}_plain"}
-  - id: modified_protocol_r50
-    text: Linear evaluation of a ResNet-50 gains half a point with pretraining's augmentations and regularised logits.
-    source: Appendix C.1, Table 7
-    within: {cells: ["7:r50x1_aug_reg - 7:r50x1_plain"], of: 0.5, points: 0.5}
-  - id: finetuned_on_all_labels
-    text: BYOL's ResNet-50, fine-tuned on all labels, reaches 77.7 % top-1.
-    source: Section 4 and Appendix C.1, Table 8
-    metric: finetune.top1
-    within: {cells: ["8:byol"], of: 77.7, points: 0.5}
   - id: initialisation_beats_scratch
     text: With all labels, training from BYOL's weights is more accurate than training from random weights.
     source: Appendix C.1, Table 8
     metric: "*.top1"
     above: {cells: ["8:byol"], than: "8:supervised"}
   - id: simclr_initialisation_does_not
-    text: With all labels, training from SimCLR's weights is no more accurate than training from random weights.
-    source: Appendix C.1, Table 8
+    text: With all labels, training from SimCLR's weights gains less than half a point over random weights.
+    source: Appendix C.1, Table 8 (the limit is ours)
     metric: "*.top1"
-    within: {cells: ["8:simclr_repro"], of: "8:supervised", points: 0.5}
+    below: {cells: ["8:simclr_repro"], than: "8:supervised", by: -0.5}
   - id: matches_autoaugment
-    text: With all labels, fine-tuning BYOL's encoder is as accurate as supervised training with AutoAugment.
+    text: With all labels, BYOL's fine-tuned encoder is within half a point of supervised training with AutoAugment.
     source: Appendix C.1, Table 8
     metric: "*.top1"
     within: {cells: ["8:byol"], of: "8:autoaugment", points: 0.5}
   - id: below_maxup
-    text: With all labels, fine-tuning BYOL's encoder is 1.2 points less accurate than supervised training with MaxUp.
+    text: With all labels, fine-tuning BYOL's encoder is less accurate than supervised training with MaxUp.
     source: Appendix C.1, Table 8
     metric: "*.top1"
-    within: {cells: ["8:maxup - 8:byol"], of: 1.2, points: 0.5}
+    below: {cells: ["8:byol"], than: "8:maxup"}
   - id: gap_to_supervised_closed
     text: BYOL's ResNet-50 (2×) and (4×) are within 0.4 points of the supervised encoders of the SimCLR paper.
     source: Appendix C.2, Table 9
@@ -214,47 +181,18 @@ claims:
     source: Section 4, Table 4(a)
     metric: segmentation.miou
     falling: {cells: ["4a:byol_segmentation", "4a:simclr_repro_segmentation", "4a:supervised_segmentation"]}
-  - id: segmentation_gain_over_supervised
-    text: In segmentation, BYOL's mIoU is 1.9 points higher than that of the supervised encoder.
-    source: Section 4, Table 4(a)
-    metric: segmentation.miou
-    within: {cells: ["4a:byol_segmentation - 4a:supervised_segmentation"], of: 1.9, points: 0.5}
-  - id: segmentation_gain_over_simclr
-    text: In segmentation, BYOL's mIoU is 1.1 points higher than SimCLR's.
-    source: Section 4, Table 4(a)
-    metric: segmentation.miou
-    within: {cells: ["4a:byol_segmentation - 4a:simclr_repro_segmentation"], of: 1.1, points: 0.5}
   - id: detection_best
     text: In object detection, BYOL is better than SimCLR, MoCo and the supervised encoder.
     source: Section 4, Table 4(a)
     metric: detection.ap50
     each: [simclr_repro, moco, supervised]
     above: {cells: ["4a:byol_detection"], than: "4a:{each}_detection"}
-  - id: detection_gain_over_supervised
-    text: In object detection, BYOL's AP50 is 3.1 points higher than that of the supervised encoder.
-    source: Section 4, Table 4(a)
-    metric: detection.ap50
-    within: {cells: ["4a:byol_detection - 4a:supervised_detection"], of: 3.1, points: 0.5}
-  - id: detection_gain_over_simclr
-    text: In object detection, BYOL's AP50 is 2.3 points higher than SimCLR's.
-    source: Section 4, Table 4(a)
-    metric: detection.ap50
-    within: {cells: ["4a:byol_detection - 4a:simclr_repro_detection"], of: 2.3, points: 0.5}
-  - id: detection_gain_over_moco
-    text: In object detection, BYOL's AP50 is 2.6 points higher than MoCo's.
-    source: Author response, Table 4(a)
-    metric: detection.ap50
-    within: {cells: ["4a:byol_detection - 4a:moco_detection"], of: 2.6, points: 0.5}
-  - id: depth_gain_over_supervised
-    text: The share of depths correct within a factor of 1.25 is 3.5 points higher for BYOL than for the supervised encoder.
+  - id: depth_share_best
+    text: BYOL has more depths correct within a factor of 1.25 than SimCLR and the supervised encoder.
     source: Section 4, Table 4(b)
     metric: depth.pct_1.25
-    within: {cells: ["4b:byol - 4b:supervised"], of: 3.5, points: 0.5}
-  - id: depth_gain_over_simclr
-    text: The share of depths correct within a factor of 1.25 is 1.3 points higher for BYOL than for SimCLR.
-    source: Section 4, Table 4(b)
-    metric: depth.pct_1.25
-    within: {cells: ["4b:byol - 4b:simclr_repro"], of: 1.3, points: 0.5}
+    each: [simclr_repro, supervised]
+    above: {cells: ["4b:byol"], than: "4b:{each}"}
   - id: depth_rms_best
     text: In depth estimation, BYOL's root mean squared error is lower than that of SimCLR and the supervised encoder.
     source: Section 4, Table 4(b)
@@ -293,45 +231,44 @@ claims:
 
   # --- Section 5: the target network (Table 5a)
   - id: random_targets_teach
-    text: A network that learns to predict a fixed random network is far more accurate than that random network.
+    text: A network that learns to predict a fixed random network is more accurate than that random network.
     source: Section 3
     above: {cells: ["5a:constant"], than: "extras:random_encoder"}
-  - id: random_targets_figure
-    text: A network that learns to predict a fixed random network reaches 18.8 % top-1; the random one has 1.4 %.
-    source: Section 3
-    within: {cells: ["5a:constant - extras:random_encoder"], of: 17.4, points: 1}
   - id: target_moves_at_a_middle_speed
     text: A target network with decay rate 0.99 is better than one that moves faster, slower or not at all.
     source: Section 5, Table 5(a)
     each: [tau_0.999, tau_0.9, constant, stop_gradient]
     above: {cells: ["5a:tau_0.99"], than: "5a:{each}"}
   - id: constant_target_is_stable
-    text: Training with a target network that never changes is stable, but gives a poor representation.
+    text: Training with a target network that never changes does not collapse.
     source: Section 5, Table 5(a)
-    not_collapsed: {cells: ["5a:constant"], below: 6}
+    marked: {cells: ["5a:constant"], mark: collapsed, present: false}
+  - id: constant_target_is_poor
+    text: A target network that never changes costs more than 20 points.
+    source: Section 5, Table 5(a) (the limit is ours)
+    below: {cells: ["5a:constant"], than: "5a:tau_0.99", by: 20}
   - id: no_average_collapses
     text: Training collapses if the target network is always equal to the online network.
     source: Section 5, Table 5(a)
-    collapsed: {cells: ["5a:stop_gradient"], below: 6}
+    marked: {cells: ["5a:stop_gradient"], mark: collapsed}
   - id: tau_range
-    text: Every decay rate from 0.9 to 0.999 gives more than 68.4 %.
+    text: Training does not collapse with any decay rate from 0.9 to 0.999.
     source: Section 5, Table 5(a)
-    above: {cells: ["5a:tau_0.9", "5a:tau_0.99", "5a:tau_0.999"], than: 68.4}
-    known_failure: a decay rate of 0.9 gives exactly 68.4
+    marked: {cells: ["5a:tau_0.9", "5a:tau_0.99", "5a:tau_0.999"], mark: collapsed, present: false}
 
   # --- Section 5 and Appendix F.4: from BYOL to SimCLR (Tables 5b, 18, 19)
   - id: no_negatives_needs_both
     text: Without negatives, training collapses if the predictor, the target network or both are missing.
     source: Section 5, Table 5(b)
-    collapsed: {cells: ["5b:pred_online_beta0", "5b:nopred_ema_beta0", "5b:nopred_online_beta0"], below: 6}
+    marked: {cells: ["5b:pred_online_beta0", "5b:nopred_ema_beta0", "5b:nopred_online_beta0"], mark: collapsed}
   - id: byol_does_not_collapse
     text: BYOL itself does not collapse.
     source: Section 3.2
-    not_collapsed: {cells: ["5b:byol"], below: 6}
+    marked: {cells: ["5b:byol"], mark: collapsed, present: false}
   - id: mean_teacher_collapses
     text: BYOL without its predictor, which is a Mean Teacher without labels, collapses.
     source: Section 5 and author response
-    collapsed: {cells: ["5b:nopred_ema_beta0"], below: 6}
+    marked: {cells: ["5b:nopred_ema_beta0"], mark: collapsed}
   - id: negatives_hurt
     text: BYOL becomes worse if negatives are added at SimCLR's temperature.
     source: Section 5, Table 5(b)
@@ -344,17 +281,12 @@ claims:
     text: SimCLR improves if only a target network is added.
     source: Section 5, Table 5(b)
     above: {cells: ["5b:nopred_ema_beta1"], than: "5b:simclr"}
-  - id: target_helps_simclr_figure
-    text: SimCLR improves by 1.6 points if only a target network is added (0.1 more or less because of rounding).
-    source: Section 5
-    within: {cells: ["5b:nopred_ema_beta1 - 5b:simclr"], of: 1.6, points: 0.1}
-    known_failure: the numbers in Table 5(b) are 70.7 and 69.4, a difference of 1.3
   - id: predictor_alone_changes_little
     text: SimCLR changes by at most one point if only a predictor is added.
     source: Section 5, Table 5(b) (the paper says "mildly"; the limit is ours)
     within: {cells: ["5b:pred_online_beta1"], of: "5b:simclr", points: 1}
   - id: no_negatives_beat_byol
-    text: Adding negatives to BYOL does not improve it significantly, whatever their weight and temperature.
+    text: Adding negatives to BYOL gains less than 0.25 points, whatever their weight and temperature.
     source: Appendix F.4, Table 18 (we call more than 0.25 points significant; the paper prints only larger spreads)
     each: &temperatures ["0.01", "0.1", "0.3", "1.0", "3.0", "10.0"]
     below:
@@ -365,20 +297,20 @@ claims:
       than: "18:byol"
       by: -0.25
   - id: negatives_can_match
-    text: With the right temperature, BYOL with negatives is as accurate as without them.
-    source: Section 5 and Appendix F.4, Table 18
+    text: With the right temperature, adding negatives costs BYOL less than 0.25 points.
+    source: Section 5 and Appendix F.4, Table 18 (the limit is ours)
     each: *temperatures
     at_least: 1
-    within: {cells: ["18:beta_1.0_temperature_{each}"], of: "18:byol", points: 0.25}
+    above: {cells: ["18:beta_1.0_temperature_{each}"], than: "18:byol", by: -0.25}
   - id: best_temperature
-    text: If negatives are added to BYOL, the best temperature is above 0.3.
+    text: If negatives are added to BYOL, some temperature above 0.3 is better than 0.3.
     source: Appendix F.4, Table 18
     each: ["1.0", "3.0", "10.0"]
     at_least: 1
     above: {cells: ["18:beta_1.0_temperature_{each}"], than: "18:beta_1.0_temperature_0.3"}
     known_failure: the best top-1 accuracy, 72.7, is also reached at 0.3
   - id: low_temperature_hurts
-    text: For some weights and temperatures, adding negatives makes BYOL worse.
+    text: Negatives at full weight make BYOL worse at a temperature of 0.1, and worse still at 0.01.
     source: Appendix F.4, Table 18
     falling:
       cells: ["18:byol", "18:beta_1.0_temperature_0.1", "18:beta_1.0_temperature_0.01"]
@@ -394,9 +326,9 @@ claims:
   - id: stopped_gradient_collapses
     text: Without negatives, training collapses if the target has only a stop-gradient and no moving average.
     source: Appendix F.4, Table 19
-    collapsed: {cells: ["19:pred_sg_beta0", "19:nopred_sg_beta0"], below: 6}
+    marked: {cells: ["19:pred_sg_beta0", "19:nopred_sg_beta0"], mark: collapsed}
   - id: simclr_changes_help
-    text: SimCLR improves from 67.9 to 69.2 if its loss is scaled and its head is larger.
+    text: SimCLR improves if its loss is scaled and it gets BYOL's projector.
     source: Appendix F.5
     above: {cells: ["simclr_steps:section_5"], than: "simclr_steps:original"}
 
@@ -440,26 +372,10 @@ claims:
     text: Without colour distortion, SimCLR loses more accuracy than BYOL.
     source: Section 5, Table 17 and Figure 3b
     above: {cells: ["17:simclr_baseline - 17:simclr_remove_color"], than: "17:byol_baseline - 17:byol_remove_color"}
-  - id: colour_removed_byol
-    text: Without colour distortion, BYOL loses 9.1 points.
-    source: Section 5
-    within: {cells: ["17:byol_baseline - 17:byol_remove_color"], of: 9.1, points: 0.5}
-  - id: colour_removed_simclr
-    text: Without colour distortion, SimCLR loses 22.2 points.
-    source: Section 5
-    within: {cells: ["17:simclr_baseline - 17:simclr_remove_color"], of: 22.2, points: 0.5}
   - id: crops_suffice_for_byol
     text: With random crops as the only transformation, BYOL loses less accuracy than SimCLR.
     source: Section 5, Table 17 and Figure 3b
     below: {cells: ["17:byol_baseline - 17:byol_crop_only"], than: "17:simclr_baseline - 17:simclr_crop_only"}
-  - id: crop_only_byol
-    text: With random crops as the only transformation, BYOL loses 13.1 points.
-    source: Section 5
-    within: {cells: ["17:byol_baseline - 17:byol_crop_only"], of: 13.1, points: 0.5}
-  - id: crop_only_simclr
-    text: With random crops as the only transformation, SimCLR loses 27.6 points.
-    source: Section 5
-    within: {cells: ["17:simclr_baseline - 17:simclr_crop_only"], of: 27.6, points: 0.5}
   - id: resilient_across_the_board
     text: Each change of the image transformations costs BYOL less accuracy than SimCLR.
     source: Appendix F.3, Table 17
@@ -474,7 +390,7 @@ claims:
       both lose 0.6 without flips and 0.2 without solarization, and if both views have the same distribution, SimCLR
       gains 0.2 and BYOL gains nothing
   - id: symmetric_views_suffice
-    text: BYOL is equally accurate if both views have the same probabilities of blur and solarization.
+    text: BYOL changes by less than half a point if both views have the same probabilities of blur and solarization.
     source: Appendix F.3, Table 17
     within: {cells: ["17:byol_symmetric_blur_and_solarize"], of: "17:byol_baseline", points: 0.5}
 
@@ -494,7 +410,7 @@ claims:
     each: [predictor_1, predictor_2, predictor_3]
     above: {cells: ["14a:projector_2_{each}"], than: "14a:projector_1_{each}"}
   - id: projection_size_matters_little
-    text: The size of the projection has little effect if it has at least 64 dimensions.
+    text: With projections of 64 to 512 dimensions instead of 256, BYOL changes by less than half a point.
     source: Appendix F.1, Table 14(b) (the paper says "not drastically"; the limit of half a point is ours)
     each: ["64", "128", "512"]
     within: {cells: ["14b:dim_{each}"], of: "14b:dim_256", points: 0.5}
@@ -504,27 +420,27 @@ claims:
     each: ["0.2", "0.4", "0.5"]
     within: {cells: ["15a:lr_{each}"], of: "15a:lr_0.3", points: 1}
   - id: weight_decay_is_robust
-    text: With weight decays from 1e-7 to 1e-6, BYOL's accuracy changes by at most half a point.
+    text: With a weight decay of 1e-7 or 5e-7 instead of 1e-6, BYOL changes by less than half a point.
     source: Appendix F.1, Table 15(b) (the paper says "quite robust"; the limit is ours)
     within: {cells: ["15b:wd_1e-07", "15b:wd_5e-07"], of: "15b:wd_1e-06", points: 0.5}
   - id: byol_diverges_without_weight_decay
     text: BYOL diverges without weight decay.
     source: Section 5 and Appendix F.1 (the paper does not define divergence; we require a loss that is not finite)
-    diverged: {cells: ["extras:byol_no_weight_decay"]}
+    marked: {cells: ["extras:byol_no_weight_decay"], mark: diverged}
   - id: simclr_diverges_without_weight_decay
     text: SimCLR diverges without weight decay.
     source: Section 5 and Appendix F.1 (the paper does not define divergence; we require a loss that is not finite)
-    diverged: {cells: ["extras:simclr_no_weight_decay"]}
-  - id: batch_512_figure
-    text: With updates of 512 images, BYOL reaches 73.7 % after 1000 epochs.
-    source: Appendix H of the NeurIPS version
-    within: {cells: ["extras:batch_512"], of: 73.7, points: 0.5}
-  - id: group_norm_figure
-    text: With group norm and weight standardisation instead of batch norm, BYOL reaches 73.9 % after 1000 epochs.
-    source: Richemond et al. 2020 (arXiv 2010.10241), abstract
-    within: {cells: ["extras:group_norm_1000ep"], of: 73.9, points: 0.5}
+    marked: {cells: ["extras:simclr_no_weight_decay"], mark: diverged}
+  - id: batch_512_suffices
+    text: After 1000 epochs, BYOL loses less than a point with updates of 512 images instead of 4096.
+    source: Appendix H of the NeurIPS version (the limit is ours)
+    above: {cells: ["extras:batch_512"], than: "extras:byol_1000ep", by: -1}
+  - id: group_norm_suffices
+    text: BYOL loses less than a point with group norm and weight standardisation instead of batch norm.
+    source: Richemond et al. 2020 (arXiv 2010.10241), abstract (the limit is ours)
+    above: {cells: ["extras:group_norm_1000ep"], than: "extras:byol_1000ep", by: -1}
   - id: initial_scale_matters_little
-    text: BYOL reaches more than 72 % whatever the scale of its initial weights.
+    text: BYOL reaches more than 72 % with initial weights that are ten times smaller or larger.
     source: Section 5 and Appendix F.1
     above: {cells: ["extras:initial_scale_0.1", "extras:initial_scale_10.0"], than: 72}
   - id: l2_is_best
@@ -536,25 +452,17 @@ claims:
   - id: no_normalisation_works
     text: Without any normalisation in the loss, BYOL does not collapse.
     source: Appendix F.6, Table 20
-    not_collapsed: {cells: ["20:none"], below: 6}
-  - id: no_normalisation_figure
-    text: Without any normalisation in the loss, BYOL reaches 67.4 %.
-    source: Appendix F.6
-    within: {cells: ["20:none"], of: 67.4, points: 0.5}
+    marked: {cells: ["20:none"], mark: collapsed, present: false}
 
   # --- Section 5 and Appendix I: a near-optimal predictor (Tables 21, 22)
   - id: fast_predictor_replaces_target
     text: Without a target network, BYOL does not collapse if its predictor learns faster.
     source: Section 5 and Appendix I.1, Table 21
-    not_collapsed: {cells: ["21:lambda_2.0", "21:lambda_10.0", "21:lambda_20.0"], below: 6}
+    marked: {cells: ["21:lambda_2.0", "21:lambda_10.0", "21:lambda_20.0"], mark: collapsed, present: false}
   - id: fast_predictor_helps
-    text: Without a target network, BYOL becomes worse with each lower learning rate of the predictor.
+    text: Without a target network, BYOL improves as the predictor's learning rate rises from 0 to 10 times the usual.
     source: Appendix I.1, Table 21
     falling: {cells: ["21:lambda_10.0", "21:lambda_2.0", "21:lambda_1.0", "21:lambda_0.0"]}
-  - id: fast_predictor_figure
-    text: Without a target network, BYOL reaches 66.5 % if its predictor learns faster.
-    source: Section 5
-    within: {cells: ["21:lambda_10.0"], of: 66.5, points: 0.5}
   - id: fast_predictor_below_byol
     text: BYOL is worse without a target network than with one, however fast its predictor learns.
     source: Appendix I.1, Table 21
@@ -562,7 +470,7 @@ claims:
   - id: still_predictor_collapses
     text: Without a target network, BYOL collapses if its predictor does not learn.
     source: Appendix I.1, Table 21
-    collapsed: {cells: ["21:lambda_0.0"], below: 6}
+    marked: {cells: ["21:lambda_0.0"], mark: collapsed}
   - id: predictor_must_lead
     text: Without a target network, a higher learning rate of the predictor is better if the projector learns at a moderate rate.
     source: Appendix I.1, Table 22
@@ -586,25 +494,10 @@ claims:
           "22:mu_10.0_lambda_2.0", "22:mu_10.0_lambda_5.0", "22:mu_10.0_lambda_10.0",
         ]
       than: 30
-  - id: both_faster_figure
-    text: Without a target network, BYOL reaches about 25 % if projector and predictor learn faster by the same factor.
-    source: Section 5
-    each: ["1.5", "2.0", "5.0", "10.0"]
-    at_least: 1
-    within: {cells: ["22:mu_{each}_lambda_{each}"], of: 25, points: 2.5}
-    known_failure: for equal learning rates, Table 22 has 9.2, 15.8, 20.5 and 8.3
   - id: optimal_predictor_prevents_collapse
     text: Without a target network, BYOL does not collapse if an optimal linear predictor is computed for each batch.
     source: Section 5 and Appendix I.2
-    not_collapsed: {cells: ["extras:optimal_linear_predictor"], below: 6}
-  - id: optimal_predictor_figure
-    text: Without a target network, BYOL reaches 52.5 % if an optimal linear predictor is computed for each batch.
-    source: Section 5
-    within: {cells: ["extras:optimal_linear_predictor_256"], of: 52.5, points: 0.5}
-  - id: optimal_predictor_figure_16
-    text: With an optimal linear predictor and projections of 16 dimensions, BYOL reaches 50.3 %.
-    source: Appendix J.2 of the NeurIPS version
-    within: {cells: ["extras:optimal_linear_predictor"], of: 50.3, points: 0.5}
+    marked: {cells: ["extras:optimal_linear_predictor"], mark: collapsed, present: false}
 
   # --- RAFT (Shi et al. 2020): Tables 1 and 3, on CIFAR-10
   - id: raft_no_predictor_fails
@@ -618,24 +511,24 @@ claims:
     metric: linear_raft.top1
     above: {cells: ["raft1:byol_lp", "raft1:byol_prime_lp", "raft1:raft_lp"], than: "raft1:rand_baseline"}
   - id: raft_linear_predictors_alike
-    text: With a linear predictor, BYOL and BYOL' are about equally accurate.
+    text: With a linear predictor, BYOL and BYOL' are within 1.5 points of each other.
     source: RAFT, Section 4.1, Table 1 (the paper says "subtle"; the limit of 1.5 points is ours)
     metric: linear_raft.top1
     within: {cells: ["raft1:byol_prime_lp"], of: "raft1:byol_lp", points: 1.5}
   - id: raft_byol_prime_alike
-    text: With any predictor, BYOL and BYOL' are about equally accurate.
+    text: With any predictor, BYOL and BYOL' are within 1.5 points of each other.
     source: RAFT, Section 4.1, Table 1 (the limit of 1.5 points is ours)
     metric: linear_raft.top1
     each: ["", _lp]
     within: {cells: ["raft1:byol_prime{each}"], of: "raft1:byol{each}", points: 1.5}
     known_failure: with the MLP, BYOL has 64.32 and BYOL' has 69.21
   - id: raft_works
-    text: RAFT, which moves away from its target, works as well as BYOL, which follows its target.
+    text: RAFT, which moves away from its target, is more accurate than BYOL, which follows its target.
     source: RAFT, Section 4.2, Table 1
     metric: linear_raft.top1
     above: {cells: ["raft1:raft"], than: "raft1:byol"}
   - id: raft_tangential_works
-    text: If only the tangential part of the gradient is used, BYOL, BYOL' and RAFT do not collapse.
+    text: With only the tangential part of the gradient, BYOL, BYOL' and RAFT are better than an untrained encoder.
     source: RAFT, Section 5, Table 1
     metric: linear_raft.top1
     above: {cells: ["raft1:tanbyol_lp", "raft1:tanbyol_prime_lp", "raft1:tanraft_lp"], than: "raft1:rand_baseline"}
@@ -645,7 +538,7 @@ claims:
     metric: linear_raft.top1
     within: {cells: ["raft1:tanraft_lp"], of: "raft1:tanbyol_prime_lp", points: 2}
   - id: raft_alignment_overdone
-    text: Without a predictor, BYOL and BYOL' collapse, which aligns their views far more than with a predictor.
+    text: Without a predictor, BYOL and BYOL' align their views more than BYOL with a linear predictor.
     source: RAFT, Sections 3 and 4.1, Table 1
     metric: pretrain.align
     below: {cells: ["raft1:byol_np", "raft1:byol_prime_np"], than: "raft1:byol_lp"}
@@ -674,7 +567,7 @@ claims:
         - "raft3:byol_prime_np_100.0"
       than: "raft3:rand_baseline"
   - id: raft_weight_must_balance
-    text: RAFT is best if its two losses have the same weight.
+    text: RAFT is better if its two losses have the same weight than if the cross-model loss has a tenth of it.
     source: RAFT, Section 4.2, Table 3
     metric: linear_raft.top1
     above: {cells: ["raft3:raft_-1.0"], than: "raft3:raft_-0.1"}

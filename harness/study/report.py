@@ -13,8 +13,7 @@ from harness.core.paths import output_root
 from harness.core.wording import pluralize
 from harness.planning.site import check_tables_writable
 from harness.reporting.claims.claims_yaml import read_claims
-from harness.reporting.claims.evidence import collect_evidence
-from harness.reporting.claims.judge import count_table_judgements, judge_claim
+from harness.reporting.claims.judge import collect_evidence, count_table_judgements, judge_claim
 from harness.reporting.figures.learning_curves import CurveReader
 from harness.reporting.figures.write import write_figure, write_figure_files
 from harness.reporting.layouts.experiment_layout import add_rung_scores

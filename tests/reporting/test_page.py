@@ -101,7 +101,7 @@ def small() -> Page:
 
 def judgement(text: str, reason: str = "2 of 3 seeds") -> Judgement:
     claim = Claim(id="one", text=text, source="Section 5", above=IsAbove(cells=("5b:byol",), than="5b:simclr"))
-    return Judgement(claim, "holds", {0: True, 1: False}, reason)
+    return Judgement(claim, "holds", reason)
 
 
 def test_every_number_is_on_the_page(report: Page, page: Element) -> None:
@@ -323,14 +323,14 @@ def test_the_page_is_readable_without_javascript(small: Page) -> None:
 
 
 def test_claims_and_figures(small: Page, tmp_path: Path) -> None:
-    """Check that the page shows the papers' claims with state, seeds and links to tables, and embeds the figures."""
+    """Check that the page shows the papers' claims with state, reason and links to tables, and embeds the figures."""
     svg = tmp_path / "figure3a.svg"
     svg.write_text("<svg xmlns='http://www.w3.org/2000/svg'/>")
     drawings = (FigureFile(figure="3a", caption="Batch size", path=svg),)
     root = read(replace(small, figures=drawings, judgements=(judgement("A predictor matters."),)))
     claim = root.one("section", id="claims").one("li", **{"data-state": "holds"})
     assert "A predictor matters." in claim.text
-    assert "2 of 3 seeds (seed 0 ✓, seed 1 ✕)." in claim.text
+    assert "2 of 3 seeds." in claim.text
     assert claim.one("a", href="#table5b").text == "Table 5b"
     picture = root.one("figure", id="figure3a").one("img")
     assert (picture.attributes["src"] or "").startswith("data:image/svg+xml;base64,")

@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, fields, replace
+from dataclasses import dataclass, replace
+from functools import cached_property
 from typing import Any
 
 from harness.reporting.claims.comparisons import (
     COMPARISON_FIELDS,
     Comparison,
+    Condition,
     IsAbove,
     IsBelow,
-    IsCollapsed,
-    IsDiverged,
     IsFalling,
-    IsNotCollapsed,
+    IsMarked,
     IsWithin,
-    cells_in_term,
-    comparison_terms,
 )
 
 EACH_PLACEHOLDER = "{each}"
@@ -26,7 +24,7 @@ EACH_PLACEHOLDER = "{each}"
 class Claim:
     """A statement of a paper about its tables.
 
-    Exactly one of the fields `above` to `diverged` is set; it contains the condition that the claim states.
+    Exactly one of the fields `above` to `marked` is set; it contains the condition that the claim states.
 
     Attributes:
         metric: the metric that is compared. In the name of a metric, `*` stands for any text, as in `transfer.*`.
@@ -47,9 +45,7 @@ class Claim:
     below: IsBelow | None = None
     within: IsWithin | None = None
     falling: IsFalling | None = None
-    collapsed: IsCollapsed | None = None
-    not_collapsed: IsNotCollapsed | None = None
-    diverged: IsDiverged | None = None
+    marked: IsMarked | None = None
 
     @property
     def comparisons(self) -> dict[str, Comparison]:
@@ -59,43 +55,22 @@ class Claim:
     def comparison(self) -> Comparison:
         return next(iter(self.comparisons.values()))
 
-    @property
-    def instances(self) -> list[tuple[Comparison, str]]:
-        """Return the claim's comparison and metric once for each text that replaces `{each}` in them.
-
-        If `each` is empty, return the comparison and the metric once.
-        """
-        arguments = [(field.name, getattr(self.comparison, field.name)) for field in fields(self.comparison)]
-        return [
-            (
-                replace(self.comparison, **{name: _fill_placeholder(text, value) for name, value in arguments}),
-                self.metric.replace(EACH_PLACEHOLDER, text),
-            )
-            for text in self.each or ("",)
-        ]
+    @cached_property
+    def instances(self) -> list[list[Condition]]:
+        """Return the claim's conditions for each text that replaces `{each}` in them, or once if `each` is empty."""
+        arguments = vars(self.comparison).items()
+        filled = ({name: _fill_placeholder(text, value) for name, value in arguments} for text in self.each or ("",))
+        return [replace(self.comparison, **values).list_conditions() for values in filled]
 
     @property
-    def cells(self) -> list[tuple[str, str]]:
-        """Return every cell to which the claim refers, together with its metric, in the order of the claim."""
-        instances = [(comparison_terms(comparison), metric) for comparison, metric in self.instances]
-        return list(
-            dict.fromkeys(
-                (cell, metric) for terms, metric in instances for term in terms for cell in cells_in_term(term)
-            )
-        )
+    def cells(self) -> list[str]:
+        """Return every cell to which the claim refers, in the order of the claim."""
+        return list(dict.fromkeys(cell for conditions in self.instances for one in conditions for cell in one.cells))
 
     @property
     def tables(self) -> list[str]:
         """Return the ids of the tables to which the claim refers."""
-        return list(dict.fromkeys(cell.partition(":")[0] for cell, _ in self.cells))
-
-    @property
-    def needs_paper_scale(self) -> bool:
-        """Return whether the claim gives a value, such as 2 points, that applies only to the paper's data and scale."""
-        comparison = self.comparison
-        if isinstance(comparison, IsWithin):
-            return True
-        return isinstance(comparison, IsAbove) and (isinstance(comparison.than, float) or comparison.by != 0)
+        return list(dict.fromkeys(cell.partition(":")[0] for cell in self.cells))
 
 
 def _fill_placeholder(text: str, value: Any) -> Any:

@@ -10,7 +10,7 @@ from harness.config.yaml_document import YamlDocument, document_to_dataclass, re
 from harness.core.from_dict import unknown_name_message
 from harness.core.paths import project_root
 from harness.reporting.claims.claim import EACH_PLACEHOLDER, Claim
-from harness.reporting.claims.comparisons import COMPARISON_FIELDS, IsFalling, comparison_terms
+from harness.reporting.claims.comparisons import COMPARISON_FIELDS
 from harness.specs.metrics import METRICS
 
 CELL_PATTERN = re.compile(r"[^\s:]+:\S+")
@@ -36,9 +36,8 @@ def read_claims() -> tuple[Claim, ...]:
         _check_comparison(claim, document, f"{where}.{next(iter(claim.comparisons))}")
         if claim.at_least is not None and not 0 < claim.at_least <= len(claim.each):
             raise document.error(f"{where}.at_least", f"must be between 1 and {len(claim.each)}, the length of each")
-        for _, metric in claim.instances:
-            if not any(fnmatchcase(name, metric) for name in METRICS):
-                raise document.error(f"{where}.metric", unknown_name_message(metric, METRICS, "metric"))
+        if not any(fnmatchcase(name, claim.metric) for name in METRICS):
+            raise document.error(f"{where}.metric", unknown_name_message(claim.metric, METRICS, "metric"))
     return claims
 
 
@@ -47,12 +46,11 @@ def _document() -> YamlDocument:
 
 
 def _check_comparison(claim: Claim, document: YamlDocument, where: str) -> None:
-    if len(claim.comparison.cells) < (2 if isinstance(claim.comparison, IsFalling) else 1):
+    if not claim.cells:
         raise document.error(where, "names too few cells")
-    terms = (claim.metric, *(str(term) for term in comparison_terms(claim.comparison)))
-    if any(EACH_PLACEHOLDER in term for term in terms) != bool(claim.each):
+    if (EACH_PLACEHOLDER in str(claim.comparison)) != bool(claim.each):
         raise document.error(where, f"needs both a list `each` and {EACH_PLACEHOLDER} in its terms, or neither")
-    for cell, _ in claim.cells:
+    for cell in claim.cells:
         if not CELL_PATTERN.fullmatch(cell):
             raise document.error(
                 where, f"'{cell}' is not a cell; write table:cell, such as 5b:byol, or the difference of two cells"

@@ -1,43 +1,43 @@
-"""Define the comparisons that a claim can state, such as "above" or "collapsed"."""
+"""Define the comparisons that a claim can state, and split each into conditions that can be tested one by one."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass, fields
-from fractions import Fraction
+import math
+from dataclasses import dataclass, replace
 from itertools import pairwise
+from typing import Literal
 
-from harness.reporting.claims.evidence import Evidence, to_fraction
-
-# what a claim compares: a number, a cell (`5b:byol`), or the difference of two cells (`5b:byol - 5b:simclr`)
+# a number, a cell (`5b:byol`), or the difference of two cells (`5b:byol - 5b:simclr`)
 Term = float | str
 DIFFERENCE_SEPARATOR = " - "
 
 
-class TermReader:
-    """Returns the numbers to which a claim refers, for one metric, and either for one seed or as means over seeds."""
+@dataclass(frozen=True)
+class Contrast:
+    """The condition that `term` minus `baseline` lies between `low` and `high`."""
 
-    def __init__(self, cells: Mapping[tuple[str, str], Evidence], metric: str, seed: int | None) -> None:
-        self._cells, self._metric, self._seed = cells, metric, seed
+    term: str
+    baseline: Term
+    low: float = -math.inf
+    high: float = math.inf
 
-    def number(self, term: Term) -> Fraction:
-        if isinstance(term, float):
-            return to_fraction(term)
-        first, *rest = (self._cells[cell, self._metric].value_for_seed(self._seed) for cell in cells_in_term(term))
-        return first - sum(rest)
+    @property
+    def cells(self) -> dict[str, int]:
+        """Return the factor with which each cell enters the difference."""
+        factors: dict[str, int] = {}
+        for sign, term in ((1, self.term), (-1, self.baseline)):
+            for place, cell in enumerate(term.split(DIFFERENCE_SEPARATOR) if isinstance(term, str) else ()):
+                factors[cell] = factors.get(cell, 0) + (-sign if place else sign)
+        return factors
 
-    def collapsed(self, cell: str, below: Term) -> bool:
-        evidence = self._cells[cell, self._metric]
-        if evidence.collapsed is None:
-            return self.number(cell) < self.number(below)
-        return evidence.collapsed > 0
+    @property
+    def states_only_order(self) -> bool:
+        return isinstance(self.baseline, str) and {abs(self.low), abs(self.high)} == {0, math.inf}
 
-    def diverged(self, cell: str) -> bool:
-        return self._cells[cell, self._metric].diverged > 0
-
-
-def cells_in_term(term: Term) -> list[str]:
-    return [] if isinstance(term, float) else term.split(DIFFERENCE_SEPARATOR)
+    @property
+    def text(self) -> str:
+        terms = map(str, (self.term, self.baseline))
+        return " minus ".join(f"({term})" if DIFFERENCE_SEPARATOR in term else term for term in terms)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -51,29 +51,28 @@ class IsAbove:
     than: Term
     by: float = 0.0
 
-    def holds(self, results: TermReader) -> bool:
-        return all(results.number(cell) > results.number(self.than) + to_fraction(self.by) for cell in self.cells)
+    def list_conditions(self) -> list[Condition]:
+        return [Contrast(cell, self.than, low=self.by) for cell in self.cells]
 
 
 @dataclass(frozen=True, kw_only=True)
 class IsBelow(IsAbove):
     """The claim that each of `cells` is lower than `than` by more than `by` points."""
 
-    def holds(self, results: TermReader) -> bool:
-        return all(results.number(cell) < results.number(self.than) - to_fraction(self.by) for cell in self.cells)
+    def list_conditions(self) -> list[Condition]:
+        return [Contrast(cell, self.than, high=-self.by) for cell in self.cells]
 
 
 @dataclass(frozen=True, kw_only=True)
 class IsWithin:
-    """The claim that each of `cells` differs from `of` by at most `points`."""
+    """The claim that each of `cells` differs from `of` by less than `points`."""
 
     cells: tuple[str, ...]
-    of: Term
+    of: str
     points: float
 
-    def holds(self, results: TermReader) -> bool:
-        away = (abs(results.number(cell) - results.number(self.of)) for cell in self.cells)
-        return all(distance <= to_fraction(self.points) for distance in away)
+    def list_conditions(self) -> list[Condition]:
+        return [Contrast(cell, self.of, -self.points, self.points) for cell in self.cells]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -82,47 +81,22 @@ class IsFalling:
 
     cells: tuple[str, ...]
 
-    def holds(self, results: TermReader) -> bool:
-        numbers = [results.number(cell) for cell in self.cells]
-        return all(a > b for a, b in pairwise(numbers))
+    def list_conditions(self) -> list[Condition]:
+        return [Contrast(higher, lower, low=0) for higher, lower in pairwise(self.cells)]
 
 
 @dataclass(frozen=True, kw_only=True)
-class IsCollapsed:
-    """The claim that each of `cells` collapsed.
-
-    If it is not known whether a cell collapsed, a result lower than `below` counts as a collapse.
-    """
+class IsMarked:
+    """The claim that every seed of `cells` has a mark, or that none has it if `present` is false."""
 
     cells: tuple[str, ...]
-    below: Term
+    mark: Literal["collapsed", "diverged"]
+    present: bool = True
 
-    def holds(self, results: TermReader) -> bool:
-        return all(results.collapsed(cell, self.below) for cell in self.cells)
-
-
-@dataclass(frozen=True, kw_only=True)
-class IsNotCollapsed(IsCollapsed):
-    """The claim that none of `cells` collapsed, with the same definition of a collapse as in `IsCollapsed`."""
-
-    def holds(self, results: TermReader) -> bool:
-        return not any(results.collapsed(cell, self.below) for cell in self.cells)
+    def list_conditions(self) -> list[Condition]:
+        return [replace(self, cells=(cell,)) for cell in self.cells]
 
 
-@dataclass(frozen=True, kw_only=True)
-class IsDiverged:
-    """The claim that each of `cells` diverged."""
-
-    cells: tuple[str, ...]
-
-    def holds(self, results: TermReader) -> bool:
-        return all(results.diverged(cell) for cell in self.cells)
-
-
-Comparison = IsAbove | IsBelow | IsWithin | IsFalling | IsCollapsed | IsNotCollapsed | IsDiverged
-COMPARISON_FIELDS = ("above", "below", "within", "falling", "collapsed", "not_collapsed", "diverged")
-
-
-def comparison_terms(comparison: Comparison) -> list[Term]:
-    values = (getattr(comparison, field.name) for field in fields(comparison))
-    return [term for value in values for term in (value if isinstance(value, tuple) else (value,))]
+Condition = Contrast | IsMarked
+Comparison = IsAbove | IsBelow | IsWithin | IsFalling | IsMarked
+COMPARISON_FIELDS = ("above", "below", "within", "falling", "marked")

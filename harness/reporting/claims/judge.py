@@ -2,39 +2,52 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from itertools import pairwise
-from typing import Literal
+from itertools import combinations
+from typing import Literal, NamedTuple
 
+from harness.core.wording import pluralize
 from harness.reporting.claims.claim import Claim
-from harness.reporting.claims.comparisons import (
-    Comparison,
-    IsAbove,
-    IsCollapsed,
-    IsDiverged,
-    IsFalling,
-    IsWithin,
-    Term,
-    TermReader,
-    cells_in_term,
-)
-from harness.reporting.claims.evidence import Evidence, EvidenceKey, collect_evidence
+from harness.reporting.claims.comparisons import Condition, Contrast, IsMarked
+from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.table import Table
+from harness.reporting.tables.verdict import critical_value, estimate_paper_spread, standard_deviation
+from harness.specs.metrics import METRICS
 
-FINAL_STATUSES = ("complete", "diverged", "quoted")  # the result of a diverged run is the score of random guessing
+Evidence = Mapping[str, Sequence[CellNumber]]  # a number for each metric, by cells such as `5b:byol`
+ClaimState = Literal["fails", "undecided", "holds"]
 
 
 @dataclass(frozen=True)
 class Judgement:
-    """The result of judging a claim; `seeds` says for each seed whether the claim holds."""
+    """The result of judging a claim; `reason` gives the comparison that decided, or says why none could."""
 
     claim: Claim
-    state: Literal["holds", "fails", "undecided"]
-    seeds: Mapping[int, bool]
+    state: ClaimState
     reason: str
+
+
+class _Finding(NamedTuple):
+    """The result of testing one condition; `statistic` is positive if the condition is true of the means."""
+
+    state: ClaimState
+    reason: str
+    statistic: float = 0.0
+
+    def rank(self) -> tuple[int, float]:
+        return ("fails", "undecided", "holds").index(self.state), self.statistic
+
+
+def collect_evidence(tables: Iterable[Table]) -> Evidence:
+    evidence: dict[str, list[CellNumber]] = {}
+    for table in tables:
+        for number in table.numbers.values():
+            evidence.setdefault(f"{table.layout.table}:{number.cell}", []).append(number)
+    return evidence
 
 
 def count_table_judgements(claims: Iterable[Claim], table: Table) -> tuple[int, int, int]:
@@ -45,127 +58,96 @@ def count_table_judgements(claims: Iterable[Claim], table: Table) -> tuple[int, 
     return states["holds"], states["fails"], states["undecided"]
 
 
-def judge_claim(claim: Claim, evidence: Mapping[EvidenceKey, Evidence]) -> Judgement:
-    """Judge a claim on the mean results, and on each seed for which all cells of the claim have a result.
+def judge_claim(claim: Claim, evidence: Evidence) -> Judgement:
+    """Judge a claim by its weakest condition; if it needs only k of its instances, by the k-th strongest of them.
 
-    The claim holds if it is true for the means and for every seed, and fails if it is false for the means and for every
-    seed. If the means and the seeds disagree, the claim is undecided.
+    A claim with many conditions has many chances to fail by luck, and one that needs few of its instances has many
+    chances to hold. The tests are corrected for both (a partial conjunction test, Benjamini and Heller 2008).
     """
-    cells = {key: _find_evidence(evidence, *key) for key in claim.cells}
-    if reason := _undecidable_reason(claim, cells) or _equal_cells_reason(claim, cells):
-        return _judge_finished_part(claim, cells, evidence) or Judgement(claim, "undecided", {}, reason)
-    ours = [set(cell_evidence.values) for cell_evidence in cells.values() if not cell_evidence.quoted]
-    seeds = {seed: _holds(claim, cells, seed) for seed in sorted(set.intersection(*ours) if ours else {0})}
-    if not seeds:
-        return Judgement(claim, "undecided", {}, "its cells have no seed in common")
-    means, held = _holds(claim, cells, None), sum(seeds.values())
-    count = f"{held} of {len(seeds)} seeds" if ours else "quoted numbers only"
-    if means and held == len(seeds):
-        return Judgement(claim, "holds", seeds, count)
-    if not means and not held:
-        return Judgement(claim, "fails", seeds, count)
-    against = ", ".join(str(seed) for seed, holds in seeds.items() if holds != means)
-    words = ("holds", "not for") if means else ("fails", "holds for")
-    return Judgement(claim, "undecided", seeds, f"{words[0]} for the means, but {words[1]} seeds {against}")
-
-
-def _judge_finished_part(
-    claim: Claim, cells: Mapping[tuple[str, str], Evidence], evidence: Mapping[EvidenceKey, Evidence]
-) -> Judgement | None:
-    """Judge a claim about several datasets or the like by those that are finished; None if the others could change it.
-
-    The claim holds if it does even when all unfinished ones count against it, and fails if it does even when all of
-    them count for it.
-    """
-    finished = tuple(
-        text
-        for text in claim.each
-        if all(cells[key].status in FINAL_STATUSES for key in replace(claim, each=(text,)).cells)
-    )
-    unfinished, needed = len(claim.each) - len(finished), claim.at_least or len(claim.each)
-    if not (finished and unfinished):
-        return None
-    for state, at_least in (("holds", needed), ("fails", needed - unfinished)):
-        if at_least < 1:
-            continue
-        judgement = judge_claim(replace(claim, each=finished, at_least=at_least), evidence)
-        if judgement.state == state:
-            cell, status = next((key[0], one.status) for key, one in cells.items() if one.status not in FINAL_STATUSES)
-            reason = f"{judgement.reason}, whatever the missing results are ({cell} is {status})"
-            return replace(judgement, claim=claim, reason=reason)
-    return None
-
-
-def _holds(claim: Claim, cells: Mapping[tuple[str, str], Evidence], seed: int | None) -> bool:
-    held = [comparison.holds(TermReader(cells, metric, seed)) for comparison, metric in claim.instances]
-    return sum(held) >= (claim.at_least or len(held))
-
-
-def _find_evidence(evidence: Mapping[EvidenceKey, Evidence], address: str, metric: str) -> Evidence:
-    """Return a cell's results for the metric that matches the pattern `metric`.
-
-    If the pattern matches no metric or several metrics, the results count as missing.
-    """
-    table, _, cell = address.partition(":")
-    matches = [
-        cell_evidence
-        for key, cell_evidence in evidence.items()
-        if key[:2] == (table, cell) and fnmatchcase(key[2], metric)
+    needed = claim.at_least or len(claim.instances)
+    chances = {"holds": len(claim.instances) - needed + 1, "fails": needed * len(claim.instances[0])}
+    weakest = [
+        min((_test_condition(one, claim.metric, evidence, chances) for one in conditions), key=_Finding.rank)
+        for conditions in claim.instances
     ]
-    return matches[0] if len(matches) == 1 else Evidence({}, "pending")
+    finding = sorted(weakest, key=_Finding.rank)[-needed]
+    count = sum(map(len, claim.instances))
+    among = f"; the deciding one of {count} comparisons" if count > 1 and finding.statistic else ""
+    return Judgement(claim, finding.state, finding.reason + among)
 
 
-def _undecidable_reason(claim: Claim, cells: Mapping[tuple[str, str], Evidence]) -> str | None:
-    """Return the reason why a claim cannot be judged yet, or cannot be judged with the data and scale of our runs.
-
-    Return None if the claim can be judged.
-    """
-    for (cell, _), evidence in cells.items():
-        if evidence.status not in FINAL_STATUSES:
-            return f"{cell} is {evidence.status}"
-        if not evidence.values:
-            return f"{cell} has no number"
-        outcomes = ((IsCollapsed, "collapsed", evidence.collapsed or 0), (IsDiverged, "diverged", evidence.diverged))
-        for form, outcome, seeds in outcomes:
-            if isinstance(claim.comparison, form) and 0 < seeds < len(evidence.values):
-                return f"{cell} {outcome} in {seeds} of {len(evidence.values)} seeds"
-    if all(evidence.at_paper_scale for evidence in cells.values()):
-        return None
-    if claim.needs_paper_scale:
-        return "the claim contains a number of points, which applies only to the paper's data and scale"
-    quoted = next((cell for (cell, _), evidence in cells.items() if evidence.quoted), None)
-    return f"{quoted} is quoted, comparable only at the paper's data and scale" if quoted else None
+def _test_condition(condition: Condition, metric: str, evidence: Evidence, chances: Mapping[str, int]) -> _Finding:
+    numbers = {}
+    for cell in condition.cells:
+        matches = [number for number in evidence.get(cell, ()) if fnmatchcase(number.metric, metric)]
+        if len(matches) != 1:
+            return _Finding("undecided", f"{cell} is pending")
+        numbers[cell] = number = matches[0]
+        if number.stand_in and not (isinstance(condition, IsMarked) and condition.mark == "collapsed"):
+            return _Finding("undecided", "on stand-in data, only collapse is judged")
+        if not (0 < number.seeds == number.seeds_required or (number.status == "quoted" and number.paper)):
+            return _Finding("undecided", f"{cell} is {number.status}")
+    if isinstance(condition, IsMarked):
+        return _test_mark(condition, *numbers.popitem())
+    if obstacle := _find_obstacle(condition, numbers):
+        return _Finding("undecided", obstacle)
+    return _test_contrast(condition, numbers, chances)
 
 
-def _equal_cells_reason(claim: Claim, cells: Mapping[tuple[str, str], Evidence]) -> str | None:
-    """Return a message if a claim compares two cells that are equal except for settings without effect, else None."""
-    for comparison, metric in claim.instances:
-        for cell, other_cell in _compared_pairs(comparison):
-            first, second = cells[cell, metric], cells[other_cell, metric]
-            same_run = first.runs and first.runs == second.runs
-            if same_run or (first.condition and first.condition == second.condition):
-                what = "run" if same_run else "condition"
-                return f"cannot be tested here: {cell} and {other_cell} are the same {what} at this profile"
+def _test_mark(condition: IsMarked, cell: str, number: CellNumber) -> _Finding:
+    mark = "diverged" if number.diverged else condition.mark  # a diverged run says nothing about a collapse
+    seeds = number.marks.get(mark, 0)
+    reason = f"{cell} {mark} in {seeds} of {pluralize(number.seeds, 'seed')}"
+    if mark != condition.mark or 0 < seeds < number.seeds:
+        return _Finding("undecided", reason)
+    return _Finding("holds" if bool(seeds) == condition.present else "fails", reason)
+
+
+def _find_obstacle(contrast: Contrast, numbers: Mapping[str, CellNumber]) -> str | None:
+    """Return why these finished cells cannot test a contrast, or None if they can."""
+    ours = {cell: number for cell, number in numbers.items() if number.values}
+    at_any_scale = contrast.states_only_order and len(ours) == len(numbers)
+    if not (at_any_scale or all(number.at_paper_scale for number in ours.values())):
+        return "a number of points or a quoted result applies only to the paper's data and scale"
+    for first, second in combinations(ours, 2):
+        if ours[first].condition == ours[second].condition:
+            return f"{first} and {second} are the same condition at this profile"
     return None
 
 
-def _compared_pairs(comparison: Comparison) -> Iterator[tuple[str, str]]:
-    """Yield the pairs of cells that a claim compares.
+def _test_contrast(contrast: Contrast, numbers: Mapping[str, CellNumber], chances: Mapping[str, int]) -> _Finding:
+    """Test a contrast by a t-test that pairs the seeds; a single seed borrows the spread of the paper's runs."""
+    ours = [(factor, numbers[cell]) for cell, factor in contrast.cells.items() if numbers[cell].values]
+    differences = _pair_seeds(contrast, numbers)
+    if not (seeds := len(differences)):
+        return _Finding("undecided", "its cells have no seed in common")
+    estimate, most = sum(differences) / seeds, max(number.seeds for _, number in ours)
+    in_percent = METRICS[ours[0][1].metric].unit == "percent"
+    digits = "+.2f" if in_percent else "+.3g"
+    reason = f"{contrast.text} is {estimate:{digits}} in {f'{seeds} of ' * (seeds < most)}{pluralize(most, 'seed')}"
+    reason += "".join(f", {one.diverged} of {cell} diverged" for cell, one in numbers.items() if one.diverged)
+    if seeds > 1:
+        error, freedom = standard_deviation(differences) / math.sqrt(seeds), seeds - 1.0
+    elif in_percent and all(number.at_paper_scale for _, number in ours):
+        error, freedom = math.hypot(*(factor * estimate_paper_spread(one.paper) for factor, one in ours)), math.inf
+        reason += ", assuming the paper's spread"
+    else:
+        return _Finding("undecided", f"{reason}, so the noise is unknown")
+    half = critical_value(freedom) * error
+    reason += f" (95 % interval {estimate - half:{digits}} to {estimate + half:{digits}})"
+    # the floor keeps binary rounding errors from deciding between equal numbers
+    statistic = min(estimate - contrast.low, contrast.high - estimate) / max(error, 1e-12)
+    state: ClaimState = "holds" if statistic > 0 else "fails"
+    if abs(statistic) > critical_value(freedom, chances[state]):
+        return _Finding(state, reason, statistic)
+    return _Finding("undecided", f"within the noise: {reason}", statistic)
 
-    Two cells are a pair if the claim compares one with the other, or contains the difference of the two.
-    """
-    match comparison:
-        case IsFalling():
-            pairs: Iterable[tuple[Term, Term]] = pairwise(comparison.cells)
-        case IsAbove():
-            pairs = ((cell, comparison.than) for cell in comparison.cells)
-        case IsWithin():
-            pairs = ((cell, comparison.of) for cell in comparison.cells)
-        case IsCollapsed() | IsDiverged():
-            return  # a claim about collapse or divergence does not compare cells with each other
-    for pair in pairs:
-        match [cells_in_term(term) for term in pair]:
-            case [[first], [second]]:
-                yield first, second
-            case differences:
-                yield from ((side[0], side[1]) for side in differences if len(side) > 1)
+
+def _pair_seeds(contrast: Contrast, numbers: Mapping[str, CellNumber]) -> list[float]:
+    """Return the contrast's difference for each seed that all our cells have; a quoted number counts as exact."""
+    terms = [(factor, numbers[cell]) for cell, factor in contrast.cells.items()]
+    ours = [(factor, number.values) for factor, number in terms if number.values]
+    fixed = sum(factor * number.paper.mean for factor, number in terms if number.paper and not number.values)
+    fixed -= 0 if isinstance(contrast.baseline, str) else contrast.baseline
+    seeds = set.intersection(*(set(values) for _, values in ours)) if ours else set()
+    return [fixed + sum(factor * values[seed] for factor, values in ours) for seed in sorted(seeds)]

@@ -12,7 +12,7 @@ from harness.config.expand import declared_cell_ids
 from harness.config.experiment import table_ids
 from harness.core.errors import ConfigError
 from harness.reporting.claims.claims_yaml import read_claims
-from harness.reporting.claims.evidence import collect_evidence
+from harness.reporting.claims.judge import collect_evidence
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.reporting.tables.build import build_table
@@ -30,11 +30,10 @@ LAYOUTS = {table: layout_of(table) for table in table_layout_ids()}
 
 def test_there_are_claims_about_every_table() -> None:
     """Check that there are claims about every table of results that a paper draws conclusions from."""
-    tables = {cell.partition(":")[0] for claim in CLAIMS.values() for cell, _ in claim.cells}
+    tables = {cell.partition(":")[0] for claim in CLAIMS.values() for cell in claim.cells}
     # Tables 6 and 10 print no results, and for the other tables in this set, the papers print no numbers.
     results = set(LAYOUTS) - {"6", "10", "detection", "fractions", "fractions_encoders", "raft_supervised"}
     assert results - tables == {"11", "12"}  # Tables 11 and 12 repeat Table 4, so no claim refers to them
-    assert len(CLAIMS) >= 100
     assert sum(claim.source.startswith("RAFT") for claim in CLAIMS.values()) >= 10
 
 
@@ -42,10 +41,9 @@ def test_every_claim_refers_to_existing_cells() -> None:
     """Check that every claim refers to existing cells and metrics."""
     printed = collect_evidence(build_table(layout, None, {}, "imagenet") for layout in LAYOUTS.values())
     for claim in CLAIMS.values():
-        for cell, metric in claim.cells:
-            table, _, name = cell.partition(":")
-            fits = [key for key in printed if key[:2] == (table, name) and fnmatchcase(key[2], metric)]
-            assert len(fits) == 1, f"{claim.id}: {cell} has {len(fits)} metrics like {metric}"
+        for cell in claim.cells:
+            fits = [number for number in printed[cell] if fnmatchcase(number.metric, claim.metric)]
+            assert len(fits) == 1, f"{claim.id}: {cell} has {len(fits)} metrics like {claim.metric}"
 
 
 @pytest.mark.parametrize(
@@ -53,14 +51,14 @@ def test_every_claim_refers_to_existing_cells() -> None:
     [
         ("  - id: byol_beats_simclr\n", "  - id: best_r50\n", "'best_r50' is used by two claims"),
         ("metric: segmentation.miou\n    falling", "metric: miou\n    falling", "unknown metric 'miou'"),
-        ("    not_collapsed: {cells: [\"5b:byol\"], below: 6}\n", "", "give exactly one of above, below"),
-        ("than: 68.4", "than: 68.4, by: lots", "by: must be a number, not the text 'lots'"),
-        ("than: 68.4", "then: 68.4", "then: unknown key 'then'; did you mean 'than'?"),
-        ("of: 1.9", "of: 5b", "'5b' is not a cell; write table:cell"),
-        ('"5b:nopred_ema_beta1 - 5b:simclr"', '"5b:nopred_ema_beta1 -5b:simclr"', "-5b:simclr' is not a cell"),
+        ("    marked: {cells: [\"5b:byol\"], mark: collapsed, present: false}\n", "", "give exactly one of above"),
+        ("than: 72", "than: 72, by: lots", "by: must be a number, not the text 'lots'"),
+        ("than: 72", "then: 72", "then: unknown key 'then'; did you mean 'than'?"),
+        ("than: 72", "than: 5b", "'5b' is not a cell; write table:cell"),
+        (" - 19:simclr", " -19:simclr", "-19:simclr' is not a cell"),
         ("at_least: 7\n    above", "at_least: 13\n    above", "must be between 1 and 12, the length of each"),
         ("    each: [50x2, 50x4]\n", "", "needs both a list `each`"),
-        ('falling: {cells: ["8:maxup", "9:supervised_simclr_50x1", "1a:byol"]}', "falling: {cells: []}", "too few"),
+        ('falling: {cells: ["16:byol_256", "16:byol_128", "16:byol_64"]}', "falling: {cells: []}", "too few"),
         ("source: Section 3.2", "sauce: Section 3.2", "sauce: unknown key 'sauce'; did you mean 'source'?"),
     ],
 )  # fmt: skip
