@@ -43,7 +43,7 @@ def rank_tables(tables: Iterable[Table]) -> list[Table]:
     """
     return sorted(
         filter(comparable_numbers, tables),
-        key=lambda table: (table.used_for_tuning, -table.agreements[0].kendall.value if table.agreements else 2),
+        key=lambda table: (table.used_for_tuning, -table.agreements[0].kendall if table.agreements else 2),
     )
 
 
@@ -117,18 +117,16 @@ def _draw_points(axes: Axes, tables: Sequence[Table], styles: Sequence[dict[str,
 
 
 def _draw_ranking(axes: Axes, tables: Sequence[Table], styles: Sequence[dict[str, Any]]) -> None:
-    """Draw tau-b and its interval for each table, from top to bottom, with the number of claims at the right."""
+    """Draw tau-b for each table, from top to bottom, with the number of claims at the right."""
     beside_names = axes.get_yaxis_transform() + ScaledTranslation(
         -TABLE_MARKER_OFFSET_PT / 72, 0, axes.figure.dpi_scale_trans
     )
     for place, (table, style) in enumerate(zip(tables, styles, strict=True)):
         axes.plot(0, place, markersize=4, transform=beside_names, clip_on=False, **style)
         for agreement in table.agreements[:1]:
-            axes.plot(agreement.kendall.value, place, "o", markersize=3, color=GREY)
-            if agreement.kendall.low is not None and agreement.kendall.high is not None:
-                axes.hlines(place, agreement.kendall.low, agreement.kendall.high, color=GREY, linewidth=0.8)
+            axes.plot(agreement.kendall, place, "o", markersize=3, color=GREY)
     places = range(len(tables))
-    axes.set(xlim=(-1.05, 1.05), ylim=(len(tables) - 0.5, -0.5), xlabel="Kendall's tau-b (90 % interval)")
+    axes.set(xlim=(-1.05, 1.05), ylim=(len(tables) - 0.5, -0.5), xlabel="Kendall's tau-b")
     axes.set_xticks([-1, 0, 1])
     axes.set_yticks(places, [plain_text(table.layout.table) + " (tuned)" * table.used_for_tuning for table in tables])
     if 0 < (others := sum(not table.used_for_tuning for table in tables)) < len(tables):

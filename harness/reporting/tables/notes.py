@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import TYPE_CHECKING
 
 from harness.config.cells import is_before_training
 from harness.core.redaction import escape_controls
@@ -18,9 +17,6 @@ from harness.reporting.tables.row_labels import REPLACED_MARK, replacements_with
 from harness.reporting.tables.table import Table
 from harness.reporting.tables.verdict import PAPER_MAX_HIDDEN_HALF_RANGE
 from harness.specs.metrics import METRICS, is_test_metric
-
-if TYPE_CHECKING:  # importing agreement.py would load numpy, which takes long
-    from harness.reporting.tables.agreement import RankCorrelation
 
 MISPRINTS_HEADING = "Inconsistencies within the paper"
 
@@ -214,19 +210,11 @@ def _agreement_notes(table: Table) -> Iterator[str]:
     """Yield the rank correlation with the paper for each metric, and how many claims about the table hold."""
     for agreement in table.agreements:
         by_metric = f" by {METRICS[agreement.metric].title}" if len(table.agreements) > 1 else ""
-        kendall, spearman = _format_correlation(agreement.kendall), _format_correlation(agreement.spearman)
-        correlations = f"Kendall's tau-b {kendall}, Spearman's rho {spearman}"
+        correlations = f"Kendall's tau-b {agreement.kendall:.2f}, Spearman's rho {agreement.spearman:.2f}"
         yield f"Rank correlation with the paper, {agreement.rows} rows{by_metric}: {correlations}."
     holding, failing, undecided = table.claim_counts
     if any(table.claim_counts):
         yield f"The papers' claims about this table: {holding} hold, {failing} fail, {undecided} undecided."
-
-
-def _format_correlation(correlation: RankCorrelation) -> str:
-    interval = (
-        "" if correlation.low is None else f" (90 % bootstrap interval {correlation.low:.2f} to {correlation.high:.2f})"
-    )
-    return f"{correlation.value:.2f}{interval}"
 
 
 def _missing_notes(table: Table) -> Iterator[str]:

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Any, Literal
+from typing import Any, Literal
 
 from harness.config.cells import is_before_training
 from harness.config.expanded_table import ReplacedSetting
 from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE
 from harness.reporting.layouts.table_layout import NumberColumn, Row, TableLayout, cells_by_group
 from harness.reporting.tables.aggregate import CellNumber
+from harness.reporting.tables.agreement import RankAgreement
 from harness.reporting.tables.difference import Difference
 from harness.reporting.tables.number_text import (
     MAX_HIDDEN_HALF_RANGE,
@@ -19,9 +20,6 @@ from harness.reporting.tables.number_text import (
     format_paper_number,
 )
 from harness.specs.metrics import METRICS
-
-if TYPE_CHECKING:  # importing agreement.py would load numpy, which takes long
-    from harness.reporting.tables.agreement import RankAgreement
 
 
 @dataclass(frozen=True)

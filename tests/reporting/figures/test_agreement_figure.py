@@ -51,7 +51,7 @@ def test_the_points_are_the_numbers_of_the_tables(tables: list[Table]) -> None:
 def test_tables_are_ranked_by_their_rank_correlation(tables: list[Table]) -> None:
     """Check that the table with the highest tau-b is first, and those without one are last."""
     order = [table.layout.table for table in rank_tables(tables)]
-    known = {table.layout.table: table.agreements[0].kendall.value for table in tables if table.agreements}
+    known = {table.layout.table: table.agreements[0].kendall for table in tables if table.agreements}
     assert order[: len(known)] == sorted(known, key=known.__getitem__, reverse=True)
     assert order[len(known) :] == ["12"]
     assert not render_agreement_figure([table for table in tables if table.layout.table in ("6", "10")])

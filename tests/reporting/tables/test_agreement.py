@@ -1,4 +1,4 @@
-"""Check the rank correlation between our results and the paper's with scipy, published tables and a simulation."""
+"""Check the rank correlation between our results and the paper's with scipy and published tables."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import numpy as np
 import pytest
-from hypothesis import given
+from hypothesis import assume, given
 from hypothesis import strategies as st
 from scipy import stats
 
@@ -22,12 +22,10 @@ ranked = st.lists(st.integers(0, 8), min_size=4, max_size=12).filter(lambda valu
 def test_coefficients_equal_scipys(one: list[int], other: list[int]) -> None:
     """Check Kendall's tau and Spearman's rho against scipy, also for lists with ties."""
     size = min(len(one), len(other))
-    x, y = np.array(one[:size], float), np.array(other[:size], float)
-    if len(set(x)) == 1 or len(set(y)) == 1:
-        assert np.isnan(rank_correlations(x, y[None])).all()
-        return
+    x, y = one[:size], other[:size]
+    assume(len(set(x)) > 1 and len(set(y)) > 1)
     expected = stats.kendalltau(x, y).statistic, stats.spearmanr(x, y).statistic
-    assert rank_correlations(x, y[None])[0] == pytest.approx(expected, abs=1e-12)
+    assert rank_correlations(x, y) == pytest.approx(expected, abs=1e-12)
 
 
 # Linear top-1 of five methods after 100, 200, 400 and 800 epochs (Chen and He 2020, SimSiam, Table 4).
@@ -37,17 +35,9 @@ AFTER_800 = np.array([70.4, 72.2, 74.3, 71.8, 71.3])
 
 def test_published_results_of_short_and_long_trainings() -> None:
     """Check the rank correlations between published results after short and after long trainings."""
-    kendall, spearman = rank_correlations(AFTER_800, EPOCHS).T
+    kendall, spearman = np.transpose([rank_correlations(AFTER_800.tolist(), row) for row in EPOCHS.tolist()])
     assert kendall == pytest.approx([-0.1195, 0.6, 0.8], abs=1e-4)
     assert spearman == pytest.approx([-0.1118, 0.7, 0.9], abs=1e-4)
-
-
-def test_random_orders() -> None:
-    """Check that Kendall's tau of random orders of n rows has mean 0 and variance 2 (2n + 5) / (9n (n - 1))."""
-    draw, rows = np.random.default_rng(1), 6
-    taus = rank_correlations(np.arange(rows, dtype=float), draw.random((20_000, rows)))[:, 0]
-    assert taus.mean() == pytest.approx(0, abs=0.01)
-    assert taus.var() == pytest.approx(2 * (2 * rows + 5) / (9 * rows * (rows - 1)), rel=0.03)
 
 
 def results(**numbers: str) -> dict[str, tuple[str, str, str]]:
@@ -65,8 +55,7 @@ def test_collapsed_rows_are_left_out(table: Build) -> None:
     """Check that collapsed rows are left out of the correlation."""
     (found,) = measure_rank_agreement(table("laptop", LAPTOP).numbers.values())
     assert (found.metric, found.rows) == ("linear_imagenet.top1", 5)
-    assert (found.kendall.value, found.spearman.value) == pytest.approx((-0.4, -0.6))
-    assert (found.kendall.low, found.kendall.high) == pytest.approx((-0.4, -0.4)), "all seeds give the same order"
+    assert (found.kendall, found.spearman) == pytest.approx((-0.4, -0.6))
 
 
 def test_rows_of_one_condition_count_once(table: Build, example: Build) -> None:
@@ -100,15 +89,4 @@ def test_a_condition_counts_with_the_mean_of_its_rows(table: Build) -> None:
     )
     # 70.95 is the mean of the paper's 72.5 and 69.4, and 93.3 is the mean of our 91.1 and 95.5.
     expected = stats.kendalltau([70.95, 70.9, 70.7, 69.1], [93.3, 92.1, 96.1, 93.7]).statistic
-    assert found.kendall.value == pytest.approx(expected)
-
-
-def test_differences_between_seeds_widen_the_interval(table: Build) -> None:
-    """Check that differences between seeds widen the interval of the correlation."""
-    noisy = {**LAPTOP, "byol": ("91.1", "99.0", "95.0")}
-    (found,) = measure_rank_agreement(table("laptop", noisy).numbers.values())
-    assert found.kendall.low is not None
-    assert found.kendall.high is not None
-    assert -1 <= found.kendall.low < found.kendall.value < found.kendall.high <= 1
-    (alone,) = measure_rank_agreement(table("laptop", LAPTOP, seeds=1).numbers.values())
-    assert (alone.kendall.low, alone.spearman.high) == (None, None)
+    assert found.kendall == pytest.approx(expected)

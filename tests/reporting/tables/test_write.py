@@ -39,11 +39,11 @@ def test_the_file_with_correlations_and_claims(table: Build, tmp_path: Path) -> 
     The file is removed if a table has neither rank correlations nor claims.
     """
     made = table("laptop")
-    counted = [f"5b,,,{name},{n},," for name, n in (("claims_hold", 3), ("claims_fail", 1), ("claims_undecided", 4))]
+    counted = [f"5b,,,{name},{n}" for name, n in (("claims_hold", 3), ("claims_fail", 1), ("claims_undecided", 4))]
     for orders in (tuple(measure_rank_agreement(made.numbers.values())), ()):
         paths = write_table(replace(made, agreements=orders, claim_counts=(3, 1, 4)), tmp_path)
         header, *lines = paths[0].read_text().splitlines()
-        assert header == "table,metric,rows,measure,value,low,high"
+        assert header == "table,metric,rows,measure,value"
         assert [line.split(",")[3] for line in lines[:-3]] == ["kendall_tau_b", "spearman_rho"] * len(orders)
         assert lines[-3:] == counted
     write_table(made, tmp_path)
