@@ -15,7 +15,7 @@ from harness.reporting.claims.claim import Claim
 from harness.reporting.claims.comparisons import Condition, Contrast, IsMarked
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.table import Table
-from harness.reporting.tables.verdict import critical_value, estimate_paper_spread, standard_deviation
+from harness.reporting.tables.verdict import INTERVAL_NAME, critical_value, estimate_paper_spread, standard_deviation
 from harness.specs.metrics import METRICS
 
 Evidence = Mapping[str, Sequence[CellNumber]]  # a number for each metric, by cells such as `5b:byol`
@@ -72,7 +72,8 @@ def judge_claim(claim: Claim, evidence: Evidence) -> Judgement:
     ]
     finding = sorted(weakest, key=_Finding.rank)[-needed]
     count = sum(map(len, claim.instances))
-    among = f"; the deciding one of {count} comparisons" if count > 1 and finding.statistic else ""
+    was_tested = finding.state != "undecided" or finding.statistic
+    among = f"; the deciding one of {count} conditions" if count > 1 and was_tested else ""
     return Judgement(claim, finding.state, finding.reason + among)
 
 
@@ -85,13 +86,14 @@ def _test_condition(condition: Condition, metric: str, evidence: Evidence, chanc
         numbers[cell] = number = matches[0]
         if number.stand_in and not (isinstance(condition, IsMarked) and condition.mark == "collapsed"):
             return _Finding("undecided", "on stand-in data, only collapse is judged")
+        if "unrecorded" in number.marks:
+            return _Finding("undecided", f"{cell} has a number that no run has recorded")
         if not (0 < number.seeds == number.seeds_required or (number.status == "quoted" and number.paper)):
             return _Finding("undecided", f"{cell} is {number.status}")
     if isinstance(condition, IsMarked):
         return _test_mark(condition, *numbers.popitem())
-    if obstacle := _find_obstacle(condition, numbers):
-        return _Finding("undecided", obstacle)
-    return _test_contrast(condition, numbers, chances)
+    obstacle = _find_obstacle(condition, numbers)
+    return _Finding("undecided", obstacle) if obstacle else _test_contrast(condition, numbers, chances)
 
 
 def _test_mark(condition: IsMarked, cell: str, number: CellNumber) -> _Finding:
@@ -134,7 +136,7 @@ def _test_contrast(contrast: Contrast, numbers: Mapping[str, CellNumber], chance
     else:
         return _Finding("undecided", f"{reason}, so the noise is unknown")
     half = critical_value(freedom) * error
-    reason += f" (95 % interval {estimate - half:{digits}} to {estimate + half:{digits}})"
+    reason += f" ({INTERVAL_NAME} {estimate - half:{digits}} to {estimate + half:{digits}})"
     # the floor keeps binary rounding errors from deciding between equal numbers
     statistic = min(estimate - contrast.low, contrast.high - estimate) / max(error, 1e-12)
     state: ClaimState = "holds" if statistic > 0 else "fails"

@@ -111,6 +111,7 @@ QUOTED = ours(status="quoted", paper=PaperNumber(mean=2.0))
         (ours(5, 5), ours(0.1, 0.1, status="diverged", marks={"diverged": 2}), "holds", "2 of t:1 diverged"),
         (ours(5, 6), ours(0.1, status="diverged", seeds_required=2), "undecided", "t:1 is diverged"),
         (ours(5, 6), ours(1, status="partial", seeds_required=2), "undecided", "t:1 is partial"),
+        (ours(5, 6), ours(1, 2, marks={"unrecorded": 1}), "undecided", "no run has recorded"),
         (ours(1e308, -1e308), ours(-1e308, 1e308), "undecided", "within the noise"),
     ],
 )
