@@ -95,7 +95,7 @@ def add_study_arguments(parser: ArgumentParser) -> None:
     add("--data", metavar="FOLDER|DATASET", help="the images for training and evaluation")
     add("--evaluate-on", metavar="FOLDER|DATASET", help="other images for the evaluation")
     add("--evaluate", metavar="NAME|FILE", help="the evaluation, or none (default: linear_imagenet, a linear probe)")
-    add("--seeds", type=positive_int, metavar="N", help="number of seeds; in a search, those of its winner")
+    add("--seeds", type=positive_int, metavar="N", help="number of seeds; in a search, those of its winners")
     add(
         "--first-seed", type=int, metavar="N", help="count seeds from N, to choose settings on seeds that no table uses"
     )
@@ -121,12 +121,13 @@ def add_study_arguments(parser: ArgumentParser) -> None:
         metavar="SETTING=RANGE",
         help="such as log:0.05:1, linear:0:0.5, int:10:50, 1-log:0.001:0.1, or a list of values",
     )
-    add("--trials", type=positive_int, metavar="N", help="combinations to try (default: 20)")
+    add("--trials", type=positive_int, metavar="N", help="combinations to try for each method (default: 20)")
     add("--budget-gpu-hours", type=non_negative_hours, metavar="H", help="instead: as many as H device-hours pay for")
     add("--budget-hours", type=non_negative_hours, metavar="H", help="begin no trainings after H hours of wall time")
     add("--metric", help="what trainings are compared by: knn.valid.top1 (default) or knn.valid.top5")
     add("--scheduler", choices=["asha", "median", "none"], help="Ray Tune's rule for early stops (default: asha)")
     add("--algorithm", choices=["random", "optuna"], help="how combinations are chosen (default: random)")
+    add("--shared", action="store_const", const=True, help="choose one combination for all methods, by their mean")
 
 
 def make_study(arguments: Mapping[str, Any], say: Say = print_notice) -> Study:

@@ -92,9 +92,9 @@ def _merge_unvaried(cells: Sequence[DeclaredCell], context: ExpansionContext) ->
     by_row: dict[str, list[DeclaredCell]] = {}
     for cell in cells:
         by_row.setdefault(cell.row, []).append(cell)
-    merged = {}
+    merged, search = {}, context.experiment.search
     for row, (first, *others) in by_row.items():
-        if others and len(by_row) > 1 and not context.experiment.search:  # a trial is scored by all rows
+        if others and len(by_row) > 1 and not (search and search.shared):  # a shared trial is scored by all rows
             keys = (next(_expand_cell(cell, [0], context)).evaluation_key for cell in (first, *others))
             if all(before == after for before, after in itertools.pairwise(keys)):
                 merged[row] = replace(first, name=row, trial=0, combination={})

@@ -193,6 +193,15 @@ class ExpandedTable:
                 groups.setdefault(getattr(cell, by), []).append(cell.name)
         return list(groups.values())
 
+    def group_trials(self) -> dict[str, list[list[str]]]:
+        """Return the trials of a search that compete with each other, each as the ids of its cells.
+
+        Every row has a group under its id. A shared search has one group, under the empty name.
+        """
+        if self.experiment.search and self.experiment.search.shared:
+            return {"": self.group_cells("trial")}
+        return {self.declared[cells[0]].row: [[cell] for cell in cells] for cells in self.group_cells("row")}
+
     def runs(self) -> dict[str, RunSpec]:
         """Return every run that the table needs by its key: first all pretrainings, then the evaluations of each cell.
 

@@ -21,7 +21,7 @@ from harness.config.experiment_files import (
     read_experiment_file,
     short_name,
 )
-from harness.config.search import SearchConfig
+from harness.config.search import SearchConfig, Tuning
 from harness.config.site_settings import experiments_folder
 from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
@@ -96,11 +96,12 @@ class Experiment:
         data, evaluate_on: a dataset for training and evaluation, and one for the evaluation only.
         grid: for each setting, a list of values or a range such as `log:0.01:1:5`.
         paired: lists or ranges of the same length, whose first values belong together, and so on.
+        row_combinations: by the id of a row, combinations that only this row has, after those of `paired`.
         values: whether `set`, `grid` and `paired` are used as they are (`profile`), or are converted by the profile
             (`paper`). With `recipe`, the profile converts nothing at all.
         test: whether each row shows the test result of only its best combination (`chosen`), or of `all`.
-        search: how the values in `paired` are chosen, if the user does not list them.
-        best_of: the search whose best combination this experiment tests.
+        search: how the values in `paired` and `row_combinations` are chosen, if the user does not list them.
+        best_of, tuning: the name and the budget of the search whose winners this experiment tests.
         labels: what tables and figures call settings, values, methods, encoders, cells and metrics.
         caption: what the table shows; the epochs, data and evaluation are always added to it.
         baseline: the cell, method or encoder from which all others get their paired differences.
@@ -131,10 +132,12 @@ class Experiment:
     set: dict[str, Any] = field(default_factory=dict)
     grid: dict[str, Any] = field(default_factory=dict)
     paired: dict[str, Any] = field(default_factory=dict)
+    row_combinations: dict[str, tuple[dict[str, Any], ...]] = field(default_factory=dict)
     values: Literal["profile", "paper", "recipe"] = "profile"
     test: Literal["chosen", "all"] = "chosen"
     search: SearchConfig | None = None
     best_of: str | None = None
+    tuning: Tuning | None = None
     labels: dict[str, str] = field(default_factory=dict)
     caption: str = ""
     baseline: str = ""
@@ -166,7 +169,8 @@ class Experiment:
     @property
     def varied(self) -> tuple[str, ...]:
         """Return the settings that have several values."""
-        return tuple(dict.fromkeys((*self.grid, *self.paired, *(self.search.over if self.search else ()))))
+        of_rows = (name for own in self.row_combinations.values() for combination in own for name in combination)
+        return tuple(dict.fromkeys((*self.grid, *self.paired, *of_rows, *(self.search.over if self.search else ()))))
 
     @property
     def trained_methods(self) -> tuple[str, ...]:

@@ -28,7 +28,12 @@ def vary_rows(experiment: Experiment, rows: Sequence[DeclaredCell]) -> list[Decl
     A row is left alone by settings that it does not have, such as those of another method. Raises ConfigError if no
     row has a setting.
     """
-    keys = {name: f"{section}.{name}" for section in ("set", "grid", "paired") for name in getattr(experiment, section)}
+    for name in sorted(experiment.row_combinations.keys() - (known := [row.name for row in rows])):
+        raise experiment.error(f"row_combinations.{name}", unknown_name_message(name, known, "row"))
+    keys = dict.fromkeys(experiment.varied, "row_combinations")
+    keys |= {
+        name: f"{section}.{name}" for section in ("set", "grid", "paired") for name in getattr(experiment, section)
+    }
     keys |= {name: f"search.over.{name}" for name in (experiment.search.over if experiment.search else ())}
     for setting, key in keys.items():
         if all(reasons := [_explain_lack(row, setting) for row in rows]):
@@ -39,18 +44,25 @@ def vary_rows(experiment: Experiment, rows: Sequence[DeclaredCell]) -> list[Decl
     ends = Counter(setting.rpartition(".")[2] for setting in experiment.varied)
     short = {name: end if ends[end := name.rpartition(".")[2]] == 1 else name for name in experiment.varied}
     cells: dict[str, DeclaredCell] = {}
-    for trial, combination in enumerate(list_combinations(experiment), 1):
-        ending = "-".join(f"{short[setting]}{short_name(value)}" for setting, value in combination.items())
-        changes = {
-            name: SettingChange(new, experiment.where(keys[name]), "experiment") for name, new in combination.items()
-        }
-        for row in (row for row in rows if row.varied):
+    combinations = {row.name: list(filter(None, list_combinations(experiment, row.name))) for row in rows if row.varied}
+    for row in rows:
+        for trial, combination in enumerate(own := combinations.get(row.name, []), 1):
+            ending = "-".join(f"{short[setting]}{short_name(value)}" for setting, value in combination.items())
+            changes = {
+                name: SettingChange(new, experiment.where(keys[name]), "experiment")
+                for name, new in combination.items()
+            }
             # the cells of the first method keep their ids when others are added
             name = ending if row is rows[0] and not (experiment.cells or row.imported) else f"{row.name}-{ending}"
+            if len(own) == 1 and not (experiment.grid or experiment.paired):
+                name = row.name  # a paper that cites the winner of a search still compiles after further trials
             if name in cells:
                 raise experiment.error(keys[experiment.varied[0]], f"gives the cell {name} twice; list each value once")
             cells[name] = replace(_apply_changes(row, changes), name=name, trial=trial, combination=combination)
-    return [*cells.values(), *(row for row in rows if not row.varied)]
+    return [
+        *sorted(cells.values(), key=lambda cell: cell.trial),
+        *(row for row in rows if not combinations.get(row.name)),
+    ]
 
 
 def apply_fixed_values(experiment: Experiment, cell: DeclaredCell) -> DeclaredCell:
@@ -87,8 +99,8 @@ def _explain_lack(cell: DeclaredCell, setting: str) -> str:
     )
 
 
-def list_combinations(experiment: Experiment) -> list[dict[str, Any]]:
-    """Return all combinations of the values in `grid`, and of the rows in `paired`."""
+def list_combinations(experiment: Experiment, row: str = "") -> list[dict[str, Any]]:
+    """Return all combinations of the values in `grid` with those in `paired`, and with those that only `row` has."""
     for setting in experiment.paired.keys() & experiment.grid.keys():
         raise experiment.error(f"paired.{setting}", "is also in grid; name it once")
     for setting in experiment.set.keys() & experiment.varied:
@@ -100,11 +112,14 @@ def list_combinations(experiment: Experiment) -> list[dict[str, Any]]:
     if len({len(values) for values in paired.values()}) > 1:
         counts = ", ".join(f"{len(values)} of {setting}" for setting, values in paired.items())
         raise experiment.error("paired", f"needs the same number of values for each setting, not {counts}")
-    rows = list(zip(*paired.values(), strict=True)) or [()]
-    if len(rows) * math.prod(map(len, grid.values())) > MAX_CELLS:
+    listed = [dict(zip(paired, values, strict=True)) for values in zip(*paired.values(), strict=True)]
+    listed = [*listed, *experiment.row_combinations.get(row, ())] or [{}]
+    if any(one.keys() != listed[0].keys() or one.keys() & grid.keys() for one in listed):
+        raise experiment.error(f"row_combinations.{row}", "must all have the settings of `paired`, and none of `grid`")
+    if len(listed) * math.prod(map(len, grid.values())) > MAX_CELLS:
         raise experiment.error("grid", f"has more than {MAX_CELLS} combinations; leave out some values")
-    products = itertools.product(*grid.values(), rows)
-    return [dict(zip((*grid, *paired), (*values, *row), strict=True)) for *values, row in products]
+    products = itertools.product(*grid.values(), listed)
+    return [dict(zip(grid, values, strict=True)) | together for *values, together in products]
 
 
 def _parse_values(declared: object, experiment: Experiment, key: str) -> Sequence[Any]:

@@ -24,14 +24,15 @@ class SearchConfig:
 
     Attributes:
         over: for each setting, a range such as `log:0.05:1`, or a list of values.
-        trials: the number of combinations, without a budget.
-        budget_gpu_hours: if given, the search tries as many combinations as this budget pays for. On a machine without
-            GPUs, these are hours of its processor.
+        trials: the number of combinations for each method, without a budget.
+        budget_gpu_hours: if given, the search tries as many combinations as this budget pays for, equally many for
+            each method. On a machine without GPUs, these are hours of its processor.
         budget_hours: if given, no more trainings begin once the search has taken this many hours of wall time.
         metric: the accuracy by which trainings are compared, one of RUNG_METRICS.
         algorithm: `random` draws combinations that cover the ranges evenly. `optuna` learns from earlier results.
         scheduler: the scheduler of Ray Tune that stops trainings which are worse than others; `none` stops none.
         seeds: the number of further seeds with which the best combination is trained.
+        shared: whether all methods get the combination with the best mean score. Otherwise, each is tuned by itself.
 
     """
 
@@ -43,6 +44,7 @@ class SearchConfig:
     algorithm: Literal["random", "optuna"] = "random"
     scheduler: Literal["asha", "median", "none"] = "asha"
     seeds: int = 3
+    shared: bool = False
 
     def __post_init__(self) -> None:
         if self.metric not in RUNG_METRICS:
@@ -52,6 +54,14 @@ class SearchConfig:
     def is_over(self, elapsed_hours: float) -> bool:
         """Return whether the search has used up its wall time."""
         return self.budget_hours is not None and elapsed_hours >= self.budget_hours
+
+
+@dataclass(frozen=True)
+class Tuning:
+    """A finished search, and how many different trials each row has really had in it, by the row's id."""
+
+    search: SearchConfig
+    trials: dict[str, int]
 
 
 @dataclass(frozen=True)

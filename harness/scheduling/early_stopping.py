@@ -3,10 +3,12 @@
 The parts after which trainings are compared are called rungs. At each rung, a training saves a checkpoint and frees its
 resources. A scheduler of Ray Tune then judges the trainings in the order of their trial numbers, and not in the order
 in which they arrive. Its decisions therefore depend neither on the speed of the machines nor on interruptions.
+Methods learn at different paces, so each has a scheduler of its own, which never sees another's accuracies.
 """
 
 from __future__ import annotations
 
+import itertools
 import math
 import time
 from collections.abc import Callable
@@ -55,6 +57,18 @@ class _Training:
     passed: int = 0
 
 
+@dataclass
+class _Bracket:
+    """The trainings of one method and seed, which are compared with each other.
+
+    next_to_judge: for each rung, the position of the training that is judged next.
+    """
+
+    scheduler: TrialScheduler
+    next_to_judge: list[int]
+    trainings: list[_Training] = field(default_factory=list)
+
+
 def make_tune_scheduler(search: SearchConfig) -> TrialScheduler:
     """Return the Tune scheduler of a search; for this scheduler, rung r is at the time REDUCTION_FACTOR ** r."""
     from ray.tune.schedulers import AsyncHyperBandScheduler, FIFOScheduler, MedianStoppingRule  # noqa: PLC0415
@@ -80,7 +94,7 @@ class EarlyStopper:
         assert search is not None, "only a search stops trainings"
         self._started_at = self._saved_at = time.monotonic()
         self._name, self._search, self._profile, self._runs, self._say = name, search, plan.profile, runs, say
-        self._fractions, self._scheduler = RUNG_FRACTIONS[search.scheduler], make_tune_scheduler(search)
+        self._fractions = RUNG_FRACTIONS[search.scheduler]
         missing = {run.key: run for run in plan.missing}
         self._trainings = {
             replicate.subject_key: _Training(replicate.subject_key, spec, missing.get(replicate.subject_key))
@@ -95,11 +109,16 @@ class EarlyStopper:
         self._not_started = {key for key in self._stoppable if missing[key].status == "missing"}
         self._stopped, self._inputs = dict(expansion.stopped_trainings), read_training_inputs(expansion, runs)
         self._earlier_hours = read_elapsed_hours(name, plan.profile)
-        # for each rung, the position of the training that is judged next
-        self._next_to_judge = [0] * len(self._fractions)
         self._judged = [0] * len(self._fractions)
-        for training in self._trainings.values():
-            self._scheduler.on_trial_add(None, training)
+        groups = {one.subject_key: (expansion.declared[one.cell].row, one.seed) for one in expansion.replicates}
+        self._brackets = {
+            group: _Bracket(make_tune_scheduler(search), [0] * len(self._fractions))
+            for group in dict.fromkeys(groups.values())
+        }
+        for key, training in self._trainings.items():
+            bracket = self._brackets[groups[key]]
+            bracket.trainings.append(training)
+            bracket.scheduler.on_trial_add(None, training)
             self._read_rungs(training)
         self._judge()
 
@@ -141,14 +160,14 @@ class EarlyStopper:
             self._judge()
 
     def _find_late_trainings(self) -> set[str]:
-        """Return the trainings of the trials that have not begun; half a trial would have no score.
+        """Return the trainings of the trials that have not begun; all methods get a trial, or none does.
 
         Trials share the training of a recipe that ignores their values, which begins only the first of these trials.
         """
         late, earlier = set(self._not_started), set[str]()
         for trial in self._trials:
-            first = next((key for key in trial if key not in earlier), trial[0])
-            if first not in self._not_started and first not in self._stopped:
+            own = [key for key in trial if key in self._trainings and key not in earlier]
+            if any(key not in self._not_started and self._stopped.get(key) != 0 for key in own):
                 late.difference_update(trial)
             earlier.update(trial)
         return late
@@ -170,22 +189,22 @@ class EarlyStopper:
             training.reached += reached[len(training.reached) :]
 
     def _judge(self) -> None:
-        """At each rung, judge the trainings in order, up to the first one that is still on its way there."""
-        order = list(self._trainings.values())
-        for rung in range(len(self._fractions)):
-            for training in order[self._next_to_judge[rung] : self._next_to_judge[rung - 1] if rung else None]:
+        """At each rung, judge each bracket's trainings in order, up to the first one that is still on its way there."""
+        for bracket, rung in itertools.product(self._brackets.values(), range(len(self._fractions))):
+            positions = bracket.next_to_judge
+            for training in bracket.trainings[positions[rung] : positions[rung - 1] if rung else None]:
                 if training.passed == rung:
                     if len(training.reached) > rung:
-                        self._compare(training, rung)
+                        self._compare(training, rung, bracket.scheduler)
                     elif training.run is not None:
                         break
-                self._next_to_judge[rung] += 1
+                positions[rung] += 1
 
-    def _compare(self, training: _Training, rung: int) -> None:
+    def _compare(self, training: _Training, rung: int, scheduler: TrialScheduler) -> None:
         key, (update, accuracy) = training.trial_id, training.reached[rung]
         self._judged[rung] += 1
         result = {"time": REDUCTION_FACTOR**rung, "accuracy": accuracy}
-        if self._scheduler.on_trial_result(None, training, result) != self._scheduler.STOP:
+        if scheduler.on_trial_result(None, training, result) != scheduler.STOP:
             training.passed += 1
         elif training.run is not None and key in self._stoppable:
             score = f"{self._search.metric} {accuracy:.1f}"

@@ -40,7 +40,7 @@ from harness.specs.backbone import TIMM_PREFIX
 from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.study.encoders import names_own_run, resolve_encoder, resolve_encoders
 
-_SEARCH_KEYS = ("over", "trials", "budget_gpu_hours", "budget_hours", "metric", "scheduler", "algorithm")
+_SEARCH_KEYS = ("over", "trials", "budget_gpu_hours", "budget_hours", "metric", "scheduler", "algorithm", "shared")
 _NAMES_LENGTH = 40  # if the names of several rows are longer, the name of their experiment only counts them
 _OPTIONS = {"methods": "--method", "encoders": "--encoder", "labels": "--label", "values": "--paper-scale"}
 _FILES_TO_WRITE = {
@@ -78,6 +78,7 @@ class Modifiers(TypedDict, total=False):
     metric: str
     scheduler: Literal["asha", "median", "none"]
     algorithm: Literal["random", "optuna"]
+    shared: bool
 
 
 def to_plain(value: Any, key: str) -> Any:
@@ -207,8 +208,8 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
         changes["seeds"] = [first_seed + seed for seed in range(len(target.seeds))]
     if target.name and not (target.cells or target.methods) and "methods" in changes:
         target = replace(target, methods=target.trained_methods)  # a further method takes no row away
-    if "over" in changes.get("search", ()) and target.search:
-        target = replace(target, paired={})
+    if changes.get("search", {}).keys() & {"over", "algorithm", "shared"} and target.search:
+        target = replace(target, paired={}, row_combinations={})
     if "paired" in changes and (target.search or "search" in changes):
         raise ConfigError("--paired: a search chooses its values itself", "list them with --over")
     experiment = target.extend(changes, origins)

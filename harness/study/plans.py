@@ -76,11 +76,11 @@ class Estimate:
 
     @property
     def notes(self) -> list[str]:
-        """Return what the profile has replaced in custom experiments, and where image sizes differ."""
+        """Return what the profile has replaced in custom experiments, where image sizes differ, and what follows."""
         return [
             f"{one.name}: {note}"
             for one in self.expansions
-            for note in (*describe_conversions(one), *describe_size_differences(one))
+            for note in (*describe_conversions(one), *describe_size_differences(one), *_describe_later_runs(one))
         ]
 
     def __repr__(self) -> str:
@@ -92,6 +92,16 @@ class Estimate:
             f"{count_finished(plan.runs)} finished, {len(plan.missing)} to run: "
             f"{hours} {plan.speeds.machine.device} hours{_speed_basis(plan)}"
         )
+
+
+def _describe_later_runs(expansion: ExpandedTable) -> list[str]:
+    """Return a sentence on the runs of a search that no plan can list, because they depend on its results."""
+    if (search := expansion.experiment.search) is None:
+        return []
+    rows = {expansion.declared[one.cell].row for one in expansion.replicates if one.pretraining}
+    winners = f"{pluralize(len(rows), 'winner')} with {pluralize(search.seeds, 'new seed')}"
+    has_rounds = search.algorithm == "optuna" or search.budget_gpu_hours is not None
+    return [f"Not counted here: {'any later rounds of trials, and ' * has_rounds}the training of {winners}."]
 
 
 def plan_runs(

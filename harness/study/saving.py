@@ -127,7 +127,7 @@ def match_saved(asked: Experiment) -> tuple[Experiment, str]:
         raise ConfigError(f"--name: the experiment {refusal} ({file})", "choose another name")
     reason = f", because {refusal} and stays as it is" if unused != asked.name else ""
     return replace(
-        _inherit(asked, asked), name=unused, best_of=None
+        _inherit(asked, asked), name=unused, best_of=None, tuning=None
     ), f"this starts the new experiment '{unused}'{reason}"
 
 
@@ -137,12 +137,14 @@ def _inherit(asked: Experiment, saved: Experiment) -> Experiment:
         asked.search, seeds=max(asked.search.seeds, saved.search.seeds if saved.search else 0)
     )
     kept = asked if "" in asked.origins and not asked.table else saved  # a file says all its labels itself
+    tried = saved if search and saved.search else asked
     return replace(
         asked,
         name=saved.name,
         seeds=saved.seeds if set(saved.seeds) >= set(asked.seeds) and saved.seeds[0] == asked.seeds[0] else asked.seeds,
         search=search,
-        paired=saved.paired if search and saved.search else asked.paired,
+        paired=tried.paired,
+        row_combinations=tried.row_combinations,
         labels={name: text for name, text in (kept.labels | asked.labels).items() if text},
         **{key: getattr(kept, key) for key in ("test", "caption", *STATISTICS_KEYS) if key not in asked.origins},
     )
@@ -153,13 +155,14 @@ def _list_conflicts(saved: Experiment, asked: Experiment) -> list[str]:
 
     def describe(experiment: Experiment) -> dict[str, Any]:
         data = asdict(replace(experiment, origins={}, seed_count=None, methods=experiment.trained_methods, paired={}))
-        return dict(_copy_files(data | {"grid": list_combinations(experiment)}, {}))
+        of_rows = [[row, one] for row, own in experiment.row_combinations.items() for one in own]
+        return dict(_copy_files(data | {"grid": list_combinations(experiment), "row_combinations": of_rows}, {}))
 
     before, after = describe(saved), describe(asked)
     if before["search"] and after["search"]:
         before["search"] |= {name: after["search"][name] for name in _SEARCH_LENGTHS}
     growing, texts = (
-        ("seeds", "cells", "methods", "encoders", "grid"),
+        ("seeds", "cells", "methods", "encoders", "grid", "row_combinations"),
         ("labels", "caption", "notes", "published", "source", "question", "test", *STATISTICS_KEYS),
     )
     return [

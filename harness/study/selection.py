@@ -47,7 +47,7 @@ from harness.study.modifiers import (
     to_plain,
 )
 from harness.study.saving import Source, match_saved
-from harness.study.search import add_trials, expand_here
+from harness.study.search import add_trials, check_comparable, expand_here
 
 Target = Reference | Experiment
 
@@ -325,6 +325,8 @@ def _settle(
     if experiment.search and (not experiment.paired or (saved and saved.search != experiment.search)):
         experiment = add_trials(experiment, profile)
     expansion = expand_here(experiment, profile)
+    if experiment.search:
+        check_comparable(expansion, experiment.search)
     _check_runs(expansion)
     build_layout(expansion)
     return experiment, expansion, opening

@@ -12,8 +12,6 @@ from typing import TYPE_CHECKING, Unpack
 
 from harness.config.expanded_table import ExpandedTable, describe_size_differences
 from harness.config.experiment import Experiment
-from harness.config.grid import list_combinations
-from harness.config.labels import describe_values
 from harness.config.profile import read_chosen_precision, read_profile
 from harness.config.site_settings import data_folder
 from harness.core.breakpoints import refuse_breakpoints
@@ -21,7 +19,6 @@ from harness.core.check_result import CheckResult, fail_result
 from harness.core.errors import ConfigError
 from harness.core.notice import Say, print_line, print_notice
 from harness.core.redaction import escape_controls, mask_secrets
-from harness.core.wording import pluralize
 from harness.core.working_folder import hide_working_folder
 from harness.doctor.runner import CHECK_TIMEOUT_S, Check, run_checks, run_in_thread
 from harness.doctor.storage import STORAGE_REMEDY
@@ -60,7 +57,7 @@ from harness.study.report import (
 )
 from harness.study.running import check_custom_methods, execute_missing, plan_execution, retire_changed_runs
 from harness.study.saving import Source, save_experiment
-from harness.study.search import add_trials, declare_best, expand_here
+from harness.study.search import add_trials, declare_best, describe_winners, expand_here
 from harness.study.selection import Target, select_experiments
 from harness.tracking.code_digest import accept_code, name_changed_files
 from harness.tracking.git_commit import current_commit
@@ -369,11 +366,7 @@ class Study:
                 save_experiment(following, self.profile)
                 self.selection = self.selection.with_experiment(following)
                 if following.best_of:
-                    values, seeds = (
-                        describe_values(list_combinations(following)[0]),
-                        pluralize(len(following.seeds), "other seed"),
-                    )
-                    self._say(f"best on the validation split: {values}; {following.name} tests it with {seeds}")
+                    self._say(describe_winners(expand_here(following, self.profile)))
         return self.experiments != before
 
 

@@ -163,6 +163,17 @@ def test_only_the_best_quarter_continues(driver: Driver, places: int, crashes: i
     ]
 
 
+def test_a_method_is_only_compared_with_itself(driver: Driver) -> None:
+    """Check that a method whose accuracies are all below the other's is stopped as if alone, despite a crash."""
+    slow = (100 - SCORES) / 10
+    driver.scores = np.stack([SCORES, slow], axis=1).reshape(2 * TRIALS, -1)
+    driver.declare("--method", "simclr")
+    for attempts in (9, 1000):
+        driver.start(5)
+        driver.work(attempts=attempts)
+    assert (driver.tenths()[::2], driver.tenths()[1::2]) == (asha(SCORES), asha(slow))
+
+
 def test_another_metric(driver: Driver) -> None:
     """Check that `--metric` chooses the accuracy by which trainings are compared."""
     driver.declare("--metric", "knn.valid.top5")
@@ -268,10 +279,24 @@ def test_a_budget_of_wall_time_leaves_no_half_trial(driver: Driver) -> None:
     assert driver.tenths() == [10] * 4 + [0] * (2 * TRIALS - 4)
 
 
+def test_a_trial_that_was_stopped_early_has_begun(driver: Driver) -> None:
+    """Check that the second method gets a trial if the time ends just after the first was stopped in it."""
+    driver.scores = np.repeat(np.sort(SCORES, axis=0)[::-1], 2, axis=0)
+    driver.declare("--budget-hours", "1", "--method", "simclr")
+    driver.start()
+    while not driver.search.has_stopped(driver.keys[2]):
+        assert not driver.scheduler.is_complete
+        driver.work(attempts=1)
+    assert driver.tenths()[3] == 0
+    driver.search.check_time_budget(time.monotonic() + 2 * 3600)
+    driver.work()
+    assert driver.tenths() == [10, 10, 2, 2] + [0] * (2 * TRIALS - 4)
+
+
 def test_a_shared_training_does_not_begin_every_trial(driver: Driver) -> None:
     """Check that the time also ends if the first recipe ignores the setting, so that all trials share its training."""
     options = ["--over", "objective.tau_base=0.9,0.95,0.99", "--budget-hours", "1", "--scheduler", "none"]
-    declare(["search", "simclr_r50_300ep", "--method", "byol_r50_300ep", *options, "--name", "mine"])
+    declare(["search", "simclr_r50_300ep", "--method", "byol_r50_300ep", "--shared", *options, "--name", "mine"])
     replicates = expand_table("mine", "laptop").replicates
     driver.keys = list(dict.fromkeys(replicate.subject_key for replicate in replicates if replicate.pretraining))
     driver.start()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -15,14 +16,19 @@ from harness.config.experiment import find_experiment
 from harness.config.search_state import stopped_trainings_path
 from harness.core.atomic_write import write_json
 from harness.planning.plan import Plan
+from harness.planning.site import read_site
+from harness.reporting.figures import search_figure
 from harness.study.report import Report
 from harness.study.study import Study
+from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare, saved_file
 
 pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray")
 REPORT = Study.report
+BYOL, SIMCLR = "byol_r50_300ep", "simclr_r50_300ep"
+BOTH = ["--method", "byol", "--method", "simclr", "--name", "a"]
 OVER = ["--over", "optimizer.base_lr=log:0.1:1", "--over", "objective.tau_base=1-log:0.001:0.1"]
 
 
@@ -61,28 +67,142 @@ def test_the_best_combination_gets_seeds_of_its_own(executed: list[tuple[str, in
     assert best == [(1, max(rates)), (2, max(rates))]
 
 
-def test_one_combination_for_two_recipes(
-    monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record], capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Check that the best mean wins, which is the best of neither recipe, and on the requested seeds."""
-    scores = {0.1: (70.0, 40.0), 0.2: (62.0, 60.0), 0.4: (45.0, 65.0)}  # of BYOL and of SimCLR, by learning rate
+@pytest.fixture
+def scorers(
+    monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]
+) -> dict[str, Callable[[float], float | None]]:
+    """Let runs finish at once, and return each method's validation score as a function of its learning rate.
+
+    The test result is 100 minus this score, so a choice by it would be the worst. Without a score, a training diverges.
+    """
+    found: dict[str, Callable[[float], float | None]] = {
+        BYOL: {0.1: 70.0, 0.2: 62.0, 0.4: 45.0}.get,
+        SIMCLR: {0.1: 40.0, 0.2: 60.0, 0.4: 65.0}.get,
+    }
 
     def run(plan: Plan, *_: object, **_options: bool) -> list[str]:
-        for replicate in plan.expansions[-1].replicates:
-            if spec := replicate.pretraining:
-                score = scores[spec.optimizer.base_lr][spec.objective.beta == 1]
-                chosen = {"metric": "linear_imagenet.valid.top1", "candidates": ["a"], "chosen": "a", "scores": [score]}
-                write(spec, "done")
-                write(replicate.evaluation, "done", results={"linear_imagenet.top1": 100 - score}, selection=chosen)
+        latest, missing = plan.expansions[-1], {run.key for run in plan.missing}
+        for replicate in latest.replicates:
+            if (spec := replicate.pretraining) and replicate.subject_key in missing:
+                score = found[latest.declared[replicate.cell].row](spec.optimizer.base_lr)
+                write(spec, "diverged" if score is None else "done")
+                if score is not None:
+                    log = MetricLog(read_site().runs.attempt_folder(replicate.subject_key) / "spool.jsonl")
+                    log.append(int(spec.updates), {"pretrain.knn_valid": score})
+                    chosen = {
+                        "metric": replicate.validation_metric,
+                        "candidates": ["a"],
+                        "chosen": "a",
+                        "scores": [score],
+                    }
+                    write(replicate.evaluation, "done", results={"linear_imagenet.top1": 100 - score}, selection=chosen)
         return []
 
     monkeypatch.setattr("harness.study.study.execute_missing", run)
-    options = ["--method", "simclr_r50_300ep", "--scheduler", "none", "--first-seed", "100", "--seeds", "1"]
+    monkeypatch.setattr(Study, "report", lambda _: Report({}))
+    return found
+
+
+def list_trainings(name: str, row: str) -> list[tuple[float, int]]:
+    """Return the learning rate and the seed of each training of one method."""
+    table = expand_table(name, "laptop")
+    specs = (one.pretraining for one in table.replicates if table.declared[one.cell].row == row)
+    return [(spec.optimizer.base_lr, spec.seed) for spec in specs if spec]
+
+
+def read_caption(name: str) -> str:
+    return Study(name).selection.layouts[name].caption
+
+
+def split_rows(printed: str) -> list[list[str]]:
+    return [[cell.strip() for cell in line.split("|")[1:-1]] for line in printed.splitlines() if line[:1] == "|"][2:]
+
+
+@pytest.mark.usefixtures("scorers")
+def test_each_method_has_its_own_winner(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """Check the trials, the winners and their seeds, and the tables and the figure that an export gives elsewhere."""
+    command = ["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.2,0.4", "--scheduler", "none", "--seeds", "2"]
+    assert main(command) == main(command) == 0
+    assert list_trainings("a", BYOL) == list_trainings("a", SIMCLR)
+    assert list_trainings("a-best", BYOL) == [(0.1, 1), (0.1, 2)]
+    assert list_trainings("a-best", SIMCLR) == [(0.4, 1), (0.4, 2)]
+    assert expand_table("a-best", "laptop").cells == (BYOL, SIMCLR, UNTRAINED_CELL)
+    assert "2 winners with 2 new seeds" in Study("a").plan().notes[-1]
+
+    assert main(["export", "results", "--out", "results.json"]) == 0
+    figures = []
+    monkeypatch.setattr(search_figure, "render_images", lambda draw, *_: figures.append(draw()) or {})
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "another"))
+    trials, best = (str(REPORT(Study(name, source="results.json"))) for name in ("a", "a-best"))
+    assert [row[-1] for row in split_rows(trials)[:6]] == ["**70.0**", "62.0", "45.0", "**65.0**", "60.0", "40.0"]
+    assert split_rows(best)[:2] == [["BYOL", "0.1", "30.0"], ["SimCLR", "0.4", "35.0"]]
+    assert "3 trials per method" in best, "20 were allowed, but there are only three values"
+    assert {one.get_ylabel().splitlines()[0]: dict(one.lines[0].get_xydata()) for one in figures[0].axes} == {
+        "BYOL": {0.1: 70, 0.2: 62, 0.4: 45},
+        "SimCLR": {0.1: 40, 0.2: 60, 0.4: 65},
+    }
+
+
+@pytest.mark.usefixtures("scorers")
+@pytest.mark.parametrize("baseline", ["simclr", f"{SIMCLR}-base_lr0.1"])
+def test_winners_are_compared_with_the_winner_of_the_baseline(baseline: str) -> None:
+    assert main(["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.4", "--baseline", baseline]) == 0
+    tested = Study("a-best").results().query(f"cell == '{BYOL}' and metric == 'linear_imagenet.top1'")
+    assert list(tested["difference"]) == [30 - 35] * 3
+
+
+def test_optuna_learns_from_each_method_alone(scorers: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a method gets the same proposals alone, beside one with the opposite optimum, and if added later."""
+    pytest.importorskip("optuna")
+    # Optuna begins to learn after ten trials
+    monkeypatch.setattr("harness.scheduling.search_algorithms.OPTUNA_PROPOSALS_PER_ROUND", 10)
+    scorers |= {BYOL: lambda rate: 50 - rate, SIMCLR: lambda rate: 50 + 9 * rate}
+    options = [*OVER[:2], "--algorithm", "optuna", "--trials", "12", "--seeds", "1"]
+    assert main(["search", *BOTH, *options]) == main(["search", "--method", "byol", "--name", "b", *options]) == 0
+    byol, simclr = (list_trainings("a", row) for row in (BYOL, SIMCLR))
+    assert (len(byol), len(simclr), byol[:10]) == (12, 12, simclr[:10])
+    assert byol[10:] != simclr[10:]
+    assert list_trainings("b", BYOL) == byol
+    assert main(["search", "b", "--method", "simclr"]) == 0
+    assert [list_trainings("b", row) for row in (BYOL, SIMCLR)] == [byol, simclr]
+    assert "12 trials per method" in read_caption("b-best")
+
+
+def test_a_method_that_always_diverges_keeps_its_row(scorers: dict[str, Any]) -> None:
+    scorers[SIMCLR] = lambda _rate: None
+    assert main(["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.2"]) == 0
+    states = Study("a-best").results().groupby("cell")["state"].agg(set)
+    assert (states[BYOL], states[SIMCLR]) == ({"done"}, {"diverged"})
+
+
+@pytest.mark.usefixtures("executed")
+def test_the_caption_counts_the_trials_that_were_made() -> None:
+    """Check a method that lacks the searched setting, a trial for which no time was left, and a method added later."""
+    declare(["search", *BOTH, *OVER[2:], "--trials", "3"])
+    write_json(stopped_trainings_path("a", "laptop"), {expand_table("a", "laptop").replicates[2].subject_key: 0})
+    assert main(["search", "a"]) == 0
+    declare(["run", "a-best", "--caption", "Mine", "--method", str(EXAMPLE_METHODS["moco"])])
+    assert "2 trials for BYOL, 1 trial for SimCLR, 0 trials for moco" in read_caption("a-best")
+
+
+@pytest.mark.usefixtures("executed")
+def test_a_budget_pays_for_equally_many_trials() -> None:
+    each = Study(method=["byol", "simclr"]).plan().device_hours
+    assert main(["search", *BOTH, *OVER, "--budget-gpu-hours", str(2.6 * each)]) == 0
+    assert [len(list_trainings("a", row)) for row in (BYOL, SIMCLR)] == [2, 2]
+
+
+@pytest.mark.usefixtures("scorers")
+def test_one_combination_for_two_recipes(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that with --shared the best mean wins, which is the best of neither recipe, and on the requested seeds."""
+    options = ["--method", SIMCLR, "--shared", "--scheduler", "none", "--first-seed", "100", "--seeds", "1"]
     assert main(["search", "byol_r50_300ep", "--over", "optimizer.base_lr=0.1,0.2,0.4", *options, "--name", "a"]) == 0
     assert {replicate.seed for replicate in expand_table("a", "laptop").replicates} == {100}
     best = [spec for replicate in expand_table("a-best", "laptop").replicates if (spec := replicate.pretraining)]
     assert [(spec.objective.beta, spec.optimizer.base_lr, spec.seed) for spec in best] == [(0, 0.2, 101), (1, 0.2, 101)]
     capsys.readouterr()
+    assert "best mean" in read_caption("a-best")
+    monkeypatch.setattr(Study, "report", REPORT)
     assert main(["report", "a"]) == 0
     printed = capsys.readouterr().out
     assert "Search for the best base learning rate of BYOL and SimCLR" in printed
@@ -192,7 +312,7 @@ def test_a_budget(executed: list[tuple[str, int]], capsys: pytest.CaptureFixture
     assert executed == [("mine", 4), ("mine", 5), ("mine-best", 3)]
     for hours in (each / 2, 0):
         assert main(["search", "byol_r50_300ep", *OVER, "--budget-gpu-hours", str(hours), "--name", "poor"]) == 2
-        assert "hours does not pay for one training with its evaluation, which takes" in capsys.readouterr().err
+        assert "hours does not pay for one trial of each method, which takes" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -207,7 +327,7 @@ def test_a_budget(executed: list[tuple[str, int]], capsys: pytest.CaptureFixture
         (["supervised_r50", *OVER[:2]], "supervised_r50 on digits: a search compares trainings by their nearest"),
         (["known", "--over", "optimizer.base_lr=log:1:2", "--name", "known"], "--name: the experiment 'known' differs"),
         (["byol_r50_300ep", *OVER, "--metric", "linear_imagenet.top1"], "--metric linear_imagenet.top1: trainings do"),
-        (["byol_r50_300ep", *OVER, "--method", "simclr_r50_300ep"], "--over: methods learn at different paces"),
+        (["byol_r50_300ep", *OVER, "--method", SIMCLR, "--shared"], "--shared: methods learn at different paces"),
         (["byol_r50_300ep", *OVER, "--first-seed", "-1"], "--first-seed: must be 0 or more"),
         (["--trials", "3"], "name what to search"),
         (["listed"], "a search needs at least one range"),

@@ -1,4 +1,4 @@
-"""Draw how a search found its best combination."""
+"""Draw how a search found the best combination of each method."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 from matplotlib.ticker import MaxNLocator
 
+from harness.config.labels import METHOD_COLUMN
 from harness.reporting.figures.point_marks import draw_mark_notes, draw_marks
 from harness.reporting.figures.style import (
     COLUMN_WIDTH_IN,
@@ -31,7 +32,7 @@ from harness.reporting.figures.style import (
     render_images,
 )
 from harness.reporting.figures.sweep_parts import collect_baselines, draw_baselines, draw_legend, set_up_setting_axis
-from harness.reporting.layouts.table_layout import STOPPED_COLUMN, TRIAL_COLUMN, Row, TableLayout
+from harness.reporting.layouts.table_layout import GROUP_KEY, STOPPED_COLUMN, TRIAL_COLUMN, Row, TableLayout
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.table import Table
 
@@ -42,15 +43,17 @@ def render_search_figure(table: Table, layout: TableLayout, formats: Sequence[st
     """Return the figure of a search in each format, by the endings of the file names; nothing without any result."""
     by_cell = {cell: number for (cell, metric), number in table.numbers.items() if metric == layout.held_out_metric}
     trials = [row for row in layout.rows if row["cell"] not in layout.baseline_cells]
-    rows = sorted(trials, key=lambda row: int(str(row[TRIAL_COLUMN])))
-    numbered_rows = [
-        _merge_recipes(list(of_trial), layout, by_cell) for _, of_trial in groupby(rows, itemgetter(TRIAL_COLUMN))
-    ]
-    if all(number.ours is None for _, number in numbered_rows):
+    groups = []
+    for _, competitors in groupby(trials, lambda row: row.get(GROUP_KEY)):
+        rows = sorted(competitors, key=lambda row: int(str(row[TRIAL_COLUMN])))
+        numbered_rows = [
+            _merge_recipes(list(of_trial), layout, by_cell) for _, of_trial in groupby(rows, itemgetter(TRIAL_COLUMN))
+        ]
+        if any(number.ours is not None for _, number in numbered_rows):
+            groups.append(numbered_rows)
+    if not groups:
         return {}
-    return render_images(
-        partial(_draw_search, layout, numbered_rows, collect_baselines(table, layout)), layout.name, formats
-    )
+    return render_images(partial(_draw_search, layout, groups, collect_baselines(table, layout)), layout.name, formats)
 
 
 def _merge_recipes(rows: list[Row], layout: TableLayout, by_cell: Mapping[str, CellNumber]) -> tuple[Row, CellNumber]:
@@ -66,17 +69,31 @@ def _merge_recipes(rows: list[Row], layout: TableLayout, by_cell: Mapping[str, C
 
 
 def _draw_search(
-    layout: TableLayout, numbered_rows: list[tuple[Row, CellNumber]], baselines: Mapping[str, CellNumber]
+    layout: TableLayout, groups: list[list[tuple[Row, CellNumber]]], baselines: Mapping[str, CellNumber]
 ) -> Figure:
+    """Draw a row of panels for each group of competing trials, all with the same scale of scores."""
+    numbered_rows, has_one_axis = [one for group in groups for one in group], len(layout.axes) == 1
     has_rungs = any(column in row for row, _ in numbered_rows for column in layout.rung_columns)
-    has_one_panel = len(layout.axes) == 1 and not has_rungs
+    has_one_panel = has_one_axis and not has_rungs
     width = COLUMN_WIDTH_IN if has_one_panel else PAGE_WIDTH_IN
-    figure = Figure(figsize=(width, PANEL_HEIGHT_IN), dpi=DPI, layout="constrained")
+    figure = Figure(figsize=(width, PANEL_HEIGHT_IN * len(groups)), dpi=DPI, layout="constrained")
     FigureCanvasAgg(figure)
     draw_mark_notes(figure, [*(number for _, number in numbered_rows), *baselines.values()])
+    form: dict[str, Any] = {"sharex": "row"} if has_one_axis else {"width_ratios": (1, 2)}
+    grid = figure.subplots(len(groups), 1 if has_one_panel else 2, squeeze=False, sharey="col", **form)
+    legend: dict[object, Line2D] = {}
+    for panels, group in zip(grid, groups, strict=True):
+        rung_lines = _draw_trials(list(panels), layout, group)
+        legend |= {line.get_label(): line for line in (*draw_baselines(panels[0], layout, baselines), *rung_lines)}
+    draw_legend(figure, list(legend.values()), 1 if has_one_panel else 4)
+    return figure
+
+
+def _draw_trials(panels: list[Axes], layout: TableLayout, numbered_rows: list[tuple[Row, CellNumber]]) -> list[Line2D]:
+    """Draw the trials that compete for one winner; return the entries of the legend."""
+    (left, *others), (first, _) = panels, numbered_rows[0]
     rung_lines = []
     if len(layout.axes) == 1:
-        left, *others = figure.subplots(1, 1 if has_one_panel else 2, squeeze=False, sharex=True).flat
         places = set_up_setting_axis(left, [row[layout.axes[0]] for row, _ in numbered_rows])
         _draw_scores(left, places, [number for _, number in numbered_rows])
         for right in others:
@@ -85,16 +102,15 @@ def _draw_search(
             panel.set_xlabel(plain_text(layout.columns[layout.axes[0]]))
             panel.grid(True)
     else:
-        left, right = figure.subplots(1, 2, width_ratios=(1, 2))
         scored_rows = [(row, number.ours) for row, number in numbered_rows]
         _draw_best_so_far(left, scored_rows)
         for row, number in numbered_rows:
             draw_marks(left, int(str(row[TRIAL_COLUMN])), number)
         left.set_xlabel(plain_text(layout.columns[TRIAL_COLUMN]))
-        _draw_parallel_coordinates(right, layout, scored_rows)
-    left.set_ylabel(plain_text(layout.metric_title(layout.held_out_metric)))
-    draw_legend(figure, [*draw_baselines(left, layout, baselines), *rung_lines], 1 if has_one_panel else 4)
-    return figure
+        _draw_parallel_coordinates(others[0], layout, scored_rows)
+    method = f"{plain_text(str(first[METHOD_COLUMN]))}\n" if first.get(GROUP_KEY) else ""
+    left.set_ylabel(method + plain_text(layout.metric_title(layout.held_out_metric)))
+    return rung_lines
 
 
 def _draw_scores(axes: Axes, places: list[float], numbers: list[CellNumber]) -> None:
@@ -140,7 +156,8 @@ def _draw_parallel_coordinates(axes: Axes, layout: TableLayout, scored_rows: lis
 
     The darker a line, the better the score. Trainings without a score, which were stopped, are grey.
     """
-    heights = {axis: _heights([row[axis] for row, _ in scored_rows]) for axis in layout.axes}
+    used = (axis for axis in layout.axes if any(row[axis] is not None for row, _ in scored_rows))
+    heights = {axis: _heights([row[axis] for row, _ in scored_rows]) for axis in used}
     scores = [score for _, score in scored_rows if score is not None]
     low, high = min(scores), max(scores)
     order = sorted(range(len(scored_rows)), key=lambda number: scored_rows[number][1] or -math.inf)
@@ -149,7 +166,7 @@ def _draw_parallel_coordinates(axes: Axes, layout: TableLayout, scored_rows: lis
         share = 1.0 if high == low or score is None else (score - low) / (high - low)
         colour = STOPPED_GREY if score is None else colormaps["Blues"](0.35 + 0.65 * share)
         ys = [places[number] for places, _ in heights.values()]
-        axes.plot(range(len(ys)), ys, color=colour, linewidth=0.8 if score is None else 1.4)
+        axes.plot(range(len(ys)), ys, "-" if ys[1:] else "o", color=colour, linewidth=0.8 if score is None else 1.4)
     for place, (_, ticks) in enumerate(heights.values()):
         axes.axvline(place, color="0.5", linewidth=0.6)
         for height, text in ticks:

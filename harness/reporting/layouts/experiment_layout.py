@@ -30,14 +30,17 @@ from harness.reporting.frame import list_hidden_cells, score_cells, score_trials
 from harness.reporting.layouts.custom_rows import add_custom_rows
 from harness.reporting.layouts.table_layout import (
     COLLAPSE_METRIC,
+    GROUP_KEY,
     MEAN_COLUMN,
     STOPPED_COLUMN,
     TRIAL_COLUMN,
+    BoldRule,
     PaperNumber,
     Row,
     TableLayout,
 )
 from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.reporting.layouts.tuning_caption import describe_tuning
 from harness.specs.metrics import METRICS, is_test_metric
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.record import FINISHED_STATES
@@ -158,11 +161,12 @@ def _derive_layout(expansion: ExpandedTable) -> TableLayout:
         stopped = {one.cell: expansion.stopped_trainings.get(one.subject_key) for one in expansion.replicates}
         for row, cell in zip(rows, cells, strict=True):
             row.update({TRIAL_COLUMN: cell.trial or None, STOPPED_COLUMN: stopped[cell.name]})
+            row[GROUP_KEY] = cell.row if varies_several and not search.shared else None
         axes, titles = tuple(experiment.paired), {TRIAL_COLUMN: "Trial", **titles, **rungs}
         # without rungs, only the end of the budget stops a training
         titles |= {STOPPED_COLUMN: "Stopped at update"} if rungs or expansion.stopped_trainings else {}
-        titles |= {MEAN_COLUMN: "Mean of the trial"} if varies_several else {}
-    elif varies_several:
+        titles |= {MEAN_COLUMN: "Mean of the trial"} if varies_several and search.shared else {}
+    elif varies_several and axes:
         axes = (METHOD_COLUMN, *axes)
     names, untrained = expansion.name_all_cells(), tuple(filter(is_before_training, expansion.cells))
     rows += [{"cell": cell, next(iter(titles)): names[cell]} for cell in untrained]
@@ -173,15 +177,20 @@ def _derive_layout(expansion: ExpandedTable) -> TableLayout:
     paper, source = _find_released_numbers(expansion)
     return TableLayout(
         table=experiment.id,
-        title=f"{'Search' if search else 'Sweep' if experiment.varied else 'Experiment'} {experiment.name}",
+        title=f"{'Search' if search else 'Sweep' if axes else 'Experiment'} {experiment.name}",
         caption=_write_caption(expansion),
         metrics=metrics,
         columns=titles,
         rows=tuple(rows),
         paper=paper,
         source=source,
+        bold=BoldRule(within=GROUP_KEY if search else None),
         row_names=names,
-        metric_titles={one: f"{METRICS[one].title}, test" for one in metrics if validated and is_test_metric(one)},
+        metric_titles={
+            one: f"{METRICS[one].title}, test"
+            for one in metrics
+            if (validated or experiment.tuning) and is_test_metric(one)
+        },
         cell_metrics={cell: of_cell for cell, of_cell in of_cells.items() if of_cell != metrics},
         axes=axes,
         baseline_cells=(*(cell.name for cell in cells if axes and not cell.trial), *untrained),
@@ -193,7 +202,7 @@ def _derive_layout(expansion: ExpandedTable) -> TableLayout:
 
 
 def _choose_metrics(experiment: Experiment, replicate: CellReplicate) -> tuple[str, ...]:
-    """Return the metrics that a cell shows. Listed cells are not ranked, so they need no validation score."""
+    """Return the metrics that a cell shows. Listed cells and winners are not ranked by a validation score."""
     validated, tested = replicate.validation_metric, replicate.test_metric
     if not tested:
         is_supervised = replicate.pretraining and replicate.pretraining.objective.name == "supervised"
@@ -201,7 +210,7 @@ def _choose_metrics(experiment: Experiment, replicate: CellReplicate) -> tuple[s
     if not validated and (experiment.search or (experiment.varied and experiment.test == "chosen")):
         problem = f"{tested} has no score on a validation split, so there is nothing to choose by"
         raise experiment.error("evaluate", f"{problem}; show all test results of a grid with --test all")
-    if not validated or (experiment.cells and not experiment.varied):
+    if not validated or experiment.tuning or (experiment.cells and not experiment.varied):
         return (tested,)
     return (validated,) if experiment.search else (validated, tested)
 
@@ -216,8 +225,7 @@ def rank_rows(layout: TableLayout, expansion: ExpandedTable, frame: pd.DataFrame
     untrained = [row for row in layout.rows if is_before_training(row["cell"])]
     rows = [row for row in layout.rows if row not in untrained]
     if MEAN_COLUMN in layout.columns:
-        means = score_trials(expansion, frame)
-        scores = {name: means[cell.trial] for name, cell in expansion.declared.items() if cell.trial in means}
+        scores = score_trials(expansion, frame)
         rows = [
             {**row, MEAN_COLUMN: round(scores[cell], 2) if (cell := str(row["cell"])) in scores else None}
             for row in rows
@@ -230,7 +238,8 @@ def rank_rows(layout: TableLayout, expansion: ExpandedTable, frame: pd.DataFrame
         at_rungs = [row[column] for column in reversed(layout.rung_columns) if column in row]
         return -math.inf, len(at_rungs), at_rungs, row.get(STOPPED_COLUMN) is None, row.get(STOPPED_COLUMN) or 0
 
-    rows.sort(key=rank, reverse=True)
+    groups = list(dict.fromkeys(row.get(GROUP_KEY) for row in rows))
+    rows.sort(key=lambda row: (-groups.index(row.get(GROUP_KEY)), rank(row)), reverse=True)
     is_decided = not layout.search and all(row["cell"] in scores for row in rows)
     return replace(layout, rows=(*rows, *untrained), best_cell=str(rows[0]["cell"]) if is_decided else "")
 
@@ -280,7 +289,7 @@ def _find_released_numbers(expansion: ExpandedTable) -> tuple[dict[str, dict[str
 
 
 def _write_caption(expansion: ExpandedTable) -> str:
-    """Return what is compared, followed by the training and evaluation, which a user's caption cannot hide."""
+    """Return what is compared, followed by the training, evaluation and tuning, which a user's caption cannot hide."""
     experiment, fixed, used = expansion.experiment, expansion.experiment.set, expansion.cell_settings
     cells = [expansion.declared[cell] for cell in expansion.row_values]
     replicates = [one for one in expansion.replicates if not is_before_training(one.cell)]
@@ -317,13 +326,14 @@ def _write_caption(expansion: ExpandedTable) -> str:
     if experiment.search:
         topic = f"Search for the best {varied} of {subject}"
     elif experiment.best_of:
-        topic = f"{subject} with the best {varied} of a search, trained with other seeds"
+        topic = f"{subject} with tuned {varied}"
     else:
         topic = f"Effect of {varied} on {subject}" if varied else subject
     if not experiment.table and (others := dict.fromkeys(title for title in titles.values() if title not in main)):
         topic += f"{',' * bool(varied)} compared with {join_words(others)}"
     topic = topic[0].upper() + topic[1:] if cells[0].imported or experiment.table else topic
-    return f"{experiment.caption.rstrip('. ') or topic} ({', '.join(filter(None, setup))})"
+    caption = f"{experiment.caption.rstrip('. ') or topic} ({', '.join(filter(None, setup))})"
+    return f"{caption}. {describe_tuning(expansion, experiment.tuning)}" if experiment.tuning else caption
 
 
 def _join_titles(experiment: Experiment, settings: Iterable[str]) -> str:

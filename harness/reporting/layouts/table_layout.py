@@ -16,6 +16,7 @@ COLLAPSE_METRIC = "pretrain.spread"
 NO_GROUP = ""  # used in place of the name of a group in tables that have no groups
 # the columns that only the table of a search has; the mean is that of the scores of a trial's recipes
 TRIAL_COLUMN, STOPPED_COLUMN, MEAN_COLUMN = "trial", "stopped", "mean"
+GROUP_KEY = "competitors"  # is not shown; the rows of a search with the same value compete for one winner
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -119,7 +119,7 @@ def _absence_lines(table: Table, ours: list[CellNumber], of_paper: list[CellNumb
     if table.layout.hidden_cells and any(is_test_metric(number.metric) for number in ours):
         yield "Blank: only a method's best validation score shows its test result."
     if table.layout.search is not None:
-        yield f"The test result of the best combination is in the table {table.layout.best_table}."
+        yield f"The test result of each method's winner is in the table {table.layout.best_table}."
 
 
 def _describe_absence(table: Table, number: CellNumber) -> str:

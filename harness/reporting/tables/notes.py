@@ -66,7 +66,7 @@ def _choice_notes(table: Table) -> Iterator[str]:
     """Yield a note on the test results that the table does not show."""
     if table.layout.search is not None:
         yield (
-            "Sorted by the score on the validation split. The test result of the best combination, trained with "
+            "Sorted by the score on the validation split. The test result of each method's winner, trained with "
             f"other seeds, is in the table {table.layout.best_table}."
         )
     elif table.layout.hidden_cells and any(map(is_test_metric, table.layout.metrics)):
