@@ -5,13 +5,11 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable, Mapping
 from statistics import mean
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 from harness.config.expanded_table import ExpandedTable
 from harness.reporting.marks import MARK_COLUMNS, count_marks
 from harness.reporting.seed_results import SeedResult, collect_results
-from harness.reporting.tables.aggregate import aggregate_seeds
-from harness.reporting.tables.difference import compare_with_baseline
 from harness.specs.metrics import find_metric, is_test_metric
 from harness.tracking.results import Results
 
@@ -19,7 +17,6 @@ if TYPE_CHECKING:
     import pandas as pd
 
 COLUMNS = ("experiment", "cell", "seed", "metric", "value", "state", "encoder_key", "evaluation_key", *MARK_COLUMNS)
-DIFFERENCE_COLUMNS = ("seed_difference", "difference", "difference_low", "difference_high")
 
 
 def tabulate_results(
@@ -65,27 +62,9 @@ def tabulate_with_settings(expansions: Iterable[ExpandedTable], results: Results
             cell: {name: tuple(one) if isinstance(one, list) else one for name, one in used.items() if name != "seed"}
             for cell, used in expansion.cell_settings.items()
         }
-        frame = add_differences(expansion, tabulate_results(expansion, collect_results(expansion, results)))
+        frame = tabulate_results(expansion, collect_results(expansion, results))
         frames.append(frame.join(pd.DataFrame.from_dict(settings, orient="index"), on="cell"))
     return pd.concat(frames, ignore_index=True)
-
-
-def add_differences(expansion: ExpandedTable, frame: pd.DataFrame) -> pd.DataFrame:
-    """Return a frame with each seed's difference from the baseline, and that of all seeds with its interval."""
-    seeds: dict[tuple[str, str], list[Any]] = {}
-    for row in frame.itertuples() if expansion.experiment.baseline else ():
-        seeds.setdefault((str(row.cell), str(row.metric)), []).append(row)
-    numbers = {place: aggregate_seeds(rows, None) for place, rows in seeds.items() if find_metric(place[1])}
-    added = {
-        row.Index: (one.baseline.cell, one.by_seed.get(row.seed), one.ours, *(one.interval or (None, None)))
-        for one in compare_with_baseline(expansion, numbers)
-        for row in seeds[one.number.cell, one.number.metric]
-    }
-    columns = {
-        name: [added[row][place] if row in added else None for row in frame.index]
-        for place, name in enumerate(("baseline", *DIFFERENCE_COLUMNS))
-    }
-    return frame.assign(**columns).astype(dict.fromkeys(DIFFERENCE_COLUMNS, float))
 
 
 def tabulate_seed(experiment: str, cell: str, result: SeedResult, metric: str) -> tuple[object, ...]:

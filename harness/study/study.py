@@ -32,6 +32,7 @@ from harness.planning.wall_time import GpuAllocation
 from harness.planning.workers import check_no_bfloat16, choose_worker_counts, runs_needing_recomputation
 from harness.reporting.frame import tabulate_with_settings
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
+from harness.reporting.tables.difference import tabulate_differences
 from harness.specs.datasets import register_custom_datasets
 from harness.study.datasets import find_absent_datasets, inspect_datasets, table10_datasets, warn_of_missing_datasets
 from harness.study.modifiers import Modifiers, Reference
@@ -265,7 +266,8 @@ class Study:
         """
         self._require_runs("tabulate")
         results = self._source.results if self._source else read_results(self.site.runs, (), warn=print_notice)
-        return tabulate_with_settings(self.selection.expansions, results)
+        expansions = self.selection.expansions
+        return tabulate_differences(expansions, tabulate_with_settings(expansions, results))
 
     def report(self, *, pdf: bool = False, columns: int = 1, compare: Reference | None = None) -> Report:
         """Write the tables and figures from the runs that have finished, after sending MLflow what is new.

@@ -4,19 +4,24 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 from statistics import mean
+from typing import TYPE_CHECKING, Any
 
 from harness.config.cells import is_before_training
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import find_recipe
 from harness.core.wording import pluralize
-from harness.reporting.tables.aggregate import CellNumber
+from harness.reporting.tables.aggregate import CellNumber, aggregate_seeds
 from harness.reporting.tables.verdict import INTERVAL_NAME, critical_value, standard_deviation
-from harness.specs.metrics import METRICS, is_test_metric
+from harness.specs.metrics import METRICS, find_metric, is_test_metric
 
+if TYPE_CHECKING:
+    import pandas as pd
+
+FRAME_COLUMNS = ("baseline", "seed_difference", "difference", "difference_low", "difference_high")
 Place = tuple[str, str]  # a cell and a metric
 
 
@@ -194,7 +199,10 @@ def compare_with_baseline(expansion: ExpandedTable, numbers: Mapping[Place, Cell
     """Yield the differences of the scores that are shown: those on the test split, or else on the validation split.
 
     In a grid, a cell meets the baseline with the same settings, or else the only one that is shown, such as its winner.
+    A search compares only its winners, in their own table.
     """
+    if expansion.experiment.search:
+        return
     experiment, cells, partners = expansion.experiment, expansion.declared, match_baseline_rows(expansion)
     shown: dict[Place, list[CellNumber]] = {}  # by row and metric
     for (cell, metric), number in numbers.items():
@@ -213,3 +221,22 @@ def compare_with_baseline(expansion: ExpandedTable, numbers: Mapping[Place, Cell
     for pair in [pair for pair in pairs if is_test_metric(pair[0].metric)] or pairs:
         is_trained = not all(cells[one.cell].imported for one in pair)
         yield Difference(*pair, repeats_training=is_trained and experiment.seeds_of == "subject")
+
+
+def tabulate_differences(expansions: Iterable[ExpandedTable], frame: pd.DataFrame) -> pd.DataFrame:
+    """Return a frame with each seed's difference from the baseline, and that of all seeds with its interval."""
+    added = {}
+    for expansion in (one for one in expansions if one.experiment.baseline):
+        seeds: dict[Place, list[Any]] = {}
+        for row in frame[frame["experiment"] == expansion.name].itertuples():
+            seeds.setdefault((str(row.cell), str(row.metric)), []).append(row)
+        numbers = {place: aggregate_seeds(rows, None) for place, rows in seeds.items() if find_metric(place[1])}
+        for one in compare_with_baseline(expansion, numbers):
+            for seed in seeds[one.number.cell, one.number.metric]:
+                ends = one.interval or (None, None)
+                added[seed.Index] = (one.baseline.cell, one.by_seed.get(seed.seed), one.ours, *ends)
+    columns: dict[str, Any] = {
+        name: [added[row][place] if row in added else None for row in frame.index]
+        for place, name in enumerate(FRAME_COLUMNS)
+    }
+    return frame.assign(**columns).astype(dict.fromkeys(FRAME_COLUMNS[1:], float))
