@@ -100,7 +100,7 @@ topics:
     - what: training without any batch statistics
       paper: "described in a later paper (arXiv 2010.10241): group norm, weight standardisation"
       released: absent
-      ours: group norm of 16 groups (at least 4 features each) in encoder and heads, standardised convolutions
+      ours: group norm of 16 groups (at least 4 features each) in encoder and heads; convolutions and linear layers standardised with an epsilon of 1e-4
     - what: scale of the initial weights (table `extras`)
       paper: not stated
       released: absent

@@ -34,9 +34,8 @@ notes:
   - According to the paper, the accuracy stays above 72.0 if all initial weights are scaled, but the paper does not
     state the factors. We chose 0.1 and 10.
   - The paper says that BYOL and SimCLR diverge without weight decay, and prints no number.
-  - The result with group norm is from a later paper by the same authors (arXiv 2010.10241). At 1000 epochs, we use a
-    base learning rate of 0.24, a weight decay of 3e-8 and a decay rate of 0.999; these values are assumed, not
-    confirmed by that paper. At 300 epochs, all settings are BYOL's.
+  - The result with group norm is from a later paper by the same authors (arXiv 2010.10241). At 1000 epochs, we use its
+    base learning rate of 0.24, weight decay of 3e-8 and decay rate of 0.999. At 300 epochs, all settings are BYOL's.
   - "For training on labels, the paper prints only the accuracy of the network's own classifier (Table 9: 76.4 and
     92.9). Our run records this accuracy among the metrics of its pretraining."
   - For the optimal predictor whose result in the paper is 52.5, we assume projections with BYOL's usual 256 dimensions.

@@ -10,7 +10,7 @@ baseline: simclr
 cells:
   - {id: byol, set: {}}
   - {id: "initial_scale_{initial_scale}", grid: {model.initial_scale: [0.1, 10.0]}}
-  - {id: group_norm, set: {model.norm: group}}
+  - {id: group_norm, set: {model.norm: group, recipe_version: 2}}   # in version 1, linear layers were not standardised
   - id: optimal_linear_predictor
     set:
       objective.target: stop_gradient
@@ -27,4 +27,5 @@ cells:
   - id: group_norm_1000ep
     recipe: byol_r50_1000ep
     seeds: 1
-    set: {model.norm: group, optimizer.base_lr: 0.24, optimizer.weight_decay: 3.0e-8, objective.tau_base: 0.999}
+    set:
+      {model.norm: group, recipe_version: 2, optimizer.base_lr: 0.24, optimizer.weight_decay: 3.0e-8, objective.tau_base: 0.999}

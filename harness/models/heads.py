@@ -6,7 +6,7 @@ from torch import Tensor, nn
 
 from harness.models.encoder import Encoder
 from harness.models.initialisation import initialise_weights, scale_weights
-from harness.models.norm import Norm, build_norm
+from harness.models.norm import Norm, StandardisedLinear, build_norm
 from harness.models.resnet import ResNet, set_residual_scales
 from harness.specs.pretraining import ModelSpec
 
@@ -20,7 +20,7 @@ class MLP(nn.Module):
     Args:
         inputs: Number of input features.
         widths: Output size of each layer.
-        norm: The type of normalisation. With group norm, the weights of the linear layers are not standardised.
+        norm: The type of normalisation. With group norm, the weights of the linear layers are standardised.
         output_norm: Whether a norm with a scale but no offset follows the last layer, as in SimCLR's code.
 
     """
@@ -32,9 +32,9 @@ class MLP(nn.Module):
         *hidden, outputs = widths
         layers: list[nn.Module] = []
         for width in hidden:
-            layers += [_linear(inputs, width, bias=True), build_norm(width, norm), nn.ReLU(inplace=True)]
+            layers += [_linear(inputs, width, norm, bias=True), build_norm(width, norm), nn.ReLU(inplace=True)]
             inputs = width
-        layers.append(_linear(inputs, outputs, bias=False))
+        layers.append(_linear(inputs, outputs, norm, bias=False))
         if output_norm:
             layers.append(build_norm(outputs, norm, offset=False))
         self.layers = nn.Sequential(*layers)
@@ -45,8 +45,8 @@ class MLP(nn.Module):
         return y
 
 
-def _linear(inputs: int, outputs: int, *, bias: bool) -> nn.Linear:
-    layer = nn.Linear(inputs, outputs, bias=bias)
+def _linear(inputs: int, outputs: int, norm: Norm, *, bias: bool) -> nn.Linear:
+    layer = (nn.Linear if norm == "batch" else StandardisedLinear)(inputs, outputs, bias=bias)
     initialise_weights(layer)
     return layer
 

@@ -116,14 +116,23 @@ class BatchNorm(nn.Module):
         return f"{self.weight.numel()}, momentum={self.momentum}, eps={self.eps}"
 
 
+def standardise_weight(weight: Tensor) -> Tensor:
+    """Return (w - E[w]) / sqrt(Var[w] + 1e-4) for each output channel, as in Richemond et al. (arXiv 2010.10241)."""
+    variance, mean = torch.var_mean(weight, tuple(range(1, weight.ndim)), correction=0, keepdim=True)
+    return (weight - mean) * torch.rsqrt(variance + 1e-4)
+
+
+class StandardisedLinear(nn.Linear):
+    """A linear layer with weight standardisation."""
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Apply the layer with standardised weights."""
+        return F.linear(x, standardise_weight(self.weight), self.bias)
+
+
 class StandardisedConv2d(nn.Conv2d):
-    """A convolution with the weights w_hat = (w - E[w]) / sqrt(Var[w] + eps), computed for each output channel.
+    """A convolution with weight standardisation (Qiao et al. 2019, arXiv 1903.10520)."""
 
-    The formula is the weight standardisation of Qiao et al. (2019, arXiv 1903.10520). The gradient of w takes the
-    standardisation into account.
-    """
-
-    eps = 1e-5
     _is_fixed = False
 
     def forward(self, x: Tensor) -> Tensor:
@@ -137,10 +146,7 @@ class StandardisedConv2d(nn.Conv2d):
         self._is_fixed = True
 
     def _standardised_weight(self) -> Tensor:
-        if self._is_fixed:
-            return self.weight
-        variance, mean = torch.var_mean(self.weight, (1, 2, 3), correction=0, keepdim=True)
-        return (self.weight - mean) * torch.rsqrt(variance + self.eps)
+        return self.weight if self._is_fixed else standardise_weight(self.weight)
 
 
 def build_norm(features: int, norm: Norm, *, offset: bool = True) -> BatchNorm | nn.GroupNorm:

@@ -67,8 +67,8 @@ class ModelSpec:
     encoder.
 
     Attributes:
-        norm: the type of all norm layers. With group norm, convolutions also standardise their weights, and the network
-            uses no batch statistics.
+        norm: the type of all norm layers. With group norm, the layers of encoder, projector and predictor also
+            standardise their weights, and the network uses no batch statistics.
         output_norm: whether the projector ends in batch norm that scales but adds no offset, as in the original SimCLR.
         predictor_start: how the predictor's weights are initialised; `identity` requires a predictor that is a single
             square layer.

@@ -72,3 +72,11 @@ def test_with_group_norm_rows_are_independent() -> None:
     assert mlp(x).std(0).min() > 0.01
     assert sum(isinstance(m, nn.GroupNorm) for m in mlp.modules()) == 2
     assert not any(isinstance(m, BatchNorm) for m in mlp.modules())
+
+
+def test_with_group_norm_linear_layers_are_standardised() -> None:
+    """Compare with torch's layer norm of each row of weights, with the epsilon of Richemond et al."""
+    mlp, x = MLP(5, (32, 16), norm="group").double(), torch.randn(6, 5, dtype=torch.float64)
+    first, norm, _, last = mlp.layers
+    w1, w2 = (torch.layer_norm(layer.weight, [layer.in_features], eps=1e-4) for layer in (first, last))
+    torch.testing.assert_close(mlp(x), norm(x @ w1.T + first.bias).relu() @ w2.T)

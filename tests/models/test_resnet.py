@@ -68,7 +68,7 @@ def test_group_norm_equals_torchvisions_layers(encoder: str) -> None:
             if isinstance(module, nn.Conv2d):
                 flat = module.weight.flatten(1)
                 centred = flat - flat.mean(1, keepdim=True)
-                flat = centred / (centred.square().mean(1, keepdim=True) + 1e-5).sqrt()
+                flat = centred / (centred.square().mean(1, keepdim=True) + 1e-4).sqrt()
                 module.weight.copy_(flat.view_as(module.weight))
     assert_same_features(ours, theirs)
 
