@@ -30,10 +30,7 @@ rows:
   - {cells: "finetune_simclr_{group}", protocol: Fine-tuned, method: SimCLR}
   - {cells: "finetune_supervised_{group}", protocol: Fine-tuned, method: Supervised-IN}
   - {cells: "finetune_random_{group}", protocol: Fine-tuned, method: Random init}
-quoted:
-  [
-    "linear_simclr_{group}", "linear_supervised_{group}", "finetune_simclr_{group}", "finetune_supervised_{group}",
-  ]
+quoted: ["linear_simclr_{group}", "finetune_simclr_{group}"]
 citations:
   SimCLR: [chen2020]
   Supervised-IN: [chen2020]
@@ -149,6 +146,8 @@ paper:
   finetune_random_flowers: {transfer.mean_per_class: {mean: 92.0}}
 source: Grill et al. 2020 (arXiv 2006.07733v3), Section 4, Table 3; metrics from Table 10
 notes:
+  - The paper quotes Supervised-IN from the SimCLR paper, which has its own encoder. Ours is the supervised ResNet-50 of
+    Table 9, and is evaluated like BYOL's.
   - The paper's Random init is quoted from the SimCLR paper, so ours follows that paper's protocol (its Appendix B.8.1).
 doubts:
   - Tables 3 and 13 should agree on the linear evaluation of BYOL pretrained on ImageNet, but their results differ for

@@ -17,7 +17,7 @@ shortcuts:
   # Eight candidates instead of 56: every second learning rate, with two weight decays.
   - name: smaller transfer grids
     tables: ["3"]
-    cells: ["finetune_byol_*", "finetune_simclr_*"]
+    cells: ["finetune_byol_*", "finetune_simclr_*", "finetune_supervised_*"]
     evaluate: {learning_rates: [1.0e-4, 1.0e-3, 1.0e-2, 1.0e-1], weight_decays: [0.0, 1.0e-4]}
   - name: smaller transfer grids
     tables: ["3"]

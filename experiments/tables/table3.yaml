@@ -1,7 +1,7 @@
 # Table 3: transfer of a ResNet-50 to twelve datasets, by linear evaluation and by fine-tuning. For the row `Random
 # init`, a randomly initialised network is trained by the protocol of the SimCLR paper.
 table: "3"
-question: Does BYOL's encoder transfer better to other datasets than SimCLR's, and than a randomly initialised one?
+question: Does BYOL's encoder transfer better to other datasets than SimCLR's, a supervised one and a random one?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: transfer_linear
@@ -17,6 +17,11 @@ cells:
     grid:
       evaluate.data.dataset:
         [food101, cifar10, cifar100, birdsnap, sun397, cars, aircraft, voc2007, dtd, pets, caltech101, flowers]
+  - id: "linear_supervised_{dataset}"
+    recipe: supervised_r50
+    grid:
+      evaluate.data.dataset:
+        [food101, cifar10, cifar100, birdsnap, sun397, cars, aircraft, voc2007, dtd, pets, caltech101, flowers]
   - id: "finetune_byol_{dataset}"
     evaluation: transfer_finetune
     grid:
@@ -24,6 +29,12 @@ cells:
         [food101, cifar10, cifar100, birdsnap, sun397, cars, aircraft, voc2007, dtd, pets, caltech101, flowers]
   - id: "finetune_simclr_repro_{dataset}"
     recipe: simclr_r50_1000ep
+    evaluation: transfer_finetune
+    grid:
+      evaluate.data.dataset:
+        [food101, cifar10, cifar100, birdsnap, sun397, cars, aircraft, voc2007, dtd, pets, caltech101, flowers]
+  - id: "finetune_supervised_{dataset}"
+    recipe: supervised_r50
     evaluation: transfer_finetune
     grid:
       evaluate.data.dataset:

@@ -94,11 +94,11 @@ def test_the_candidates_of_transfer() -> None:
 
 
 def test_the_number_of_runs_of_table_3() -> None:
-    """Check the runs of Table 3: 2 pretrainings, 24 logistic regressions, and 36 choices among 56 fine-tunings each."""
+    """Check the runs of Table 3: 3 pretrainings, 36 logistic regressions, and 48 choices among 56 fine-tunings each."""
     runs = expand_table("3", "imagenet").runs().values()
     kinds = [spec.kind for spec in runs]
     counted = {kind: kinds.count(kind) for kind in kinds}
-    assert counted == {"pretrain": 2, "logistic": 24, "finetune": 36 * 56, "choice": 36}
+    assert counted == {"pretrain": 3, "logistic": 36, "finetune": 48 * 56, "choice": 48}
     assert kinds[-114:] == [*["finetune"] * 56, "choice"] * 2, "each choice must come right after its candidates"
 
 

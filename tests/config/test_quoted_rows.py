@@ -38,6 +38,8 @@ def _layout(table: str) -> TableLayout:
         ("1a:simclr", "3:linear_simclr_repro_pets", 69.3),
         ("2a:simclr_1pct", "3:linear_simclr_repro_pets", 48.3),
         ("2a:simclr_10pct", "3:linear_simclr_repro_pets", 65.6),
+        ("3:linear_supervised_pets", "9:supervised_50x1", 91.5),
+        ("3:finetune_supervised_pets", "9:supervised_50x1", 92.1),
         ("4a:supervised_detection", "9:supervised_50x1", 74.4),
         ("4a:supervised_segmentation", "9:supervised_50x1", 74.4),
         ("4b:supervised", "9:supervised_50x1", 81.1),
@@ -54,7 +56,7 @@ def test_a_quoted_row_uses_an_encoder_that_is_trained_anyway(
     table, _, cell = address.partition(":")
     layout = _layout(table)
     assert next(iter(layout.paper[cell].values())).mean == first_number
-    method = cell.partition("_")[0]
+    method = "simclr" if "simclr" in cell else "supervised"
     assert any("quotes" in note and method in note.lower() for note in layout.notes)
 
 

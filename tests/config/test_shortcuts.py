@@ -36,6 +36,7 @@ CHEAP = "imagenet-cheap"
         ("fractions_encoders", "byol_200x2_20", 1, 10, False),
         ("fractions_encoders", "byol_50x1_100", 1, 10, False),
         ("3", "finetune_byol_cars", 1, 8, True),
+        ("3", "finetune_supervised_cars", 1, 8, True),
         ("3", "finetune_random_dtd", 1, 8, True),
         ("3", "linear_byol_cars", 1, 0, False),
     ],

@@ -30,7 +30,7 @@ def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> N
         for replicate in expand_table(table, profile).replicates
         if isinstance(replicate.evaluation, LogisticSpec | ChoiceSpec) and replicate.evaluation.evaluation == "transfer"
     ]
-    assert len(transfers) == {"3": 60, "13": 33}[table]
+    assert len(transfers) == {"3": 84, "13": 33}[table]
     for cell, dataset in transfers:
         assert dataset == groups[cell] + "-stand-in" * (profile == "laptop")
         assert layout.group_metrics(groups[cell]) == (f"transfer.{DATASETS[dataset].metric}",)
@@ -46,8 +46,10 @@ def test_the_rows_name_the_protocol_and_the_method() -> None:
             assert (rows[replicate.cell]["method"], subject.encoder) == ("Random init", "resnet50")
             continue
         assert isinstance(subject, PretrainSpec)
-        assert rows[replicate.cell]["method"] == ("BYOL" if subject.objective.predictor else "SimCLR (repro)")
-        assert (subject.schedule.epochs, subject.data.dataset) == (1000, "imagenet")
+        method = "BYOL" if subject.objective.predictor else "SimCLR (repro)"
+        expected = ("Supervised-IN", 200) if subject.objective.name == "supervised" else (method, 1000)
+        assert (rows[replicate.cell]["method"], subject.schedule.epochs) == expected
+        assert subject.data.dataset == "imagenet"
 
 
 def test_the_two_tables_share_runs() -> None:

@@ -131,7 +131,7 @@ def test_a_plan_without_some_datasets(planned: Planning, write: Writing) -> None
     gone = [run for run in whole.runs if run not in rest.runs]
     assert {run.dataset for run in gone} == {"dtd-stand-in", "pets-stand-in"}
     assert [run.key for run in rest.runs if run.dataset in ("dtd-stand-in", "pets-stand-in")] == [cell.evaluation_key]
-    assert len(gone) == 2 * (2 + 3 * 3) - 1, "regressions, candidates and choices of two columns, but for what is done"
+    assert len(gone) == 2 * (3 + 4 * 3) - 1, "regressions, candidates and choices of two columns, but for what is done"
     assert rest.runs_saved_by_sharing == whole.runs_saved_by_sharing
 
 

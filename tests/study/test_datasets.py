@@ -63,12 +63,14 @@ def test_a_sweep_without_transfer_datasets(home: Path, capsys: pytest.CaptureFix
     (complaint,) = [line for line in told.err.splitlines() if "not been prepared" in line]
     assert complaint.startswith(f"harness: {', '.join(TWELVE)} have not been prepared in ")
     assert "run `harness prepare NAME --source FOLDER`" in complaint
-    assert "2 of 170 runs are finished; 168 wait for data" in told.out
+    assert "3 of 231 runs are finished; 228 wait for data" in told.out
     assert "-- data not prepared" in told.out
     notes = (report_folder("cifar10") / "table3.notes.md").read_text()
     (pets,) = [line for line in notes.splitlines() if "`harness prepare pets --source FOLDER`" in line]
     cells = [
-        f"{way}, {method}, Pets" for way in ("Linear evaluation", "Fine-tuned") for method in ("BYOL", "SimCLR (repro)")
+        f"{way}, {method}, Pets"
+        for way in ("Linear evaluation", "Fine-tuned")
+        for method in ("BYOL", "SimCLR (repro)", "Supervised-IN")
     ]
     assert pets.strip() == (
         "- Pending, 0 of 1 seeds finished; data not prepared here, run `harness prepare pets --source FOLDER`: "
