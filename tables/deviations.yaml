@@ -170,6 +170,11 @@ topics:
       paper: random crops to 224 and flips; sizes not stated
       released: absent
       ours: 8 to 100 % of the area, as in pretraining
+    - what: the curve Supervised of Figure 4
+      paper: trained from scratch; no protocol is stated
+      released: absent
+      ours: as in Table 2a at 1 and 10 % (1000 and 200 epochs, with weight decay); on all labels, the 200 epochs and the
+        weight decay of 1e-4 of the paper's supervised baselines, without their warm-up and label smoothing
     - what: "transfer: the row Random init (Table 3)"
       paper: the numbers of the SimCLR paper; no protocol is stated
       released: absent

@@ -1,5 +1,7 @@
 # The runs of Figure 4: a ResNet-50 fine-tuned on balanced subsets of ImageNet's labels. The run on all labels is that
-# of Table 8. The supervised rows train a randomly initialised network in the same way.
+# of Table 8. The paper's 30 or 50 epochs without weight decay are for pretrained networks; of the supervised baseline it
+# says only "trained from scratch". At 1 and 10 %, ours is trained as in Table 2a. On all labels, it has the 200 epochs
+# and the weight decay of the paper's own supervised baselines (Table 9). The values between them are chosen here.
 table: fractions
 question: How does the accuracy of fine-tuning depend on the number of labels, with BYOL, with SimCLR and without pretraining?
 recipe: byol_r50_1000ep
@@ -8,13 +10,13 @@ evaluate: finetune_imagenet
 custom_cells: {"byol_*": "{custom}_*"}
 baseline: simclr
 cells:
-  - {id: supervised_1, untrained: true, evaluate: {data.train: balanced-1}}
-  - {id: supervised_2, untrained: true, evaluate: {data.train: balanced-2}}
-  - {id: supervised_5, untrained: true, evaluate: {data.train: balanced-5}}
-  - {id: supervised_10, untrained: true, evaluate: {data.train: balanced-10}}
-  - {id: supervised_20, untrained: true, evaluate: {data.train: balanced-20}}
-  - {id: supervised_50, untrained: true, evaluate: {data.train: balanced-50}}
-  - {id: supervised_100, untrained: true}
+  - {id: supervised_1, untrained: true, evaluate: {data.train: balanced-1, epochs: [1000], weight_decays: [1.0e-3, 1.0e-2]}}
+  - {id: supervised_2, untrained: true, evaluate: {data.train: balanced-2, epochs: [500], weight_decays: [1.0e-3, 1.0e-2]}}
+  - {id: supervised_5, untrained: true, evaluate: {data.train: balanced-5, epochs: [200], weight_decays: [1.0e-3, 1.0e-2]}}
+  - {id: supervised_10, untrained: true, evaluate: {data.train: balanced-10, epochs: [200], weight_decays: [1.0e-3, 1.0e-2]}}
+  - {id: supervised_20, untrained: true, evaluate: {data.train: balanced-20, epochs: [200], weight_decays: [1.0e-4, 1.0e-3]}}
+  - {id: supervised_50, untrained: true, evaluate: {data.train: balanced-50, epochs: [200], weight_decays: [1.0e-4, 1.0e-3]}}
+  - {id: supervised_100, untrained: true, evaluate: {epochs: [200], weight_decays: [1.0e-4]}}
   - {id: simclr_repro_1, recipe: simclr_r50_1000ep, evaluate: {data.train: balanced-1}}
   - {id: simclr_repro_2, recipe: simclr_r50_1000ep, evaluate: {data.train: balanced-2}}
   - {id: simclr_repro_5, recipe: simclr_r50_1000ep, evaluate: {data.train: balanced-5}}

@@ -68,6 +68,14 @@ def test_the_supervised_row_of_table_2a_sees_no_other_labels(part: str) -> None:
     assert {run.data for run in supervised.candidates} == {run.data for run in byol.candidates}
 
 
+@pytest.mark.parametrize("percent", [1, 10])
+def test_the_supervised_baseline_of_figure_4_is_that_of_table_2a(percent: int) -> None:
+    """Check that they differ only in their images: the short protocol of fine-tuning would leave it untrained."""
+    figure, table = _replicate(f"fractions:supervised_{percent}"), _replicate(f"2a:supervised_{percent}pct")
+    differing = {name for name, value in figure.settings.items() if table.settings[name] != value}
+    assert differing == {"evaluate.evaluation", "evaluate.data.train"}
+
+
 def test_the_numbers_in_the_paper_s_text_have_cells() -> None:
     """Check the settings and numbers of Appendix H, of Section 5's optimal predictor, and of group norm."""
     small, group = _pretraining("extras:batch_512"), _pretraining("extras:group_norm_1000ep")

@@ -129,7 +129,7 @@ def test_a_fine_tuning_and_its_choice(runs: RunsFolder, place: RunContext) -> No
     replicate = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").replicates[0]
     encoder = replace(replicate.subject, seed=3)
     write_spec(runs, encoder)
-    first, second = (replace(one, subject=run_key(encoder), epochs=10) for one in replicate.candidates)
+    first, second = (replace(one, subject=run_key(encoder), epochs=10) for one in replicate.candidates[::2])
     assert isinstance(replicate.evaluation, ChoiceSpec)
     keys = (run_key(first), run_key(second))
     choice = replace(replicate.evaluation, subject=run_key(encoder), candidates=keys)
