@@ -8,7 +8,12 @@ from typing import Any, Generic, NamedTuple, TypeVar
 
 from harness.config.backbone_settings import resolve_backbone
 from harness.config.cells import DeclaredCell, SettingChange
-from harness.config.custom_recipe import adapt_conversions, read_extended_file, unpack_method_recipe
+from harness.config.custom_recipe import (
+    adapt_conversions,
+    read_extended_file,
+    unpack_method_probe,
+    unpack_method_recipe,
+)
 from harness.config.encoder_descriptions import read_description
 from harness.config.expanded_table import ReplacedSetting
 from harness.config.experiment import EVALUATION_PREFIX, Experiment
@@ -49,6 +54,7 @@ class _ScaledEvaluation(NamedTuple):
     replaced: tuple[ReplacedSetting, ...]
     protocol_size: int | None
     converted: tuple[ReplacedSetting, ...]
+    custom_probe: tuple[ReplacedSetting, ...] = ()
 
 
 class _Scaled(NamedTuple, Generic[S]):
@@ -269,6 +275,8 @@ def _apply_changes_and_profile(
         paper = build(config, True)  # this also checks the paper's values, before the profile replaces some of them
     elif is_file_name(section[1]):
         build(unchanged, True)  # so that a mistake is blamed on the user's file, and not on the profile
+    elif any(change.origin == "probe" for change in changes.values()):
+        build(config, True)  # the profile would hide a mistake by replacing the value
 
     stated = {} if experiment.is_packaged else config.flatten()
     conversions = adapt_conversions(context.conversions_for(*section), changes, unchanged, is_file_name(section[1]))
@@ -288,10 +296,16 @@ def _apply_changes_and_profile(
 
 
 def build_evaluation(cell: DeclaredCell, sizes: ImageSizes, context: ExpansionContext) -> _ScaledEvaluation:
-    """Return the evaluation of a cell, whose encoder has the image sizes `sizes`.
+    """Return the evaluation of a cell, whose encoder has the image sizes `sizes`, with its method's linear probe."""
+    usual = _build_usual_evaluation(cell, sizes, context)
+    if not (probe := unpack_method_probe(cell)):
+        return usual
+    own = _build_evaluation_uncached(replace(cell, evaluation_changes=probe | cell.evaluation_changes), sizes, context)
+    return own._replace(custom_probe=_replaced_settings(usual.config, own.config, ()))
 
-    If several cells use the same evaluation without changes, it is built only once.
-    """
+
+def _build_usual_evaluation(cell: DeclaredCell, sizes: ImageSizes, context: ExpansionContext) -> _ScaledEvaluation:
+    """Return the evaluation that a cell has with any method; one without changes is built only once."""
     if cell.evaluation_changes:
         return _build_evaluation_uncached(cell, sizes, context)
     if (cell.evaluation_name, sizes) not in context.evaluations:

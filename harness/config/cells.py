@@ -35,15 +35,15 @@ class SettingChange:
     """The new value of a setting that a cell changes, with the file and line that contain this value.
 
     Attributes:
-        origin: whether the value comes from the `cell`, from a custom `recipe` or that of a custom method, or from the
-            `experiment` as a whole, as with `--set`.
+        origin: whether the value comes from the `cell`, from a custom `recipe` or that of a custom method, from a
+            method's linear `probe`, or from the `experiment` as a whole, as with `--set`.
         replaces: the cell's own change, over which the experiment's takes precedence.
 
     """
 
     value: Any
     where: str
-    origin: Literal["cell", "recipe", "experiment"] = "cell"
+    origin: Literal["cell", "recipe", "probe", "experiment"] = "cell"
     replaces: SettingChange | None = None
 
 

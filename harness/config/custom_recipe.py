@@ -5,8 +5,9 @@ from __future__ import annotations
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from typing import Any
 
-from harness.config.cells import SettingChange
+from harness.config.cells import DeclaredCell, SettingChange
 from harness.config.experiment_files import FileKind, read_with_bases
 from harness.config.layered_config import LayeredConfig
 from harness.config.profile import SettingConversion, convert_value
@@ -16,6 +17,7 @@ from harness.specs.run_key import flatten_settings
 
 Conversions = Mapping[str, Sequence[tuple[SettingConversion, str]]]  # the rules of each setting, with file and line
 _LENGTHS = ("schedule.epochs", "schedule.warmup_epochs")
+_BYOLS_PROBES = ("linear_imagenet", "linear_places365")  # any other evaluation is the same for all methods
 
 
 def read_extended_file(kind: FileKind, name: str, where: str) -> tuple[str, YamlDocument, dict[str, SettingChange]]:
@@ -43,6 +45,14 @@ def unpack_method_recipe(changes: Mapping[str, SettingChange]) -> dict[str, Sett
     } | others
 
 
+def unpack_method_probe(cell: DeclaredCell) -> dict[str, SettingChange]:
+    """Return the changes that a cell's method makes to BYOL's linear probe, if the cell has this evaluation."""
+    recipe = cell.recipe_changes.get(METHOD_RECIPE_KEY)
+    if recipe is None or cell.untrained or cell.evaluation_name not in _BYOLS_PROBES:
+        return {}
+    return {key: SettingChange(value, recipe.value["where"], "probe") for key, value in recipe.value["probe"].items()}
+
+
 def adapt_conversions(
     conversions: Conversions, changes: Mapping[str, SettingChange], base: LayeredConfig, is_custom: bool
 ) -> Conversions:
@@ -66,7 +76,17 @@ def adapt_conversions(
             (_adapt_rule(rule, key, recipe[key], base, where), f"{changes[key].where}, converted by {where}")
             for rule, where in adapted[key]
         ]
+    for key in [key for key in adapted if key in changes and changes[key].origin == "probe"]:
+        adapted[key] = [(_adapt_probe_rule(rule, key, changes[key].value), where) for rule, where in adapted[key]]
     return adapted
+
+
+def _adapt_probe_rule(rule: SettingConversion, key: str, value: Any) -> SettingConversion:
+    """Return a rule that keeps a method's smaller batch, and its learning rates beyond the ends of a profile's grid."""
+    if rule.value and key == "learning_rates":
+        beyond = [rate for rate in value if not min(rule.value) <= rate <= max(rule.value)]
+        return replace(rule, value=[*rule.value, *beyond])
+    return replace(rule, value=min(value, rule.value)) if rule.value and key == "batch" else rule
 
 
 def _adapt_rule(rule: SettingConversion, key: str, value: object, base: LayeredConfig, where: str) -> SettingConversion:

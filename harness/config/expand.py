@@ -131,8 +131,8 @@ def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionCon
     An imported encoder has no seed, so the seeds apply to its evaluations.
     """
     encoder = build_encoder(cell, context)
-    evaluation, replaced_in_evaluation, protocol_size, converted = (
-        (None, (), None, ())
+    evaluation, replaced_in_evaluation, protocol_size, converted, custom_probe = (
+        (None, (), None, (), ())
         if cell.evaluation_name == NO_EVALUATION
         else build_evaluation(cell, encoder.image_sizes, context)
     )
@@ -172,6 +172,7 @@ def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionCon
             shortcut=cell.shortcut,
             protocol_size=protocol_size,
             converted=(*encoder.converted, *converted),
+            custom_probe=custom_probe,
         )
 
 

@@ -10,9 +10,11 @@ from typing import Any, Literal
 from harness.config.cells import DeclaredCell, is_before_training
 from harness.config.custom_rows import CustomCell
 from harness.config.experiment import EVALUATION_PREFIX, Experiment
-from harness.config.labels import SettingLabel, name_cells, read_row_values, value_to_label
+from harness.config.labels import SettingLabel, name_cells, read_row_values, title_row, value_to_label
+from harness.core.redaction import escape_controls
 from harness.core.wording import join_words
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
+from harness.specs.custom_method import METHOD_RECIPE_KEY
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import find_metric, held_out_name
 from harness.specs.pretraining import PretrainSpec
@@ -53,6 +55,7 @@ class CellReplicate:
         pretraining_size: the height and width of the images on which the encoder was trained, if they are known.
         shortcut: the name of the profile's shortcut that has changed the cell; empty if there is none.
         protocol_size: the image size of the evaluation in the paper, if the encoder is imported and brings its own.
+        custom_probe: the settings in which the method's linear probe differs from BYOL's at this profile.
 
     """
 
@@ -70,6 +73,7 @@ class CellReplicate:
     shortcut: str = ""
     protocol_size: int | None = None
     converted: tuple[ReplacedSetting, ...] = ()
+    custom_probe: tuple[ReplacedSetting, ...] = ()
 
     @property
     def test_metric(self) -> str:
@@ -264,6 +268,37 @@ def describe_conversions(expansion: ExpandedTable) -> list[str]:
         for setting, pairs in by_setting.items()
     ]
     return [f"The profile {expansion.profile} replaces {'; '.join(parts)}."] if parts else []
+
+
+def describe_methods(expansion: ExpandedTable) -> list[str]:
+    """Return a line for each custom method with a note, or with another linear probe than BYOL's at this profile."""
+    by_file: dict[str, list[CellReplicate]] = {}
+    for one in expansion.replicates:
+        if one.pretraining and (recipe := expansion.declared[one.cell].recipe_changes.get(METHOD_RECIPE_KEY)):
+            by_file.setdefault(recipe.where, []).append(one)
+    lines, custom = [], expansion.custom_cells
+    for replicates in by_file.values():
+        cells = [expansion.declared[one.cell] for one in replicates]
+        labels = {
+            custom[one.name].label if one.name in custom else title_row(expansion.experiment, one) for one in cells
+        }
+        changes = cells[0].recipe_changes
+        name = labels.pop() if len(labels) == 1 else changes["objective.method"].value["name"]
+        probe = ", ".join(dict.fromkeys(_describe_value(each) for one in replicates for each in one.custom_probe))
+        parts = (
+            changes[METHOD_RECIPE_KEY].value["note"].removesuffix("."),
+            probe and f"its own linear probe ({probe})",
+        )
+        if any(parts):
+            lines.append(escape_controls(f"{name}: {'; '.join(filter(None, parts))}."))
+    return lines
+
+
+def _describe_value(changed: ReplacedSetting) -> str:
+    value = changed.here
+    if isinstance(value, list):
+        value = " to ".join(f"{end:g}" for end in sorted({min(value), max(value)}))
+    return f"{changed.setting.replace('_', ' ')} {value}"
 
 
 def describe_size_differences(expansion: ExpandedTable) -> list[str]:

@@ -30,6 +30,8 @@ METHOD_PATHS: dict[str, Path] = {}  # where it has last read their settings
 _PIN = re.compile(r"\w[\w.-]*==\w[\w.+!]*")
 _TYPES: dict[str, type] = {"bool": bool, "int": int, "float": float, "str": str}
 _RECIPE_SECTIONS = ("data", "model", "objective", "optimizer", "schedule", "precision")
+# the table decides the images and the loss of a linear probe
+_PROBE_KEYS = ("linear.optimizer", "linear.learning_rates", "linear.weight_decay", "linear.epochs", "linear.batch")
 _Definition = ast.FunctionDef | ast.ClassDef
 
 
@@ -64,7 +66,7 @@ def read_method_settings(path: Path, display_name: str) -> dict[str, Any]:
     """Return the changes of a cell that follow from a method's file, by dotted name.
 
     The method's recipe is a single entry, METHOD_RECIPE_KEY, because all other changes of the cell take precedence over
-    it (see custom_recipe.py).
+    it (see custom_recipe.py). The entry also holds the settings of its linear probe, and its note.
 
     `display_name` names the file in error messages. Raises ConfigError, with the line, if the file is no method.
     """
@@ -103,17 +105,21 @@ def read_method_settings(path: Path, display_name: str) -> dict[str, Any]:
     }
     where = f"{display_name}:{function.decorator_list[0].lineno}"
     recipe = _complete_recipe(declared, changes, where)
+    note = str(recipe.pop("note", ""))
     for key, value in recipe.items():
         if re.search(r"\.ya?ml\b", str(value)) and not is_saved_copy(path):  # earlier experiments stay readable
             problem = f"{where}: recipe: {key}: names a file, which would not be saved with the method"
             raise ConfigError(problem, f"write its settings into the recipe, or give `--set {key}={value}`")
-    return changes | {METHOD_RECIPE_KEY: {"where": where, "set": recipe}}
+    probe = {key.removeprefix("linear."): recipe.pop(key) for key in _PROBE_KEYS if key in recipe}
+    return changes | {METHOD_RECIPE_KEY: {"where": where, "set": recipe, "probe": probe, "note": note}}
 
 
 def _complete_recipe(declared: _DecoratorArguments, fixed: Collection[str], where: str) -> dict[str, Any]:
     """Return a method's recipe, with the settings that follow from it; it must leave the settings `fixed` alone."""
     recipe = {key: list(value) if isinstance(value, tuple) else value for key, value in (declared.recipe or {}).items()}
-    for key in recipe:
+    for key in (key for key in recipe if key not in (*_PROBE_KEYS, "note")):
+        if key.startswith(("linear", "evaluate")):
+            raise ConfigError(f"{where}: recipe: {key}: is no setting of its probe", f"use {', '.join(_PROBE_KEYS)}")
         if key.partition(".")[0] not in _RECIPE_SECTIONS or key == "data.dataset":
             raise ConfigError(
                 f"{where}: recipe: {key}: is no setting of a method", "`harness config settings` lists them"

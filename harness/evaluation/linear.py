@@ -34,6 +34,7 @@ from harness.specs.views import ViewSpec
 from harness.training.batches import ViewFeed
 from harness.training.distributed import Ranks
 from harness.training.gradient_exchange import average_gradients
+from harness.training.lars import LARS
 from harness.training.loop import Diverged
 from harness.training.schedules import cosine_decay, total_updates
 
@@ -56,10 +57,12 @@ class LinearEvaluation:
         self.heads = [nn.Linear(encoder.features, dataset.classes).to(self.device) for _ in spec.learning_rates]
         for head in self.heads:  # all heads have the same initial weights, and differ only in their learning rate
             head.load_state_dict(first.state_dict())
-        groups = [{"params": list(head.parameters()), "lr": 0.0} for head in self.heads]
+        groups = [{"params": list(head.parameters()), "weight_decay": spec.weight_decay} for head in self.heads]
         self.optimizer: torch.optim.Optimizer
         if spec.optimizer == "sgd":
             self.optimizer = torch.optim.SGD(groups, momentum=spec.momentum, nesterov=True)
+        elif spec.optimizer == "lars":
+            self.optimizer = LARS(groups, 0.0, spec.weight_decay, spec.momentum)
         else:
             self.optimizer = torch.optim.Adam(groups, betas=(spec.momentum, 0.999))
         self._scorer = Scorer(dataset, spec.data.image_size, ranks, meter)

@@ -35,6 +35,8 @@ def method(
             loss gets the projections of both views. Otherwise, it gets the predictions (or the projections, without a
             predictor) of both views, followed by the target projections of both views.
         recipe: the settings in which the method differs from the base recipe at the paper's scale, by dotted name.
+            Those of its linear probe begin with `linear.`, such as `linear.learning_rates`. The text under
+            `note` stands under every table with the method, such as how it differs from its authors' release.
         bounds: the allowed values of settings, such as `{"weight": (0, None)}`. Sweeps refuse other values.
         loss_range: the values that the loss can have. A run fails if one of its first losses lies outside.
         requires: versions of packages without which a run is refused, such as `("einops==0.8.0",)`.

@@ -35,15 +35,16 @@ class LinearSpec(EvaluationSpec, EvaluationConfig):
     """Trains a linear classifier on frozen features for each learning rate, and tests the best of them.
 
     Attributes:
-        learning_rates: the learning rates to try. With `sgd`, the learning rates are multiplied by batch / 256, and
-            fall to 0 along a cosine, without warm-up. With `adam`, the learning rates are constant, as in the RAFT
-            paper.
+        learning_rates: the learning rates to try. With `sgd` and `lars`, they are multiplied by batch / 256, and fall
+            to 0 along a cosine, without warm-up. With `adam`, they are constant, as in the RAFT paper.
         logit_clip: if it is set to a number a, training uses a * tanh(logits / a) in place of the logits (Table 7).
         logit_penalty: the weight of the mean squared logit (after clipping, if any) in the loss.
         precision: the precision of the frozen encoder; the linear classifiers always use float32.
         epochs: the number of passes over the training images.
         batch: the number of images in an update of the weights.
-        optimizer: the algorithm that trains the classifiers: `sgd` with Nesterov momentum, or `adam`.
+        optimizer: the algorithm that trains the classifiers: `sgd` with Nesterov momentum, `adam`, or `lars` with a
+            trust of 0.001, which scales the biases too, as in SimSiam's release.
+        weight_decay: the factor by which the weights and biases are added to their gradient.
         momentum: the decay rate of the optimizer's momentum.
 
     """
@@ -58,7 +59,8 @@ class LinearSpec(EvaluationSpec, EvaluationConfig):
     epochs: int
     batch: int
     seed: int
-    optimizer: Literal["sgd", "adam"] = neutral("sgd")
+    optimizer: Literal["sgd", "adam", "lars"] = neutral("sgd")
+    weight_decay: float = neutral(0.0)
     logit_clip: float | None = neutral(None)
     logit_penalty: float = neutral(0.0)
     precision: Precision = neutral("float32")
@@ -117,3 +119,4 @@ class LinearSpec(EvaluationSpec, EvaluationConfig):
         if self.logit_clip is not None and self.logit_clip <= 0:
             raise StructureError("logit_clip", f"must be above 0, not {self.logit_clip}")
         checks.check_within(self.logit_penalty, math.inf, "logit_penalty")
+        checks.check_within(self.weight_decay, math.inf, "weight_decay")

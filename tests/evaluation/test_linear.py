@@ -147,6 +147,29 @@ def test_heads_trained_together_equal_separate_trainings(spec: LinearSpec, digit
         torch.testing.assert_close(head.bias, alone.bias, rtol=1e-10, atol=1e-12)
 
 
+@pytest.mark.usefixtures("float64")
+@pytest.mark.parametrize(("name", "decay"), [("lars", 0.0), ("sgd", 0.01)])
+def test_the_probes_of_other_methods(spec: LinearSpec, digits: Dataset, name: Any, decay: float) -> None:
+    """Compare SimSiam's LARS, which scales the bias too, with timm's, and a weight decay with torch's SGD."""
+    lars = pytest.importorskip("timm.optim").Lars
+    task = begun(replace(spec, optimizer=name, weight_decay=decay, learning_rates=(2.0,)), digits)
+    task.close()
+    alone = copy.deepcopy(task.heads[0])
+    optimizer = (
+        lars(alone.parameters(), momentum=0.9, eps=0.0, always_adapt=True)
+        if name == "lars"
+        else torch.optim.SGD(alone.parameters(), momentum=0.9, nesterov=True, weight_decay=decay)
+    )
+    for step in range(4):
+        features, labels = torch.randn(128, 64), torch.randint(0, 10, (128,))
+        task.update(step, (features, labels))
+        optimizer.param_groups[0]["lr"] = (math.cos(math.pi * step / task.total) + 1) / 2
+        optimizer.zero_grad()
+        written_out(alone(features), labels).backward()
+        optimizer.step()
+    torch.testing.assert_close(task.heads[0].state_dict(), alone.state_dict(), rtol=1e-10, atol=1e-12)
+
+
 @pytest.mark.parametrize("protocol", PROTOCOLS)
 def test_the_loss_of_table_7(spec: LinearSpec, protocol: str) -> None:
     """Check the loss and the gradient of each classifier, also for large logits, which are clipped."""

@@ -76,6 +76,7 @@ def _profile_notes(figure: FigureLayout, tables: Mapping[str, Table]) -> Iterato
         if replaced := describe_replaced_settings(tables[name], replacements, MAX_LISTED_NAMES):
             yield f"This profile uses other settings than the paper: {replaced}."
         yield from equal_cell_notes(tables[name], cells, MAX_LISTED_NAMES)
+        yield from tables[name].layout.legend
 
 
 class _PanelBuilder:

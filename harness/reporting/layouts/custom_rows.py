@@ -95,9 +95,10 @@ def _describe_method(label: str, method: RowMethod, replicate: CellReplicate) ->
     if method.has_recipe:
         here = {one.setting: one.here for one in replicate.replaced}
         recipe = (_describe_setting(name, value, here) for name, value in method.recipe.items() if value is not None)
-        yield f"{label} is evaluated like BYOL, but pretrained with its own recipe: {', '.join(recipe)}."
+        evaluated = "" if replicate.custom_probe else "evaluated like BYOL, but "
+        yield f"{label} is {evaluated}pretrained with its own recipe: {', '.join(recipe)}."
     else:
-        yield f"{label} is pretrained and evaluated like BYOL."
+        yield f"{label} is pretrained {'' if replicate.custom_probe else 'and evaluated '}like BYOL."
     if method.overruled:
         yield f"The table decides {join_words(method.overruled)}, not the recipe of {label}."
 

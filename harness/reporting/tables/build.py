@@ -9,7 +9,13 @@ from functools import reduce
 from typing import Any
 
 from harness.config.cells import UNTRAINED_CELL
-from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_conversions, describe_size_differences
+from harness.config.expanded_table import (
+    CellReplicate,
+    ExpandedTable,
+    describe_conversions,
+    describe_methods,
+    describe_size_differences,
+)
 from harness.config.labels import METHOD_COLUMN
 from harness.core.redaction import escape_controls
 from harness.core.wording import join_words
@@ -64,6 +70,7 @@ def build_table(
         for seed in frame.itertuples():
             seeds[seed.cell, seed.metric].append(seed)
         layout = replace(rank_rows(layout, expansion, frame), notes=_collect_notes(layout, expansion, collected))
+        layout = replace(layout, legend=(*layout.legend, *describe_methods(expansion)))
     conditions: dict[str, tuple[object, ...]] = {}
     for replicate in replicates:
         conditions[replicate.cell] = (*conditions.get(replicate.cell, ()), replicate.condition)
