@@ -47,13 +47,12 @@ Work = Callable[[], object]
 
 
 def dino_spec(model: str, size: int, batch: int, precision: str) -> PretrainSpec:
-    """Return a pretraining of the example DINO on ImageNet, with the head and the optimizer of its recipe."""
+    """Return a pretraining of the example DINO on ImageNet, with the head and the optimizer for ViTs."""
     spec = custom_method_spec(EXAMPLE_METHODS["dino"], update=batch, statistics=batch, precision=precision)
     return replace(
         spec,
         data=replace(spec.data, dataset="imagenet", image_size=size, views=VIEWS, **DATASETS["imagenet"].spec_fields()),
         model=replace(spec.model, encoder=f"timm/{model}", projector=(2048, 2048, 256)),
-        objective=replace(spec.objective, settings=spec.objective.settings | {"head_norm": False}),
         optimizer=replace(spec.optimizer, name="adamw", base_lr=1e-4, weight_decay=0.04, trust=None, clip_norm=3.0),
     )
 

@@ -14,13 +14,18 @@ from harness.methods import method
     loss_range=(0, None),
     recipe={
         "model.projector": (8192, 8192, 8192),
+        "model.residual_scale": 0.0,
         "optimizer.base_lr": 0.2,
-        "optimizer.weight_decay": 1.5e-6,
+        "optimizer.weight_decay": 2.4e-8,  # the released 1e-6, times `scale` like the gradient to which it is added
         "schedule.update_batch": 2048,
         "schedule.statistics_batch": 2048,
+        "linear.learning_rates": (1.0, 0.5, 0.3, 0.2, 0.1),  # released: 0.3
+        "linear.weight_decay": 1e-6,
+        "linear.epochs": 100,
+        "linear.batch": 256,
     },
 )
-def barlow_twins(first: Tensor, second: Tensor, weight: float = 0.005, scale: float = 0.024) -> tuple[Tensor, dict]:
+def barlow_twins(first: Tensor, second: Tensor, weight: float = 0.0051, scale: float = 0.024) -> tuple[Tensor, dict]:
     """Return scale * (sum_i (1 - C_ii)^2 + weight * sum_i sum_(j != i) C_ij^2), and its two terms.
 
     C_ij is the correlation over the batch between feature i of the first view and feature j of the second view.

@@ -1,4 +1,4 @@
-"""DINO with multi-crop (Caron et al., 2021, arXiv:2104.14294), with a constant weight decay instead of a rising one."""
+"""DINO with multi-crop (Caron et al., 2021, arXiv:2104.14294), with the ResNet-50 recipe of its release's README."""
 
 import torch
 from torch import nn
@@ -14,21 +14,26 @@ from harness.methods import Method, MovingAverage, build_norm, cosine_tau, metho
     loss_range=(0, None),
     recipe={
         "data.views": "dino",
+        "data.views.first.crop_area": (0.14, 1.0),
+        "data.views.second.crop_area": (0.14, 1.0),
+        "data.views.further.local.crop_area": (0.05, 0.14),
         "model.projector": (2048, 2048, 256),
         "objective.tau_base": 0.996,
-        "optimizer.name": "adamw",
-        "optimizer.base_lr": 2e-3,
-        "optimizer.weight_decay": 0.04,
+        "optimizer.name": "sgd",
+        "optimizer.base_lr": 0.03,
+        "optimizer.weight_decay": 1e-4,
         "optimizer.clip_norm": 3.0,
-        "schedule.update_batch": 1024,
-        "schedule.statistics_batch": 1024,
+        "schedule.update_batch": 512,
+        "schedule.statistics_batch": 512,
+        "linear.epochs": 100,
+        "note": "unlike its release, with Nesterov momentum and the whole gradient clipped instead of each tensor",
     },
 )
 class DINO(Method):
     """A student predicts, from every crop, which prototypes a teacher chooses for the two large crops."""
 
     def __init__(
-        self, spec, encoder, prototypes: int = 65536, teacher_temperature: float = 0.07, head_norm: bool = True
+        self, spec, encoder, prototypes: int = 65536, teacher_temperature: float = 0.04, head_norm: bool = False
     ):
         super().__init__()
         layers, inputs = [], encoder.features
@@ -36,7 +41,6 @@ class DINO(Method):
             linear, inputs = nn.Linear(inputs, width), width
             nn.init.kaiming_normal_(linear.weight, nonlinearity="linear")  # about the paper's 0.02 for 2048 inputs
             nn.init.zeros_(linear.bias)
-            # the paper's head has norms for ResNets, and none for ViTs
             layers += [linear, build_norm(width, spec.model.norm) if head_norm else nn.Identity(), nn.GELU()]
         prototypes = min(prototypes, spec.images // 2)  # a small dataset cannot fill more
         self.student = nn.Sequential()

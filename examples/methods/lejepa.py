@@ -17,6 +17,7 @@ from harness.methods import EncoderWithProjector, Method, method
         "optimizer.weight_decay": 5e-4,
         "schedule.update_batch": 512,
         "schedule.statistics_batch": 512,
+        "note": "unlike its release, without a norm layer and AdamW in a linear probe",
     },
 )
 class LeJEPA(Method):

@@ -23,6 +23,11 @@ from harness.methods import EncoderWithProjector, Method, ParameterGroup, build_
         "schedule.warmup_epochs": 0,
         "schedule.update_batch": 512,
         "schedule.statistics_batch": 512,
+        "linear.optimizer": "lars",
+        "linear.learning_rates": (1.0, 0.5, 0.2, 0.1, 0.05),  # released: 0.1
+        "linear.epochs": 90,
+        "linear.batch": 4096,
+        "note": "unlike its release, with Nesterov momentum and a learned scale in the projector's last norm",
     },
 )
 class SimSiam(Method):

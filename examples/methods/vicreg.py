@@ -14,22 +14,26 @@ from harness.methods import method
     loss_range=(0, None),
     recipe={
         "model.projector": (8192, 8192, 8192),
+        "model.residual_scale": 0.0,
         "optimizer.base_lr": 0.2,
         "optimizer.weight_decay": 1e-6,
         "schedule.update_batch": 2048,
         "schedule.statistics_batch": 2048,
+        "linear.learning_rates": (0.1, 0.05, 0.02, 0.01, 0.005),  # released: 0.02
+        "linear.weight_decay": 1e-6,
+        "linear.epochs": 100,
+        "linear.batch": 256,
     },
 )
 def vicreg(
     first: Tensor, second: Tensor, invariance: float = 25.0, variance: float = 25.0, covariance: float = 1.0
 ) -> tuple[Tensor, dict]:
-    """Return the weighted sum of the paper's three terms, as in its Algorithm 1, which averages over features."""
+    """Return the weighted sum of the three terms; as in the release, the variance term is a mean over both views."""
     terms = {"invariance": F.mse_loss(first, second), "variance": 0, "covariance": 0}
     for view in (first, second):
         centred = view - view.mean(0)
-        deviation = (centred.square().sum(0) / (len(view) - 1) + 1e-4).sqrt()
         between = centred.T @ centred / (len(view) - 1)
         others = between - torch.diag(between.diagonal())
-        terms["variance"] += F.relu(1 - deviation).mean()
+        terms["variance"] += F.relu(1 - (between.diagonal() + 1e-4).sqrt()).mean() / 2
         terms["covariance"] += others.square().sum() / view.shape[1]
     return invariance * terms["invariance"] + variance * terms["variance"] + covariance * terms["covariance"], terms

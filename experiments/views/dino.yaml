@@ -1,4 +1,5 @@
 # Multi-crop as in DINO (Caron et al. 2021): two large crops with BYOL's augmentations, and eight small ones.
+# The areas are those for ViTs; examples/methods/dino.py sets those for ResNets.
 extends: byol
 first: {crop_area: [0.4, 1.0]}
 second: {crop_area: [0.4, 1.0]}

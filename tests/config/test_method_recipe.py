@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 
@@ -10,6 +11,7 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.experiment_files import experiment_file_names
 from harness.specs.pretraining import PretrainSpec
+from harness.study.study import Study
 from tests.support import CHECKOUT
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare
@@ -78,6 +80,57 @@ def test_the_untrained_row_follows_the_recipe() -> None:
     assert trained.subject.architecture == untrained.subject.architecture == ("resnet_tiny", 2, "batch")
 
 
+def probes(method: str, profile: str, **modifiers: Any) -> list[Any]:
+    """Return the evaluations of an example, of BYOL beside it and, at a small profile, of the untrained encoder."""
+    study = Study(method=[EXAMPLE_METHODS[method], "byol"], profile=profile, seeds=1, **modifiers)
+    return [one.evaluation_config for one in study.selection.expansions[0].replicates]
+
+
+@pytest.mark.parametrize(
+    ("name", "rate", "released"),
+    [
+        ("moco", 30, ("sgd", 0, 100, 256)),
+        ("simsiam", 0.1, ("lars", 0, 90, 4096)),
+        ("barlow_twins", 0.3, ("sgd", 1e-6, 100, 256)),
+        ("vicreg", 0.02, ("sgd", 1e-6, 100, 256)),
+    ],
+)
+def test_an_example_has_the_probe_of_its_release(name: str, rate: float, released: tuple[object, ...]) -> None:
+    """Check the released settings, that it has no more candidates than BYOL, and that BYOL keeps its probe."""
+    own, byol = probes(name, "imagenet")
+    assert (own.optimizer, own.weight_decay, own.epochs, own.batch) == released
+    assert rate in sorted(own.learning_rates)[1:-1]
+    assert len(own.learning_rates) == len(byol.learning_rates)
+    assert byol == expand_table("5b", "imagenet", 1, "byol").replicates[0].evaluation_config
+
+
+def test_a_profile_shortens_a_probe_but_keeps_its_rates() -> None:
+    own, byol, untrained = probes("simsiam", "laptop")
+    assert (own.optimizer, own.epochs, own.batch) == ("lars", byol.epochs, byol.batch)
+    assert own.learning_rates == (*byol.learning_rates, 0.05)
+    assert untrained == byol
+    own, byol = probes("moco", "imagenet-short")
+    assert (30 in own.learning_rates, own.batch, byol.learning_rates) == (True, 256, (0.2,))
+
+
+def test_a_persons_evaluation_wins_over_the_probe() -> None:
+    own, _ = probes("moco", "imagenet", set={"evaluate.epochs": 3})
+    assert (own.epochs, own.batch) == (3, 256)
+    Path("same.yaml").write_text("extends: linear_imagenet\n")
+    for evaluation in ("same.yaml", "linear_raft", "knn_imagenet"):
+        own, byol = probes("moco", "imagenet", evaluate=evaluation)
+        assert own == byol
+
+
+def test_the_multi_crop_examples_follow_their_releases() -> None:
+    """Compare with DINO's command for ResNet-50 and LeJEPA's table of views, both in the README of the release."""
+    study = Study(method=[EXAMPLE_METHODS["dino"], EXAMPLE_METHODS["lejepa"]], profile="imagenet", seeds=1)
+    dino, lejepa = (one.pretraining for one in study.selection.expansions[0].replicates if one.pretraining)
+    assert (dino.optimizer.name, dino.optimizer.base_lr, dino.optimizer.weight_decay) == ("sgd", 0.03, 1e-4)
+    assert [view.crop_area for view, _ in dino.sized_views()] == 2 * [(0.14, 1)] + 8 * [(0.05, 0.14)]
+    assert [(view.blur, view.solarize) for view, _ in lejepa.sized_views()] == 8 * [(0.5, 0.2)]
+
+
 def test_a_class_keeps_a_decay_rate_of_one() -> None:
     """Check that a sweep up to a constant teacher leaves the number that the class reads."""
     assert pretrainings("moco", "laptop", "--set", "objective.tau_base=1")[0].objective.tau_base == 1
@@ -103,6 +156,8 @@ def test_every_profile_can_convert_the_examples(name: str) -> None:
         ("{'optimizer.base_rl': 1}", "mine.py:2: optimizer.base_rl: unknown key 'base_rl'"),
         ("{'optimizer.base_lr': -1}", "mine.py:2, converted by "),
         ("{'objective.target': 'ema'}", "mine.py:2: recipe: objective.target: follows from the other arguments"),
+        ("{'linear.data.flip': 0}", "mine.py:2: recipe: linear.data.flip: is no setting of its probe"),
+        ("{'linear.learning_rates': 30}", "mine.py:2: learning_rates: "),
         ("{'data.dataset': 'cifar10'}", "mine.py:2: recipe: data.dataset: is no setting of a method"),
     ],
 )

@@ -45,7 +45,7 @@ def test_barlow_twins_equals_its_formula() -> None:
     for i, a in enumerate(columns(first)):
         for j, b in enumerate(columns(second)):
             correlation = inner(a, b) / math.sqrt(inner(a, a) * inner(b, b))
-            expected += (1 - correlation) ** 2 if i == j else 0.005 * correlation**2
+            expected += (1 - correlation) ** 2 if i == j else 0.0051 * correlation**2
     assert loss_of(EXAMPLE_METHODS["barlow_twins"], first, second).item() == pytest.approx(0.024 * expected, rel=1e-12)
 
 
@@ -61,14 +61,14 @@ def test_the_documented_method_equals_the_example(tmp_path: Path) -> None:
 def test_vicreg_equals_its_formula() -> None:
     """Compare the example with Equations 1 to 4 of the VICReg paper, computed in loops.
 
-    As in the paper's Algorithm 1, the squared distance of the views is a mean over images and features.
+    As in the release, the squared distance is a mean over images and features, and the variance term one over views.
     """
     first, second = 0.8 * torch.randn(2, 7, 4, generator=torch.Generator().manual_seed(0))
     pairs = zip(first.flatten().tolist(), second.flatten().tolist(), strict=True)
     expected = 25 * sum((a - b) ** 2 for a, b in pairs) / (7 * 4)
     for view in (columns(first), columns(second)):
         for i, a in enumerate(view):
-            expected += 25 * max(0.0, 1 - math.sqrt(inner(a, a) / 6 + 1e-4)) / 4
+            expected += 25 / 2 * max(0.0, 1 - math.sqrt(inner(a, a) / 6 + 1e-4)) / 4
             expected += sum((inner(a, b) / 6) ** 2 for j, b in enumerate(view) if i != j) / 4
     assert loss_of(EXAMPLE_METHODS["vicreg"], first, second).item() == pytest.approx(expected, rel=1e-12)
 

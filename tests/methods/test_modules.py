@@ -200,9 +200,8 @@ def test_the_examples_equal_the_losses_of_lightly(monkeypatch: pytest.MonkeyPatc
         "simsiam": (similarity(p1, z["simsiam"][1]) + similarity(p2, z["simsiam"][0])) / 2,
         "moco": contrast(moco.online(views[0]), moco.target(views[1])),
         # lightly adds 1e-5 to each variance, which the paper's formula does not; large projections make that negligible
-        "barlow_twins": 0.024 * losses.BarlowTwinsLoss()(*(1e5 * one for one in z["barlow_twins"])),
-        # lightly halves the term of the variances, as the released code does, but not the paper's Algorithm 1
-        "vicreg": losses.VICRegLoss(mu_param=50.0)(*z["vicreg"]),
+        "barlow_twins": 0.024 * losses.BarlowTwinsLoss(0.0051)(*(1e5 * one for one in z["barlow_twins"])),
+        "vicreg": losses.VICRegLoss()(*z["vicreg"]),
     }
     assert ours == pytest.approx({name: loss.item() for name, loss in theirs.items()}, rel=1e-10)
 

@@ -254,7 +254,7 @@ def test_dino_continues_a_foreign_model_on_the_accelerator(
     """Check crops that are no multiple of a patch, in float16, against the CPU's loss; the host must not wait."""
     write(Path("model"), family)
     settings = ("model.weights=model", "data.image_size=48", "data.views.further.local.count=1")
-    settings += ("data.views.further.local.size=0.75", "objective.settings.head_norm=false")
+    settings += ("data.views.further.local.size=0.75",)
     spec = expand(*settings, options=("--method", str(EXAMPLE_METHODS["dino"]))).replicates[0].pretraining
     assert spec is not None
     (views,), losses = noise_groups([48, 48, 36], 1, 4, 0, CPU, torch.float32), []

@@ -24,6 +24,7 @@ from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.paper.runs import choose_baseline
 from harness.reporting.tables.build import build_table
+from harness.reporting.tables.markdown import render_markdown
 from harness.specs.pretraining import PretrainSpec
 from harness.study.report import report_folder
 from harness.study.saving import save_experiment, unpack_definition
@@ -131,6 +132,25 @@ def test_a_recipe_puts_no_marks_on_the_papers_rows(table: str) -> None:
         cell: changed for cell, changed in after.replaced.items() if cell not in own.custom_cells
     } == before.replaced
     assert choose_baseline([own], own.runs()).cell in own.custom_cells, "the PDF report lists the method's settings"
+
+
+@pytest.mark.parametrize(
+    ("target", "profile", "has_probe"),
+    [
+        ("1a", "imagenet", True),
+        ("byol_r50_300ep", "imagenet", True),
+        ("2a", "imagenet", False),
+        ("1a", "laptop", False),
+    ],
+)
+def test_note_and_probe_stand_under_the_table(target: str, profile: str, has_probe: bool) -> None:
+    """Check that the note is always shown, and the probe only where it differs from BYOL's."""
+    selection = _select(target, str(EXAMPLES / "moco.py"), profile=profile)
+    (expansion,), (layout,) = selection.expansions, selection.layouts.values()
+    text = render_markdown(build_table(layout, expansion, {}))
+    assert text.count("shuffled batch norm") == 1
+    assert ("learning rates 10 to 100" in text) == has_probe
+    assert any("moco is evaluated like BYOL" in note for note in layout.notes) != has_probe
 
 
 def test_the_advice_to_train_byol_ends_when_byol_has_a_number(mine: str, write: Callable[..., Record]) -> None:

@@ -148,9 +148,9 @@ def test_methods_and_settings_of_the_user(declared: Declare) -> None:
     """Check that a built-in name and a file give their methods, and that `--set` wins over the recipe."""
     simclr = declared("photos", *TINY, "--method", "simclr", "--set", "optimizer.base_lr=0.7")
     assert (simclr.objective.beta, simclr.optimizer.base_lr) == (1.0, 0.7)
-    dino = declared("photos", *TINY, "--batch", "32", "--method", str(CHECKOUT / "examples/methods/dino.py"))
-    assert (dino.objective.name, dino.optimizer.name) == ("own", "adamw")
-    assert dino.optimizer.base_lr == 5e-4 * 32 / 256, "the rule of DINO's paper"
+    lejepa = declared("photos", *TINY, "--batch", "32", "--method", str(CHECKOUT / "examples/methods/lejepa.py"))
+    assert (lejepa.objective.name, lejepa.optimizer.name) == ("own", "adamw")
+    assert lejepa.optimizer.base_lr == 5e-4 * 32 / 512, "the rate follows the batch"
 
 
 def test_weights_are_continued_at_a_lower_rate(declared: Declare, capsys: pytest.CaptureFixture[str]) -> None:

@@ -62,12 +62,9 @@ def train(spec: PretrainSpec, path: Path, device: torch.device = CPU) -> dict[st
 def train_split(name: str, statistics: int, is_vit: bool) -> dict[str, Tensor]:
     spec = example_spec(name, statistics=statistics, precision="float64")
     if is_vit:
-        # The paper's ViT has a head without batch norm. Before one, the bias of the ViT's last norm has no effect, and
-        # AdamW would turn the rounding errors that are its whole gradient into steps of 1e-10.
-        objective = replace(spec.objective, settings=spec.objective.settings | {"head_norm": False})
         # timm resizes position embeddings in float32 whatever their type, so all crops get the size of the first two
         views = replace(spec.data.views, further={"local": replace(spec.data.views.further["local"], size=1.0)})
-        spec = with_tiny_vit(replace(spec, objective=objective, data=replace(spec.data, views=views)))
+        spec = with_tiny_vit(replace(spec, data=replace(spec.data, views=views)))
     return train(spec, EXAMPLE_METHODS[name])
 
 
