@@ -12,12 +12,12 @@ from harness.reporting.tables.latex_text import escape_latex
 from harness.reporting.tables.number_text import (
     MISSING_TEXT,
     UNCERTAIN_LEGEND,
+    format_spread,
     lacks_seeds,
     split_our_number,
     split_paper_number,
 )
 from harness.reporting.tables.table import Table
-from harness.specs.metrics import METRICS
 
 NUMBER_MACROS = Path(__file__).parents[1] / "templates" / "table_numbers.tex"
 BEST_CELL = "best"
@@ -47,7 +47,8 @@ def render_number_macros(table: Table) -> str:
         name = short if short_names[cell, short] == 1 else metric
         ours, paper = split_our_number(replace(number, verdict=None)), split_paper_number(number)
         half_range, std = (
-            "" if one is None else METRICS[metric].format_value(one) for one in (number.half_range, number.std)
+            "" if one is None else format_spread(one, number.ours or 0.0, metric)
+            for one in (number.half_range, number.std)
         )
         define("harnessdefine", cell, (name,), (ours.value, half_range, paper.value, paper.half_range, std))
         if ours.marks:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
+from decimal import Decimal
 
 from harness.reporting.marks import format_marks
 from harness.reporting.tables.aggregate import CellNumber
@@ -45,6 +46,19 @@ def lacks_seeds(number: CellNumber) -> bool:
     return number.ours is not None and number.seeds < number.seeds_required
 
 
+def format_spread(spread: float, mean: float, metric: str) -> str:
+    """Return what follows ±, with the decimals and the power of ten of the mean: `0.00785 ± 0.00005`.
+
+    A spread that would be rounded to zero keeps its first digit, unless the metric has a fixed number of decimals.
+    """
+    if METRICS[metric].unit != "1" or not spread:
+        return METRICS[metric].format_value(spread)
+    digits, letter, exponent = METRICS[metric].format_value(mean).partition("e")
+    scaled = spread / 10 ** int(exponent or 0)
+    decimals = max(len(digits.partition(".")[2]), -Decimal(f"{scaled:.0e}").adjusted())
+    return f"{scaled:.{decimals}f}{letter}{exponent}"
+
+
 def split_our_number(number: CellNumber) -> NumberText:
     if number.status == "quoted":
         return NumberText("")
@@ -58,7 +72,7 @@ def split_our_number(number: CellNumber) -> NumberText:
     )
     return NumberText(
         MISSING_TEXT if number.ours is None else metric.format_value(number.ours),
-        metric.format_value(half_range) if half_range > largest_hidden else "",
+        format_spread(half_range, number.ours or 0.0, number.metric) if half_range > largest_hidden else "",
         " ".join(filter(None, marks)),
     )
 
