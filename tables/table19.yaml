@@ -6,17 +6,17 @@ simclr: the variant with BYOL's projector and loss scale, 69.4 in the paper, not
 columns: {label: Method, predictor: Predictor, target: Target, beta: β}
 rows:
   - {cell: byol, label: BYOL, predictor: true, target: moving average, beta: 0}
-  - {cell: pred_ema_beta1, predictor: true, target: moving average, beta: 1}
-  - {cell: nopred_ema_beta1, predictor: false, target: moving average, beta: 1}
-  - {cell: pred_sg_beta1, predictor: true, target: stop gradient, beta: 1}
+  - {cell: pred_ema_beta1, label: BYOL + negatives, predictor: true, target: moving average, beta: 1}
+  - {cell: nopred_ema_beta1, label: SimCLR + target, predictor: false, target: moving average, beta: 1}
+  - {cell: pred_sg_beta1, label: SimCLR + predictor, predictor: true, target: stop gradient, beta: 1}
   - {cell: simclr, label: SimCLR, predictor: false, target: online, beta: 1}
-  - {cell: nopred_sg_beta1, predictor: false, target: stop gradient, beta: 1}
-  - {cell: pred_online_beta1, predictor: true, target: online, beta: 1}
-  - {cell: pred_sg_beta0, predictor: true, target: stop gradient, beta: 0}
-  - {cell: pred_online_beta0, predictor: true, target: online, beta: 0}
-  - {cell: nopred_ema_beta0, predictor: false, target: moving average, beta: 0}
-  - {cell: nopred_sg_beta0, predictor: false, target: stop gradient, beta: 0}
-  - {cell: nopred_online_beta0, predictor: false, target: online, beta: 0}
+  - {cell: nopred_sg_beta1, label: SimCLR + stop gradient, predictor: false, target: stop gradient, beta: 1}
+  - {cell: pred_online_beta1, label: SimCLR + predictor, predictor: true, target: online, beta: 1}
+  - {cell: pred_sg_beta0, label: BYOL w/o target, predictor: true, target: stop gradient, beta: 0}
+  - {cell: pred_online_beta0, label: BYOL w/o target, predictor: true, target: online, beta: 0}
+  - {cell: nopred_ema_beta0, label: BYOL w/o predictor, predictor: false, target: moving average, beta: 0}
+  - {cell: nopred_sg_beta0, label: BYOL w/o both, predictor: false, target: stop gradient, beta: 0}
+  - {cell: nopred_online_beta0, label: BYOL w/o both, predictor: false, target: online, beta: 0}
 paper:
   byol: {linear_imagenet.top1: {mean: 72.5}}
   pred_ema_beta1: {linear_imagenet.top1: {mean: 70.9}}

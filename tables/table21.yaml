@@ -5,11 +5,11 @@ metrics: [linear_imagenet.top1]
 columns: {label: Setting, multiplier: λ}
 bold: {best: false}
 rows:
-  - {cell: lambda_0.0, multiplier: 0}
-  - {cell: lambda_1.0, multiplier: 1}
-  - {cell: lambda_2.0, multiplier: 2}
-  - {cell: lambda_10.0, multiplier: 10}
-  - {cell: lambda_20.0, multiplier: 20}
+  - {cell: lambda_0.0, label: No moving average, multiplier: 0}
+  - {cell: lambda_1.0, label: No moving average, multiplier: 1}
+  - {cell: lambda_2.0, label: No moving average, multiplier: 2}
+  - {cell: lambda_10.0, label: No moving average, multiplier: 10}
+  - {cell: lambda_20.0, label: No moving average, multiplier: 20}
   - {cell: byol, label: Baseline (moving average)}
 paper:
   lambda_0.0: {linear_imagenet.top1: {mean: 0.01}}

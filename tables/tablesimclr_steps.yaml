@@ -8,9 +8,9 @@ settings: {hidden: "model.projector[0]", output: "model.projector[1]"}
 bold: {best: false}
 rows:
   - {cell: original, label: as its paper has it, scaled: false, hidden: 2048, output: 128, output_norm: true}
-  - {cell: scaled, scaled: true, hidden: 2048, output: 128, output_norm: true}
-  - {cell: hidden_4096, scaled: true, hidden: 4096, output: 128, output_norm: true}
-  - {cell: output_256, scaled: true, hidden: 4096, output: 256, output_norm: true}
+  - {cell: scaled, label: + scaled loss, scaled: true, hidden: 2048, output: 128, output_norm: true}
+  - {cell: hidden_4096, label: + wider hidden layer, scaled: true, hidden: 4096, output: 128, output_norm: true}
+  - {cell: output_256, label: + wider output, scaled: true, hidden: 4096, output: 256, output_norm: true}
   - {cell: section_5, label: of Section 5, scaled: true, hidden: 4096, output: 256, output_norm: false}
 paper:
   original: {linear_imagenet.top1: {mean: 67.9}, linear_imagenet.top5: {mean: 88.5}}

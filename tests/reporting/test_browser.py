@@ -271,7 +271,7 @@ def test_two_rows_are_compared(page: Opened) -> None:
     assert page.browser.run(f"document.querySelector('{compare}').hidden"), (
         "the button must be hidden until a second row is selected"
     )
-    page.browser.click('#table5b tr[data-name="predictor, no target network, β 0"] input')
+    page.browser.click('#table5b tr[data-name="BYOL w/o target"] input')
     page.browser.click(compare)
     lines = page.browser.run(
         "[...document.querySelectorAll('dialog tbody tr')].map(row => [...row.cells].map(cell => cell.textContent))"

@@ -15,16 +15,16 @@ from tests.support import copy_declarations
 
 TOP1 = "linear_imagenet.top1"
 
-# Table 5(b) of Grill et al. 2020 (arXiv 2006.07733v3): label, predictor, target network, beta, top-1.
+# Table 5(b) of Grill et al. 2020 (arXiv 2006.07733v3): our label, predictor, target network, beta, top-1.
 PAPER_5B = [
     ("BYOL", True, True, 0, 72.5),
-    (None, True, True, 1, 70.9),
-    (None, False, True, 1, 70.7),
+    ("BYOL + negatives", True, True, 1, 70.9),
+    ("SimCLR + target", False, True, 1, 70.7),
     ("SimCLR", False, False, 1, 69.4),
-    (None, True, False, 1, 69.1),
-    (None, True, False, 0, 0.3),
-    (None, False, True, 0, 0.2),
-    (None, False, False, 0, 0.1),
+    ("SimCLR + predictor", True, False, 1, 69.1),
+    ("BYOL w/o target", True, False, 0, 0.3),
+    ("BYOL w/o predictor", False, True, 0, 0.2),
+    ("BYOL w/o both", False, False, 0, 0.1),
 ]
 
 
@@ -145,7 +145,7 @@ def test_repeated_numbers_are_equal() -> None:
             "  - {cell: simclr, label: SimCLR, predictor: false, target: false, beta: 1}\n",
             *("", 6, "rows: has no row for simclr"),
         ),
-        ("{cell: pred_ema_beta1, predictor", "{cell: byol, predictor", 6, "rows: has no row for pred_ema_beta1"),
+        ("{cell: pred_ema_beta1, label", "{cell: byol, label", 6, "rows: has no row for pred_ema_beta1"),
         ("beta: 0}\npaper:", "beta: 0}\n  - {cell: byol}\npaper:", 6, "rows: shows a cell twice"),
         (
             "rows:\n",

@@ -55,7 +55,7 @@ def test_every_row_has_as_many_cells_as_the_header(example: Build, state: str) -
 
 def test_an_unfinished_cell_shows_a_dash(table: Build) -> None:
     """Check that an unfinished cell shows a dash."""
-    row = next(line for line in render_markdown(table()).splitlines() if line.startswith("| SimCLR"))
+    row = next(line for line in render_markdown(table()).splitlines() if line.startswith("| SimCLR  "))
     assert [cell.strip() for cell in row.strip("|").split("|")][-2:] == ["--", "69.4"]
 
 

@@ -28,10 +28,10 @@ def test_unfinished_cells_are_listed(table: Build) -> None:
     """Check that unfinished cells are listed with their state and number of finished seeds."""
     lines = note_sections(table())["Missing results"]
     assert lines == [
-        "Partial, 2 of 3 seeds finished: no predictor, target network, β 1.",
+        "Partial, 2 of 3 seeds finished: SimCLR + target.",
         "Pending, 0 of 3 seeds finished: SimCLR.",
-        "Failed, 2 of 3 seeds finished: predictor, no target network, β 1.",
-        "Diverged, 1 of 3 seeds finished: no predictor, no target network, β 0.",
+        "Failed, 2 of 3 seeds finished: SimCLR + predictor.",
+        "Diverged, 1 of 3 seeds finished: BYOL w/o both.",
     ]
     assert not any(line.startswith("Complete") for line in lines)
 
@@ -119,7 +119,7 @@ def test_verdicts_are_listed_by_kind(table: Build) -> None:
     )
     assert "1 of 3" in count
     assert different == "Different: SimCLR (-9.30, 95 % interval -9.80 to -8.80)."
-    assert "within the noise: predictor, target network, β 1 (-2.00, " in undecided
+    assert "within the noise: BYOL + negatives (-2.00, " in undecided
     assert not any(re.search("a point|, 95 %", line) for line in note_lines(table("laptop", told)))
 
 
