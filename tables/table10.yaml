@@ -20,6 +20,22 @@ rows:
   - {cell: caltech101, dataset: Caltech-101, measure: Mean per class, labels: false}
   - {cell: places365, dataset: Places365, measure: Top-1, labels: false}
   - {cell: flowers, dataset: Flowers, measure: Mean per class, labels: true}
+citations:
+  ImageNet: [russakovsky2015]
+  Food101: [bossard2014]
+  CIFAR-10: [krizhevsky2009]
+  CIFAR-100: [krizhevsky2009]
+  Birdsnap: [berg2014]
+  SUN397 (split 1): [xiao2010]
+  Cars: [krause2013]
+  Aircraft: [maji2013]
+  VOC 2007: [everingham2010]
+  VOC 2012: [everingham2010]
+  DTD (split 1): [cimpoi2014]
+  Pets: [parkhi2012]
+  Caltech-101: [feifei2004]
+  Places365: [zhou2018]
+  Flowers: [nilsback2008]
 paper:
   imagenet:
     split.classes: {mean: 1000}

@@ -6,6 +6,7 @@ task: Extras
 simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {label: Variant, dimensions: Dimensions, batch: Batch size, epochs: Epochs}
 settings: {dimensions: "model.projector[-1]", batch: schedule.update_batch, epochs: schedule.epochs}
+citations: {Group norm and weight standardization: [richemond2020]}
 bold: {best: false}
 rows:
   - {cell: byol, label: BYOL}
@@ -29,7 +30,8 @@ paper:
   byol_1000ep: {linear_imagenet.top1: {mean: 74.3}, linear_imagenet.top5: {mean: 91.6}}
   batch_512: {linear_imagenet.top1: {mean: 73.7}}
   group_norm_1000ep: {linear_imagenet.top1: {mean: 73.9}}
-source: Grill et al. 2020 (NeurIPS version), Section 5 and Appendices G, H and J.2; means of three seeds at 300 epochs
+source: Grill et al. 2020 (NeurIPS version), Section 5 and Appendices G, H and J.2; means of three seeds at 300 epochs;
+  Richemond et al. 2020 (arXiv 2010.10241), the result with group norm
 notes:
   - According to the paper, the accuracy stays above 72.0 if all initial weights are scaled, but the paper does not
     state the factors. We chose 0.1 and 10.

@@ -287,3 +287,8 @@ def test_works_that_the_bibliography_lacks(table: Build) -> None:
     )
     with pytest.raises(ConfigError, match=r"Table 5b cites 'doe2031'.*references\.bib"):
         render_latex(replace(made, layout=replace(made.layout, citations={"SimCLR": ("doe2031",)})))
+
+
+def test_a_number_of_another_paper_is_credited_to_it(example: Build) -> None:
+    """Check that the legend of the table `extras` cites the paper that reports 73.9 with group norm."""
+    assert "group norm\\harnesscite{harness:richemond2020}" in render_latex(example("extras", "complete"))
