@@ -19,6 +19,7 @@ from markupsafe import Markup
 from harness.config.expanded_table import ExpandedTable
 from harness.core.atomic_write import write_atomically
 from harness.reporting.claims.judge import Judgement
+from harness.reporting.figures.drawing import FigureFile
 from harness.reporting.learning import SHOWN_METRICS, summarize_custom_pretrainings, summarize_learning
 from harness.reporting.page_curves import collect_curves
 from harness.reporting.page_outline import find_best_number, outline_page
@@ -40,20 +41,11 @@ IMAGE_TYPES = {".svg": "image/svg+xml", ".jpg": "image/jpeg"}
 
 
 @dataclass(frozen=True, kw_only=True)
-class FigureFile:
-    """A figure that has been drawn; `path` is its SVG file."""
-
-    figure: str
-    caption: str
-    path: Path
-
-
-@dataclass(frozen=True, kw_only=True)
 class Page:
     """Everything that the page shows.
 
-    `run_progress` maps the key of each run that is being executed to its progress, from 0 to 1. `agreement` is the SVG
-    file that shows our numbers against the paper's.
+    `run_progress` maps the key of each run that is being executed to its progress, from 0 to 1. `agreement` is the
+    figure that shows our numbers against the paper's.
     """
 
     profile: str
@@ -63,7 +55,7 @@ class Page:
     figures: tuple[FigureFile, ...] = ()
     judgements: tuple[Judgement, ...] = ()
     run_progress: Mapping[str, float] = field(default_factory=dict)
-    agreement: Path | None = None
+    agreement: FigureFile | None = None
 
     @property
     def has_paper(self) -> bool:

@@ -16,6 +16,7 @@ from harness.core.atomic_write import fsync_folder, stale_temporary_files, tempo
 from harness.core.errors import ConfigError
 from harness.core.notice import print_notice
 from harness.planning.site import read_site
+from harness.reporting.figures.drawing import FIGURE_SUFFIXES
 from harness.reporting.seed_results import collect_results
 from harness.study.addresses import is_run_outdated, resolve_cell
 from harness.study.datasets import inspect_datasets
@@ -100,7 +101,7 @@ def publish_results(profile: str, licence: str, out: Path) -> list[str]:
     tables = build_tables(selection, results, inspect_datasets(selection.tables, profile, site, None))
     # a figure or an agreement with the paper is written only if it has results
     figures = ["agreement", *(f"figure{figure.figure}" for figure in selection.figures)]
-    optional_files = [f"{figure}.{form}" for figure in figures for form in ("svg", "png", "csv")]
+    optional_files = [f"{figure}.{form}" for figure in figures for form in FIGURE_SUFFIXES]
     optional_files += [f"{table.layout.name}.agreement.csv" for table in tables.values()]
     with stage_publication(out, optional_files) as staged:
         write_report(selection, tables, ResultsWithoutFiles(results), dict.fromkeys(tables, staged), {})

@@ -14,13 +14,14 @@ from harness.core.wording import pluralize
 from harness.planning.site import check_tables_writable
 from harness.reporting.claims.claims_yaml import read_claims
 from harness.reporting.claims.judge import collect_evidence, count_table_judgements, judge_claim
+from harness.reporting.figures.drawing import FigureFile
 from harness.reporting.figures.learning_curves import CurveReader
-from harness.reporting.figures.write import write_figure, write_figure_files
 from harness.reporting.layouts.experiment_layout import add_rung_scores
+from harness.reporting.layouts.figure_layout import FigureLayout
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.marks import explain_marks, used_marks
-from harness.reporting.page import FigureFile, Page, write_page
+from harness.reporting.page import Page, write_page
 from harness.reporting.paper.runs import summarize_runs
 from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.aggregate import CellNumber
@@ -135,67 +136,80 @@ def write_report(
         f"{tables[name].layout.name} has no result with the present settings; its files stay as they are"
         for name in sorted(kept)
     ]
-    curves = CurveReader(results, selection.expansions)
-    drawn = [
-        (one, write_figure(one, tables, curves, folders[one.table_ids()[0]]))
-        for one in selection.figures
-        if not set(one.table_ids()) <= set(kept)
-    ]
+    layouts = [one for one in selection.figures if not set(one.table_ids()) <= set(kept)]
+    drawn = dict(_write_paper_figures(layouts, tables, CurveReader(results, selection.expansions), folders))
 
-    def add_page(names: Sequence[str], file: str, figures: Sequence[Path] = (), agreement: Path | None = None) -> Path:
+    def build_page(names: Sequence[str]) -> Page:
         shown = tuple(tables[name] for name in names)
-        pictures = [
-            FigureFile(figure=path.stem, caption=shown[0].caption, path=path)
-            for path in figures
-            if path.suffix == ".svg"
-        ]
-        pictures += [
-            FigureFile(figure=one.figure, caption=one.caption, path=paths[0])
-            for one, paths in drawn
-            if paths and one.table_ids()[0] in names
-        ]
         evidence, claims = collect_evidence(shown), read_claims() if selection.experiments[names[0]].is_packaged else ()
-        page = Page(
+        return Page(
             profile=selection.profile,
             tables=shown,
             expansions=tuple(expansions[name] for name in names if name in expansions),
             results=results,
-            figures=tuple(pictures),
+            figures=tuple(files for layout, files in drawn.items() if layout.table_ids()[0] in names),
             judgements=tuple(judge_claim(claim, evidence) for claim in claims),
             run_progress=progress,
-            agreement=agreement,
         )
-        return write_page(page, folders[names[0]], file)
 
-    for name, table in ((name, tables[name]) for name in written):
-        report.lines += ["", *render_markdown(table).split("\n")]
-        folder, stem = folders[name], table.layout.name
+    for name, paths in written.items():
+        report.lines += ["", *render_markdown(tables[name]).split("\n")]
         if not selection.experiments[name].is_packaged:
-            from harness.reporting.figures.sweep_figure import render_sweep_figure  # noqa: PLC0415  # imports matplotlib
-
-            report.lines += _describe_custom_numbers(table, expansions[name])
-            figures = write_figure_files(render_sweep_figure(table), folder, stem)
-            written[name] += [*figures, add_page([name], "index" if folder.parent.name == stem else stem, figures)]
-        if commands := dict.fromkeys(one for number in table.numbers.values() for one in number.commands):
-            report.lines.append(f"to prepare the missing data, run {', '.join(commands)}")
-        notes = folder / f"{stem}.{NOTES_SUFFIX}"
-        report.add_files("written", [path for path in written[name] if path != notes])
-        report.add_files("notes", [notes])
-        report.lines += ["", *table.conclusions] if table.conclusions else []
-    for _, paths in drawn:
-        report.add_files("drawn", paths)
-    if empty := [figure.figure for figure, paths in drawn if not paths]:
+            report.lines += _describe_custom_numbers(tables[name], expansions[name])
+            paths.extend(_write_custom_page(build_page([name]), folders[name]))
+        _list_table_files(report, tables[name], paths)
+        report.lines += ["", *tables[name].conclusions] if tables[name].conclusions else []
+    for files in drawn.values():
+        report.add_files("drawn", files.paths)
+    if empty := [layout.figure for layout in layouts if layout not in drawn]:
         report.lines.append(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
     if selection.everything:
-        from harness.reporting.figures.agreement_figure import render_agreement_figure  # noqa: PLC0415  # imports matplotlib
-
         papers = [name for name in selection.tables if selection.experiments[name].is_packaged]
-        agreement = write_figure_files(
-            render_agreement_figure([tables[name] for name in papers]), folders[papers[0]], "agreement"
-        )
-        report.add_files("drawn", agreement)
-        report.add_files("page", [add_page(papers, "index", agreement=next(iter(agreement), None))])
+        _write_papers_page(report, build_page(papers), folders[papers[0]])
     return report
+
+
+def _write_paper_figures(
+    layouts: Sequence[FigureLayout], tables: Mapping[str, Table], curves: CurveReader, folders: Mapping[str, Path]
+) -> Iterator[tuple[FigureLayout, FigureFile]]:
+    """Write each figure beside its first table, and yield those that have results."""
+    for layout in layouts:
+        from harness.reporting.figures.write import write_figure  # noqa: PLC0415  # imports matplotlib
+
+        if files := write_figure(layout, tables, curves, folders[layout.table_ids()[0]]):
+            yield layout, files
+
+
+def _write_custom_page(page: Page, folder: Path) -> Iterator[Path]:
+    """Write the figure and the page of a custom experiment, and yield their files."""
+    from harness.reporting.figures import sweep_figure, write  # noqa: PLC0415  # imports matplotlib
+
+    (table,) = page.tables
+    if drawing := sweep_figure.plan_sweep_figure(table):
+        files = write.write_drawing(drawing, folder)
+        page = replace(page, figures=(files, *page.figures))
+        yield from files.paths
+    yield write_page(page, folder, "index" if folder.parent.name == table.layout.name else table.layout.name)
+
+
+def _write_papers_page(report: Report, page: Page, folder: Path) -> None:
+    """Write the page of all the papers' tables, with the figure of our numbers against theirs."""
+    from harness.reporting.figures import agreement_figure, write  # noqa: PLC0415  # imports matplotlib
+
+    if drawing := agreement_figure.plan_agreement_figure(page.tables):
+        files = write.write_drawing(drawing, folder)
+        page = replace(page, agreement=files)
+        report.add_files("drawn", files.paths)
+    report.add_files("page", [write_page(page, folder, "index")])
+
+
+def _list_table_files(report: Report, table: Table, paths: Sequence[Path]) -> None:
+    """Add the lines below a table: how to prepare the data that it lacks, and its files."""
+    if commands := dict.fromkeys(one for number in table.numbers.values() for one in number.commands):
+        report.lines.append(f"to prepare the missing data, run {', '.join(commands)}")
+    notes = [path for path in paths if path.name == f"{table.layout.name}.{NOTES_SUFFIX}"]
+    report.add_files("written", [path for path in paths if path not in notes])
+    report.add_files("notes", notes)
 
 
 def _describe_custom_numbers(table: Table, expansion: ExpandedTable) -> Iterator[str]:

@@ -15,7 +15,8 @@ import pytest
 from harness.reporting.claims.claim import Claim
 from harness.reporting.claims.comparisons import IsAbove
 from harness.reporting.claims.judge import Judgement
-from harness.reporting.page import FigureFile, Page, render_page, write_page
+from harness.reporting.figures.drawing import FigureFile
+from harness.reporting.page import Page, render_page, write_page
 from harness.reporting.provenance import server_address
 from harness.reporting.tables.csv import render_csv
 from harness.reporting.tables.html import typeset_powers
@@ -326,12 +327,13 @@ def test_claims_and_figures(small: Page, tmp_path: Path) -> None:
     """Check that the page shows the papers' claims with state, reason and links to tables, and embeds the figures."""
     svg = tmp_path / "figure3a.svg"
     svg.write_text("<svg xmlns='http://www.w3.org/2000/svg'/>")
-    drawings = (FigureFile(figure="3a", caption="Batch size", path=svg),)
+    drawings = (FigureFile(figure="3a", caption="Batch size", notes=("A <note>.",), paths=(svg,)),)
     root = read(replace(small, figures=drawings, judgements=(judgement("A predictor matters."),)))
     claim = root.one("section", id="claims").one("li", **{"data-state": "holds"})
     assert "A predictor matters." in claim.text
     assert "2 of 3 seeds." in claim.text
     assert claim.one("a", href="#table5b").text == "Table 5b"
+    assert "Batch size A <note>." in root.one("figure", id="figure3a").one("figcaption").text
     picture = root.one("figure", id="figure3a").one("img")
     assert (picture.attributes["src"] or "").startswith("data:image/svg+xml;base64,")
     assert "Batch size" in (picture.attributes["alt"] or "")

@@ -17,7 +17,6 @@ from harness.config.search_state import stopped_trainings_path
 from harness.core.atomic_write import write_json
 from harness.planning.plan import Plan
 from harness.planning.site import read_site
-from harness.reporting.figures import search_figure
 from harness.study.report import Report
 from harness.study.study import Study
 from harness.tracking.metric_log import MetricLog
@@ -131,7 +130,8 @@ def test_each_method_has_its_own_winner(monkeypatch: pytest.MonkeyPatch, tmp_pat
 
     assert main(["export", "results", "--out", "results.json"]) == 0
     figures = []
-    monkeypatch.setattr(search_figure, "render_images", lambda draw, *_: figures.append(draw()) or {})
+    target = "harness.reporting.figures.write.render_drawing"
+    monkeypatch.setattr(target, lambda drawing: figures.append(drawing.draw()) or {"svg": b""})
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "another"))
     trials, best = (str(REPORT(Study(name, source="results.json"))) for name in ("a", "a-best"))
     assert [row[-1] for row in split_rows(trials)[:6]] == ["**70.0**", "62.0", "45.0", "**65.0**", "60.0", "40.0"]

@@ -13,7 +13,6 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.site_settings import experiments_folder
 from harness.planning.site import read_site
-from harness.reporting.figures import sweep_figure
 from harness.study.study import Study
 from harness.tracking.record import Record
 from tests.support import copy_declarations
@@ -72,7 +71,10 @@ def test_only_the_best_cell_shows_its_test_result(
     folder = tmp_path / "experiments" / "mine" / "laptop"
     assert {path.name for path in folder.iterdir()} == {
         "index.html",
-        *(f"mine.{x}" for x in ("csv", "md", "notes.md", "tex", "tabular.tex", "numbers.tex", "svg", "png")),
+        *(
+            f"mine.{x}"
+            for x in ("csv", "md", "notes.md", "tex", "tabular.tex", "numbers.tex", "svg", "png", "pdf", "figure.tex")
+        ),
     }
 
 
@@ -115,7 +117,8 @@ def test_all_test_results_on_request(
 def test_three_settings_get_a_panel_each(write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that each panel shows all held-out scores, and their means over the other two settings."""
     drawn = []
-    monkeypatch.setattr(sweep_figure, "render_images", lambda draw, *_: drawn.append(draw()) or {})
+    target = "harness.reporting.figures.write.render_drawing"
+    monkeypatch.setattr(target, lambda drawing: drawn.append(drawing.draw()) or {"svg": b""})
     declare(["sweep", "byol_r50_300ep", *GRID, "--grid", "schedule.epochs=4,8", "--name", "mine"])
     cells = itertools.product((0.9, 0.99), (0.2, 0.4), (4, 8))
     finish(write, "mine", {"tau_base{}-base_lr{}-epochs{}".format(*cell): 50.0 + n for n, cell in enumerate(cells)})

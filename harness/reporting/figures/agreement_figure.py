@@ -13,7 +13,8 @@ from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 from matplotlib.transforms import ScaledTranslation
 
-from harness.reporting.figures.style import DPI, GREY, MARKERS, PAGE_WIDTH_IN, PALETTE, plain_text, render_images
+from harness.reporting.figures.drawing import Drawing
+from harness.reporting.figures.style import DPI, GREY, MARKERS, PAGE_WIDTH_IN, PALETTE, plain_text
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.marks import MARK_COLUMNS, mark_fields
 from harness.reporting.tables.aggregate import CellNumber
@@ -21,18 +22,22 @@ from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
 
 CSV_COLUMNS = ("table", "cell", "metric", "ours", "ours_half_range", "paper", "paper_half_range", *MARK_COLUMNS)
-MIN_HEIGHT_IN = 3.6
+MIN_HEIGHT_IN = 2.6
 ROW_HEIGHT_IN = 0.14  # the height of a table in the ranking
 # The marker of a table stands beside its name, outside the ranking, where it could be taken for a correlation.
 TABLE_MARKER_OFFSET_PT = 9
 
 
-def render_agreement_figure(tables: Iterable[Table]) -> dict[str, bytes]:
-    """Return the figure as SVG, PNG and CSV, by the endings of the file names; empty if there are no results yet."""
-    shown = rank_tables(tables)
-    if not shown:
-        return {}
-    return {**render_images(partial(draw_agreement_figure, shown), "agreement"), "csv": _render_csv(shown).encode()}
+def plan_agreement_figure(tables: Iterable[Table]) -> Drawing | None:
+    """Return the figure; None if no number can be compared yet."""
+    if not (shown := rank_tables(tables)):
+        return None
+    caption = (
+        "Left: each of our numbers in percent against the published one; both are equal on the dotted line, and hollow "
+        "points have a mark in their table. Right: the tables, ranked by how similar our order of their rows is."
+    ) + " Our numbers come from small runs on stand-in data." * any(table.stand_in for table in shown)
+    draw = partial(_draw_agreement, shown)
+    return Drawing(figure="agreement", name="agreement", draw=draw, caption=caption, csv=_render_csv(shown))
 
 
 def rank_tables(tables: Iterable[Table]) -> list[Table]:
@@ -70,10 +75,10 @@ def _render_csv(tables: Sequence[Table]) -> str:
     return out.getvalue()
 
 
-def draw_agreement_figure(tables: Sequence[Table], width_in: float = PAGE_WIDTH_IN) -> Figure:
+def _draw_agreement(tables: Sequence[Table]) -> Figure:
     """Draw the tables that `rank_tables` has returned."""
     figure = Figure(
-        figsize=(width_in, max(MIN_HEIGHT_IN, 0.8 + ROW_HEIGHT_IN * len(tables))), dpi=DPI, layout="constrained"
+        figsize=(PAGE_WIDTH_IN, max(MIN_HEIGHT_IN, 0.8 + ROW_HEIGHT_IN * len(tables))), dpi=DPI, layout="constrained"
     )
     FigureCanvasAgg(figure)
     points, ranking = figure.subplots(1, 2, width_ratios=(3, 2))
@@ -112,7 +117,6 @@ def _draw_points(axes: Axes, tables: Sequence[Table], styles: Sequence[dict[str,
                 **style,
             )
     axes.set(xlim=(-2, 102), ylim=(-2, 102), aspect="equal", anchor="N", xlabel="Paper (%)", ylabel="Ours (%)")
-    axes.set_title("All numbers (hollow: marked; dotted: equal)", loc="left")
     axes.grid(True)
 
 
@@ -138,5 +142,4 @@ def _draw_ranking(axes: Axes, tables: Sequence[Table], styles: Sequence[dict[str
     claims.set_ylabel("Claims that hold / fail / are undecided")
     axes.tick_params(axis="y", length=0, pad=TABLE_MARKER_OFFSET_PT + 6)
     claims.tick_params(axis="y", length=0)
-    axes.set_title("Order of the rows, by table", loc="left")
     axes.grid(True, axis="x")

@@ -28,7 +28,7 @@ _SIDES: tuple[Side, ...] = ("paper", "ours")  # the paper's numbers are drawn fi
 
 
 MAX_LISTED_NAMES = 4  # below a figure, all further names of a list are only counted
-STAND_IN_WARNING = "; small runs on stand-in data, so do not expect the published numbers or their order"
+_SPREADS = {"points": "whiskers of half their range", "curve": "a band for their range"}
 
 
 def build_figure(figure: FigureLayout, tables: Mapping[str, Table], curves: CurveReader) -> FigureData:
@@ -37,20 +37,37 @@ def build_figure(figure: FigureLayout, tables: Mapping[str, Table], curves: Curv
         [f"({chr(ord('a') + number)})" for number in range(len(figure.panels))] if len(figure.panels) > 1 else [""]
     )
     panels = tuple(builder.panel(letter, panel) for letter, panel in zip(letters, figure.panels, strict=True))
-    used_tables = [tables[table] for table in figure.table_ids()]
-    scales = " or ".join(dict.fromkeys(table.scale_note for table in used_tables if table.scale_note))
-    here = f", {scales}" if scales else ""
-    warning = STAND_IN_WARNING if any(table.stand_in for table in used_tables) else ""
-    subtitle = f"Ours: profile {used_tables[0].profile_text}{here}{warning}."
-    subtitle = " ".join((subtitle, *dict.fromkeys(table.origin for table in used_tables if table.origin)))
-    profile_notes = tuple(_profile_notes(figure, tables))
+    facts = "; ".join(_describe_runs([tables[table] for table in figure.table_ids()], panels))
+    caption = f"{figure.caption}. Ours: {facts}." if facts else f"{figure.caption}."
     footnotes = (
         summarize_missing(panels),
         *_mark_notes(panels, tables),
-        *profile_notes,
+        *_profile_notes(figure, tables),
         *figure.notes,
     )
-    return FigureData(figure, subtitle, panels, tuple(filter(None, footnotes)), profile_notes)
+    return FigureData(figure, caption, panels, tuple(filter(None, footnotes)))
+
+
+def _describe_runs(tables: Sequence[Table], panels: Sequence[PanelData]) -> Iterator[str]:
+    """Yield what the caption says of our runs: their scale and data, their seeds, and what whiskers and bands mean."""
+    yield from dict.fromkeys(table.scale_note for table in tables if table.scale_note)
+    if any(table.stand_in for table in tables):
+        yield "stand-in data, not comparable with the published numbers"
+    if any(table.in_float16 for table in tables):
+        yield "in float16"
+    traces = [trace for panel in panels for trace in panel.traces if trace.side == "ours" and trace.has_values]
+    spreads = {trace.form: _SPREADS[trace.form] for trace in traces if trace.form in _SPREADS}
+    seeds = {
+        len(point.run_keys)
+        for trace in traces
+        if trace.form in spreads
+        for point in trace.points
+        if point.y is not None
+    }
+    if (most := max(seeds, default=0)) > 1:
+        yield f"mean of {'up to ' * (len(seeds) > 1)}{most} seeds, with {' and '.join(spreads.values())}"
+    elif most:
+        yield "one seed"
 
 
 def _mark_notes(panels: Sequence[PanelData], tables: Mapping[str, Table]) -> Iterator[str]:

@@ -64,10 +64,9 @@ class PanelData:
 
 @dataclass(frozen=True)
 class FigureData:
-    """Everything that a figure shows; `profile_notes` are those footnotes that list what the profile has changed."""
+    """Everything that a figure shows, and the texts that a document sets below it."""
 
     layout: FigureLayout
-    subtitle: str
+    caption: str
     panels: tuple[PanelData, ...]
     footnotes: tuple[str, ...]
-    profile_notes: tuple[str, ...] = ()

@@ -28,7 +28,7 @@ class ExpectedPoint:
 def summarize_missing(panels: Iterable[PanelData]) -> str:
     """Return a sentence that counts our points and curves, and names missing ones.
 
-    Return an empty text if the figure shows no results of our runs.
+    Return an empty text if all are complete.
     """
     expected = {
         noun: list(_expected_points(panels, form)) for noun, form in (("curves", "curve"), ("points", "points"))
@@ -39,7 +39,11 @@ def summarize_missing(panels: Iterable[PanelData]) -> str:
         if panel.layout.rings
         for point in panel.traces[0].points[:1]
     ]
-    parts = [_count_and_name_missing(noun, ours) for noun, ours in expected.items() if ours]
+    parts = [
+        _count_and_name_missing(noun, ours)
+        for noun, ours in expected.items()
+        if any(one.status != "complete" for one in ours)
+    ]
     return f"Ours: {'; '.join(parts)}." if parts else ""
 
 

@@ -7,7 +7,7 @@ marker and colour.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any, Literal
 
@@ -15,74 +15,71 @@ import numpy as np
 from matplotlib.axes import Axes
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
-from matplotlib.font_manager import FontProperties
 from matplotlib.layout_engine import ConstrainedLayoutEngine
 from matplotlib.legend import Legend
 from matplotlib.lines import Line2D
 from matplotlib.patches import Wedge
 from matplotlib.patheffects import withStroke
-from matplotlib.textpath import text_to_path
 from matplotlib.ticker import FixedLocator, NullLocator
 from numpy.typing import NDArray
 
+from harness.reporting.figures.build import build_figure
+from harness.reporting.figures.csv import render_figure_csv
+from harness.reporting.figures.drawing import Drawing
 from harness.reporting.figures.figure_data import DataPoint, FigureData, PanelData, Trace
+from harness.reporting.figures.learning_curves import CurveReader
 from harness.reporting.figures.style import (
     COLUMN_WIDTH_IN,
     DPI,
     GREY,
     MARKERS,
-    MATPLOTLIB_STYLE,
     PAGE_WIDTH_IN,
     PALETTE,
     PANEL_HEIGHT_IN,
     plain_text,
-    render_images,
 )
-from harness.reporting.layouts.figure_layout import MAX_COLOURS, AxisLayout
+from harness.reporting.layouts.figure_layout import MAX_COLOURS, AxisLayout, FigureLayout
+from harness.reporting.tables.table import Table
 
 DASHES: Any = (0, (3, 1.5))
 MARGIN_IN, GAP_IN = 0.06, 0.05  # the width of the outer margin, and of the gap between the parts of a figure, in inches
 RING_PANEL_HEIGHT_IN = 1.4
-BARE_HEIGHT_RATIO = 0.87  # a figure without title and notes is enlarged by the document that includes it
 EVEN_RING_WIDTH = 0.2  # the width of a ring whose sectors all have equally many images; its middle has the radius 1
 RING_DISTANCE = 3.6  # between the centres of two rings
-TITLE_FONT_PT, NOTE_FONT_PT = 8.0, 6.5  # font sizes of titles and notes in points
 
 
-def render_paper_figure(data: FigureData) -> dict[str, bytes]:
-    """Return a figure of the papers as SVG and PNG; the keys are the endings of the file names."""
-    return render_images(partial(draw_paper_figure, data), f"figure{data.layout.figure}")
+def plan_paper_figure(layout: FigureLayout, tables: Mapping[str, Table], curves: CurveReader) -> Drawing | None:
+    """Return a figure of the papers, given all tables to which it refers; None if we have no numbers for it."""
+    data = build_figure(layout, tables, curves)
+    sides = {trace.side for panel in data.panels for trace in panel.traces if trace.has_values}
+    if "ours" not in sides:
+        return None
+    return Drawing(
+        figure=layout.figure,
+        name=f"figure{layout.figure}",
+        draw=partial(draw_paper_figure, data),
+        caption=data.caption,
+        notes=data.footnotes,
+        source=layout.source if "paper" in sides else "",
+        csv=render_figure_csv(data),
+    )
 
 
-def draw_paper_figure(data: FigureData, bare_width_in: float | None = None) -> Figure:
-    """Draw the title, panels, legend and notes from top to bottom.
-
-    The figure is as high as its texts and panels require. With `bare_width_in`, it has this width, and neither title
-    nor notes, which the document around it sets as a caption.
-    """
+def draw_paper_figure(data: FigureData) -> Figure:
+    """Draw the panels with the legend below them, as wide as a column, or as the page if they stand side by side."""
     columns = data.layout.columns
-    width = bare_width_in or (COLUMN_WIDTH_IN if columns == 1 else PAGE_WIDTH_IN)
+    width = COLUMN_WIDTH_IN if columns == 1 else PAGE_WIDTH_IN
     rows = math.ceil(len(data.panels) / columns)
     panel_height = RING_PANEL_HEIGHT_IN if all(panel.layout.rings for panel in data.panels) else PANEL_HEIGHT_IN
     figure = Figure(figsize=(width, 1.0), dpi=DPI)
     FigureCanvasAgg(figure)
-    head = [
-        *_wrap_text(f"{data.layout.title}. {data.layout.caption}", TITLE_FONT_PT, width, weight="bold"),
-        *_wrap_text(data.subtitle, NOTE_FONT_PT, width),
-    ]
-    notes = [line for note in data.footnotes for line in _wrap_text(note, NOTE_FONT_PT, width)]
-    if bare_width_in:
-        head, notes, panel_height = [], [], BARE_HEIGHT_RATIO * panel_height
     legend = _add_legend(figure, data, width)
-    legend_height = legend.get_window_extent().height / figure.dpi if legend else 0.0
-    top, bottom = MARGIN_IN + _height(head) + GAP_IN, MARGIN_IN + _height(notes) + GAP_IN + legend_height + GAP_IN
-    height = top + rows * panel_height + bottom
+    bottom = MARGIN_IN + (legend.get_window_extent().height / figure.dpi + GAP_IN if legend else 0.0)
+    height = MARGIN_IN + rows * panel_height + bottom
     figure.set_size_inches(width, height)
-    _draw_text(figure, head, height - MARGIN_IN)
-    _draw_text(figure, notes, MARGIN_IN + _height(notes))
     if legend is not None:
-        legend.set_loc("lower left")
-        legend.set_bbox_to_anchor((MARGIN_IN / width, (MARGIN_IN + _height(notes) + GAP_IN) / height))
+        legend.set_loc("lower center")
+        legend.set_bbox_to_anchor((0.5, MARGIN_IN / height))
     area = (MARGIN_IN / width, bottom / height, 1 - 2 * MARGIN_IN / width, rows * panel_height / height)
     layout = ConstrainedLayoutEngine(rect=area, w_pad=0.02, h_pad=0.03, wspace=0.04, hspace=0.03)
     figure.set_layout_engine(layout)
@@ -290,38 +287,3 @@ def _legend_handle(label: str, colour: str, marker: str, solid: bool) -> Line2D:
     return Line2D(
         [], [], color=colour, marker=marker, markerfacecolor=face, markersize=size, linestyle=line, label=label
     )
-
-
-def _wrap_text(text: str, size: float, width: float, weight: str = "normal") -> list[tuple[str, float, str]]:
-    """Break a text into lines that fit the width; return each line with its font size and weight."""
-    font = FontProperties(family=MATPLOTLIB_STYLE["font.family"], size=size, weight=weight)
-    lines = [""]
-    for word in text.split():
-        longer = f"{lines[-1]} {word}".strip()
-        points, _, _ = text_to_path.get_text_width_height_descent(longer, font, False)
-        # leave 2 % of the width free, because the drawn text can be slightly wider than calculated here
-        if lines[-1] and points / 72 > 0.98 * (width - 2 * MARGIN_IN):
-            lines.append(word)
-        else:
-            lines[-1] = longer
-    return [(line, size, weight) for line in lines]
-
-
-def _height(lines: list[tuple[str, float, str]]) -> float:
-    """Return the height of some lines of text in inches; the distance between lines is 1.25 times the font size."""
-    return sum(1.25 * size / 72 for _, size, _ in lines)
-
-
-def _draw_text(figure: Figure, lines: list[tuple[str, float, str]], top: float) -> None:
-    width, height = figure.get_size_inches()
-    for line, size, weight in lines:
-        top -= 1.25 * size / 72
-        place = (MARGIN_IN / width, (top + 0.3 * size / 72) / height)
-        figure.text(
-            *place,
-            plain_text(line),
-            size=size,
-            weight=weight,
-            va="baseline",
-            color="black" if weight == "bold" else GREY,
-        )

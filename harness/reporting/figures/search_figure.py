@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import replace
 from functools import partial
 from itertools import accumulate, groupby
@@ -19,7 +19,8 @@ from matplotlib.lines import Line2D
 from matplotlib.ticker import MaxNLocator
 
 from harness.config.labels import METHOD_COLUMN
-from harness.reporting.figures.point_marks import draw_mark_notes, draw_marks
+from harness.reporting.figures.drawing import Drawing
+from harness.reporting.figures.point_marks import draw_marks
 from harness.reporting.figures.style import (
     COLUMN_WIDTH_IN,
     DPI,
@@ -29,9 +30,14 @@ from harness.reporting.figures.style import (
     PALETTE,
     PANEL_HEIGHT_IN,
     plain_text,
-    render_images,
 )
-from harness.reporting.figures.sweep_parts import collect_baselines, draw_baselines, draw_legend, set_up_setting_axis
+from harness.reporting.figures.sweep_parts import (
+    caption_drawing,
+    collect_baselines,
+    draw_baselines,
+    draw_legend,
+    set_up_setting_axis,
+)
 from harness.reporting.layouts.table_layout import GROUP_KEY, STOPPED_COLUMN, TRIAL_COLUMN, Row, TableLayout
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.table import Table
@@ -39,8 +45,8 @@ from harness.reporting.tables.table import Table
 STOPPED_GREY = "0.8"  # the grey of trainings that were stopped
 
 
-def render_search_figure(table: Table, layout: TableLayout, formats: Sequence[str]) -> dict[str, bytes]:
-    """Return the figure of a search in each format, by the endings of the file names; nothing without any result."""
+def plan_search_figure(table: Table, layout: TableLayout) -> Drawing | None:
+    """Return the figure of a search; None without any result."""
     by_cell = {cell: number for (cell, metric), number in table.numbers.items() if metric == layout.held_out_metric}
     trials = [row for row in layout.rows if row["cell"] not in layout.baseline_cells]
     groups = []
@@ -52,8 +58,20 @@ def render_search_figure(table: Table, layout: TableLayout, formats: Sequence[st
         if any(number.ours is not None for _, number in numbered_rows):
             groups.append(numbered_rows)
     if not groups:
-        return {}
-    return render_images(partial(_draw_search, layout, groups, collect_baselines(table, layout)), layout.name, formats)
+        return None
+    draw = partial(_draw_search, layout, groups, collect_baselines(table, layout))
+    return caption_drawing(table, draw, _explain_panels(layout))
+
+
+def _explain_panels(layout: TableLayout) -> str:
+    if len(layout.axes) > 1:
+        return (
+            "Left: the score of each trial, with a line for the best so far. Right: the settings of each trial, darker "
+            "for a better score, and grey without one."
+        )
+    if any(column in row for row in layout.rows for column in layout.rung_columns):
+        return "Left: the trials that were trained to the end. Right: all during the training; hollow where stopped."
+    return "Each point is a trial."
 
 
 def _merge_recipes(rows: list[Row], layout: TableLayout, by_cell: Mapping[str, CellNumber]) -> tuple[Row, CellNumber]:
@@ -78,7 +96,6 @@ def _draw_search(
     width = COLUMN_WIDTH_IN if has_one_panel else PAGE_WIDTH_IN
     figure = Figure(figsize=(width, PANEL_HEIGHT_IN * len(groups)), dpi=DPI, layout="constrained")
     FigureCanvasAgg(figure)
-    draw_mark_notes(figure, [*(number for _, number in numbered_rows), *baselines.values()])
     form: dict[str, Any] = {"sharex": "row"} if has_one_axis else {"width_ratios": (1, 2)}
     grid = figure.subplots(len(groups), 1 if has_one_panel else 2, squeeze=False, sharey="col", **form)
     legend: dict[object, Line2D] = {}
@@ -119,7 +136,6 @@ def _draw_scores(axes: Axes, places: list[float], numbers: list[CellNumber]) -> 
     axes.plot([x for x, _ in points], [number.ours or 0.0 for _, number in points], "o", color=PALETTE[0], markersize=4)
     for x, number in points:
         draw_marks(axes, x, number)
-    axes.set_title("Trained to the end and evaluated", loc="left")
 
 
 def _draw_rungs(axes: Axes, layout: TableLayout, places: list[float], rows: list[Row]) -> list[Line2D]:
@@ -136,7 +152,6 @@ def _draw_rungs(axes: Axes, layout: TableLayout, places: list[float], rows: list
         if reached:
             entries.append(Line2D([], [], label=plain_text(layout.columns[column]), **style))
     axes.set_ylabel("kNN accuracy, held out")
-    axes.set_title("Compared during the training (hollow: stopped there)", loc="left")
     return entries
 
 
@@ -147,7 +162,6 @@ def _draw_best_so_far(axes: Axes, scored_rows: list[tuple[Row, float | None]]) -
     axes.step([*trials, len(scored_rows)], [*accumulate(scores, max), max(scores)], where="post", color=PALETTE[0])
     axes.plot(trials, scores, "o", color=PALETTE[0], markersize=3)
     axes.xaxis.set_major_locator(MaxNLocator(nbins=5, integer=True))
-    axes.set_title("Line: the best so far", loc="left")
     axes.grid(True)
 
 
@@ -173,8 +187,6 @@ def _draw_parallel_coordinates(axes: Axes, layout: TableLayout, scored_rows: lis
             axes.annotate(text, (place, height), xytext=(3, 0), textcoords="offset points", fontsize=6, va="center")
     axes.set_xticks(range(len(heights)), [plain_text(layout.columns[axis]) for axis in heights])
     axes.set_yticks([])
-    grey = "; grey: stopped early" if len(scores) < len(scored_rows) else ""
-    axes.set_title(f"A line for each trial (dark: good score{grey})", loc="left")
     axes.spines["left"].set_visible(False)
 
 

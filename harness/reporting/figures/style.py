@@ -8,12 +8,13 @@ distinguish all colours.
 from __future__ import annotations
 
 import io
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from typing import Any
 
 import matplotlib
 import matplotlib.style
-from matplotlib.figure import Figure
+
+from harness.reporting.figures.drawing import IMAGE_FORMATS, Drawing, render_float
 
 PALETTE = ("#004488", "#BB5566", "#DDAA33", "#000000")
 MARKERS = ("o", "s", "^", "D", "v", "P", "X", "<", ">", "p", "h", "*")
@@ -53,7 +54,6 @@ IMAGE_METADATA = {
     "png": {"Software": None},
     "pdf": dict.fromkeys(("Creator", "Producer", "CreationDate")),
 }
-SCREEN_FORMATS = ("svg", "png")
 
 
 def plain_text(label: object) -> str:
@@ -61,15 +61,17 @@ def plain_text(label: object) -> str:
     return str(label).replace("$", r"\$")
 
 
-def render_images(draw: Callable[[], Figure], name: str, formats: Sequence[str] = SCREEN_FORMATS) -> dict[str, bytes]:
-    """Draw a figure in the style of this project, and return it in each format, by the endings of the file names."""
+def render_drawing(drawing: Drawing, formats: Sequence[str] = IMAGE_FORMATS) -> dict[str, bytes]:
+    """Draw a figure in the style of this project, and return its pictures, float and values by their files' endings."""
     contents = {}
     # `svg.hashsalt` makes the ids inside the SVG file reproducible. Matplotlib does not allow this setting in a style.
-    salt: dict[Any, Any] = {"svg.hashsalt": name}
+    salt: dict[Any, Any] = {"svg.hashsalt": drawing.name}
     with matplotlib.style.context(["default", MATPLOTLIB_STYLE]), matplotlib.rc_context(salt):
-        figure = draw()
+        figure = drawing.draw()
         for suffix in formats:
             out = io.BytesIO()
             figure.savefig(out, format=suffix, metadata=IMAGE_METADATA[suffix])
             contents[suffix] = out.getvalue()
-    return contents
+    width_in = figure.get_figwidth()
+    contents[drawing.float_suffix] = render_float(drawing, width_in, is_wide=width_in > COLUMN_WIDTH_IN).encode()
+    return contents | ({"csv": drawing.csv.encode()} if drawing.csv else {})

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 import textwrap
-from collections.abc import Sequence
 from functools import partial
 from statistics import mean
 
@@ -12,21 +11,26 @@ from matplotlib.axes import Axes
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 
-from harness.config.cells import is_before_training
-from harness.reporting.figures.point_marks import draw_mark_notes, draw_marks
-from harness.reporting.figures.search_figure import render_search_figure
+from harness.reporting.figures.drawing import Drawing
+from harness.reporting.figures.point_marks import draw_marks
+from harness.reporting.figures.search_figure import plan_search_figure
 from harness.reporting.figures.style import (
     COLUMN_WIDTH_IN,
     DPI,
     GREY,
     PAGE_WIDTH_IN,
-    PALETTE,
     PANEL_HEIGHT_IN,
-    SCREEN_FORMATS,
     plain_text,
-    render_images,
 )
-from harness.reporting.figures.sweep_parts import collect_baselines, draw_baselines, draw_legend, set_up_setting_axis
+from harness.reporting.figures.sweep_parts import (
+    caption_drawing,
+    collect_baselines,
+    colour_cells,
+    colour_together,
+    draw_baselines,
+    draw_legend,
+    set_up_setting_axis,
+)
 from harness.reporting.layouts.table_layout import LabelValue, TableLayout
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.number_text import format_marked_mean, format_our_number
@@ -36,40 +40,37 @@ RANKING_ROW_IN, RANKING_AXIS_IN = 0.26, 0.5  # the height of a row in a ranking,
 RANKING_NAME_LETTERS = 24  # longer names are broken into lines
 
 
-def render_sweep_figure(table: Table, formats: Sequence[str] = SCREEN_FORMATS) -> dict[str, bytes]:
-    """Return the figure of a sweep in each format, by the endings of the file names.
-
-    Return an empty dictionary if there are no results yet, or nothing with which the only result could be compared.
-    """
+def plan_sweep_figure(table: Table) -> Drawing | None:
+    """Return the figure of a sweep; None without results, or if the only result cannot be compared with anything."""
     layout = table.layout
     if layout.has_paper or layout.cell_metrics:  # the paper has its own figures; other metrics share no axis
-        return {}
+        return None
     if layout.search is not None:
-        return render_search_figure(table, layout, formats)
+        return plan_search_figure(table, layout)
     rows = [row for row in layout.rows if row["cell"] not in layout.baseline_cells]
     numbers = [table.numbers[str(row["cell"]), layout.metrics[0]] for row in rows]
     values = {axis: [_value(row[axis]) for row in rows] for axis in layout.axes}
     if layout.axes and len(rows) > 1:
         draw = partial(_draw, layout, values, numbers, collect_baselines(table, layout))
-        return render_images(draw, layout.name, formats) if any(number.ours is not None for number in numbers) else {}
+        explanation = "Small points are cells, large ones their means over the other settings." * (len(values) > 2)
+        return caption_drawing(table, draw, explanation) if any(one.ours is not None for one in numbers) else None
     compared = [table.numbers[str(row["cell"]), layout.metrics[0]] for row in layout.rows]
     finished = [number for number in compared if number.ours is not None]
-    return render_images(partial(_draw_methods, layout, finished), layout.name, formats) if len(finished) > 1 else {}
+    return caption_drawing(table, partial(_draw_methods, layout, finished), "") if len(finished) > 1 else None
 
 
 def _value(label: object) -> LabelValue:
     return label if isinstance(label, int | float) and not isinstance(label, bool) else str(label)
 
 
-def _make_figure(width: float, height: float, numbers: list[CellNumber]) -> Figure:
+def _make_figure(width: float, height: float) -> Figure:
     figure = Figure(figsize=(width, height), dpi=DPI, layout="constrained")
     FigureCanvasAgg(figure)
-    draw_mark_notes(figure, numbers)
     return figure
 
 
 def _draw_methods(layout: TableLayout, numbers: list[CellNumber]) -> Figure:
-    figure = _make_figure(COLUMN_WIDTH_IN, RANKING_AXIS_IN + RANKING_ROW_IN * len(numbers), numbers)
+    figure = _make_figure(COLUMN_WIDTH_IN, RANKING_AXIS_IN + RANKING_ROW_IN * len(numbers))
     _draw_ranking(figure.subplots(), layout, numbers)
     return figure
 
@@ -80,13 +81,11 @@ def _draw(
     numbers: list[CellNumber],
     baselines: dict[str, CellNumber],
 ) -> Figure:
-    title, drawn = plain_text(layout.metric_title(layout.metrics[0])), [*numbers, *baselines.values()]
+    title = plain_text(layout.metric_title(layout.metrics[0]))
     if len(values) == 2:
         best = max((number for number in numbers if number.ours is not None), key=lambda number: number.ours or 0.0)
         ranking_height = RANKING_ROW_IN * (1 + len(baselines))
-        figure = _make_figure(
-            COLUMN_WIDTH_IN, PANEL_HEIGHT_IN + bool(baselines) * (RANKING_AXIS_IN + ranking_height), drawn
-        )
+        figure = _make_figure(COLUMN_WIDTH_IN, PANEL_HEIGHT_IN + bool(baselines) * (RANKING_AXIS_IN + ranking_height))
         if baselines:
             heights = (PANEL_HEIGHT_IN, RANKING_AXIS_IN + ranking_height)
             upper, lower = figure.subfigures(2, squeeze=False, height_ratios=heights).flat
@@ -95,15 +94,14 @@ def _draw(
         else:
             heat_map = figure.subplots()
         _draw_heat_map(heat_map, layout, values, numbers)
-        heat_map.set_title(title)
         return figure
     columns, rows = (3, math.ceil(len(values) / 3)) if len(values) > 2 else (1, 1)
-    figure = _make_figure(COLUMN_WIDTH_IN if columns == 1 else PAGE_WIDTH_IN, rows * PANEL_HEIGHT_IN, drawn)
+    figure = _make_figure(COLUMN_WIDTH_IN if columns == 1 else PAGE_WIDTH_IN, rows * PANEL_HEIGHT_IN)
     axes = figure.subplots(rows, columns, squeeze=False, sharey=True)
     for spare in axes.flat[len(values) :]:
         spare.remove()
     for panel, (axis, along) in zip(axes.flat, values.items(), strict=False):
-        _draw_line(panel, along, numbers, single=len(values) == 1)
+        _draw_line(panel, along, numbers, colour_together(layout, numbers), single=len(values) == 1)
         baseline_lines = draw_baselines(panel, layout, baselines)
         panel.set_xlabel(plain_text(layout.columns[axis]))
     for first in axes[:, 0]:
@@ -117,10 +115,10 @@ def _draw_ranking(axes: Axes, layout: TableLayout, numbers: list[CellNumber]) ->
 
     No line joins the points, because there is nothing between two methods.
     """
-    names, places = layout.cell_names(), range(len(numbers))
+    names, colours, places = layout.cell_names(), colour_cells(layout), range(len(numbers))
     for place, number in enumerate(numbers):
         assert number.ours is not None, "the caller has left out cells without a result"
-        colour = GREY if is_before_training(number.cell) else PALETTE[0]
+        colour = colours[number.cell]
         axes.plot([number.ours], [place], "o", color=colour, markersize=4)
         axes.hlines(place, min(number.values.values()), max(number.values.values()), colour, linewidth=0.8)
     axes.set_yticks(places, [plain_text(textwrap.fill(names[number.cell], RANKING_NAME_LETTERS)) for number in numbers])
@@ -134,7 +132,7 @@ def _draw_ranking(axes: Axes, layout: TableLayout, numbers: list[CellNumber]) ->
     axes.grid(True)
 
 
-def _draw_line(axes: Axes, along: list[LabelValue], numbers: list[CellNumber], single: bool) -> None:
+def _draw_line(axes: Axes, along: list[LabelValue], numbers: list[CellNumber], colour: str, single: bool) -> None:
     """Draw the mean result for each value of a setting; a line joins them if the values are numbers.
 
     If this is the only setting, show the range of the seeds; otherwise show every cell as a small grey point.
@@ -143,14 +141,14 @@ def _draw_line(axes: Axes, along: list[LabelValue], numbers: list[CellNumber], s
     points = [(x, number) for x, number in zip(places, numbers, strict=True) if number.ours is not None]
     means = {x: mean(number.ours or 0.0 for at, number in points if at == x) for x in sorted({x for x, _ in points})}
     style = "o" if any(isinstance(value, str) for value in along) else "o-"
-    axes.plot(list(means), list(means.values()), style, color=PALETTE[0], markersize=4, zorder=3)
+    axes.plot(list(means), list(means.values()), style, color=colour, markersize=4, zorder=3)
     for x, number in points:
         assert number.ours is not None, "`points` contains only cells with a result"
         draw_marks(axes, x, number)
         if not single:
             axes.plot([x], [number.ours], "o", color=GREY, markersize=2)
         elif number.half_range:
-            axes.vlines(x, number.ours - number.half_range, number.ours + number.half_range, PALETTE[0], linewidth=0.8)
+            axes.vlines(x, number.ours - number.half_range, number.ours + number.half_range, colour, linewidth=0.8)
     axes.grid(True)
 
 
@@ -165,6 +163,7 @@ def _draw_heat_map(
         if number.ours is not None:
             matrix[rows.index(y)][columns.index(x)] = number.ours
     image = axes.imshow(matrix, cmap="Blues", aspect="auto", origin="lower")
+    axes.figure.colorbar(image, label=plain_text(layout.metric_title(layout.metrics[0])))
     low, high = image.get_clim()
     for y, x, number in zip(down, along, numbers, strict=True):
         if number.ours is not None:

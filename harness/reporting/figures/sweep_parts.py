@@ -1,8 +1,8 @@
-"""Draw what the figures of sweeps and searches share: the axis of a setting, baselines, and the legend."""
+"""Draw what the figures of sweeps and searches share: caption, colours, axes of settings, baselines and legend."""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from matplotlib.axes import Axes
@@ -10,9 +10,13 @@ from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 from matplotlib.ticker import LogLocator, NullLocator
 
-from harness.config.cells import UNTRAINED_CELL
+from harness.config.cells import UNTRAINED_CELL, is_before_training
+from harness.config.labels import METHOD_COLUMN
+from harness.reporting.figures.drawing import Drawing
 from harness.reporting.figures.style import GREY, LOG_AXIS_RATIO, PALETTE, plain_text
+from harness.reporting.layouts.figure_layout import assign_colours
 from harness.reporting.layouts.table_layout import TableLayout
+from harness.reporting.marks import explain_marks
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.table import Table
@@ -20,6 +24,34 @@ from harness.reporting.tables.table import Table
 LEGEND_ROW_IN = 0.16  # the height that a figure gains for each row of its legend
 MAX_VALUE_TICKS = 5  # up to this many values of a setting get a tick each
 _BASELINE_DASHES: tuple[Any, ...] = ("--", "-.", (0, (6, 2, 1, 2, 1, 2)), (0, (8, 3)))
+
+
+def caption_drawing(table: Table, draw: Callable[[], Figure], explanation: str) -> Drawing:
+    """Return a figure with the caption of its table, a sentence on how to read it, and the meanings of its marks."""
+    layout = table.layout
+    drawn = [one for one in table.numbers.values() if one.metric == layout.metrics[0] and one.ours is not None]
+    caption = f"{table.caption} {explanation}".strip()
+    return Drawing(figure=layout.name, name=layout.name, draw=draw, caption=caption, notes=tuple(explain_marks(drawn)))
+
+
+def name_methods(layout: TableLayout) -> dict[str, str]:
+    """Return the method of each cell, without the encoders before their training."""
+    return {str(row["cell"]): str(row.get(METHOD_COLUMN)) for row in layout.rows if not is_before_training(row["cell"])}
+
+
+def colour_cells(layout: TableLayout) -> dict[str, str]:
+    """Return the colour of each cell's method, whatever its rank; encoders before their training are grey."""
+    methods = name_methods(layout)
+    colours = assign_colours(sorted(methods.values()))
+    grey = {str(row["cell"]): GREY for row in layout.rows}
+    return grey | {cell: PALETTE[colours[method] % len(PALETTE)] for cell, method in methods.items()}
+
+
+def colour_together(layout: TableLayout, numbers: Sequence[CellNumber]) -> str:
+    """Return the colour of numbers that are drawn as one series: that of their method, or grey for several methods."""
+    by_cell = colour_cells(layout)
+    colours = {by_cell[number.cell] for number in numbers}
+    return colours.pop() if len(colours) == 1 else GREY
 
 
 def collect_baselines(table: Table, layout: TableLayout) -> dict[str, CellNumber]:
@@ -30,15 +62,12 @@ def collect_baselines(table: Table, layout: TableLayout) -> dict[str, CellNumber
 
 def draw_baselines(axes: Axes, layout: TableLayout, baselines: Mapping[str, CellNumber]) -> list[Line2D]:
     """Draw a horizontal line for each baseline, and return the lines, which are labelled with name and result."""
-    names, lines = layout.cell_names(), []
+    names, colours, lines = layout.cell_names(), colour_cells(layout), []
     for place, (cell, number) in enumerate(baselines.items()):
         assert number.ours is not None, "baselines without a result were left out"
-        colour, dashes = PALETTE[1 + place % (len(PALETTE) - 1)], _BASELINE_DASHES[place % len(_BASELINE_DASHES)]
-        style: dict[str, Any] = {"color": colour, "linestyle": dashes}
-        if cell == UNTRAINED_CELL:
-            style = {"color": GREY, "linestyle": ":"}
+        dashes = ":" if cell == UNTRAINED_CELL else _BASELINE_DASHES[place % len(_BASELINE_DASHES)]
         label = plain_text(f"{names[cell]}: {format_our_number(number)}")
-        lines.append(axes.axhline(number.ours, linewidth=1, label=label, **style))
+        lines.append(axes.axhline(number.ours, linewidth=1, label=label, color=colours[cell], linestyle=dashes))
     return lines
 
 

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import re
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict, dataclass, field
+from itertools import chain, count
 from typing import Literal
 
 from harness.config.experiment_files import map_values
@@ -55,7 +57,7 @@ class SeriesLayout:
 
     Attributes:
         against: a cell whose result is subtracted from every value of the series.
-        colour: any text; series with the same text have the same colour.
+        colour: any text; series with the same text have the same colour, which is a method's if the text names one.
 
     """
 
@@ -174,10 +176,8 @@ class FigureLayout:
             series.label: series.colour or series.label for panel in self.panels for series in panel.series_and_curves
         }
         labels = self.legend or tuple(colour_by_label)
-        colours = list(dict.fromkeys(colour_by_label[label] for label in labels))
-        return {
-            label: SeriesStyle(colours.index(colour_by_label[label]), number) for number, label in enumerate(labels)
-        }
+        colours = assign_colours(colour_by_label[label] for label in labels)
+        return {label: SeriesStyle(colours[colour_by_label[label]], number) for number, label in enumerate(labels)}
 
     def cell_references(self) -> Iterator[CellReference]:
         """Yield every cell to which the figure refers, with the key that names the cell in the figure's file."""
@@ -198,3 +198,16 @@ class FigureLayout:
 
 MAX_COLOURS = 4  # with more than four colours, some would look the same in greyscale
 MAX_MARKERS = 12
+METHOD_COLOURS = {"BYOL": 0, "SimCLR": 1, "Supervised": 3}
+_OTHER_COLOURS = (2, 3, 1, 0)  # the first belongs to no method of the paper, so a custom method has it in every figure
+
+
+def assign_colours(names: Iterable[str]) -> dict[str, int]:
+    """Return the index of a colour for each name; it is `MAX_COLOURS` or more if there are too many.
+
+    A method of the paper has its own colour, also as `SimCLR (repro)`. Other names get the remaining ones in turn.
+    """
+    methods = {name: re.split(r" \(|,", name)[0] for name in names}
+    fixed = {name: METHOD_COLOURS[method] for name, method in methods.items() if method in METHOD_COLOURS}
+    free = (colour for colour in chain(_OTHER_COLOURS, count(MAX_COLOURS)) if colour not in fixed.values())
+    return {name: fixed[name] if name in fixed else next(free) for name in methods}

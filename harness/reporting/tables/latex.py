@@ -7,8 +7,7 @@ import re
 from collections.abc import Sequence
 from pathlib import Path
 
-from harness.core.errors import ConfigError
-from harness.reporting.tables.citations import KEY_PREFIX, name_cited_works
+from harness.reporting.tables.citations import CITE_MACROS, SOURCE_HEADING, cite_source, cite_works, join_keys
 from harness.reporting.tables.footer import legend_lines
 from harness.reporting.tables.latex_blocks import (
     LINE_HEIGHT,
@@ -26,8 +25,6 @@ LATEX_PACKAGES = "booktabs,amssymb"
 FLOAT_MACROS = Path(__file__).parents[1] / "templates" / "table_float.tex"
 # in points, a little less than the class `article` has: both columns, its single column, one of two, and the height
 WIDE_TEXT, ONE_COLUMN, NARROW_COLUMN, TEXT_HEIGHT = 466.0, 342.0, 227.0, 530.0
-_SOURCE_HEADING = "Published numbers (``paper'')"
-_SOURCE = re.compile(r"(\w+) et al\. (\d{4}) \((?:arXiv [^)]*|([^)]*))\), ([^;]+)")
 
 
 def render_latex(table: Table) -> str:
@@ -36,27 +33,14 @@ def render_latex(table: Table) -> str:
     The text holds the table arranged for up to three widths. The macros at its beginning measure them in the paper's
     own font, and print the first that fits.
     """
-    works = name_cited_works()
-
-    def cite(keys: Sequence[str]) -> str:
-        if unknown := [key for key in keys if key not in works]:
-            remedy = f"add an entry {KEY_PREFIX}{unknown[0]} to tables/references.bib"
-            raise ConfigError(f"{table.layout.title} cites '{unknown[0]}', which references.bib lacks", remedy)
-        return f"\\harnesscite{{{_join_keys(keys)}}}{{{'; '.join(works[key] for key in keys)}}}"
-
-    def cite_source(source: re.Match[str]) -> str:
-        author, year, version, place = source.groups()
-        key = author.lower() + year
-        return ", ".join(filter(None, (version, place))) + cite([key]) if key in works else source[0]
-
     layout, text_table, explanations = table.layout, build_text_table(table), legend_lines(table)
     caption = escape_latex(table.caption.replace("± ", "±\u00a0"))
     legend = [escape_latex(re.sub(r"^(\W+) ", "\\1\u00a0", line)) for line in explanations]
     if layout.source:
-        source = _SOURCE.sub(cite_source, escape_latex(layout.source))
-        legend.append(f"{_SOURCE_HEADING}: {source}.")
-    quoted = "; ".join(escape_latex(label) + cite(keys) for label, keys in layout.citations.items())
-    in_rows = {label: f"\\harnessinrow{{{cite(keys)}}}" for label, keys in layout.citations.items()}
+        legend.append(cite_source(layout.source))
+    cited = {label: cite_works(keys, layout.title) for label, keys in layout.citations.items()}
+    quoted = "; ".join(escape_latex(label) + citation for label, citation in cited.items())
+    in_rows = {label: f"\\harnessinrow{{{citation}}}" for label, citation in cited.items()}
     wide, usual, narrow = (
         arrange_blocks(text_table, bool(layout.merged), in_rows, width)
         for width in (WIDE_TEXT, ONE_COLUMN, NARROW_COLUMN)
@@ -69,7 +53,7 @@ def render_latex(table: Table) -> str:
             f"% {escape_latex(layout.title)} as a float for one or two columns; \\input it where it belongs.",
             _require_packages(f"{layout.name}.tex"),
             "\\begingroup",
-            FLOAT_MACROS.read_text(encoding="ascii").rstrip(),
+            *(macros.read_text(encoding="ascii").rstrip() for macros in (CITE_MACROS, FLOAT_MACROS)),
             f"\\def\\harnesscaption{{\\caption{{{caption}}}\\label{{tab:{layout.table}}}}}%",
             "\\def\\harnesslegend{" + "\\enskip\n".join(legend) + "}%",
             f"\\def\\harnessquoted{{{quoted and f' Quoted: {quoted}.'}}}%",
@@ -86,7 +70,7 @@ def _render_floats(table: Table, explanations: Sequence[str], blocks: list[Block
     """Return one arrangement of a table, with as many floats as the blocks need beside caption and legend."""
     # even a table that is a little wider than a narrow column may fit it in another font
     width = NARROW_COLUMN if max(block.width for block in blocks) < 1.25 * NARROW_COLUMN else ONE_COLUMN
-    legend = " ".join((*explanations, _SOURCE_HEADING, table.layout.source))
+    legend = " ".join((*explanations, SOURCE_HEADING, table.layout.source))
     caption_lines = math.ceil(1.3 * estimate_width(table.caption) / width) + 1
     legend_height = LINE_HEIGHT * (math.ceil(1.1 * estimate_width(legend) / width) + len(table.layout.citations) / 2)
     lines = ["\\harnessarrangement{%"]
@@ -101,7 +85,7 @@ def render_tabular(table: Table) -> str:
 
     A table that is too wide for one column in a font of 10 pt is set in 8 pt, and if necessary in blocks.
     """
-    citations = {label: f"~\\cite{{{_join_keys(keys)}}}" for label, keys in table.layout.citations.items()}
+    citations = {label: f"~\\cite{{{join_keys(keys)}}}" for label, keys in table.layout.citations.items()}
     blocks = arrange_blocks(build_text_table(table), bool(table.layout.merged), citations, ONE_COLUMN)
     tabular = "\\\\\\addlinespace[2ex]\n".join(map(render_block, blocks))
     if len(blocks) > 1:
@@ -110,10 +94,6 @@ def render_tabular(table: Table) -> str:
         tabular = f"{{\\fontsize{{8}}{{10}}\\selectfont\\setlength{{\\tabcolsep}}{{3pt}}%\n{tabular}}}"
     comments = (f"% {escape_latex(line)}" for line in (table.caption, *legend_lines(table)))
     return "\n".join([*comments, _require_packages(f"{table.layout.name}.tabular.tex"), f"{tabular}%", ""])
-
-
-def _join_keys(keys: Sequence[str]) -> str:
-    return ",".join(KEY_PREFIX + key for key in keys)
 
 
 def _require_packages(file: str) -> str:

@@ -7,9 +7,10 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
-from matplotlib.figure import Figure
 
-from harness.reporting.figures.agreement_figure import rank_tables, render_agreement_figure
+from harness.reporting.figures.agreement_figure import plan_agreement_figure, rank_tables
+from harness.reporting.figures.drawing import FigureFile
+from harness.reporting.figures.style import render_drawing
 from harness.reporting.page import render_page
 from harness.reporting.tables.agreement import measure_rank_agreement
 from harness.reporting.tables.csv import render_csv
@@ -27,8 +28,8 @@ def tables() -> list[Table]:
 
 def test_the_points_are_the_numbers_of_the_tables(tables: list[Table]) -> None:
     """Check that the CSV file has exactly the numbers in percent that the tables' files have beside the paper's."""
-    drawn = render_agreement_figure(tables)
-    assert set(drawn) == {"svg", "png", "csv"}
+    drawn = render_drawing(plan_agreement_figure(tables))
+    assert set(drawn) == {"svg", "png", "pdf", "tex", "csv"}
     points = list(csv.DictReader(drawn["csv"].decode().splitlines()))
     told = [row for table in tables for row in csv.DictReader(render_csv(table).splitlines())]
     expected = {
@@ -45,7 +46,7 @@ def test_the_points_are_the_numbers_of_the_tables(tables: list[Table]) -> None:
         number.cell for table in tables if table.layout.table == "5b" for number in table.numbers.values()
         if number.collapsed and number.ours is not None
     }  # fmt: skip
-    assert render_agreement_figure(tables) == drawn, "equal numbers must give identical files"
+    assert render_drawing(plan_agreement_figure(tables)) == drawn, "equal numbers must give identical files"
 
 
 def test_tables_are_ranked_by_their_rank_correlation(tables: list[Table]) -> None:
@@ -54,7 +55,7 @@ def test_tables_are_ranked_by_their_rank_correlation(tables: list[Table]) -> Non
     known = {table.layout.table: table.agreements[0].kendall for table in tables if table.agreements}
     assert order[: len(known)] == sorted(known, key=known.__getitem__, reverse=True)
     assert order[len(known) :] == ["12"]
-    assert not render_agreement_figure([table for table in tables if table.layout.table in ("6", "10")])
+    assert not plan_agreement_figure([table for table in tables if table.layout.table in ("6", "10")])
 
 
 def test_tables_used_for_tuning_are_marked_and_ranked_apart(tables: list[Table]) -> None:
@@ -63,7 +64,7 @@ def test_tables_used_for_tuning_are_marked_and_ranked_apart(tables: list[Table])
     tuned = rank_tables(replace(table, tuned_on=(best,)) for table in tables)
     assert [table.layout.table for table in tuned] == [*others, best]
     assert [one.layout.table for one in tuned if "tuned on this table" in " ".join(note_lines(one))] == [best]
-    assert render_agreement_figure(tuned)["svg"] != render_agreement_figure(tables)["svg"]
+    assert render_drawing(plan_agreement_figure(tuned))["svg"] != render_drawing(plan_agreement_figure(tables))["svg"]
     assert "The settings of this profile are untuned." in note_lines(replace(tables[0], tuned_on=()))
 
 
@@ -71,17 +72,15 @@ def test_the_page_shows_the_figure(tmp_path: Path) -> None:
     """Check that the page has a section for the figure only if the figure was drawn."""
     svg = tmp_path / "agreement.svg"
     svg.write_text("<svg xmlns='http://www.w3.org/2000/svg'/>")
-    assert 'id="agreement"' in render_page(replace(REPORT, agreement=svg))
+    assert 'id="agreement"' in render_page(
+        replace(REPORT, agreement=FigureFile(figure="agreement", caption="", paths=(svg,)))
+    )
     assert "agreement" not in render_page(REPORT)
 
 
-def test_only_correlations_lie_inside_the_ranking(tables: list[Table], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_only_correlations_lie_inside_the_ranking(tables: list[Table]) -> None:
     """Check that the markers which identify the tables cannot be taken for correlations."""
-    drawn: list[Figure] = []
-    target = "harness.reporting.figures.agreement_figure.render_images"
-    monkeypatch.setattr(target, lambda draw, _name: drawn.append(draw()) or {})
-    render_agreement_figure(tables)
-    ranking = drawn[0].axes[1]
+    ranking = plan_agreement_figure(tables).draw().axes[1]
     points = [
         line.get_transform().transform(line.get_xydata())[0] for line in ranking.lines if line.get_marker() != "None"
     ]

@@ -189,19 +189,10 @@ def test_a_seed_that_finishes_before_the_others() -> None:
 
 
 def test_stand_in_data_is_mentioned() -> None:
-    """Check that the subtitle of a figure says whether our numbers come from generated stand-in data."""
-    assert "stand-in data" in _picture("3a", profile="laptop").subtitle
-    assert _picture("3a", profile="imagenet").subtitle == "Ours: profile imagenet."
-
-
-def test_the_results_file_is_named() -> None:
-    """Check that a figure made from a results file names the file."""
-    tables, curves = figure_inputs(["3a"], "laptop")
-    origin = "Our numbers come from theirs.json, written at commit 1234567."
-    shown = build_figure(
-        read_figure_layout("3a")[0], {name: replace(t, origin=origin) for name, t in tables.items()}, curves
-    )
-    assert shown.subtitle == f"{_picture('3a', profile='laptop').subtitle} {origin}"
+    """Check that the caption states the seeds, and whether our numbers come from stand-in data."""
+    assert "stand-in data" in _picture("3a", profile="laptop").caption
+    assert "Ours: mean of 3 seeds, with whiskers" in _picture("3a").caption
+    assert "Ours: mean of 3 seeds, with a band" in _picture("7").caption
 
 
 def test_a_footnote_names_numbers_that_no_run_recorded() -> None:

@@ -20,7 +20,6 @@ def _when(*cells: str, seed: int | None = None, state: str = "pending") -> State
 @pytest.mark.parametrize(
     ("figure", "state", "said"),
     [
-        ("3a", _when(), "Ours: 12 of 12 points."),
         ("3a", _when("byol_256", "byol_128"), "Ours: 10 of 12 points (missing: BYOL [256, 128])."),
         ("3a", lambda cell, _: "pending" if "simclr" in cell else "done", "6 of 12 points (missing: SimCLR (repro))."),
         ("3a", lambda *_: "pending", "Ours: 0 of 12 points."),
@@ -35,10 +34,8 @@ def _when(*cells: str, seed: int | None = None, state: str = "pending") -> State
             _when("raft_np_-1.0"),
             "16 of 18 curves (missing: β = 1 [(b); (e)]); 16 of 18 points (missing: β = 1",
         ),
-        ("1", _when(), "Ours: 6 of 6 points."),  # points that are only quoted from the paper are not counted
         ("6", _when("byol_152x3", "supervised_50x1"), "22 of 24 points (missing: BYOL [522], Supervised [24])."),
         ("4", _when("byol_10"), "Ours: 40 of 42 points (missing: BYOL [10])."),
-        ("5", _when(), "Ours: 72 of 72 points."),
     ],
 )
 def test_missing_partial_and_failed_points_are_named(figure: str, state: StateRule, said: str) -> None:
@@ -46,8 +43,15 @@ def test_missing_partial_and_failed_points_are_named(figure: str, state: StateRu
     assert said in _said(figure, state)
 
 
+@pytest.mark.parametrize("figure", ["1", "3a"])
+def test_a_complete_figure_counts_nothing(figure: str) -> None:
+    """Check that no note counts the points if all are there; those that Figure 1 only quotes are not missing."""
+    layout = read_figure_layout(figure)[0]
+    assert build_figure(layout, *figure_inputs([figure])).footnotes == layout.notes
+
+
 def test_a_metric_that_was_not_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a metric that finished runs did not report is called "not reported", not "missing"."""
     monkeypatch.setattr("tests.support.generated_results.CURVE_METRICS", ("loss", "uniform"))
     names = "BYOL (MLP) [(c)], BYOL-LP (linear) [(c)], BYOL-LPI (from identity) [(c)], BYOL-NP (none) [(c)]"
-    assert f"8 of 12 curves (not reported: {names});" in _said("raft4", _when())
+    assert f"8 of 12 curves (not reported: {names})." in _said("raft4", _when())

@@ -6,7 +6,6 @@ import itertools
 import math
 import re
 import struct
-from dataclasses import replace
 
 import matplotlib as mpl
 import numpy as np
@@ -19,8 +18,8 @@ from matplotlib.text import Text
 
 from harness.reporting.figures.build import build_figure
 from harness.reporting.figures.figure_data import FigureData
-from harness.reporting.figures.paper_figure import _limits, draw_paper_figure, render_paper_figure
-from harness.reporting.figures.style import MARKERS, MATPLOTLIB_STYLE, PALETTE
+from harness.reporting.figures.paper_figure import _limits, draw_paper_figure, plan_paper_figure
+from harness.reporting.figures.style import MARKERS, MATPLOTLIB_STYLE, PALETTE, render_drawing
 from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS, AxisLayout
 from harness.reporting.layouts.figure_yaml import figure_ids, read_figure_layout
 from tests.support.generated_results import StateRule, always_done, figure_inputs
@@ -59,6 +58,11 @@ def test_marks_have_the_coordinates_of_the_data(drawn: tuple[FigureData, Figure]
         for line, trace in zip(lines, wanted, strict=True):
             data = [(mark.x, math.nan if mark.y is None else mark.y) for mark in trace.points]
             np.testing.assert_array_equal(line.get_xydata(), data)
+
+
+def test_no_caption_is_drawn_in(drawn: tuple[FigureData, Figure]) -> None:
+    """Check that a picture has no text outside its panels and its legend, because a paper sets its own caption."""
+    assert drawn[1].texts == []
 
 
 def test_a_ring_is_wide_where_it_has_many_images() -> None:
@@ -181,16 +185,17 @@ def test_axes_include_all_numbers(scale: str, ends: tuple[float, float] | None, 
 
 def test_equal_numbers_give_equal_files() -> None:
     """Check that files contain no date, version or user settings, so that equal numbers give equal files."""
-    shown = _picture("3a")
-    first = render_paper_figure(shown)
+    layout = read_figure_layout("3a")[0]
+    shown = plan_paper_figure(layout, *figure_inputs(["3a"]))
+    first = render_drawing(shown)
     with mpl.rc_context({"font.size": 20, "axes.facecolor": "red", "svg.hashsalt": "other", "figure.dpi": 50}):
-        assert render_paper_figure(shown) == first
+        assert render_drawing(shown) == first
     svg = first["svg"].decode()
     assert not re.search(r"<dc:|<metadata|\b20\d\d-\d\d|<text", svg)
     assert "http" not in re.sub(r'"http://www\.w3\.org/[^"]*"|"-//W3C[^"]*"\s*"[^"]*"', "", svg)
     assert _chunks(first["png"]) == {"IHDR", "pHYs", "IDAT", "IEND"}
-    changed = replace(shown, subtitle="Ours: another profile.")
-    assert render_paper_figure(changed)["svg"] != first["svg"]
+    changed = plan_paper_figure(layout, *figure_inputs(["3a"], like_paper=True))
+    assert render_drawing(changed, ["svg"])["svg"] != first["svg"]
 
 
 def _chunks(png: bytes) -> set[str]:

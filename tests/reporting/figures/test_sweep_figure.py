@@ -6,26 +6,19 @@ from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
-from matplotlib.figure import Figure
 from matplotlib.text import Text
 
 from harness.config.search import SearchConfig
-from harness.reporting.figures.sweep_figure import render_sweep_figure
+from harness.reporting.figures.drawing import Drawing
+from harness.reporting.figures.sweep_figure import plan_sweep_figure
 from harness.reporting.layouts.table_layout import TRIAL_COLUMN, TableLayout
 from harness.reporting.tables.table import Table
 
 TOP1 = "linear_imagenet.top1"
 
 
-def drawn_texts(table: Table, form: str, label: str, monkeypatch: pytest.MonkeyPatch) -> list[str]:
-    """Draw the numbers of a table as those of a sweep whose settings and values are all named after `label`."""
-    texts: list[str] = []
-
-    def collect_texts(figure: Figure, *_: object, **__: object) -> None:
-        figure.draw_without_rendering()
-        texts.extend(text.get_text() for text in figure.findobj(Text))
-
-    monkeypatch.setattr(Figure, "savefig", collect_texts)
+def plan_as_sweep(table: Table, form: str, label: str) -> Drawing:
+    """Return the figure of a table's numbers as that of a sweep whose settings and values are named after `label`."""
     layout = TableLayout(
         table="mine",
         caption=label,
@@ -40,13 +33,17 @@ def drawn_texts(table: Table, form: str, label: str, monkeypatch: pytest.MonkeyP
         held_out_metric=TOP1,
         search=SearchConfig(over={}, trials=8) if form == "search" else None,
     )
-    assert render_sweep_figure(replace(table, layout=layout))
-    return texts
+    return plan_sweep_figure(replace(table, layout=layout))
 
 
 @pytest.mark.parametrize("form", ["line", "heat map", "search"])
-def test_marks_and_labels(table: Callable[..., Table], form: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a figure shows and explains marks, and does not read a label as a formula."""
-    texts = drawn_texts(table(), form, r"$\x$ <b>", monkeypatch)
+def test_marks_and_labels(table: Callable[..., Table], form: str) -> None:
+    """Check that a figure shows marks, leaves their meaning to the notes, and reads no label as a formula."""
+    drawing = plan_as_sweep(table(), form, r"$\x$ <b>")
+    figure = drawing.draw()
+    figure.draw_without_rendering()
+    texts = [text.get_text() for text in figure.findobj(Text)]
     assert any(text.endswith(" ‡ 1/3") for text in texts)
-    assert any("‡ diverged in every seed" in text for text in texts)
+    assert any("‡ diverged in every seed" in note for note in drawing.notes)
+    assert not figure.texts
+    assert not any(axes.get_title() or axes.get_title("left") for axes in figure.axes)

@@ -15,7 +15,7 @@ from harness.config.search_state import stopped_trainings_path
 from harness.core.atomic_write import write_json
 from harness.monitoring.progress import run_title
 from harness.planning.site import read_site
-from harness.reporting.figures import search_figure, sweep_figure
+from harness.reporting.figures.style import GREY, PALETTE
 from harness.study.study import Study
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
@@ -38,8 +38,8 @@ search: {over: {optimizer.base_lr: "log:0.1:3"}, trials: 3}
 def drawn(monkeypatch: pytest.MonkeyPatch) -> list[Figure]:
     """Collect the figures of sweeps and searches instead of writing them."""
     figures: list[Figure] = []
-    for module in (sweep_figure, search_figure):
-        monkeypatch.setattr(module, "render_images", lambda draw, *_: figures.append(draw()) or {})
+    target = "harness.reporting.figures.write.render_drawing"
+    monkeypatch.setattr(target, lambda drawing: figures.append(drawing.draw()) or {"svg": b""})
     return figures
 
 
@@ -62,6 +62,7 @@ def test_methods_stand_beside_their_baselines(write: Callable[..., Record], draw
     (panel,) = drawn[0].axes
     assert [label.get_text() for label in panel.get_yticklabels()] == ["SimCLR", "BYOL", "Untrained encoder"]
     assert [line.get_xydata().tolist() for line in panel.lines] == [[[70, 0]], [[60, 1]], [[80, 2]]]
+    assert [line.get_color() for line in panel.lines] == [PALETTE[1], PALETTE[0], GREY], "as in the paper's figures"
 
 
 def test_baselines_are_lines_with_a_legend_outside(write: Callable[..., Record], drawn: list[Figure]) -> None:

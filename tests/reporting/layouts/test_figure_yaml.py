@@ -48,7 +48,7 @@ def test_a_label_looks_the_same_in_every_panel() -> None:
     """Check that a label has the same marker in all panels, and shares a colour only if the figure's file says so."""
     looks = read_figure_layout("5")[0].series_styles()
     assert [look.marker for look in looks.values()] == list(range(12))
-    assert [look.colour for look in looks.values()] == [0] * 4 + [1] * 3 + [2] * 3 + [3] * 2
+    assert [look.colour for look in looks.values()] == [2] * 4 + [3] * 3 + [1] * 3 + [0] * 2
     assert list(read_figure_layout("raft5")[0].series_styles()) == ["β = 0.1", "β = 1", "β = 10", "β = 100"]
 
 
@@ -97,7 +97,7 @@ def test_too_many_colours_are_refused(told: Path) -> None:
     with pytest.raises(ConfigError, match="at most 12 labels in 4 colours can be told apart"):
         read_figure_layout("t")
     told.write_text(GOOD.replace("One", "One, colour: c") + f"{series.replace('One', 'Two, colour: c')}\n")
-    assert [look.colour for look in read_figure_layout("t")[0].series_styles().values()] == [0, 0]
+    assert [look.colour for look in read_figure_layout("t")[0].series_styles().values()] == [2, 2]
 
 
 def test_an_empty_panel_is_refused(told: Path) -> None:
@@ -114,3 +114,11 @@ def test_an_unknown_table_or_cell_is_reported() -> None:
         check_references(*read_figure_layout("3b"), {"20": other})
     with pytest.raises(ConfigError, match=r"figure3b.yaml:\d+: .*against: unknown cell of table 17 'byol_baseline'"):
         check_references(*read_figure_layout("3b"), {"17": other})
+
+
+@pytest.mark.parametrize("method", ["BYOL", "SimCLR", "Supervised"])
+def test_a_method_has_one_colour_in_all_figures(method: str) -> None:
+    """Check that the colour of a method does not depend on its place in a legend."""
+    styles = [one for figure in figure_ids() for one in read_figure_layout(figure)[0].series_styles().items()]
+    colours = [style.colour for label, style in styles if label.split()[0] == method]
+    assert len(colours) > len(set(colours)) == 1
