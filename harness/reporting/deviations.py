@@ -11,8 +11,12 @@ from harness.core.paths import project_root
 
 @dataclass(frozen=True, kw_only=True)
 class Deviation:
-    """A point that a paper leaves open or in which it differs from the released code; the texts are Markdown."""
+    """A point that a paper leaves open or in which it differs from the released code; the texts are Markdown.
 
+    The PDF report lists it if the name of a table, recipe, evaluation or dataset of its runs matches a pattern in `of`.
+    """
+
+    of: tuple[str, ...] = ("*",)
     what: str
     paper: str
     released: str

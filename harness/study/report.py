@@ -233,11 +233,11 @@ def write_paper(
     selection: Selection, tables: dict[str, Table], results: Results, parent: Path, two_columns: bool
 ) -> Report:
     """Write the sources of a reproducibility report to a folder in `parent`, and compile them if LaTeX is installed."""
-    from harness.reporting.paper import figures, pdflatex, sources  # noqa: PLC0415  # imports matplotlib
+    from harness.reporting.paper import contents, pdflatex, sources  # noqa: PLC0415  # imports matplotlib
 
-    profile, shown = selection.profile, list(_shown_runs(selection, results).values())
-    runs = summarize_runs(shown, results)
-    if not runs.finished:
+    profile, expansions = selection.profile, _shown_runs(selection, results)
+    finished = summarize_runs(list(expansions.values()), results).finished
+    if not (run := contents.choose_tables(tables.values(), finished, are_named=not selection.everything)):
         raise UserError(
             f"no run of these tables has finished at the profile {profile}, so there is nothing to report",
             f"make a table first, such as `harness run 5b --profile {profile}`",
@@ -246,24 +246,15 @@ def write_paper(
     ending = next((f"-{one.id.removeprefix(f'{one.table}-')}" for one in custom), "")
     check_tables_writable(folder := parent / f"paper{ending}{'-two-columns' if two_columns else ''}")
     report = Report({name: tables[name] for name in selection.tables})
-    selected = list(report.tables.values())
-    drawn = list(
-        figures.print_paper_figures(selection.figures, tables, CurveReader(results, selection.expansions), two_columns)
-    )
-    evidence = collect_evidence(selected)
+    ids = {table.layout.table for table in run}
+    shown = [expansion for name, expansion in expansions.items() if name in ids]
     content = sources.Paper(
         profile=profile,
-        tables=selected,
+        tables=[table for table in run if table.layout.table in selection.tables],
+        figures=contents.choose_figures(selection.figures, tables, run, CurveReader(results, selection.expansions)),
+        missing_tables=[] if selection.everything else [name for name in tables if name not in ids],
         expansions=shown,
-        runs=runs,
-        figures=[*drawn, *figures.print_sweep_figures(selected)],
-        missing_figures=[
-            one.figure for one in selection.figures if all(figure.figure != one.figure for figure in drawn)
-        ],
-        agreement=figures.print_agreement_figure(selected),
-        judgements=[
-            judge_claim(claim, evidence) for claim in read_claims() if set(claim.tables) <= set(selection.tables)
-        ],
+        runs=summarize_runs(shown, results),
         two_columns=two_columns,
     )
     report.add_files("sources", [source := sources.write_sources(content, folder)])

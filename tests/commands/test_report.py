@@ -16,12 +16,12 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
+from harness.config.experiment import table_sort_key
 from harness.core.errors import ConfigError, UserError
-from harness.reporting.deviations import read_deviations
 from harness.reporting.layouts.figure_yaml import figure_ids
 from harness.reporting.layouts.table_yaml import table_layout_ids
 from harness.reporting.paper.pdflatex import compile_pdf
-from harness.reporting.paper.sections import read_section_layouts
+from harness.reporting.paper.sections import read_paper_file
 from harness.specs.base import Spec
 from harness.specs.run_key import run_key, to_json_value
 from harness.study.study import Study
@@ -205,15 +205,31 @@ def test_sources_without_latex(monkeypatch: pytest.MonkeyPatch) -> None:
     runs = json.loads(gzip.decompress(RESULTS.read_bytes()))["runs"]
     records = [runs[key]["record"] for key in expand_table("5b", "laptop").runs()]
     hours = sum(record["cost"]["worker_s"] for record in records) / 3600
-    assert f"{len(records)} have finished, in {hours:.2f} hours on a CPU." in text
-    assert "8 numbers of ours in 1 table." in text
+    assert f"{len(records)} have finished" in text
+    assert f"took {hours:.2f} hours on a CPU" in text
     assert "stand-in data" in text.partition("\\end{abstract}")[0]
-    assert "no results yet for Table~4b, nor for Figure~5." in " ".join(text.split())
+    assert "no results yet for Tables~4b and fractions" in text
     assert {path.stem for path in source.parent.glob("tables/*")} == {"table5b"}
     assert records[0]["commit"] in text
-    assert text.count("\\emph{Ours:}") > len(read_deviations()) > 0
     assert "69.0 in Table 19" in text.partition("\\section{Misprints")[2]
     assert text.count("69.0 in Table 19") == 1
+
+
+@pytest.mark.usefixtures("installation")
+def test_the_report_holds_what_was_run(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check the report of all tables after 5a and 5b, whose runs also fill a few rows of a dozen other tables."""
+    monkeypatch.setenv("PATH", "")
+    (source,) = Study("tables", source=RESULTS).report(pdf=True).files
+    text = source.read_text(encoding="utf-8")
+    assert re.findall(r"\\input\{\w+/(\w+)", text) == ["table5a", "table5b", "figurecollapse"]
+    abstract, set_up, *_ = text.split("\\section{S")
+    assert re.search(r"96\.3\S+ for BYOL and 97\.4\S+ for SimCLR", abstract)
+    assert "72.5" not in abstract, "the digits cannot be compared with ImageNet"
+    assert "LARS & 0.001 & 0.0149" in set_up
+    assert "digits~\\cite{harness:alpaydin1998}" in set_up
+    assert "Initial target network" in text
+    assert "Segmentation: " not in text
+    assert "5b:" not in text, "claims name rows as the tables do"
 
 
 @needs_pdflatex
@@ -229,11 +245,11 @@ def test_the_sources_compile_elsewhere(tmp_path: Path, monkeypatch: pytest.Monke
     )
     source, _ = Study(["5b", "figure3b"], source=RESULTS).report(pdf=True, columns=columns).files
     assert source.parent.name == ("paper" if columns == 1 else "paper-two-columns")
-    assert {path.name for path in source.parent.glob("figures/*")} == {"agreement.pdf", "figure3b.pdf"}
+    assert {path.name for path in source.parent.glob("figures/*.pdf")} == {"figure3b.pdf"}
     assert "\\textbackslash{}undefined" in source.read_text(encoding="utf-8")
     assert source.with_suffix(".pdf").read_bytes().startswith(b"%PDF")
     assert "undefined references" not in source.with_suffix(".log").read_text(errors="replace")
-    assert b"/Type3" not in (source.parent / "figures" / "agreement.pdf").read_bytes()
+    assert b"/Type3" not in (source.parent / "figures" / "figure3b.pdf").read_bytes()
     moved = Path(shutil.move(source.parent, tmp_path / "elsewhere"))
     assert compile_latex(moved / source.name, passes=2).overfull == []
 
@@ -248,9 +264,9 @@ def test_the_pdf_of_a_custom_experiment(write: Callable[..., Record]) -> None:
     assert main(["report", "--pdf", "my_tau", "--profile", "laptop", "--columns", "2"]) == 0
     source = Path("tables/built/laptop/paper-my_tau-two-columns/paper.tex")
     log = source.with_suffix(".log").read_text(errors="replace").replace("\n", "")
-    assert "Paper's scale &" not in source.read_text(encoding="utf-8")
+    assert "\\begin{settings}" not in source.read_text(encoding="utf-8")
     assert "tables/my_tau.tex" in log
-    assert "figures/sweep-my_tau.pdf" in log
+    assert "figures/my_tau.pdf" in log
     assert "Overfull" not in log
     assert "undefined references" not in log
 
@@ -283,6 +299,11 @@ def test_a_failure_of_latex_is_one_sentence(installation: Path, preamble: str, m
 
 def test_every_table_and_figure_has_one_section() -> None:
     """Check that tables/paper.yaml has no typing mistake, which would move a table to the last section."""
-    layouts = read_section_layouts()
+    layouts = read_paper_file().sections
     assert sorted(table for layout in layouts for table in layout.tables) == sorted(table_layout_ids())
     assert sorted(figure for layout in layouts for figure in layout.figures) == sorted(figure_ids())
+
+
+def test_the_sections_have_the_order_of_the_paper() -> None:
+    tables = [table for layout in read_paper_file().sections for table in layout.tables if table[0].isdigit()]
+    assert tables == sorted(tables, key=table_sort_key)

@@ -135,11 +135,11 @@ def _draw_ranking(axes: Axes, tables: Sequence[Table], styles: Sequence[dict[str
     axes.set_yticks(places, [plain_text(table.layout.table) + " (tuned)" * table.used_for_tuning for table in tables])
     if 0 < (others := sum(not table.used_for_tuning for table in tables)) < len(tables):
         axes.axhline(others - 0.5, color=GREY, linewidth=0.6)
-    claims = axes.secondary_yaxis("right")
-    claims.set_yticks(
-        places, [" / ".join(map(str, table.claim_counts)) if any(table.claim_counts) else "" for table in tables]
-    )
-    claims.set_ylabel("Claims that hold / fail / are undecided")
+    counts = [" / ".join(map(str, table.claim_counts)) if any(table.claim_counts) else "" for table in tables]
+    if any(counts):
+        claims = axes.secondary_yaxis("right")
+        claims.set_yticks(places, counts)
+        claims.set_ylabel("Claims that hold / fail / are undecided")
+        claims.tick_params(axis="y", length=0)
     axes.tick_params(axis="y", length=0, pad=TABLE_MARKER_OFFSET_PT + 6)
-    claims.tick_params(axis="y", length=0)
     axes.grid(True, axis="x")

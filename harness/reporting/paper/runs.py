@@ -1,33 +1,15 @@
-"""Sum up the finished runs behind the PDF report: their settings, cost, code and hardware."""
+"""Sum up the finished runs behind the PDF report: their states, cost, code and hardware."""
 
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
-from harness.config.expanded_table import CellReplicate, ExpandedTable
-from harness.reporting.deviations import format_setting
+from harness.config.expanded_table import ExpandedTable
 from harness.reporting.provenance import cost_in_hours, describe_hardware
 from harness.tracking.record import FINISHED_STATES, Record
 from harness.tracking.results import Results
-
-BASELINE_CELL = ("5b", "byol")
-SHOWN_SETTINGS = {
-    "data.dataset": "Dataset",
-    "data.image_size": "Image size (px)",
-    "model.encoder": "Encoder",
-    "model.projector": "Projector",
-    "model.predictor": "Predictor",
-    "objective.tau_base": "Target decay τ",
-    "optimizer.name": "Optimizer",
-    "optimizer.base_lr": "Base learning rate",
-    "optimizer.weight_decay": "Weight decay",
-    "schedule.epochs": "Epochs",
-    "schedule.warmup_epochs": "Warm-up epochs",
-    "schedule.update_batch": "Batch size",
-    "schedule.statistics_batch": "Batch of statistics",
-}
 
 
 @dataclass(frozen=True)
@@ -85,31 +67,3 @@ def summarize_runs(expansions: Sequence[ExpandedTable], results: Results) -> Run
     states: dict[str, str] = {key: run.state for key, run in results.find(keys).items()}
     records = (results.record(key) for key, state in states.items() if state in FINISHED_STATES)
     return RunSummary(len(keys), states, [record for record in records if record is not None])
-
-
-def choose_baseline(expansions: Sequence[ExpandedTable], finished: Collection[str]) -> CellReplicate | None:
-    """Return the finished pretraining whose settings the report lists: BYOL of Table 5b, a custom method, or the first.
-
-    Sweeps are left out, because their settings have no counterpart at the paper's scale.
-    """
-    trained = [
-        replicate
-        for expansion in expansions
-        for replicate in expansion.replicates
-        if expansion.experiment.has_protocol and replicate.pretraining and replicate.subject_key in finished
-    ]
-    custom_cells = {cell for expansion in expansions for cell in expansion.custom_cells}
-    return min(
-        trained, key=lambda one: ((one.table, one.cell) != BASELINE_CELL, one.cell not in custom_cells), default=None
-    )
-
-
-def list_settings(replicate: CellReplicate) -> list[tuple[str, str, str]]:
-    """Return the main settings of a pretraining: their title, and their values at the paper's scale and here."""
-    used = replicate.settings
-    full_scale = {replaced.setting: replaced.paper for replaced in replicate.replaced}
-    return [
-        (title, format_setting(full_scale.get(name, used[name])), format_setting(used[name]))
-        for name, title in SHOWN_SETTINGS.items()
-        if used.get(name) is not None
-    ]

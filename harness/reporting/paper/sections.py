@@ -8,7 +8,7 @@ from dataclasses import dataclass
 from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.paths import project_root
 from harness.reporting.claims.judge import Judgement
-from harness.reporting.paper.figures import PrintedFigure
+from harness.reporting.figures.drawing import Drawing
 from harness.reporting.tables.table import Table
 
 
@@ -23,10 +23,19 @@ class SectionLayout:
 
 
 @dataclass(frozen=True, kw_only=True)
+class DatasetSource:
+    """The title of a dataset, and the keys of the works that describe it."""
+
+    title: str
+    works: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, kw_only=True)
 class PaperFile:
     """The content of tables/paper.yaml."""
 
     sections: tuple[SectionLayout, ...]
+    datasets: dict[str, DatasetSource]
 
 
 @dataclass(frozen=True)
@@ -35,22 +44,22 @@ class Section:
 
     layout: SectionLayout
     tables: list[Table]
-    figures: list[PrintedFigure]
+    figures: list[Drawing]
     judgements: list[Judgement]
 
 
-def read_section_layouts() -> tuple[SectionLayout, ...]:
-    return document_to_dataclass(PaperFile, read_yaml(project_root() / "tables" / "paper.yaml")).sections
+def read_paper_file() -> PaperFile:
+    return document_to_dataclass(PaperFile, read_yaml(project_root() / "tables" / "paper.yaml"))
 
 
 def build_sections(
-    tables: Sequence[Table], figures: Sequence[PrintedFigure], judgements: Sequence[Judgement]
+    tables: Sequence[Table], figures: Sequence[Drawing], judgements: Sequence[Judgement]
 ) -> list[Section]:
     """Return the sections that have something to show.
 
     A claim stands in the section of the first of its tables that is shown; if none is shown, it is left out.
     """
-    layouts = read_section_layouts()
+    layouts = read_paper_file().sections
     tables_by_id = {table.layout.table: table for table in tables}
     figures_by_id = {figure.figure: figure for figure in figures}
     rest = SectionLayout(

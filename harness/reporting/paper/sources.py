@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import cached_property
 from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined, select_autoescape
@@ -15,13 +16,17 @@ from harness.config.profile import read_profile
 from harness.core.atomic_write import write_atomically
 from harness.core.version import VERSION
 from harness.core.wording import join_words
-from harness.reporting.claims.judge import Judgement
-from harness.reporting.deviations import format_setting, our_value, read_deviations, read_released_settings
+from harness.reporting.deviations import format_setting
+from harness.reporting.figures.agreement_figure import plan_agreement_figure
+from harness.reporting.figures.drawing import Drawing
+from harness.reporting.figures.style import render_drawing
 from harness.reporting.page import TEMPLATE_FOLDER
-from harness.reporting.paper.figures import MAGNIFICATION, PrintedFigure
-from harness.reporting.paper.runs import RunSummary, choose_baseline, list_settings
+from harness.reporting.paper.abstract import state_results
+from harness.reporting.paper.contents import judge_shown_claims
+from harness.reporting.paper.protocol import describe_protocol
+from harness.reporting.paper.runs import RunSummary
 from harness.reporting.paper.sections import build_sections
-from harness.reporting.tables.citations import BIBLIOGRAPHY_FILE, read_bibliography
+from harness.reporting.tables.citations import BIBLIOGRAPHY_FILE, join_keys, read_bibliography
 from harness.reporting.tables.csv import render_csv
 from harness.reporting.tables.latex import LATEX_PACKAGES, render_latex
 from harness.reporting.tables.latex_text import escape_latex
@@ -30,7 +35,15 @@ from harness.reporting.tables.table import Table
 
 MAIN_FILE = "paper.tex"
 # the files that depend on the results; those of an earlier report must not outlast it
-GENERATED_FILES = ("paper.pdf", "paper.log", "tables/*.tex", "tables/*.csv", "figures/*.pdf")
+GENERATED_FILES = (
+    "paper.pdf",
+    "paper.log",
+    "tables/*.tex",
+    "tables/*.csv",
+    "figures/*.pdf",
+    "figures/*.tex",
+    "figures/*.csv",
+)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,26 +51,22 @@ class Paper:
     """Everything that the PDF report shows.
 
     Attributes:
-        tables: all requested tables, including those without results.
-        figures: the figures that have results.
-        missing_figures: the ids of the other requested figures.
-        agreement: the figure of our numbers against the paper's.
+        missing_tables: the ids of the tables that the user has named, but that have no result.
 
     """
 
     profile: str
     tables: Sequence[Table]
+    figures: Sequence[Drawing]
+    missing_tables: Sequence[str]
     expansions: Sequence[ExpandedTable]
     runs: RunSummary
-    figures: Sequence[PrintedFigure] = ()
-    missing_figures: Sequence[str] = ()
-    agreement: PrintedFigure | None = None
-    judgements: Sequence[Judgement] = ()
-    two_columns: bool = False
+    two_columns: bool
 
-    @property
-    def shown_tables(self) -> list[Table]:
-        return [table for table in self.tables if any(number.ours is not None for number in table.numbers.values())]
+    @cached_property
+    def agreement(self) -> Drawing | None:
+        """Return the figure of our numbers against the paper's; stand-in data cannot be compared with them."""
+        return plan_agreement_figure(table for table in self.tables if not table.stand_in)
 
 
 class Latex(str):
@@ -69,11 +78,12 @@ class Latex(str):
 def write_sources(paper: Paper, folder: Path) -> Path:
     """Write the main file, the tables, the figures and the bibliography, and return the path of the main file."""
     texts = {MAIN_FILE: render_main_file(paper), BIBLIOGRAPHY_FILE: read_bibliography()}
-    for table in paper.shown_tables:
+    for table in paper.tables:
         texts[f"tables/{table.layout.name}.tex"] = render_latex(table)
         texts[f"tables/{table.layout.name}.csv"] = render_csv(table)
     files = {name: text.encode() for name, text in texts.items()}
-    files |= {f"figures/{figure.name}.pdf": figure.pdf for figure in (*paper.figures, paper.agreement) if figure}
+    for figure in filter(None, (*paper.figures, paper.agreement)):
+        files |= {f"figures/{figure.name}.{end}": content for end, content in render_drawing(figure, ["pdf"]).items()}
     for pattern in GENERATED_FILES:
         for earlier in folder.glob(pattern):
             earlier.unlink()
@@ -83,12 +93,11 @@ def write_sources(paper: Paper, folder: Path) -> Path:
 
 
 def render_main_file(paper: Paper) -> str:
-    shown = paper.shown_tables
-    sections = build_sections(shown, paper.figures, paper.judgements)
+    sections = build_sections(paper.tables, paper.figures, list(judge_shown_claims(paper.tables)))
+    shown = [table for section in sections for table in section.tables]
     numbers = [number for table in shown for number in table.numbers.values() if number.ours is not None]
-    baseline = choose_baseline(paper.expansions, paper.runs.finished)
-    released = ((setting, our_value(setting)) for setting in read_released_settings().settings)
-    notes = {table.layout.table: _list_our_notes(table) for table in shown}
+    # the report names the origin of its numbers only once
+    notes = {one.layout.table: _list_our_notes(replace(one, origin="")) for one in shown}
     first_notes = next(iter(notes.values())) if len(notes) > 1 else []
     return (
         _template_environment()
@@ -98,8 +107,8 @@ def render_main_file(paper: Paper) -> str:
             runs=paper.runs,
             profile=read_profile(paper.profile)[0],
             sections=sections,
-            tables=[table for section in sections for table in section.tables],
-            missing_tables=[table.layout.table for table in paper.tables if table.layout.table not in notes],
+            tables=shown,
+            results=state_results(shown),
             notes=notes,
             common_notes=[note for note in first_notes if all(note in others for others in notes.values())],
             numbers=numbers,
@@ -108,10 +117,7 @@ def render_main_file(paper: Paper) -> str:
             claims=Counter(judgement.state for section in sections for judgement in section.judgements),
             seeds=sorted({number.seeds for number in numbers if number.seeds_required}),
             stand_in=any(table.stand_in for table in shown),
-            baseline=baseline,
-            settings=list_settings(baseline) if baseline else [],
-            deviations=read_deviations(),
-            differing_settings=[(setting, ours) for setting, ours in released if setting.differs_from(ours)],
+            protocol=describe_protocol(paper.expansions, paper.runs.finished),
         )
     )
 
@@ -141,8 +147,10 @@ def _template_environment() -> Environment:
     templates.filters |= {
         "latex": Latex,
         "markdown": _convert_markdown,
+        "cited": lambda keys: Latex(f"~\\cite{{{join_keys(keys)}}}" if keys else ""),
         "listed": join_words,
         "counted": _count_noun,
+        "agreeing": _conjugate_verb,
         "hours": _format_hours,
         "setting": format_setting,
     }
@@ -150,7 +158,6 @@ def _template_environment() -> Environment:
         "bibliography": Path(BIBLIOGRAPHY_FILE).stem,
         "packages": LATEX_PACKAGES,
         "version": VERSION,
-        "magnification": MAGNIFICATION,
     }
     return templates
 
@@ -172,6 +179,10 @@ def _convert_markdown(text: str) -> Latex:
 
 def _count_noun(count: int, noun: str) -> str:
     return f"{count:,} {noun}{'s' * (count != 1)}"
+
+
+def _conjugate_verb(count: int, verb: str) -> str:
+    return f"{count or 'none'} {verb}{'s' * (count < 2)}"
 
 
 def _format_hours(hours: float) -> str:
