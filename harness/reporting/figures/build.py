@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -89,11 +90,19 @@ def _profile_notes(figure: FigureLayout, tables: Mapping[str, Table]) -> Iterato
     """Yield notes on the settings that the profile changed, and on cells whose runs no longer differ as a result."""
     for name in figure.table_ids():
         cells = dict.fromkeys(reference.cell for reference in figure.cell_references() if reference.table == name)
-        replacements = {cell: all_replacements(tables[name], cell) for cell in cells}
+        replacements = {
+            cell: [(_name_setting(setting), value) for setting, value in all_replacements(tables[name], cell)]
+            for cell in cells
+        }
         if replaced := describe_replaced_settings(tables[name], replacements, MAX_LISTED_NAMES):
             yield f"This profile uses other settings than the paper: {replaced}."
         yield from equal_cell_notes(tables[name], cells, MAX_LISTED_NAMES)
         yield from tables[name].layout.legend
+
+
+def _name_setting(setting: str) -> str:
+    """Return a setting in words for the reader of a paper: `schedule.update_batch` is `update batch`."""
+    return re.sub(r"[._]", " ", re.sub(r"^(data|model|objective|optimizer|schedule)\.", "", setting))
 
 
 class _PanelBuilder:

@@ -276,8 +276,8 @@ def _legend_handles(data: FigureData) -> Iterator[Line2D]:
     ours = {trace.series for trace in drawn if trace.side == "ours"}
     for series, style in sorted(styles.items(), key=lambda item: item[1].marker):
         yield _legend_handle(plain_text(series), PALETTE[style.colour], MARKERS[style.marker], solid=series in ours)
-    for side in ("ours", "paper"):
-        if any(trace.side == side for trace in drawn):
+    if any(trace.side == "paper" for trace in drawn):
+        for side in ("ours", "paper"):
             yield _legend_handle(side, GREY, "o", solid=side == "ours")
 
 

@@ -13,6 +13,7 @@ from typing import Any
 
 import matplotlib
 import matplotlib.style
+from matplotlib.colors import Colormap, LinearSegmentedColormap, to_rgb
 
 from harness.reporting.figures.drawing import IMAGE_FORMATS, Drawing, render_float
 
@@ -54,6 +55,12 @@ IMAGE_METADATA = {
     "png": {"Software": None},
     "pdf": dict.fromkeys(("Creator", "Producer", "CreationDate")),
 }
+
+
+def shade_colour(colour: str) -> Colormap:
+    """Return a scale from light to dark in the hue of a colour; with more steps, its bar would be stored as pixels."""
+    light, dark = (tuple(base + share * part for part in to_rgb(colour)) for base, share in ((0.85, 0.15), (0, 0.7)))
+    return LinearSegmentedColormap.from_list(colour, [light, dark], N=48)
 
 
 def plain_text(label: object) -> str:

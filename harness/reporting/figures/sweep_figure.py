@@ -4,13 +4,17 @@ from __future__ import annotations
 
 import math
 import textwrap
+from dataclasses import replace
 from functools import partial
+from itertools import cycle
 from statistics import mean
 
 from matplotlib.axes import Axes
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
+from matplotlib.lines import Line2D
 
+from harness.config.labels import METHOD_COLUMN
 from harness.reporting.figures.drawing import Drawing
 from harness.reporting.figures.point_marks import draw_marks
 from harness.reporting.figures.search_figure import plan_search_figure
@@ -18,9 +22,11 @@ from harness.reporting.figures.style import (
     COLUMN_WIDTH_IN,
     DPI,
     GREY,
+    MARKERS,
     PAGE_WIDTH_IN,
     PANEL_HEIGHT_IN,
     plain_text,
+    shade_colour,
 )
 from harness.reporting.figures.sweep_parts import (
     caption_drawing,
@@ -51,7 +57,12 @@ def plan_sweep_figure(table: Table) -> Drawing | None:
     numbers = [table.numbers[str(row["cell"]), layout.metrics[0]] for row in rows]
     values = {axis: [_value(row[axis]) for row in rows] for axis in layout.axes}
     if layout.axes and len(rows) > 1:
-        draw = partial(_draw, layout, values, numbers, collect_baselines(table, layout))
+        by_method = (
+            len(values) == 2 and METHOD_COLUMN in values and all(row[layout.axes[1]] is not None for row in rows)
+        )
+        draw = partial(
+            _draw_method_lines if by_method else _draw, layout, values, numbers, collect_baselines(table, layout)
+        )
         explanation = "Small points are cells, large ones their means over the other settings." * (len(values) > 2)
         return caption_drawing(table, draw, explanation) if any(one.ours is not None for one in numbers) else None
     compared = [table.numbers[str(row["cell"]), layout.metrics[0]] for row in layout.rows]
@@ -72,6 +83,26 @@ def _make_figure(width: float, height: float) -> Figure:
 def _draw_methods(layout: TableLayout, numbers: list[CellNumber]) -> Figure:
     figure = _make_figure(COLUMN_WIDTH_IN, RANKING_AXIS_IN + RANKING_ROW_IN * len(numbers))
     _draw_ranking(figure.subplots(), layout, numbers)
+    return figure
+
+
+def _draw_method_lines(
+    layout: TableLayout,
+    values: dict[str, list[LabelValue]],
+    numbers: list[CellNumber],
+    baselines: dict[str, CellNumber],
+) -> Figure:
+    """Draw a line for each method along the only setting."""
+    figure, (_, setting), lines = _make_figure(COLUMN_WIDTH_IN, PANEL_HEIGHT_IN), values, []
+    axes, methods = figure.subplots(), values[METHOD_COLUMN]
+    for method, marker in zip(_distinct_sorted(methods), cycle(MARKERS)):
+        # the other methods' cells keep their places on the axis
+        own = [one if of == method else replace(one, ours=None) for of, one in zip(methods, numbers, strict=True)]
+        colour = colour_cells(layout)[numbers[methods.index(method)].cell]
+        lines.append(_draw_line(axes, values[setting], own, colour, single=True))
+        lines[-1].set(label=plain_text(method), marker=marker)
+    axes.set(xlabel=plain_text(layout.columns[setting]), ylabel=plain_text(layout.metric_title(layout.metrics[0])))
+    draw_legend(figure, [*lines, *draw_baselines(axes, layout, baselines)])
     return figure
 
 
@@ -132,7 +163,7 @@ def _draw_ranking(axes: Axes, layout: TableLayout, numbers: list[CellNumber]) ->
     axes.grid(True)
 
 
-def _draw_line(axes: Axes, along: list[LabelValue], numbers: list[CellNumber], colour: str, single: bool) -> None:
+def _draw_line(axes: Axes, along: list[LabelValue], numbers: list[CellNumber], colour: str, single: bool) -> Line2D:
     """Draw the mean result for each value of a setting; a line joins them if the values are numbers.
 
     If this is the only setting, show the range of the seeds; otherwise show every cell as a small grey point.
@@ -141,7 +172,7 @@ def _draw_line(axes: Axes, along: list[LabelValue], numbers: list[CellNumber], c
     points = [(x, number) for x, number in zip(places, numbers, strict=True) if number.ours is not None]
     means = {x: mean(number.ours or 0.0 for at, number in points if at == x) for x in sorted({x for x, _ in points})}
     style = "o" if any(isinstance(value, str) for value in along) else "o-"
-    axes.plot(list(means), list(means.values()), style, color=colour, markersize=4, zorder=3)
+    (line,) = axes.plot(list(means), list(means.values()), style, color=colour, markersize=4, zorder=3)
     for x, number in points:
         assert number.ours is not None, "`points` contains only cells with a result"
         draw_marks(axes, x, number)
@@ -150,6 +181,7 @@ def _draw_line(axes: Axes, along: list[LabelValue], numbers: list[CellNumber], c
         elif number.half_range:
             axes.vlines(x, number.ours - number.half_range, number.ours + number.half_range, colour, linewidth=0.8)
     axes.grid(True)
+    return line
 
 
 def _draw_heat_map(
@@ -162,7 +194,8 @@ def _draw_heat_map(
     for y, x, number in zip(down, along, numbers, strict=True):
         if number.ours is not None:
             matrix[rows.index(y)][columns.index(x)] = number.ours
-    image = axes.imshow(matrix, cmap="Blues", aspect="auto", origin="lower")
+    edges = ([place - 0.5 for place in range(len(ticks) + 1)] for ticks in (columns, rows))
+    image = axes.pcolormesh(*edges, matrix, cmap=shade_colour(colour_together(layout, numbers)))
     axes.figure.colorbar(image, label=plain_text(layout.metric_title(layout.metrics[0])))
     low, high = image.get_clim()
     for y, x, number in zip(down, along, numbers, strict=True):

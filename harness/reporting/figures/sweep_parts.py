@@ -34,14 +34,10 @@ def caption_drawing(table: Table, draw: Callable[[], Figure], explanation: str) 
     return Drawing(figure=layout.name, name=layout.name, draw=draw, caption=caption, notes=tuple(explain_marks(drawn)))
 
 
-def name_methods(layout: TableLayout) -> dict[str, str]:
-    """Return the method of each cell, without the encoders before their training."""
-    return {str(row["cell"]): str(row.get(METHOD_COLUMN)) for row in layout.rows if not is_before_training(row["cell"])}
-
-
 def colour_cells(layout: TableLayout) -> dict[str, str]:
     """Return the colour of each cell's method, whatever its rank; encoders before their training are grey."""
-    methods = name_methods(layout)
+    trained = (row for row in layout.rows if not is_before_training(row["cell"]))
+    methods = {str(row["cell"]): str(row.get(METHOD_COLUMN)) for row in trained}
     colours = assign_colours(sorted(methods.values()))
     grey = {str(row["cell"]): GREY for row in layout.rows}
     return grey | {cell: PALETTE[colours[method] % len(PALETTE)] for cell, method in methods.items()}

@@ -211,7 +211,7 @@ def test_a_footnote_names_numbers_that_no_run_recorded() -> None:
 def test_footnotes_name_replaced_settings_and_equal_points() -> None:
     """Check that footnotes list the settings that a profile replaces, and the points that this makes equal."""
     batch, views = (" ".join(_picture(figure, profile="laptop").footnotes) for figure in ("3a", "3b"))
-    assert "schedule.statistics_batch 128 (batch size 4096); schedule.statistics_batch 64 (batch size 2048); " in batch
+    assert "statistics batch 128 (batch size 4096); statistics batch 64 (batch size 2048); " in batch
     assert "Same run at this profile" not in batch, "no two points of the figure have the same run"
     assert (
         "in separate runs: Baseline = Remove grayscale, for BYOL and likewise for SimCLR (repro); Crop only = " in views

@@ -10,6 +10,7 @@ from matplotlib.text import Text
 
 from harness.config.search import SearchConfig
 from harness.reporting.figures.drawing import Drawing
+from harness.reporting.figures.style import render_drawing
 from harness.reporting.figures.sweep_figure import plan_sweep_figure
 from harness.reporting.layouts.table_layout import TRIAL_COLUMN, TableLayout
 from harness.reporting.tables.table import Table
@@ -47,3 +48,10 @@ def test_marks_and_labels(table: Callable[..., Table], form: str) -> None:
     assert any("‡ diverged in every seed" in note for note in drawing.notes)
     assert not figure.texts
     assert not any(axes.get_title() or axes.get_title("left") for axes in figure.axes)
+
+
+def test_a_heat_map_has_no_pixels(table: Callable[..., Table]) -> None:
+    """Check that the PDF file is a vector graphic, and that its float does not take the name of the table's."""
+    files = render_drawing(plan_as_sweep(table(), "heat map", "a"), ["pdf"])
+    assert files.keys() == {"pdf", "figure.tex"}
+    assert b"/Subtype /Image" not in files["pdf"]

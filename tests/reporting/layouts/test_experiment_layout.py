@@ -65,6 +65,15 @@ def test_methods_stand_beside_their_baselines(write: Callable[..., Record], draw
     assert [line.get_color() for line in panel.lines] == [PALETTE[1], PALETTE[0], GREY], "as in the paper's figures"
 
 
+def test_each_method_has_a_line_in_its_colour(write: Callable[..., Record], drawn: list[Figure]) -> None:
+    declare([*SWEEP, "--method", "simclr_r50_300ep", "--grid", "schedule.epochs=4,8"])
+    cells = [f"{method}epochs{epochs}" for method in ("", "simclr_r50_300ep-") for epochs in (4, 8)]
+    finish(write, "mine", {cell: 50.0 + place for place, cell in enumerate(cells)})
+    report_rows()
+    lines = [(line.get_label(), line.get_color(), list(line.get_ydata())) for line in drawn[0].axes[0].lines]
+    assert lines == [("BYOL", PALETTE[0], [50, 51]), ("SimCLR", PALETTE[1], [52, 53])]
+
+
 def test_baselines_are_lines_with_a_legend_outside(write: Callable[..., Record], drawn: list[Figure]) -> None:
     """Check that the unchanged recipe and the untrained encoder are drawn, and named where no data can be."""
     Path("mine.yaml").write_text("cells: [{id: byol}, {id: baseline, varied: false}]\nlabels: {baseline: BYOL}\n")
