@@ -11,7 +11,6 @@ from operator import itemgetter
 from statistics import fmean
 from typing import Any
 
-from matplotlib import colormaps
 from matplotlib.axes import Axes
 from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
@@ -24,21 +23,30 @@ from harness.reporting.figures.point_marks import draw_marks
 from harness.reporting.figures.style import (
     COLUMN_WIDTH_IN,
     DPI,
+    GREY,
     LOG_AXIS_RATIO,
     MARKERS,
     PAGE_WIDTH_IN,
-    PALETTE,
     PANEL_HEIGHT_IN,
     plain_text,
+    shade_colour,
 )
 from harness.reporting.figures.sweep_parts import (
     caption_drawing,
     collect_baselines,
+    colour_cells,
     draw_baselines,
     draw_legend,
     set_up_setting_axis,
 )
-from harness.reporting.layouts.table_layout import GROUP_KEY, STOPPED_COLUMN, TRIAL_COLUMN, Row, TableLayout
+from harness.reporting.layouts.table_layout import (
+    GROUP_KEY,
+    MEAN_COLUMN,
+    STOPPED_COLUMN,
+    TRIAL_COLUMN,
+    Row,
+    TableLayout,
+)
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.table import Table
 
@@ -67,7 +75,7 @@ def _explain_panels(layout: TableLayout) -> str:
     if len(layout.axes) > 1:
         return (
             "Left: the score of each trial, with a line for the best so far. Right: the settings of each trial, darker "
-            "for a better score, and grey without one."
+            "for a better score, and thin without one."
         )
     if any(column in row for row in layout.rows for column in layout.rung_columns):
         return "Left: the trials that were trained to the end. Right: all during the training; hollow where stopped."
@@ -110,39 +118,41 @@ def _draw_trials(panels: list[Axes], layout: TableLayout, numbered_rows: list[tu
     """Draw the trials that compete for one winner; return the entries of the legend."""
     (left, *others), (first, _) = panels, numbered_rows[0]
     rung_lines = []
+    # a trial that several methods share has their mean score
+    colour = GREY if MEAN_COLUMN in layout.columns else colour_cells(layout)[str(first["cell"])]
     if len(layout.axes) == 1:
         places = set_up_setting_axis(left, [row[layout.axes[0]] for row, _ in numbered_rows])
-        _draw_scores(left, places, [number for _, number in numbered_rows])
+        _draw_scores(left, places, [number for _, number in numbered_rows], colour)
         for right in others:
-            rung_lines = _draw_rungs(right, layout, places, [row for row, _ in numbered_rows])
+            rung_lines = _draw_rungs(right, layout, places, [row for row, _ in numbered_rows], colour)
         for panel in (left, *others):
             panel.set_xlabel(plain_text(layout.columns[layout.axes[0]]))
             panel.grid(True)
     else:
         scored_rows = [(row, number.ours) for row, number in numbered_rows]
-        _draw_best_so_far(left, scored_rows)
+        _draw_best_so_far(left, scored_rows, colour)
         for row, number in numbered_rows:
             draw_marks(left, int(str(row[TRIAL_COLUMN])), number)
         left.set_xlabel(plain_text(layout.columns[TRIAL_COLUMN]))
-        _draw_parallel_coordinates(others[0], layout, scored_rows)
+        _draw_parallel_coordinates(others[0], layout, scored_rows, colour)
     method = f"{plain_text(str(first[METHOD_COLUMN]))}\n" if first.get(GROUP_KEY) else ""
     left.set_ylabel(method + plain_text(layout.metric_title(layout.held_out_metric)))
     return rung_lines
 
 
-def _draw_scores(axes: Axes, places: list[float], numbers: list[CellNumber]) -> None:
+def _draw_scores(axes: Axes, places: list[float], numbers: list[CellNumber], colour: str) -> None:
     """Draw the score of each complete training against the value of the only setting."""
     points = [(x, number) for x, number in zip(places, numbers, strict=True) if number.ours is not None]
-    axes.plot([x for x, _ in points], [number.ours or 0.0 for _, number in points], "o", color=PALETTE[0], markersize=4)
+    axes.plot([x for x, _ in points], [number.ours or 0.0 for _, number in points], "o", color=colour, markersize=4)
     for x, number in points:
         draw_marks(axes, x, number)
 
 
-def _draw_rungs(axes: Axes, layout: TableLayout, places: list[float], rows: list[Row]) -> list[Line2D]:
+def _draw_rungs(axes: Axes, layout: TableLayout, places: list[float], rows: list[Row], colour: str) -> list[Line2D]:
     """Draw the accuracies at each rung against the value of the only setting; return the entries of the legend."""
     entries = []
     for rung, column in enumerate(layout.rung_columns):
-        style: dict[str, Any] = {"color": PALETTE[(rung + 1) % len(PALETTE)], "marker": MARKERS[rung + 1]}
+        style: dict[str, Any] = {"color": colour, "marker": MARKERS[rung + 1]}
         style |= {"markersize": 4, "markeredgewidth": 0.8, "linestyle": "none"}
         reached = [(x, row) for x, row in zip(places, rows, strict=True) if column in row]
         for x, row in reached:
@@ -150,22 +160,24 @@ def _draw_rungs(axes: Axes, layout: TableLayout, places: list[float], rows: list
             face = "white" if is_last and row.get(STOPPED_COLUMN) is not None else style["color"]
             axes.plot([x], [float(str(row[column]))], markerfacecolor=face, **style)
         if reached:
-            entries.append(Line2D([], [], label=plain_text(layout.columns[column]), **style))
+            entries.append(Line2D([], [], label=plain_text(layout.columns[column]), **(style | {"color": GREY})))
     axes.set_ylabel("kNN accuracy, held out")
     return entries
 
 
-def _draw_best_so_far(axes: Axes, scored_rows: list[tuple[Row, float | None]]) -> None:
+def _draw_best_so_far(axes: Axes, scored_rows: list[tuple[Row, float | None]], colour: str) -> None:
     """Draw a point for each combination with a score, and a line for the best score up to each trial."""
     points = [(int(str(row[TRIAL_COLUMN])), score) for row, score in scored_rows if score is not None]
     trials, scores = [trial for trial, _ in points], [score for _, score in points]
-    axes.step([*trials, len(scored_rows)], [*accumulate(scores, max), max(scores)], where="post", color=PALETTE[0])
-    axes.plot(trials, scores, "o", color=PALETTE[0], markersize=3)
+    axes.step([*trials, len(scored_rows)], [*accumulate(scores, max), max(scores)], where="post", color=colour)
+    axes.plot(trials, scores, "o", color=colour, markersize=3)
     axes.xaxis.set_major_locator(MaxNLocator(nbins=5, integer=True))
     axes.grid(True)
 
 
-def _draw_parallel_coordinates(axes: Axes, layout: TableLayout, scored_rows: list[tuple[Row, float | None]]) -> None:
+def _draw_parallel_coordinates(
+    axes: Axes, layout: TableLayout, scored_rows: list[tuple[Row, float | None]], colour: str
+) -> None:
     """Draw a line for each combination, which crosses an axis for each setting at the setting's value.
 
     The darker a line, the better the score. Trainings without a score, which were stopped, are grey.
@@ -178,9 +190,9 @@ def _draw_parallel_coordinates(axes: Axes, layout: TableLayout, scored_rows: lis
     for number in order:
         score = scored_rows[number][1]
         share = 1.0 if high == low or score is None else (score - low) / (high - low)
-        colour = STOPPED_GREY if score is None else colormaps["Blues"](0.35 + 0.65 * share)
+        shade = STOPPED_GREY if score is None else shade_colour(colour)(0.25 + 0.75 * share)
         ys = [places[number] for places, _ in heights.values()]
-        axes.plot(range(len(ys)), ys, "-" if ys[1:] else "o", color=colour, linewidth=0.8 if score is None else 1.4)
+        axes.plot(range(len(ys)), ys, "-" if ys[1:] else "o", color=shade, linewidth=0.8 if score is None else 1.4)
     for place, (_, ticks) in enumerate(heights.values()):
         axes.axvline(place, color="0.5", linewidth=0.6)
         for height, text in ticks:

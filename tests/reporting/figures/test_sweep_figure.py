@@ -10,7 +10,7 @@ from matplotlib.text import Text
 
 from harness.config.search import SearchConfig
 from harness.reporting.figures.drawing import Drawing
-from harness.reporting.figures.style import render_drawing
+from harness.reporting.figures.style import PALETTE, render_drawing
 from harness.reporting.figures.sweep_figure import plan_sweep_figure
 from harness.reporting.layouts.table_layout import TRIAL_COLUMN, TableLayout
 from harness.reporting.tables.table import Table
@@ -26,7 +26,8 @@ def plan_as_sweep(table: Table, form: str, label: str) -> Drawing:
         metrics=(TOP1,),
         columns={TRIAL_COLUMN: label, "a": label, "b": label},
         rows=tuple(
-            {"cell": cell, TRIAL_COLUMN: n, "a": f"{label}{n}", "b": label} for n, cell in enumerate(table.cells)
+            {"cell": cell, "method": "SimCLR", TRIAL_COLUMN: n, "a": f"{label}{n}", "b": label}
+            for n, cell in enumerate(table.cells)
         ),
         paper={},
         source="",
@@ -55,3 +56,8 @@ def test_a_heat_map_has_no_pixels(table: Callable[..., Table]) -> None:
     files = render_drawing(plan_as_sweep(table(), "heat map", "a"), ["pdf"])
     assert files.keys() == {"pdf", "figure.tex"}
     assert b"/Subtype /Image" not in files["pdf"]
+
+
+@pytest.mark.parametrize("form", ["line", "search"])
+def test_simclr_keeps_its_colour_without_byol(table: Callable[..., Table], form: str) -> None:
+    assert {line.get_color() for line in plan_as_sweep(table(), form, "a").draw().axes[0].lines} == {PALETTE[1]}
