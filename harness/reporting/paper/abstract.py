@@ -20,10 +20,11 @@ MAX_TABLES, MAX_NAMED_CELLS = 3, 4
 
 
 def state_results(tables: Sequence[Table]) -> list[str]:
-    """Return a sentence on each of the first tables; a user's own precede the papers'."""
+    """Return the result of each of the first tables, with its conclusions; a user's own precede the papers'."""
     of_one_task = (table for table in tables if table.layout.table != VERSUS_LAYOUT.table)
     ordered = sorted(of_one_task, key=lambda table: table.layout.table == table.layout.paper_table)
-    return list(filter(None, map(_state_result, ordered)))[:MAX_TABLES]
+    stated = [(table, sentence) for table in ordered if (sentence := _state_result(table))][:MAX_TABLES]
+    return [" ".join((sentence, *table.conclusions)) for table, sentence in stated]
 
 
 def _state_result(table: Table) -> str:
