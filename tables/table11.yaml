@@ -1,7 +1,6 @@
 # The layout of Table 11 and the paper's numbers, by cell and metric.
 table: "11"
 caption: Object detection (VOC 2007) and semantic segmentation (VOC 2012) beside more published numbers
-simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {method: Method, backbone: Larger backbone}
 groups:
   detection: {title: AP50, metrics: [detection.ap50]}
@@ -40,6 +39,7 @@ paper:
   simclr_repro_segmentation: {segmentation.miou: {mean: 75.2}}
   byol_detection: {detection.ap50: {mean: 77.5}}
   byol_segmentation: {segmentation.miou: {mean: 76.3}}
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix D.7, Table 11
 notes:
   - The paper quotes Supervised-IN from MoCo's paper, which has its own encoder and schedules. Our encoder is the

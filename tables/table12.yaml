@@ -2,7 +2,6 @@
 table: "12"
 caption: Depth estimation (NYU v2) beside more published numbers
 metrics: [depth.pct_1.25, depth.pct_1.25_2, depth.pct_1.25_3, depth.rms, depth.rel]
-simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {method: Method, backbone: Larger backbone}
 rows:
   - {cell: supervised, method: Supervised-IN}
@@ -70,6 +69,7 @@ paper:
     depth.pct_1.25_3: {mean: 99.1}
     depth.rms: {mean: 0.541}
     depth.rel: {mean: 0.129}
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix D.7, Table 12
 notes:
   - The paper quotes Supervised-IN from Laina et al. 2016, who have their own encoder and schedule. Our encoder is the

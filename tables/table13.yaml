@@ -1,8 +1,6 @@
 # The layout of Table 13 and the paper's numbers, by cell and metric.
 table: "13"
 caption: Pretraining on Places365 (linear evaluation, ResNet-50, 1000 epochs)
-task: From Places365
-simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {method: Method, pretraining: Pretraining}
 settings: {pretraining: data.dataset}
 groups:
@@ -64,6 +62,8 @@ paper:
   simclr_places365_pets: {transfer.mean_per_class: {mean: 59.4}}
   simclr_places365_caltech101: {transfer.mean_per_class: {mean: 77.1}}
   simclr_places365_flowers: {transfer.mean_per_class: {mean: 85.9}}
+task: From Places365
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix E, Table 13
 notes:
   - This table of the paper does not include VOC 2007.

@@ -2,8 +2,6 @@
 table: "17"
 caption: Image transformations (300 epochs, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1, linear_imagenet.top5]
-task: Augmentations
-simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {views: Image transformations}
 groups:
   byol: {title: BYOL}
@@ -63,4 +61,6 @@ custom_row:
   as_column: true
   method_note: The baseline of a custom method has its own views, and each row changes these. Removing what they lack changes
     nothing, and the symmetric row gives every view BYOL's blur and solarization of that row.
+task: Augmentations
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix F.3, Table 17; means of three seeds

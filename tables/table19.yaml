@@ -2,7 +2,6 @@
 table: "19"
 caption: Variants between BYOL and SimCLR (300 epochs, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1]
-simclr: the variant with BYOL's projector and loss scale, 69.4 in the paper, not its reproduction with 67.9
 columns: {label: Method, predictor: Predictor, target: Target, beta: β}
 rows:
   - {cell: byol, label: BYOL, predictor: true, target: moving average, beta: 0}
@@ -30,6 +29,7 @@ paper:
   nopred_ema_beta0: {linear_imagenet.top1: {mean: 0.2}}
   nopred_sg_beta0: {linear_imagenet.top1: {mean: 0.1}}
   nopred_online_beta0: {linear_imagenet.top1: {mean: 0.1}}
+simclr: the variant with BYOL's projector and loss scale, 69.4 in the paper, not its reproduction with 67.9
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix F.4, Table 19; means of three seeds
 doubts:
   - The paper prints the row with a predictor, a stop gradient and β = 1 twice, once with 70.2 and once with 70.1.

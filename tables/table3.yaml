@@ -1,8 +1,6 @@
 # The layout of Table 3 and the paper's numbers, by cell and metric.
 table: "3"
 caption: Transfer of a ResNet-50 from ImageNet to other classification datasets
-task: Transfer
-simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {protocol: Protocol, method: Method}
 custom_row: {keep: [protocol]}
 groups:
@@ -144,6 +142,8 @@ paper:
   finetune_random_pets: {transfer.mean_per_class: {mean: 81.5}}
   finetune_random_caltech101: {transfer.mean_per_class: {mean: 72.6}}
   finetune_random_flowers: {transfer.mean_per_class: {mean: 92.0}}
+task: Transfer
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Section 4, Table 3; metrics from Table 10
 notes:
   - The paper quotes Supervised-IN from the SimCLR paper, which has its own encoder. Ours is the supervised ResNet-50 of

@@ -1,8 +1,6 @@
 # The layout of Table 4a and the paper's numbers, by cell and metric.
 table: "4a"
 caption: Transfer to object detection (VOC 2007) and semantic segmentation (VOC 2012)
-task: VOC
-simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {method: Method}
 groups:
   detection: {title: AP50, metrics: [detection.ap50]}
@@ -25,6 +23,8 @@ paper:
   simclr_repro_segmentation: {segmentation.miou: {mean: 75.2}}
   byol_detection: {detection.ap50: {mean: 77.5}}
   byol_segmentation: {segmentation.miou: {mean: 76.3}}
+task: VOC
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Section 4, Table 4(a)
 notes:
   - The paper quotes Supervised-IN from MoCo's paper, which has its own encoder and schedules. Our encoder is the

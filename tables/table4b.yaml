@@ -2,8 +2,6 @@
 table: "4b"
 caption: Transfer to depth estimation (NYU v2)
 metrics: [depth.pct_1.25, depth.pct_1.25_2, depth.pct_1.25_3, depth.rms, depth.rel]
-task: Depth
-simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {method: Method}
 rows:
   - {cell: supervised, method: Supervised-IN}
@@ -30,6 +28,8 @@ paper:
     depth.pct_1.25_3: {mean: 99.1}
     depth.rms: {mean: 0.541}
     depth.rel: {mean: 0.129}
+task: Depth
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Section 4, Table 4(b)
 notes:
   - The paper quotes Supervised-IN from Laina et al. 2016, who have their own encoder and schedule. Our encoder is the

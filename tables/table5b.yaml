@@ -2,9 +2,6 @@
 table: "5b"
 caption: Variants between BYOL and SimCLR (300 epochs, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1]
-shows_collapse: true
-task: Ablation
-simclr: the variant with BYOL's projector and loss scale, 69.4 in the paper, not its reproduction with 67.9
 columns: {label: Method, predictor: Predictor, target: Target network, beta: β}
 rows:
   - {cell: byol, label: BYOL, predictor: true, target: true, beta: 0}
@@ -24,6 +21,9 @@ paper:
   pred_online_beta0: {linear_imagenet.top1: {mean: 0.3}}
   nopred_ema_beta0: {linear_imagenet.top1: {mean: 0.2}}
   nopred_online_beta0: {linear_imagenet.top1: {mean: 0.1}}
+shows_collapse: true
+task: Ablation
+simclr: the variant with BYOL's projector and loss scale, 69.4 in the paper, not its reproduction with 67.9
 source: Grill et al. 2020 (arXiv 2006.07733v3), Section 5, Table 5(b); means of three seeds
 doubts:
   - The result of SimCLR with a predictor is 69.1 in this table, but 69.0 in Table 19.

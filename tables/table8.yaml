@@ -1,8 +1,6 @@
 # The layout of Table 8 and the paper's numbers, by cell and metric.
 table: "8"
 caption: Training with all labels of ImageNet, from scratch and from a pretrained ResNet-50
-task: Fine-tuning
-simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 columns: {method: Method}
 groups:
   supervised: {title: Supervised, metrics: [pretrain.top1, pretrain.top5]}
@@ -27,6 +25,8 @@ paper:
   simclr: {finetune.top1: {mean: 76.0}, finetune.top5: {mean: 93.1}}
   simclr_repro: {finetune.top1: {mean: 76.5}, finetune.top5: {mean: 93.5}}
   byol: {finetune.top1: {mean: 77.7}, finetune.top5: {mean: 93.9}}
+task: Fine-tuning
+simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix C.1, Table 8
 notes:
   - The paper quotes the row Supervised from SimCLR's paper. Our run is the supervised ResNet-50 of Table 9, which

@@ -274,6 +274,7 @@ def write_comparison(first: Mapping[str, Table], second: Mapping[str, Table], ti
             for table in tables.values()
             for (cell, metric), number in table.numbers.items()
             if number.seeds_required
+            and not table.layout.is_diagnostic(metric)
             and (number.values or any(mark.explains_absence for mark in used_marks([number.marks])))
         }
         for tables in (first, second)

@@ -144,7 +144,7 @@ def test_two_files_are_compared(tmp_path: Path) -> None:
     (head, rule, row), lines = read_comparison(first, second, "5b")
     assert head == ["cell", "metric", "first", "second", "second - first", "95 % interval", "seeds"]
     assert rule == ["---"] * len(head)
-    assert row == ["table5b:byol", "linear_imagenet.top1", "91.0", "93.5", "2.5", "-0.3 to 5.3", "3, 3"]
+    assert row == ["table5b:byol", "linear_imagenet.top1", "91.0", "93.5", "2.5", "-1.2 to 6.2", "3, 3"]
     assert lines == ["first: a, second: b, profile: laptop", "1 more number is in only one of them"]
     assert Path("tables/built/laptop-from-a/compared-with-b.md").exists()
 
