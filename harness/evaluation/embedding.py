@@ -5,9 +5,10 @@ from __future__ import annotations
 import copy
 import hashlib
 import os
-from collections.abc import Generator, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
+from functools import partial
 from itertools import chain, islice
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
@@ -20,13 +21,14 @@ from torch import Tensor, nn
 
 from harness.core.errors import DataError
 from harness.core.notice import print_notice
-from harness.core.parallel_map import map_in_order, usable_cores
+from harness.core.parallel_map import map_in_order, parallel_map, usable_cores
 from harness.core.progress_bar import ProgressBar
 from harness.core.storage_failures import path_exists, retry_read
 from harness.data.augmentation import augment
 from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import largest_square_params
 from harness.data.raw_files.class_folders import list_image_names
+from harness.data.raw_files.custom_images import ImageSurvey, show_image, survey_image
 from harness.data.raw_files.images import decode_image
 from harness.evaluation.frozen_encoder import images_per_batch, prepare_for_inference
 from harness.models.encoder import Encoder
@@ -81,8 +83,8 @@ class Embedder(nn.Module):
         stderr, and its row is NaN, so that the other rows keep their places.
         """
         several = _list_each(images)
-        features = torch.empty(len(several), self.features)
-        with ProgressBar("features", print_notice) as progress, closing(self.embed_each([several])) as embedded:
+        features, survey = torch.empty(len(several), self.features), survey_images(several, print_notice)
+        with ProgressBar("features", print_notice) as progress, closing(self.embed_each([several], survey)) as embedded:
             for row, (crop, vector) in enumerate(embedded):
                 features[row] = vector
                 if crop.problem:
@@ -91,7 +93,9 @@ class Embedder(nn.Module):
                     progress(row + 1, len(several))
         return features
 
-    def embed_each(self, groups: Sequence[Sequence[OneImage]]) -> Generator[tuple[Crop, Tensor], None, None]:
+    def embed_each(
+        self, groups: Sequence[Sequence[OneImage]], survey: ImageSurvey
+    ) -> Generator[tuple[Crop, Tensor], None, None]:
         """Yield the crop and the features of each image; those of an unreadable file are NaN.
 
         No batch has images of two groups, so that not even the rounding of a group's features depends on the others.
@@ -101,10 +105,12 @@ class Embedder(nn.Module):
         network = prepare_for_inference(copy.deepcopy(self.network), device)
         batch_size = images_per_batch(self.image_size, device)
         # one PIL image may be in the list twice, and two threads must not decode it at the same time
-        images = (_to_path_or_pixels(image) for group in groups for image in group)
+        images = (_to_path_or_pixels(image, survey) for group in groups for image in group)
         with (
             ThreadPoolExecutor(usable_cores(), thread_name_prefix="images") as pool,
-            closing(map_in_order(pool, self._crop, images, BATCHES_AHEAD * batch_size)) as crops,
+            closing(
+                map_in_order(pool, partial(self.crop_image, survey=survey), images, BATCHES_AHEAD * batch_size)
+            ) as crops,
         ):
             for group in groups:
                 for start in range(0, len(group), batch_size):
@@ -117,15 +123,16 @@ class Embedder(nn.Module):
 
     def preprocess(self, images: Images) -> Tensor:
         """Cut the largest central square out of each image, resize it, and normalise its colours."""
-        crops = []
-        for image in _list_each(images):
-            crop = self._crop(_to_path_or_pixels(image))
+        crops, several = [], _list_each(images)
+        survey = survey_images(several, lambda _line: None)  # a training loop calls this for every batch
+        for image in several:
+            crop = self.crop_image(_to_path_or_pixels(image, survey), survey)
             if crop.pixels is None:
                 raise DataError(f"{image}: {crop.problem}", "leave it out")
             crops.append(crop.pixels)
         return _normalise(torch.stack(crops))
 
-    def _crop(self, image: Path | Tensor) -> Crop:
+    def crop_image(self, image: Path | Tensor, survey: ImageSurvey) -> Crop:
         """Return the resized centre of a file, or of uint8 pixels (H, W, 3)."""
         sha256 = ""
         if isinstance(image, Path):
@@ -133,8 +140,9 @@ class Embedder(nn.Module):
 
             def decode() -> Tensor:
                 nonlocal sha256
-                with _open_and_hash(path) as (file, sha256):
-                    return torch.from_numpy(decode_image(file))
+                with _open_file(path) as file:
+                    sha256 = hashlib.file_digest(file, "sha256").hexdigest()
+                    return torch.from_numpy(decode_image(show_image(file, survey)))
 
             try:
                 image = retry_read(decode, path)
@@ -144,25 +152,43 @@ class Embedder(nn.Module):
         return Crop(crop_and_resize(image[None], largest_square_params(height, width), self.image_size)[0], sha256)
 
 
+def survey_images(images: Sequence[OneImage], say: Callable[[str], None]) -> ImageSurvey:
+    """Find and say how the files and PIL images among these are converted."""
+
+    def survey_file(path: Path) -> ImageSurvey:
+        def read() -> ImageSurvey:
+            with _open_file(path) as file:
+                return survey_image(file)
+
+        try:
+            return retry_read(read, path)
+        except DataError:  # it is named when its turn comes
+            return ImageSurvey()
+
+    of_files = parallel_map(survey_file, (Path(one) for one in images if isinstance(one, str | os.PathLike)))
+    survey = sum(chain(of_files, (survey_image(one) for one in images if isinstance(one, Image))), ImageSurvey())
+    for line in survey.describe():
+        say(line)
+    return survey
+
+
 def hash_image_file(path: Path) -> str:
     """Return the hash that the crop of a file would have, without decoding the file."""
     try:
-        with _open_and_hash(path) as (_, sha256):
-            return sha256
+        with _open_file(path) as file:
+            return hashlib.file_digest(file, "sha256").hexdigest()
     except DataError:
         return ""
 
 
 @contextmanager
-def _open_and_hash(path: Path) -> Iterator[tuple[BinaryIO, str]]:
-    """Yield an open file and its SHA-256; raise DataError if it cannot be read."""
+def _open_file(path: Path) -> Iterator[BinaryIO]:
+    """Yield an open file; raise DataError if it cannot be read."""
     try:
         if not (path_exists(path) and path.is_file()):  # reading a pipe or a device may never end
             raise DataError("it is not a file")
         with path.open("rb") as file:
-            sha256 = hashlib.file_digest(file, "sha256").hexdigest()
-            file.seek(0)
-            yield file, sha256
+            yield file
     except OSError as error:
         raise DataError(f"it cannot be read ({error.strerror})") from error
 
@@ -187,12 +213,12 @@ def _list_each(images: Images) -> list[OneImage]:
     return several
 
 
-def _to_path_or_pixels(image: OneImage) -> Path | Tensor:
+def _to_path_or_pixels(image: OneImage, survey: ImageSurvey) -> Path | Tensor:
     """Return the path of a file, or the pixels of any other image as uint8 (H, W, 3) on the CPU."""
     if isinstance(image, str | os.PathLike):
         return Path(image)
     if isinstance(image, Image):
-        return torch.from_numpy(decode_image(image))
+        return torch.from_numpy(decode_image(show_image(image, survey)))
     # torch takes neither read-only arrays nor reversed ones, such as `bgr[..., ::-1]`
     pixels = image.detach().cpu() if isinstance(image, Tensor) else torch.from_numpy(np.array(image))
     _require_pixels(pixels, (3,))

@@ -32,7 +32,8 @@ from harness.core.storage_failures import (
     read_file,
 )
 from harness.core.version import VERSION
-from harness.evaluation.embedding import Embedder, hash_image_file
+from harness.data.raw_files.custom_images import ImageSurvey, refuse_blank_images
+from harness.evaluation.embedding import Embedder, hash_image_file, survey_images
 from harness.evaluation.embedding_file import WRITERS, Embeddings
 from harness.evaluation.feature_cache import PREPROCESSING_VERSION
 from harness.models.tensor_files import tensors_sha256
@@ -67,9 +68,15 @@ class FolderEmbedding:
         self._tell_of_unreadable(unreadable)
         names = [name for name in names if _escape(name) == name]
         groups = [names[start : start + IMAGES_PER_PART] for start in range(0, len(names), IMAGES_PER_PART)]
+        paths = [self._folder / name for name in names]
+        survey = survey_images(paths, self._say)
+        crops = (self._embedder.crop_image(path, survey).pixels for path in paths)
+        refuse_blank_images((pixels.numpy() for pixels in crops if pixels is not None), self._folder)
+        self._facts["value_range"] = survey.value_range
         with self._lock():
             parts = self._find_parts(groups)
-            parts |= self._compute_parts({number: group for number, group in enumerate(groups) if number not in parts})
+            missing = {number: group for number, group in enumerate(groups) if number not in parts}
+            parts |= self._compute_parts(missing, survey)
             in_order = [parts[number] for number in range(len(groups))]
             unreadable |= {name: problem for part in in_order for name, problem in part.unreadable.items()}
             readable = [name for name in names if name not in unreadable]
@@ -131,11 +138,14 @@ class FolderEmbedding:
             self._say(f"not used: {len(others)} of {len(files)} saved parts, whose encoder, size or images differ")
         return parts
 
-    def _compute_parts(self, groups: dict[int, Sequence[str]]) -> dict[int, _Part]:
+    def _compute_parts(self, groups: dict[int, Sequence[str]], survey: ImageSurvey) -> dict[int, _Part]:
         """Compute and save the parts with these numbers and images."""
         parts, done, total = {}, 0, sum(map(len, groups.values()))
         paths = [[f"{self._folder}/{name}" for name in group] for group in groups.values()]
-        with ProgressBar("features", self._say) as progress, closing(self._embedder.embed_each(paths)) as embedded:
+        with (
+            ProgressBar("features", self._say) as progress,
+            closing(self._embedder.embed_each(paths, survey)) as embedded,
+        ):
             for number, group in groups.items():
                 hashes, vectors, unreadable = [], [], {}
                 for name, (crop, vector) in zip(group, islice(embedded, len(group)), strict=True):

@@ -27,7 +27,7 @@ from harness.cli import main
 from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError, DataError
 from harness.core.lease import hold_lease
-from harness.data.raw_files.images import decode_image
+from harness.data.raw_files.custom_images import show_image
 from harness.evaluation import embedding, folder_embedding
 from harness.evaluation.embedding import Embedder
 from harness.evaluation.embedding_file import WRITERS, Embeddings
@@ -181,13 +181,14 @@ def test_every_kind_of_image_is_read_as_by_prepare(tmp_path: Path) -> None:
         (Image.fromarray(grey), np.dstack([grey] * 3)),
         (Image.fromarray(grey.astype(np.uint16) * 257), np.dstack([grey] * 3)),
         (palette, colours[np.asarray(palette)]),
-        (Image.fromarray(np.dstack([rgb, grey])), rgb),
+        (Image.fromarray(np.dstack([rgb, grey // 128 * 255])), np.where(grey[..., None] < 128, 255, rgb)),
         (Image.fromarray(rgb), rgb),
     ]
     embedder = Embedder(MeanColour(), KEY, 16)
     for picture, truth in pictures:
         picture.save(tmp_path / "image.png", exif=turned)
-        assert torch.equal(embedder.preprocess([tmp_path / "image.png", picture]), embedder.preprocess([truth] * 2))
+        expected = embedder.preprocess([np.rot90(truth, -1), truth])  # only the file has the orientation
+        assert torch.equal(embedder.preprocess([tmp_path / "image.png", picture]), expected)
 
 
 def test_unreadable_images_are_named(checkout: Checkout, capsys: pytest.CaptureFixture[str]) -> None:
@@ -290,17 +291,17 @@ def test_decoding_overlaps_the_network(checkout: Checkout, monkeypatch: pytest.M
     """Check that the last image is decoded while the network has the first batch; otherwise both wait in vain."""
     computing, decoded = threading.Event(), threading.Event()
 
-    def decode_last_late(file: Any) -> np.ndarray:
+    def decode_last_late(file: Any, survey: Any) -> Any:
         if file.name.endswith(NAMES[-1]):
             assert computing.wait(120)
             decoded.set()
-        return decode_image(file)
+        return show_image(file, survey)
 
     def wait_for_decoder() -> None:
         computing.set()
         assert decoded.wait(120)
 
-    monkeypatch.setattr(embedding, "decode_image", decode_last_late)
+    monkeypatch.setattr(embedding, "show_image", decode_last_late)
     write_folder(MeanColour(on_forward=wait_for_decoder), "out.npz")
 
 

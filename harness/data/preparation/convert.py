@@ -112,7 +112,8 @@ class ImageConverter:
         return Sample(encoded.data, target, label, number, encoded.height, encoded.width), encoded, ""
 
     def _read(self, number: int) -> tuple[EncodedImage, bytes]:
-        encoded, target = encode_image(self.source.image(number), self.facts.store), self.source.target(number)
+        encoded = encode_image(self.source.image(number), self.facts.store, self.source.show)
+        target = self.source.target(number)
         if self.facts.record != "class":
             try:
                 targets.check_target(self.facts.record, target, self.facts.classes, encoded.height, encoded.width)

@@ -3,20 +3,21 @@
 Images are converted if they are not RGB or grey JPEG files, or if they have damage that some decoders overlook. The
 converted images are JPEG files of quality 95 without chroma subsampling, whose pixel values differ from the original by
 at most one or two. Like other data loaders, the conversion removes transparency, keeps only the first picture of an
-animation, and ignores the camera's orientation tag.
+animation, and ignores the camera's orientation tag. custom_images.py treats a user's own images before that.
 """
 
 from __future__ import annotations
 
-import hashlib
 import io
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import BinaryIO
 
 import numpy as np
 from numpy.typing import NDArray
 from PIL import Image as Pictures
-from PIL import UnidentifiedImageError
+from PIL import ImageFile, UnidentifiedImageError
 
 from harness.core.errors import DataError, first_line
 from harness.data.storage import source
@@ -27,8 +28,8 @@ MIN_IMAGE_BYTES = 10  # real images take more space than this in a file, however
 # No other formats are allowed, because PIL would run Ghostscript to read PostScript.
 ALLOWED_FORMATS = ("JPEG", "PNG", "GIF", "BMP", "TIFF", "WEBP", "PPM")
 JPEG_FORMATS = ("JPEG", "MPO")  # some cameras write MPO files, which are a JPEG file followed by further JPEG files
-HASHED_ROWS = 256  # pixels are hashed in strips, so that a large image is not in memory twice
 REASON_DAMAGED = "JPEG with damaged data"
+REASON_TURNED = "JPEG that is not upright"
 REASON_RESIZED = "longer side above {} pixels"
 LONGEST_SIDE_PREFIX = "longest-side-"  # `store: longest-side-N` limits the longer side of images to N pixels
 
@@ -47,8 +48,13 @@ class EncodedImage:
     converted: str = ""
 
 
-def encode_image(image: source.SourceImage, store: str) -> EncodedImage:
-    """Return an image in the form in which it is stored; raise DataError if the image cannot be decoded completely."""
+def encode_image(
+    image: source.SourceImage, store: str, show: Callable[[bytes], Pictures.Image] | None = None
+) -> EncodedImage:
+    """Return an image in the form in which it is stored; raise DataError if the image cannot be decoded completely.
+
+    `show` opens a file, and may change its pixels; the picture then has no `format`.
+    """
     if isinstance(image, bytes) and not image:
         raise DataError("the file is empty")
     if store == "raw":
@@ -57,32 +63,24 @@ def encode_image(image: source.SourceImage, store: str) -> EncodedImage:
     longest = int(store.removeprefix(LONGEST_SIDE_PREFIX)) if store.startswith(LONGEST_SIDE_PREFIX) else None
     if isinstance(image, np.ndarray):
         return _encode_jpeg(Pictures.fromarray(_require_rgb_pixels(image)), "pixels", longest)
-    picture = _open_image(image)
+    picture = open_image(image)
     kind = _reason_to_convert(picture, image)
+    if show and not (picture := show(image)).format:
+        kind = kind or REASON_TURNED
     if kind or (longest and max(picture.size) > longest):
-        return _encode_jpeg(_load_pixels(picture), kind, longest)
+        return _encode_jpeg(load_pixels(picture), kind, longest)
     return EncodedImage(image, picture.height, picture.width, grey=picture.mode == "L")
 
 
 def decode_image(image: bytes | BinaryIO | Pictures.Image) -> NDArray[np.uint8]:
     """Return the RGB pixels (height, width, 3) of a file or picture; raise DataError if it cannot be decoded."""
-    return np.array(_to_rgb(_load_pixels(image if isinstance(image, Pictures.Image) else _open_image(image))))
-
-
-def hash_pixels(data: bytes) -> str:
-    """Return the SHA-256 of an image's size and RGB pixels; raise DataError if the image cannot be decoded."""
-    picture = _load_pixels(_open_image(data))
-    picture = picture if picture.mode == "RGB" else _to_rgb(picture)
-    digest = hashlib.sha256(repr(picture.size).encode())
-    for top in range(0, picture.height, HASHED_ROWS):
-        digest.update(picture.crop((0, top, picture.width, min(top + HASHED_ROWS, picture.height))).tobytes())
-    return digest.hexdigest()
+    return np.array(_to_rgb(load_pixels(image if isinstance(image, Pictures.Image) else open_image(image))))
 
 
 def find_jpeg_problem(data: bytes, height: int, width: int) -> str | None:
     """Check that a stored JPEG file is intact and has this height and width; return the problem, or None."""
     try:
-        picture = _open_image(data)
+        picture = open_image(data)
         if (picture.height, picture.width) != (height, width):
             return f"it has {picture.height} x {picture.width} pixels, not {height} x {width}"
         kind = _reason_to_convert(picture, data)
@@ -91,7 +89,7 @@ def find_jpeg_problem(data: bytes, height: int, width: int) -> str | None:
     return f"it is a {kind}" if kind else None
 
 
-def _open_image(data: bytes | BinaryIO) -> Pictures.Image:
+def open_image(data: bytes | BinaryIO) -> ImageFile.ImageFile:
     try:
         return Pictures.open(io.BytesIO(data) if isinstance(data, bytes) else data, formats=ALLOWED_FORMATS)
     except MemoryError:  # running out of memory does not mean that this image is broken
@@ -102,14 +100,20 @@ def _open_image(data: bytes | BinaryIO) -> Pictures.Image:
         raise DataError(f"it is not an image that can be decoded ({first_line(error)})") from error
 
 
-def _load_pixels(picture: Pictures.Image) -> Pictures.Image:
-    try:
+def load_pixels(picture: Pictures.Image) -> Pictures.Image:
+    with refuse_undecodable():
         picture.load()
+    return picture
+
+
+@contextmanager
+def refuse_undecodable() -> Iterator[None]:
+    try:
+        yield
     except MemoryError:  # running out of memory does not mean that this image is broken
         raise
     except Exception as error:  # every image format raises its own types of errors
         raise DataError(f"it cannot be decoded ({first_line(error)})") from error
-    return picture
 
 
 def _reason_to_convert(picture: Pictures.Image, data: bytes) -> str:
@@ -121,7 +125,7 @@ def _reason_to_convert(picture: Pictures.Image, data: bytes) -> str:
 
         turbojpeg.decode_rgb(data)
     except ImportError:  # without turbojpeg, training accepts the same damaged files as PIL
-        _load_pixels(picture)
+        load_pixels(picture)
     except DataError:
         return REASON_DAMAGED
     return ""

@@ -10,8 +10,9 @@ from __future__ import annotations
 import hashlib
 import os
 import re
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from functools import partial
 from glob import glob
 from pathlib import Path
@@ -29,8 +30,9 @@ from harness.data.raw_files.class_folders import (
     list_class_folders,
     list_image_names,
 )
+from harness.data.raw_files.custom_images import ImageSurvey, hash_pixels, refuse_blank_images, show_image, survey_image
 from harness.data.raw_files.folders import read_image_file
-from harness.data.raw_files.images import MIN_IMAGE_BYTES, hash_pixels
+from harness.data.raw_files.images import MIN_IMAGE_BYTES, decode_image
 from harness.data.storage.source import SPLITS, SourceDataset
 from harness.specs.datasets import OWN_SPLIT_PREFIX, DatasetFacts
 
@@ -54,11 +56,12 @@ class _OwnImages:
     image: Callable[[int], bytes]
 
 
-class _Hashes(NamedTuple):
+class _Inspection(NamedTuple):
     """The SHA-256 of an image's file, and of its pixels; a broken image has its name in place of the second."""
 
     file: str
     pixels: str
+    survey: ImageSurvey
 
 
 def count_possible_images(images: Path | Sequence[str]) -> int:
@@ -86,12 +89,31 @@ def read_own_images(
     if strange is not None:
         raise DataError(f"the file name {strange!r} contains characters that cannot be printed", "rename this file")
     say(f"reading {len(listing.names)} images")
-    if not any(_is_readable(listing, number) for number in range(len(listing.names))):
+    if next(_decode_readable(listing, ImageSurvey()), None) is None:
         raise DataError(f"{_describe_input(images)} contains no readable image", "name images such as .jpg or .png")
-    if not listing.classes:
-        return _collect_unlabelled(listing)
-    hashes = list(parallel_map(partial(_hash_image, listing), range(len(listing.names))))
-    digests, pixels = [each.file for each in hashes], [each.pixels for each in hashes]
+    digests, pixels, survey = [], [], ImageSurvey()
+    for found in parallel_map(partial(_inspect_image, listing), range(len(listing.names))):
+        digests.append(found.file)
+        pixels.append(found.pixels)
+        survey += found.survey
+    for line in survey.describe():
+        say(line)
+    refuse_blank_images(_decode_readable(listing, survey), _describe_input(images))
+    source, facts = (
+        _split_labelled(listing, digests, pixels, say) if listing.classes else _collect_unlabelled(listing, digests)
+    )
+    if survey.conversions:  # version 0.1 has stored other pixels for the same files
+        source, facts = (
+            replace(source, show=partial(show_image, survey=survey)),
+            replace(facts, split_id=f"{facts.split_id}-shown"),
+        )
+    return source, facts
+
+
+def _split_labelled(
+    listing: _OwnImages, digests: Sequence[str], pixels: Sequence[str], say: Callable[[str], None]
+) -> tuple[SourceDataset, DatasetFacts]:
+    """Return images with classes in their three splits, given the hashes of their files and of their pixels."""
     _tell_of_several_classes(listing, pixels, say)
     parts = _fill_missing_splits(listing.splits, digests, say)
     kept = _without_copies(listing.names, parts, pixels, say)
@@ -121,9 +143,8 @@ def read_own_images(
     )
 
 
-def _collect_unlabelled(listing: _OwnImages) -> tuple[SourceDataset, DatasetFacts]:
-    """Return images without labels as training images; none is decoded, because no copy can leak into a test."""
-    digests = list(parallel_map(partial(_hash_file, listing), range(len(listing.names))))
+def _collect_unlabelled(listing: _OwnImages, digests: Sequence[str]) -> tuple[SourceDataset, DatasetFacts]:
+    """Return images without labels as training images."""
     order = sorted(range(len(digests)), key=digests.__getitem__)
     numbers = np.arange(len(order), dtype=np.int64)
     source = SourceDataset(
@@ -225,29 +246,25 @@ def _split_of_file(file: Path) -> str:
     return SPLIT_BY_FOLDER_NAME.get(word) or SPLIT_BY_FOLDER_NAME.get(file.parent.name, "train")
 
 
-def _is_readable(listing: _OwnImages, number: int) -> bool:
-    return _hash_image(listing, number).pixels != listing.names[number]
+def _decode_readable(listing: _OwnImages, survey: ImageSurvey) -> Iterator[np.ndarray]:
+    for number in range(len(listing.names)):
+        with suppress(DataError):  # the image is reported, or left out, when it is prepared
+            yield decode_image(show_image(_read_image(listing, number), survey))
 
 
 def _read_image(listing: _OwnImages, number: int) -> bytes:
     return retry_read(lambda: listing.image(number), listing.names[number])
 
 
-def _hash_file(listing: _OwnImages, number: int) -> str:
-    try:
-        return hashlib.sha256(_read_image(listing, number)).hexdigest()
-    except DataError:  # the image is reported, or left out, when it is prepared
-        return ""
-
-
-def _hash_image(listing: _OwnImages, number: int) -> _Hashes:
+def _inspect_image(listing: _OwnImages, number: int) -> _Inspection:
+    """Hash and survey an image. Without labels its pixels need no hash, because no copy can leak into a test."""
     content = b""
     try:
         content = _read_image(listing, number)
-        pixels = hash_pixels(content)
+        pixels, survey = hash_pixels(content) if listing.classes else "", survey_image(content)
     except DataError:  # the image is reported, or left out, when it is prepared
-        pixels = listing.names[number]
-    return _Hashes(hashlib.sha256(content).hexdigest(), pixels)
+        pixels, survey = listing.names[number], ImageSurvey()
+    return _Inspection(hashlib.sha256(content).hexdigest(), pixels, survey)
 
 
 def _tell_of_several_classes(listing: _OwnImages, pixels: Sequence[str], say: Callable[[str], None]) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -30,7 +31,8 @@ class SourceDataset:
     an image or a target by its number, and may be called from any thread; storage/targets.py defines the formats of
     targets. `target_file` returns the name of the file that contains a target, if this is not the file of the image.
     `read_order` is the order in which all images can be read fastest, if this is not the order of their numbers.
-    `digests` identify the images when subsets are drawn, if their names do not identify them.
+    `digests` identify the images when subsets are drawn, if their names do not identify them. `show` opens an image
+    file if Pillow alone would not give the pixels that are meant.
     """
 
     names: Sequence[str]
@@ -42,3 +44,4 @@ class SourceDataset:
     target_file: Callable[[int], str] | None = None
     read_order: NDArray[np.int64] | None = None
     digests: Sequence[str] | None = None
+    show: Callable[[bytes], Any] | None = None
