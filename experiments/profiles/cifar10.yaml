@@ -22,7 +22,7 @@ linear:
 knn:
   data.dataset: {table: {imagenet: cifar10, places365: cifar100, cifar10: cifar10}}
 logistic:   # transfer uses the real datasets, if they are prepared
-  data.image_size: {value: 96}
+  data.image_size: {value: 96, when: {data.image_size: 224}}
 finetune:
   data.dataset: {value: cifar10, when: {data.dataset: imagenet}}
   data.train:   # SimCLR's lists contain ImageNet images, so balanced lists replace them

@@ -20,7 +20,7 @@ pretrain:
        resnet18: resnet18_cifar}
   schedule.epochs: {table: {300: 150, 1000: 200, 200: 100, 10: 10}}
 logistic:
-  data.image_size: {value: 32}
+  data.image_size: {value: 32, when: {data.image_size: 224}}
 finetune:
   data.image_size: {value: 32, when: {data.image_size: 224}}   # transfer; other fine-tunings follow the encoder
 own:

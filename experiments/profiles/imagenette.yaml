@@ -25,7 +25,7 @@ linear:
 knn:
   data.dataset: {table: {imagenet: imagenette, places365: imagenette, cifar10: imagenette}}
 logistic:   # transfer uses the real datasets, if they are prepared
-  data.image_size: {value: 128}
+  data.image_size: {value: 128, when: {data.image_size: 224}}
 finetune:
   data.dataset: {value: imagenette, when: {data.dataset: imagenet}}
   data.train:   # SimCLR's lists contain ImageNet images, so balanced lists replace them

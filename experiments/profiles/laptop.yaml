@@ -49,7 +49,7 @@ logistic:
        sun397: sun397-stand-in, cars: cars-stand-in, aircraft: aircraft-stand-in, voc2007: voc2007-stand-in,
        dtd: dtd-stand-in, pets: pets-stand-in, caltech101: caltech101-stand-in, flowers: flowers-stand-in}
   # the generated images have about 72 px per side; at 16 px, the stripes that distinguish their classes would be lost
-  data.image_size: {value: 64}
+  data.image_size: {value: 64, when: {data.image_size: 224}}
 finetune:
   precision: {value: float32}
   data.dataset:

@@ -94,7 +94,11 @@ def add_study_arguments(parser: ArgumentParser) -> None:
     add("--encoder", action=_AddRow, help="a row for a trained encoder, such as facebook/dinov2-small; repeatable")
     add("--data", metavar="FOLDER|DATASET", help="the images for training and evaluation")
     add("--evaluate-on", metavar="FOLDER|DATASET", help="other images for the evaluation")
-    add("--evaluate", metavar="NAME|FILE", help="the evaluation, or none (default: linear_imagenet, a linear probe)")
+    add(
+        "--evaluate",
+        metavar="NAME|FILE",
+        help="the evaluation, or none (default: linear_imagenet, or for custom data logistic_probe)",
+    )
     add("--seeds", type=positive_int, metavar="N", help="number of seeds; in a search, those of its winners")
     add(
         "--first-seed", type=int, metavar="N", help="count seeds from N, to choose settings on seeds that no table uses"

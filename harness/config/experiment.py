@@ -34,6 +34,7 @@ from harness.core.storage_failures import (
 
 EVALUATION_PREFIX = "evaluate."  # prefix of settings that belong to the evaluation
 NO_EVALUATION = "none"
+CUSTOM_DATA_EVALUATION = "logistic_probe"
 DEFAULT_RECIPE = "byol_r50_300ep"
 BUILT_IN_METHODS = ("byol", "simclr")
 EXPERIMENT_FILE = "experiment.yaml"  # in the folder of a saved experiment

@@ -23,7 +23,7 @@ from harness.evaluation.logistic_regression.solver import LogisticFit
 from harness.evaluation.metrics import classification
 from harness.evaluation.seal import Seal, SealError, Selection
 from harness.evaluation.selection import EvaluationResult
-from harness.specs.logistic import LogisticSpec, RegularisationRange
+from harness.specs.logistic import FOLDS, LogisticSpec, RegularisationRange
 from harness.training import loop
 from harness.training.distributed import broadcast_from_rank0
 
@@ -102,11 +102,11 @@ class LogisticEvaluation:
 
         The fits run from the strongest regularisation to the weakest, because each starts from the previous results.
         """
-        data, fits = self.spec.data, self._fits(self.strengths[::-1], self.spec.data.train)
+        data, strengths = self.spec.data, self.strengths[::-1]
+        fits = self._cross_validate(strengths) if self.spec.cross_validates else self._validate(strengths)
 
         def score(done: int) -> float | None:
-            fit = next(fits)
-            metrics = self._score_fit(fit, data.select) if _is_finite(fit) else {}
+            fit, metrics = next(fits)
             self._report_fit(fit, done, {f"{data.select}.{name}": value for name, value in metrics.items()})
             return metrics.get(self._metric)
 
@@ -115,6 +115,24 @@ class LogisticEvaluation:
         if all(value is None for value in scores):
             raise NonFiniteWeightsError(len(scores))
         return Selection(f"{self.spec.evaluation}.{data.select}.{self._metric}", self._candidates, scores)
+
+    def _validate(self, strengths: Sequence[float]) -> Iterator[tuple[LogisticFit, dict[str, float]]]:
+        """Yield the fit on the training images for each strength, with its metrics on the validation split."""
+        for fit in self._fits(strengths, self.spec.data.train):
+            yield fit, self._score_fits([fit], self._store.read(self.spec.data.select)) if _is_finite(fit) else {}
+
+    def _cross_validate(self, strengths: Sequence[float]) -> Iterator[tuple[LogisticFit, dict[str, float]]]:
+        """Yield for each strength a fold's fit, unconverged if any is, and the metrics of all out-of-fold predictions."""
+        data, classes = self.spec.data, self._store.dataset.classes
+        pooled = self._store.read(data.train).concatenate(self._store.read(data.select))
+        order = pooled.labels.argsort(stable=True)  # dealing the images out in this order stratifies the folds
+        features = LabelledFeatures(pooled.values[order], pooled.labels[order])
+        folds = torch.arange(len(order), device=order.device) % FOLDS
+        rests = (folds != fold for fold in range(FOLDS))
+        paths = [self._solver(features.values[rest], features.labels[rest], classes, strengths) for rest in rests]
+        for fits in zip(*paths, strict=True):
+            worst = min(fits, key=lambda fit: fit.converged)
+            yield worst, self._score_fits(fits, features) if all(map(_is_finite, fits)) else {}
 
     def _resume_choice(self, seal: Seal) -> dict[str, object] | None:
         """Return the record in which an interrupted attempt has noted the best strength; None if there is no record.
@@ -151,15 +169,16 @@ class LogisticEvaluation:
         test = self.spec.data.test
         self._store.prepare(test)
         broadcast_from_rank0(lambda: self._note_absent(test))
-        return broadcast_from_rank0(lambda: self._score_fit(self._last, test))
+        return broadcast_from_rank0(lambda: self._score_fits([self._last], self._store.read(test)))
 
-    def _score_fit(self, fit: LogisticFit, split: str) -> dict[str, float]:
-        """Return the metrics of a fitted classifier on a split."""
-        features, data = self._store.read(split), self._store.dataset
+    def _score_fits(self, fits: Sequence[LogisticFit], features: LabelledFeatures) -> dict[str, float]:
+        """Return the metrics of a classifier on some images; those of several folds take the images in turns."""
+        data, every_row = self._store.dataset, torch.arange(len(features.labels), device=self._store.device)
         tally = classification.new_tally(data.facts.record, 1, len(features.labels), data.classes, self._store.device)
-        for rows in torch.arange(len(features.labels), device=self._store.device).split(SCORE_BATCH):
-            logits = features.values[rows].to(fit.weight) @ fit.weight.T + fit.bias
-            tally.add(rows, logits[None], features.labels[rows])
+        for fold, fit in enumerate(fits):
+            for rows in every_row[fold :: len(fits)].split(SCORE_BATCH):
+                logits = features.values[rows].to(fit.weight) @ fit.weight.T + fit.bias
+                tally.add(rows, logits[None], features.labels[rows])
         (metrics,) = tally.results()
         return metrics
 

@@ -8,7 +8,7 @@ from typing import Literal, Self
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import EvaluationConfig, EvaluationSpec, Spec
+from harness.specs.base import EvaluationConfig, EvaluationSpec, Spec, neutral
 from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
 from harness.specs.datasets import DATASETS
 from harness.specs.evaluation_data import CentreCropData
@@ -17,6 +17,7 @@ from harness.specs.evaluation_data import CentreCropData
 # takes most of the time
 PASSES_PER_FIT = 20
 REHEARSED_STRENGTHS = 2
+FOLDS = 5
 # Each fit stores its features twice in float32 and once in float64, and 15 matrices, such as logits and gradients, with
 # a float64 number for each image and class. A test compares this estimate with the memory that a fit really needs.
 BYTES_PER_FEATURE, BYTES_PER_CLASS = 16, 15 * 8
@@ -50,6 +51,11 @@ class LogisticSpec(EvaluationSpec, EvaluationConfig):
     With the lambda that gives the best held-out score, the weights are fitted again on training and held-out images
     together, and then tested. If an image can have several classes, the cross-entropy is the sum of the binary
     cross-entropies of all classes.
+
+    Attributes:
+        cross_validate_below: with fewer training and validation images than this, lambda is chosen by stratified
+            five-fold cross-validation on all of them, because so small a validation split would choose by chance.
+
     """
 
     kind: Literal["logistic"]
@@ -58,6 +64,13 @@ class LogisticSpec(EvaluationSpec, EvaluationConfig):
     subject: str
     data: CentreCropData
     strengths: RegularisationRange
+    cross_validate_below: int = neutral(0)
+
+    @property
+    def cross_validates(self) -> bool:
+        facts = DATASETS[self.data.dataset]
+        images = facts.images(self.data.train) + facts.images(self.data.select)
+        return facts.record == "class" and images < self.cross_validate_below
 
     def workload(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Estimate the cost: a forward pass for each image, and the operations of the fits.
@@ -70,7 +83,9 @@ class LogisticSpec(EvaluationSpec, EvaluationConfig):
         encoder, forward = costs.encoder_cost(shape)
         data, facts = self.data, DATASETS[self.data.dataset]
         train, select, test = (facts.images(split) for split in (data.train, data.select, data.test))
-        fitted = self.strengths.count * train + train + select
+        fitted = (
+            self.strengths.count * ((FOLDS - 1) * (train + select) if self.cross_validates else train) + train + select
+        )
         head = encoder.features * facts.classes
         images = train + select + test
         flops = 2.0 * (images * forward + 2 * PASSES_PER_FIT * fitted * head)

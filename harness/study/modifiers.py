@@ -13,6 +13,7 @@ from harness.config.backbone_settings import ENCODER, IMPORT_PREFIX, WEIGHTS
 from harness.config.encoder_descriptions import FILE_ENDINGS
 from harness.config.experiment import (
     BUILT_IN_METHODS,
+    CUSTOM_DATA_EVALUATION,
     ENCODER_KEYS,
     MAX_NAME_LENGTH,
     NO_EVALUATION,
@@ -37,6 +38,7 @@ from harness.core.errors import ConfigError
 from harness.core.from_dict import from_dict, unknown_name_message
 from harness.core.notice import Say, print_notice
 from harness.specs.backbone import TIMM_PREFIX
+from harness.specs.datasets import DATASETS, register_custom_datasets
 from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.study.encoders import names_own_run, resolve_encoder, resolve_encoders
 
@@ -133,7 +135,7 @@ def read_target_file(path: str, profile: str, say: Say) -> Experiment:
         )
     experiment = read_experiment(Path(path))
     imported = import_inputs(asdict(replace(experiment, origins={})), profile, say)
-    return replace(from_dict(Experiment, imported), origins=experiment.origins)
+    return _choose_probe(replace(from_dict(Experiment, imported), origins=experiment.origins))
 
 
 def import_inputs(data: Mapping[str, Any], profile: str, say: Say) -> dict[str, Any]:
@@ -223,7 +225,17 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
         check_experiment(experiment)
         experiment = replace(experiment, name=changes.get("name") or _name_experiment(target, experiment))
         check_experiment_name(experiment)
-    return experiment
+    return _choose_probe(experiment) if changes.keys() & {"data", "evaluate_on"} else experiment
+
+
+def _choose_probe(experiment: Experiment) -> Experiment:
+    """Give custom data the logistic probe, unless an evaluation is named; the paper's probe is tuned for ImageNet."""
+    register_custom_datasets(data_folder())
+    facts = DATASETS.get(experiment.evaluate_on or experiment.data or "")
+    is_named = "evaluate" in experiment.origins or experiment.evaluate != Experiment.evaluate
+    return (
+        replace(experiment, evaluate=CUSTOM_DATA_EVALUATION) if facts and facts.is_own and not is_named else experiment
+    )
 
 
 def _name_experiment(target: Experiment, changed: Experiment) -> str:

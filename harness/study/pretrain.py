@@ -12,6 +12,7 @@ from harness.config.expand import expand_experiment
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import (
     BUILT_IN_METHODS,
+    CUSTOM_DATA_EVALUATION,
     DEFAULT_RECIPE,
     NO_EVALUATION,
     Experiment,
@@ -42,7 +43,6 @@ from harness.study.saving import experiment_folder
 from harness.study.study import Study
 from harness.tracking.results import read_results
 
-EVALUATION = "transfer_linear"  # it needs a single pass over the labelled images
 BATCH, EPOCHS, CONTINUED_EPOCHS = 256, 300, 100
 SIZE_STEP = 32  # in pixels
 SMALL_SIZE = 64  # up to this size, the stem of the usual ResNet would leave too few pixels
@@ -173,8 +173,7 @@ def _declare_pretraining(
     if precision != methods.precision and not read_chosen_precision():
         changes["precision"] = precision
     if images.labelled:
-        fields |= {"evaluate": EVALUATION, "evaluate_on": images.labelled}
-        changes["evaluate.data.image_size"] = changes["data.image_size"]
+        fields |= {"evaluate": CUSTOM_DATA_EVALUATION, "evaluate_on": images.labelled}
     experiment = declare(fields | {"set": {**changes, **options.set}, "name": options.name})
     return replace(experiment, name=options.name or f"pretrain-{images.dataset}")
 

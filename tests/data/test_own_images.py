@@ -74,7 +74,9 @@ def splits_by_content(dataset: Dataset) -> dict[str, set[tuple[bytes, str]]]:
 
 def by_hash(name: str) -> str:
     """Return the split to which the documented rule assigns an image."""
-    return {0: "test", 1: "valid"}.get(int(hashlib.sha256(FILES[name]).hexdigest(), 16) % 10, "train")
+    of_class = [one for one in FILES if Path(one).parent == Path(name).parent]
+    place = sorted(of_class, key=lambda one: hashlib.sha256(FILES[one]).digest()).index(name)
+    return "test" if place < 2 else "valid" if place >= 18 else "train"
 
 
 def test_from_a_folder_to_an_epoch(folder: Path, tmp_path: Path) -> None:
@@ -211,9 +213,7 @@ def _other_splits(folder: Path) -> None:
 
 
 def _few(folder: Path) -> None:
-    for name in FILES:
-        if by_hash(name) == "test":
-            (folder / name).unlink()
+    write_file(folder / "orchid/1.jpg", encode_jpeg(generate_picture(3, 0)))
 
 
 @pytest.mark.parametrize(
@@ -230,7 +230,7 @@ def _few(folder: Path) -> None:
         ),
         (shutil.rmtree, "images cannot be read .No such file"),
         (lambda folder: write_file(folder / "rose/a\nb.jpg", b""), "characters that cannot be printed; rename"),
-        (_few, "there are no test images; add images, or provide"),
+        (_few, "'orchid' has 1 image, too few"),
     ],
 )
 def test_folders_that_are_refused(spoil: Callable[[Path], object], words: str, folder: Path, tmp_path: Path) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -12,6 +13,7 @@ import pytest
 import torch
 import torch.multiprocessing
 from sklearn.linear_model import LogisticRegression
+from sklearn.model_selection import PredefinedSplit, cross_val_predict
 from torch import Tensor
 
 from harness.core.errors import DataError
@@ -268,3 +270,20 @@ def test_two_ranks_give_the_same_result_as_one(digits: Dataset, tmp_path: Path) 
     assert "features that are not finite" in first["broken"]
     assert [one["whole images"] for one in (first, second)] == [549 + 100 + 250, 548 + 100 + 250]
     assert (first["whole reports"], second["whole reports"]) == ([1, 2, 3, 4, 5], [])
+
+
+def test_cross_validation_is_that_of_scikit_learn(digits: Dataset, tmp_path: Path) -> None:
+    """Check the accuracy of each strength out of five stratified folds of the training and validation images."""
+    seen = features_of(digits, tmp_path / "mine")
+    pooled = seen["train"].concatenate(seen["valid"])
+    values, labels = pooled.values.double().numpy(), pooled.labels.numpy()
+    folds = labels.argsort(kind="stable").argsort() % 5
+    assert np.ptp([np.bincount(labels[folds == fold]) for fold in range(5)], axis=0).max() == 1
+    evaluation = logistic_evaluation(digits, tmp_path, fit_regularisation_path, StoppingObserver())
+    evaluation.spec = replace(evaluation.spec, cross_validate_below=2000)
+    models = (LogisticRegression(C=1 / strength, tol=1e-7, max_iter=5000) for strength in evaluation.strengths)
+    truth = [
+        100 * np.mean(cross_val_predict(one, values, labels, cv=PredefinedSplit(folds)) == labels) for one in models
+    ]
+    # rounding may change 3 of 1,297 predictions
+    assert evaluation.score(Seal(tmp_path)).selection["scores"] == pytest.approx(truth, abs=0.25)

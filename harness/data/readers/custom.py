@@ -1,6 +1,6 @@
 """Read the images of a user, from a folder or from parquet files, with or without labels, and divide them into splits.
 
-Where the user provides no test images or no held-out images, they are taken from the training images, by the hash of
+Where the user provides no test images or no held-out images, they are taken from each class, by the hash of
 each image file. Splits, subsets and the order of the images depend only on the content of the files, and not on their
 names. Datasets with the same `split_id` are therefore equal. Images without labels are all training images.
 """
@@ -23,6 +23,7 @@ import numpy as np
 from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
 from harness.core.storage_failures import retry_read
+from harness.core.wording import join_words, pluralize
 from harness.data.raw_files.class_folders import (
     LAYOUT,
     SPLIT_BY_FOLDER_NAME,
@@ -40,8 +41,7 @@ if TYPE_CHECKING:
     from harness.data.raw_files.parquet import ParquetImages
 
 MAX_IMAGES = 2_000_000  # the largest number of images in a dataset, because their names are kept in memory
-# If the hash of an image file has one of these remainders modulo 10, the image is taken for a missing split.
-SPLIT_BY_REMAINDER = {0: "test", 1: "valid"}
+SPLIT_SHARE = 0.1  # of each class's training images, for a split that the user does not provide
 NO_LABEL = -1  # as in the files of Hugging Face
 
 
@@ -115,7 +115,7 @@ def _split_labelled(
 ) -> tuple[SourceDataset, DatasetFacts]:
     """Return images with classes in their three splits, given the hashes of their files and of their pixels."""
     _tell_of_several_classes(listing, pixels, say)
-    parts = _fill_missing_splits(listing.splits, digests, say)
+    parts = _fill_missing_splits(listing, digests, say)
     kept = _without_copies(listing.names, parts, pixels, say)
     kept.sort(key=lambda number: (digests[number], listing.labels[number]))
     labels = np.array([listing.labels[number] for number in kept], dtype=np.int64)
@@ -284,15 +284,28 @@ def _tell_of_several_classes(listing: _OwnImages, pixels: Sequence[str], say: Ca
         say(f"{len(conflicts)} images are in several classes, such as {pair}; remove the copies whose class is wrong")
 
 
-def _fill_missing_splits(splits: Sequence[str], digests: Sequence[str], say: Callable[[str], None]) -> list[str]:
-    """Return the split of each image, after taking training images for the splits that the user does not provide."""
-    missing = {remainder: split for remainder, split in SPLIT_BY_REMAINDER.items() if split not in splits}
-    for remainder, split in missing.items():
-        say(f"no {split} images are given, so {split} gets the training images whose SHA-256 modulo 10 is {remainder}")
-    return [
-        missing.get(int(digest, 16) % 10, split) if split == "train" else split
-        for split, digest in zip(splits, digests, strict=True)
-    ]
+def _fill_missing_splits(listing: _OwnImages, digests: Sequence[str], say: Callable[[str], None]) -> list[str]:
+    """Return the split of each image, after taking a share of each class for the splits that the user does not provide.
+
+    `test` gets the files with the lowest hashes and `valid` those with the highest, so a new image moves few others.
+    """
+    missing = [split for split in ("test", "valid") if split not in listing.splits]
+    images = list(zip(listing.splits, listing.labels, digests, strict=True))
+    by_class, taken = dict[int, list[str]](), dict[tuple[str, int, str], str]()
+    for _, label, digest in sorted({image for image in images if image[0] == "train"}):
+        by_class.setdefault(label, []).append(digest)
+    for label, files in by_class.items():
+        if len(files) <= len(missing):
+            problem = f"the class {listing.classes[label]!r} has {pluralize(len(files), 'image')}"
+            raise DataError(
+                f"{problem}, too few for {join_words(['train', *missing])}", "add images, or remove the class"
+            )
+        count = max(1, round(SPLIT_SHARE * len(files)))
+        ends = {"test": files[:count], "valid": files[-count:]}
+        taken |= {("train", label, digest): split for split in missing for digest in ends[split]}
+    for split in missing:
+        say(f"no {split} images are given, so {split} gets a tenth of each class")
+    return [taken.get(image, image[0]) for image in images]
 
 
 def _without_copies(

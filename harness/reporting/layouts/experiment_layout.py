@@ -54,6 +54,7 @@ RELEASED_ENCODER_CELLS = {"pretrain_res50x1.pkl": ("1a", "byol"), "pretrain_res2
 # what captions call the evaluations, by their names or by the first part of the names of their metrics
 _EVALUATION_TITLES = {
     "transfer_linear": "logistic regression",
+    "logistic_probe": "logistic regression",
     "linear": "linear evaluation",
     "knn": "nearest neighbours",
     "semi": "semi-supervised fine-tuning",

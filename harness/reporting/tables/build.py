@@ -32,6 +32,7 @@ from harness.reporting.tables.replacements import (
     group_equal_cells,
     notable_replacements_by_method,
 )
+from harness.reporting.tables.small_sets import describe_small_sets
 from harness.reporting.tables.table import Table
 from harness.reporting.tables.verdict import Verdict, judge_number
 from harness.specs.metrics import METRICS
@@ -95,7 +96,7 @@ def build_table(
     # a sweep has a row for the untrained encoder, and the papers' tables have a note
     apart = None if any(row.get("cell") == UNTRAINED_CELL for row in layout.rows) else UNTRAINED_CELL
     table = Table(
-        layout=layout,
+        layout=replace(layout, legend=(*layout.legend, *describe_small_sets(replicates, numbers))),
         profile=profile,
         stand_in=any(number.stand_in for number in numbers.values()),
         numbers={key: number for key, number in numbers.items() if key[0] != apart},

@@ -1,0 +1,8 @@
+# The default for custom data: the logistic regression of transfer_linear, at the encoder's own image size. It needs one
+# pass over the images and no learning rate, and so suits a set of any size. Small sets choose by cross-validation.
+kind: logistic
+evaluation: transfer
+evaluation_version: 1
+data: {dataset: food101, train: train, select: valid, test: test, image_size: encoder}
+strengths: {count: 45, low: 1.0e-6, high: 1.0e+5}
+cross_validate_below: 2000
