@@ -157,8 +157,9 @@ def _no_pauses_between_reads() -> Iterator[None]:
 
 
 @pytest.fixture(scope="session", autouse=True)
-def _same_plans_without_ffcv() -> Iterator[None]:
+def _same_plans_on_every_machine() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("harness.planning.gpus.CPU_INFO", Path(os.devnull))
         patch.setattr("harness.study.plans.find_spec", lambda _name: True)
         yield
 

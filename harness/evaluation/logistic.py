@@ -122,7 +122,7 @@ class LogisticEvaluation:
             yield fit, self._score_fits([fit], self._store.read(self.spec.data.select)) if _is_finite(fit) else {}
 
     def _cross_validate(self, strengths: Sequence[float]) -> Iterator[tuple[LogisticFit, dict[str, float]]]:
-        """Yield for each strength a fold's fit, unconverged if any is, and the metrics of all out-of-fold predictions."""
+        """Yield for each strength a fold's fit, unconverged if any is, and the out-of-fold metrics."""
         data, classes = self.spec.data, self._store.dataset.classes
         pooled = self._store.read(data.train).concatenate(self._store.read(data.select))
         order = pooled.labels.argsort(stable=True)  # dealing the images out in this order stratifies the folds

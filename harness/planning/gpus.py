@@ -7,6 +7,7 @@ import os
 import subprocess
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
+from pathlib import Path
 
 from harness.planning.machines import Machine, read_machines
 
@@ -14,6 +15,7 @@ from harness.planning.machines import Machine, read_machines
 # the memory of the node's smallest GPU, and the number of its GPUs without bfloat16, if not 0.
 GPU_MEMORY_KEY = "gpu_memory_gb"
 NO_BFLOAT16_KEY = "gpus_without_bfloat16"
+CPU_INFO = Path("/proc/cpuinfo")
 NVIDIA_SMI_TIMEOUT_S = 5.0
 DEFAULT_GPUS_PER_NODE = 8  # the assumed number of GPUs per node if a plan is made without a cluster
 
@@ -25,6 +27,7 @@ class ClusterGpus:
     memory_gb: the memory of the smallest GPU; None if no node reports its GPU memory.
     cores_per_gpu: the number of CPU cores for each GPU, on the node where this number is smallest.
     per_node: the number of GPUs in a node; if nodes differ, the smallest number above 0.
+    cores: without GPUs, the number of CPU cores of the largest node.
     """
 
     count: int
@@ -32,13 +35,14 @@ class ClusterGpus:
     cores_per_gpu: int = 1
     per_node: int = DEFAULT_GPUS_PER_NODE
     bfloat16: bool = True
+    cores: int = 1
 
 
 def summarize_gpus(nodes: Collection[Mapping[str, float]]) -> ClusterGpus:
     """Summarise the GPUs of several nodes, given the resources that each node reports."""
     gpu_nodes = [node for node in nodes if node.get("GPU", 0) >= 1]
     if not gpu_nodes:
-        return ClusterGpus(0)
+        return ClusterGpus(0, cores=max([1, *(int(node.get("CPU", 0)) for node in nodes)]))
     return ClusterGpus(
         count=sum(int(node["GPU"]) for node in gpu_nodes),
         memory_gb=min((node[GPU_MEMORY_KEY] for node in gpu_nodes if GPU_MEMORY_KEY in node), default=None),
@@ -109,3 +113,8 @@ def smallest_memory_gb(gpus: Collection[tuple[str, int]]) -> float | None:
     return min(
         (min(memory_bytes / 1e9, data_sheet_gb.get(name) or math.inf) for name, memory_bytes in gpus), default=None
     )
+
+
+def has_bfloat16_cpu() -> bool:
+    """Return whether this machine's CPU has instructions for bfloat16; without them, it is slower than float32."""
+    return CPU_INFO.exists() and not {"avx512_bf16", "amx_bf16"}.isdisjoint(CPU_INFO.read_text().split())

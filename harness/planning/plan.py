@@ -115,6 +115,17 @@ class Plan:
         """Return the specs of all runs and of the encoders that they evaluate, by key."""
         return {**self.subjects, **{run.key: run.spec for run in self.runs}}
 
+    def list_full_size_runs(self) -> list[PlannedRun]:
+        """Return the missing runs whose networks no profile shrinks: those of `pretrain`, and of imported encoders."""
+        keys = {
+            key
+            for expansion in self.expansions
+            for replicate in expansion.replicates
+            if expansion.ignores_profile or replicate.subject.is_imported
+            for key in replicate.keys
+        }
+        return [run for run in self.missing if run.key in keys]
+
     def dataset_footprints(self) -> list[DatasetFootprint]:
         """Return the disk space and CPU cores for each way of storing the photographs of unfinished runs.
 

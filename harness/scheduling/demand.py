@@ -41,19 +41,34 @@ def resource_demands(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, Res
         gpus = replace(gpus, memory_gb=plan.speeds.machine.memory_gb)
     runs_by_key, threads = {run.key: run for run in plan.runs}, site.threads or gpus.cores_per_gpu
     crowded = len(plan.missing) > gpus.count
-    demands = {}
+    demands, spare = {}, {} if gpus.count or site.threads else _share_spare_cores(plan, site, gpus.cores)
     worker_counts = choose_worker_counts(plan, plan.missing, gpus, site.workers)
     recomputing = runs_needing_recomputation(plan, worker_counts, gpus.memory_gb) if gpus.count else ()
     for key, workers in worker_counts.items():
         if workers > 1 or not gpus.count:
             gpu = 1.0 if gpus.count else 0.0
-            demands[key] = ResourceDemand(workers=workers, cpus=threads, gpu=gpu, recomputes=key in recomputing)
+            cpus = spare.get(key, threads) if workers == 1 else threads
+            demands[key] = ResourceDemand(workers=workers, cpus=cpus, gpu=gpu, recomputes=key in recomputing)
         else:
             small = crowded and is_small_run(runs_by_key[key], runs_by_key)
             share = site.gpu_share or (choose_gpu_share(plan, runs_by_key[key], gpus.memory_gb) if small else 1.0)
             cpus = max(1, int(threads * share))
             demands[key] = ResourceDemand(workers=1, cpus=cpus, gpu=share, recomputes=key in recomputing)
     return demands
+
+
+def _share_spare_cores(plan: Plan, site: Site, cores: int) -> dict[str, int]:
+    """Return the threads of the full-size runs on a CPU: pretrainings share the cores, and then evaluations do.
+
+    The number of threads changes the rounding. So a run keeps that of its first attempt, and the runs of the papers'
+    tables always have one.
+    """
+    rivals, threads = Counter(run.spec.is_pretraining for run in plan.missing), {}
+    for run in plan.list_full_size_runs():
+        begun = site.runs.read(run.key)
+        kept = begun.environment.get("threads") if begun and begun.environment.get("device") == "cpu" else None
+        threads[run.key] = min(cores, kept or max(1, cores // rivals[run.spec.is_pretraining]))
+    return threads
 
 
 @dataclass(frozen=True)

@@ -30,7 +30,7 @@ from harness.planning.cost_model import (
 )
 from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
 from harness.planning.gpu_sharing import with_gpu_sharing
-from harness.planning.gpus import find_local_machine
+from harness.planning.gpus import find_local_machine, has_bfloat16_cpu
 from harness.planning.machines import Machine, find_machine
 from harness.planning.plan import Plan, PlannedRun, make_plan, total_device_hours
 from harness.planning.site import Site
@@ -265,6 +265,14 @@ def format_hours_range(hours: float, runs: Sequence[PlannedRun], speeds: Machine
 def format_hours(value: float) -> str:
     """Format hours without decimals from 100, with two decimals from 1, and with two significant digits below."""
     return format(value, ",.0f" if abs(value) >= 100 else ".2f" if abs(value) >= 1 or value == 0 else "#.2g")
+
+
+def suggest_bfloat16(plan: Plan, site: Site, say: Say) -> None:
+    """Say if this CPU could compute faster. The precision is part of a run's key, so only the user changes it."""
+    slow = [run for run in plan.list_full_size_runs() if getattr(run.spec, "precision", None) == "float32"]
+    if slow and has_bfloat16_cpu() and find_real_machine(site).memory_gb is None:
+        setting = "precision" if any(run.spec.is_pretraining for run in slow) else "evaluate.precision"
+        say(f"this CPU has bfloat16: --set {setting}=bfloat16 may be about twice as fast, and starts a new run")
 
 
 def advise_on_stand_ins(expansions: Sequence[ExpandedTable], say: Say) -> None:

@@ -38,7 +38,7 @@ from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.study.encoders import resolve_encoder
 from harness.study.images import LARGEST_SIZE, PreparedImages, prepare_images
 from harness.study.modifiers import import_inputs, modify_experiment, parse_modifiers
-from harness.study.plans import announce_work, find_real_machine, plan_runs
+from harness.study.plans import announce_work, find_real_machine, plan_runs, suggest_bfloat16
 from harness.study.saving import experiment_folder
 from harness.study.study import Study
 from harness.tracking.results import read_results
@@ -89,7 +89,8 @@ def run_pretraining(options: PretrainOptions, say: Say) -> str | None:
     """Prepare, plan and train; return the key of the encoder, or None if it diverged or only a plan was asked for."""
     study = plan_pretraining(options, say)
     if options.plan:
-        announce_work(study.plan().plan, say)
+        announce_work(plan := study.plan().plan, say)
+        suggest_bfloat16(plan, study.site, say)
         say(f"nothing was trained; without --plan, {study.selection.openings[0]}")
         return None
     for line in study.run(debug=options.debug).lines:
@@ -271,9 +272,8 @@ def check_feasible_on_cpu(plan: Plan, spec: PretrainSpec) -> None:
     needed, usable = _cpu_bytes(plan, spec), USABLE_MEMORY * os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     if hours <= CPU_HOURS and needed <= usable:
         return
-    problem = (
-        f"without a GPU, this takes about {format_rough_duration(3600 * hours)} and {format_bytes(needed)} of memory"
-    )
+    duration = format_rough_duration(3600 * hours)
+    problem = f"without a GPU, this takes about {duration} of one core and {format_bytes(needed)} of memory"
     remedy = "use a GPU, fewer images or a smaller encoder"
     # time and memory grow with the number of pixels
     for size in (spec.data.image_size, *(size for size in SMALLER_SIZES if size < spec.data.image_size)):

@@ -33,6 +33,7 @@ from harness.study.plans import (
     format_hours,
     plan_runs,
     price_on_machine,
+    suggest_bfloat16,
     warn_of_outdated_runs,
 )
 from harness.study.report import build_tables, find_folders
@@ -127,6 +128,7 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
     local, data_s = _find_other_machine(plan, site), time.monotonic() - started
     announce_work(price_on_machine(ready, local, site) if local else ready, say, with_ray=not debug)
     advise_on_stand_ins(plan.expansions, say)
+    suggest_bfloat16(ready, site, say)
     rewrite = partial(_rewrite_tables, selection, site, say, set())
     outcome = (_execute_here if debug else _execute_with_ray)(ready, site, say, rewrite)
     for run in wait_for_records([run for run in ready.missing if run.key in outcome.finished], site):

@@ -10,7 +10,8 @@ import pytest
 import torch
 from torch import Tensor
 
-from harness.config.expand import expand_table
+from harness.config.expand import expand_experiment, expand_table
+from harness.config.experiment import Experiment
 from harness.config.rehearsal import map_short_to_full_keys, shorten_for_rehearsal
 from harness.core.errors import ConfigError
 from harness.models.resnet import ResNet
@@ -24,6 +25,7 @@ from harness.scheduling.demand import RehearsedRuns, ResourceDemand, resource_de
 from harness.specs.costs import WorkloadShape
 from harness.specs.evaluation_data import CentreCropData
 from harness.specs.logistic import LogisticSpec, RegularisationRange
+from harness.tracking.record import Record
 
 WHOLE = ResourceDemand(workers=1, cpus=8, gpu=1.0)
 QUARTER = ResourceDemand(workers=1, cpus=2, gpu=0.25)
@@ -90,7 +92,7 @@ def test_the_number_of_workers_without_settings(planned: Callable[..., Plan]) ->
         ResourceDemand(workers=8, cpus=12, gpu=1.0)
     }
     assert summarize_demands(asked.values()) == "runs on 8 GPUs each: 16", "a probe between them leaves no GPU idle"
-    assert summarize_gpus([{"CPU": 2.0}]) == ClusterGpus(0)
+    assert summarize_gpus([{"CPU": 2.0}]) == ClusterGpus(0, cores=2)
     assert summarize_gpus([{"CPU": 4.0, "GPU": 8.0}]) == ClusterGpus(8)
     assert summarize_gpus([{"CPU": 64.0, "GPU": 4.0, GPU_MEMORY_KEY: 42.0}, *nodes]) == ClusterGpus(
         12, 42.0, cores_per_gpu=12, per_node=4
@@ -230,3 +232,24 @@ def test_small_updates_need_little_memory(encoder: str, size: int) -> None:
     forward = read_network_costs().encoders[f"{encoder}_x1"].multiply_adds[size]
     images_of_update = SMALL_UPDATE_FLOPS / (3 * 2 * forward)
     assert 1e9 < images_of_update * image_bytes < 4e9
+
+
+def test_a_lone_training_gets_the_cores_and_keeps_their_number(
+    planned: Callable[..., Plan], write: Callable[..., Record], tmp_path: Path
+) -> None:
+    site = replace(here(), home=tmp_path, threads=None)
+    lone = planned(expand_experiment(Experiment(name="lone", recipe="byol_r50_300ep", values="recipe"), "laptop"))
+
+    def list_threads(plan: Plan, cores: int) -> dict[str, int]:
+        demands = resource_demands(plan, site, summarize_gpus([{"CPU": cores}]))
+        return {run.kind: demands[run.key].cpus for run in plan.missing}
+
+    assert list_threads(lone, 8) == {"pretrain": 8, "linear": 4}
+    write(
+        next(run.spec for run in lone.runs if run.kind == "pretrain"),
+        "running",
+        environment={"device": "cpu", "threads": 8},
+    )
+    assert list_threads(lone, 32) == {"pretrain": 8, "linear": 16}
+    assert list_threads(lone, 1) == {"pretrain": 1, "linear": 1}
+    assert list_threads(planned(expand_table("5b", "laptop", seeds=1, cell="byol")), 8) == {"pretrain": 1, "linear": 1}

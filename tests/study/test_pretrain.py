@@ -294,3 +294,15 @@ def test_a_finished_plan_takes_no_time(
     said = capsys.readouterr().out
     assert "to do: 0 pretrainings and 0 evaluations" in said
     assert "time:" not in said
+
+
+@pytest.mark.parametrize("flag", ["avx512_bf16", "avx512f"])
+def test_bfloat16_is_suggested_and_not_chosen(
+    flag: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    write_file(Path("cpuinfo"), f"flags : fpu {flag} sse")
+    monkeypatch.setattr("harness.planning.gpus.CPU_INFO", Path("cpuinfo"))
+    assert main(["pretrain", "photos", *TINY, "--plan"]) == 0
+    said = capsys.readouterr().out
+    assert "in float32" in said
+    assert ("--set precision=bfloat16" in said) == flag.endswith("bf16")
