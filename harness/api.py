@@ -41,7 +41,8 @@ if TYPE_CHECKING:
 def pretrain(images: str | os.PathLike[str], **options: Any) -> Embedder:
     """Train an encoder on images without labels, as `harness pretrain` does, and return it.
 
-    If you call this function again, it continues the training or returns its result.
+    If you call this function again, it continues the training or returns its result. If `evaluate_on` shows that the
+    training has not improved the given `encoder`, this is said, and the given one is returned.
 
     Args:
         images: a folder, a pattern of parquet files, or the name of a dataset.

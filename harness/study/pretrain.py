@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -86,7 +87,7 @@ class PretrainOptions:
 
 
 def run_pretraining(options: PretrainOptions, say: Say) -> str | None:
-    """Prepare, plan and train; return the key of the encoder, or None if it diverged or only a plan was asked for."""
+    """Prepare, plan and train; return a reference to the better encoder; None after a divergence or a mere plan."""
     study = plan_pretraining(options, say)
     if options.plan:
         announce_work(plan := study.plan().plan, say)
@@ -95,7 +96,7 @@ def run_pretraining(options: PretrainOptions, say: Say) -> str | None:
         return None
     for line in study.run(debug=options.debug).lines:
         say(line)
-    return _announce_outcome(study.selection.expansions[0], say)
+    return _announce_outcome(study.selection.expansions[0], options, say)
 
 
 def plan_pretraining(options: PretrainOptions, say: Say) -> Study:
@@ -194,35 +195,44 @@ def _announce_training(options: PretrainOptions, images: PreparedImages, spec: P
         say(f"evaluation: logistic regression on {images.labelled} ({tested}), before and after the training")
 
 
-def _describe_change(before: float, after: float) -> str:
-    """Return the held-out accuracies; the verdict `learning` does not say that the features have become better."""
-    warning = "" if after > before else "; the training has not improved the encoder for these labels"
-    return f"held-out accuracy: {before:.1f} % before, {after:.1f} % after{warning}"
+def judge_training(before: float | None, after: float | None, start: str) -> tuple[bool, str]:
+    """Return whether the encoder `start` stays the better one, and a sentence, given the validation accuracies."""
+    if before is None or after is None:
+        return False, f"unknown whether the new encoder is better than {start}; --evaluate-on LABELLED measures it"
+    relation = "better" if after > before else "WORSE" if after < before else "no better"
+    accuracies = f"validation accuracy {before:.1f} % before, {after:.1f} % after"
+    return after <= before, f"the new encoder is {relation} than {start}: {accuracies}"
 
 
-def _announce_outcome(expansion: ExpandedTable, say: Say) -> str | None:
-    """Say whether the encoder has learned, where it is and how to use it; return its key, or None if it diverged."""
-    name, key, runs = expansion.name, expansion.replicates[0].subject_key, read_site().runs
-    record, folder = runs.read(key), runs.attempt_folder(key)
-    results = read_results(runs, (), warn=print_notice)
+def _announce_outcome(expansion: ExpandedTable, options: PretrainOptions, say: Say) -> str | None:
+    """Say which encoder is the better one and how to use it; return its reference, or None after a divergence."""
+    name, trained, runs = expansion.name, expansion.replicates[0], read_site().runs
+    key, results = trained.subject_key, read_results(runs, (), warn=print_notice)
     say("")
     if summary := summarize_learning(key, results):
-        say(f"verdict: {summary.diagnosis.describe()}")
-    if metric := expansion.replicates[0].validation_metric:
-        after, before = (seeds[0].value(metric) for seeds in collect_results(expansion, results).values())
-        if after is not None and before is not None:
-            say(_describe_change(before, after))
+        say(f"collapse check: {summary.diagnosis.describe()}")
     if summary and summary.picture:
         say(f"picture: {display_path(summary.picture)}")
     say(f"curves: {display_path(experiment_folder(expansion.experiment, expansion.profile) / 'index.html')}")
-    if record is None or record.state != "done":
+    if (record := runs.read(key)) is None or record.state != "done":
         say("no encoder: the training has diverged; try a lower --set optimizer.base_lr=RATE")
         return None
-    say(f"encoder: {display_path(folder / ENCODER_FILE)}")
-    say(f"  features of images:  harness embed {name} FOLDER --out features.parquet")
-    say(f'  in Python:           harness.load_encoder("{name}")')
-    say(f"  for other projects:  harness export {key}")
-    return key
+    after = before = None
+    if metric := trained.validation_metric:
+        after, before = (seeds[0].value(metric) for seeds in collect_results(expansion, results).values())
+    given = str(options.set.get(WEIGHTS, options.encoder)) if expansion.experiment.set.get(WEIGHTS) else ""
+    is_no_gain, verdict = judge_training(before, after, given or "an untrained one")
+    say(f"verdict: {verdict}")
+    keeps_given = bool(is_no_gain and given)
+    if keeps_given:
+        say(f"encoder: keep using {given}; the new one is named {name}")
+    else:
+        say(f"encoder: {display_path(runs.attempt_folder(key) / ENCODER_FILE)}")
+        say(f"  for other projects:  harness export {key}")
+    better = given if keeps_given else name
+    say(f"  features of images:  harness embed {shlex.quote(better)} FOLDER --out features.parquet")
+    say(f'  in Python:           harness.load_encoder("{better}")')
+    return given if keeps_given else key
 
 
 def choose_image_size(shorter_side: float) -> int:

@@ -38,7 +38,7 @@ def split_command(command: str) -> list[str]:
 
 def mask_results(line: str) -> str:
     """Return a line without what depends on the length of a training or on the machine."""
-    line = re.sub(r"^verdict: .+", "verdict", line)
+    line = re.sub(r"^(verdict|collapse check): .+", r"\1", line)
     line = re.sub(r"\b[0-9a-f]{16}\b|-?\d+(?:[.,:]\d+)*", "N", line)
     line = re.sub(r"\|[ *]+N[^|]*", "| N ", line)  # bold type and marks in a table
     return re.sub(r"[ -]+", " ", line).strip()

@@ -24,7 +24,7 @@ from harness.planning.site import Site, read_site
 from harness.scheduling.driver_base import DriverOutcome, find_labelled_datasets
 from harness.specs.pretraining import PretrainSpec
 from harness.study.plans import plan_all_tables
-from harness.study.pretrain import choose_image_size, choose_optimizer
+from harness.study.pretrain import choose_image_size, choose_optimizer, judge_training
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
@@ -72,7 +72,8 @@ def test_from_a_flat_folder_to_an_encoder(capsys: pytest.CaptureFixture[str]) ->
     said = capsys.readouterr().out
     assert "left out of train: broken.jpg" in said
     assert re.search(r"\| BYOL +(\|[ *]+[\d.]+[^|]*){3}\|", said), "effective rank, spread and loss"
-    assert re.search(r"^verdict: (learning(, but .+)?|collapsed): spread", said, re.MULTILINE)
+    assert re.search(r"^collapse check: (learning(, but .+)?|collapsed): spread", said, re.MULTILINE)
+    assert "verdict: unknown" in said
     for word in ("curves", "encoder"):
         assert Path(re.findall(rf"^{word}: (\S+)$", said, re.MULTILINE)[0]).is_file()
     encoder = harness.pretrain(Path("photos"), encoder="resnet_tiny", image_size=16, batch=30, epochs=2)
@@ -90,8 +91,8 @@ def test_the_end_compares_before_and_after(capsys: pytest.CaptureFixture[str]) -
     said = capsys.readouterr().out
     assert "on garden, logistic regression, base learning rate 0.2, warm-up epochs 0, batch size 30, precision" in said
     after, before = (re.findall(rf"^\| {row}[^|]*\|[ *]+([\d.]+)", said, re.MULTILINE)[0] for row in ("BYOL", "Before"))
-    assert f"held-out accuracy: {before} % before, {after} % after" in said
-    assert ("has not improved the encoder" in said) == (float(after) <= float(before))
+    assert f"accuracy {before} % before, {after} % after" in said
+    assert (f"harness embed {checkpoint}" in said) == (float(after) <= float(before))
     page = Path(re.findall(r"^curves: (\S+)$", said, re.MULTILINE)[0]).read_text()
     assert f"Best on held-out images</dt><dd><strong>{max(after, before, key=float)}</strong>" in page
     assert "is an imported encoder" not in page
@@ -306,3 +307,12 @@ def test_bfloat16_is_suggested_and_not_chosen(
     said = capsys.readouterr().out
     assert "in float32" in said
     assert ("--set precision=bfloat16" in said) == flag.endswith("bf16")
+
+
+@pytest.mark.parametrize(
+    ("after", "keeps_given", "word"), [(62.7, True, "WORSE"), (85.2, True, "no better"), (88.0, False, "is better")]
+)
+def test_harm_is_no_success(after: float, keeps_given: bool, word: str) -> None:
+    is_no_gain, verdict = judge_training(85.2, after, "given")
+    assert is_no_gain == keeps_given
+    assert word in verdict
