@@ -9,9 +9,10 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from functools import partial
+from io import BufferedReader
 from itertools import chain, islice
 from pathlib import Path
-from typing import Any, BinaryIO, NamedTuple
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -182,7 +183,7 @@ def hash_image_file(path: Path) -> str:
 
 
 @contextmanager
-def _open_file(path: Path) -> Iterator[BinaryIO]:
+def _open_file(path: Path) -> Iterator[BufferedReader]:
     """Yield an open file; raise DataError if it cannot be read."""
     try:
         if not (path_exists(path) and path.is_file()):  # reading a pipe or a device may never end

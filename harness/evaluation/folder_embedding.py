@@ -11,7 +11,7 @@ import io
 import json
 import shutil
 import zipfile
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from functools import partial
 from itertools import islice
@@ -138,7 +138,7 @@ class FolderEmbedding:
             self._say(f"not used: {len(others)} of {len(files)} saved parts, whose encoder, size or images differ")
         return parts
 
-    def _compute_parts(self, groups: dict[int, Sequence[str]], survey: ImageSurvey) -> dict[int, _Part]:
+    def _compute_parts(self, groups: Mapping[int, Sequence[str]], survey: ImageSurvey) -> dict[int, _Part]:
         """Compute and save the parts with these numbers and images."""
         parts, done, total = {}, 0, sum(map(len, groups.values()))
         paths = [[f"{self._folder}/{name}" for name in group] for group in groups.values()]

@@ -119,7 +119,7 @@ def _list_conversions(picture: Image.Image, values: NDArray[Any] | None) -> list
             picture.load()
         needs = {
             TURNED: picture.getexif().get(ExifTags.Base.Orientation) in range(2, 9),
-            FLATTENED: picture.has_transparency_data and np.min(picture.convert("RGBA").getchannel("A")) < 255,
+            FLATTENED: picture.has_transparency_data and picture.convert("RGBA").getextrema()[-1] != (255, 255),
             SCALED: values is not None,
         }
     return [conversion for conversion, is_needed in needs.items() if is_needed]

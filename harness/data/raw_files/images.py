@@ -63,7 +63,7 @@ def encode_image(
     longest = int(store.removeprefix(LONGEST_SIDE_PREFIX)) if store.startswith(LONGEST_SIDE_PREFIX) else None
     if isinstance(image, np.ndarray):
         return _encode_jpeg(Pictures.fromarray(_require_rgb_pixels(image)), "pixels", longest)
-    picture = open_image(image)
+    picture: Pictures.Image = open_image(image)
     kind = _reason_to_convert(picture, image)
     if show and not (picture := show(image)).format:
         kind = kind or REASON_TURNED
