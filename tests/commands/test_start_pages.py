@@ -63,8 +63,9 @@ def clone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with edit_yaml(tmp_path / "experiments" / "profiles" / "laptop.yaml") as profile:
         profile["pretrain"] |= {"schedule.epochs": {"value": 2}, "schedule.warmup_epochs": {"value": 0}}
         profile["linear"]["epochs"] = {"value": 2}
-    with edit_yaml(tmp_path / "experiments" / "evaluations" / "transfer_linear.yaml") as evaluation:
-        evaluation["strengths"] = {"count": 3, "low": 0.1, "high": 10.0}
+    for name in ("transfer_linear", "logistic_probe"):
+        with edit_yaml(tmp_path / "experiments" / "evaluations" / f"{name}.yaml") as evaluation:
+            evaluation["strengths"] = {"count": 3, "low": 0.1, "high": 10.0}
     write_timm_folder(tmp_path / "timm" / "resnet18.tv_in1k", "resnet")
     for name in ("HARNESS_HOME", "HARNESS_DATA", "HARNESS_EXPERIMENTS", "PROFILE"):
         monkeypatch.delenv(name, raising=False)

@@ -37,8 +37,10 @@ class Checkout:
         with edit_yaml(self.root / "experiments" / "tables" / "table5b.yaml") as table:
             kept = [cell for cell in table["cells"] if cell["id"] in CELLS]
             table["cells"] = [{"id": name, "set": changes} for name, changes in cells.items()] if cells else kept
+            del table["baseline"]  # SimCLR may not be among them
         with edit_yaml(self.root / "tables" / "table5b.yaml") as layout:
             layout["rows"] = [{"cell": name} for name in cells or CELLS]
+            del layout["shows_collapse"]  # as in the table of tests/golden/home
             layout["paper"] = {} if cells else {cell: layout["paper"][cell] for cell in CELLS}
         with edit_yaml(self.root / "experiments" / "profiles" / "laptop.yaml") as profile:
             profile["pretrain"]["schedule.epochs"] = {"value": epochs}
