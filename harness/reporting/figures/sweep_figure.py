@@ -178,8 +178,8 @@ def _draw_line(axes: Axes, along: list[LabelValue], numbers: list[CellNumber], c
         draw_marks(axes, x, number)
         if not single:
             axes.plot([x], [number.ours], "o", color=GREY, markersize=2)
-        elif number.half_range:
-            axes.vlines(x, number.ours - number.half_range, number.ours + number.half_range, colour, linewidth=0.8)
+        elif number.plus_minus:
+            axes.vlines(x, number.ours - number.plus_minus, number.ours + number.plus_minus, colour, linewidth=0.8)
     axes.grid(True)
     return line
 

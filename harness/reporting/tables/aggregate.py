@@ -48,6 +48,10 @@ class CellNumber:
         return standard_deviation(self.values.values()) if len(self.values) > 1 else None
 
     @property
+    def plus_minus(self) -> float | None:
+        return self.std if self.shows_std else self.half_range
+
+    @property
     def collapsed(self) -> int:
         return self.marks.get("collapsed", 0)
 

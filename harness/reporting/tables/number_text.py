@@ -64,7 +64,7 @@ def split_our_number(number: CellNumber) -> NumberText:
         return NumberText("")
     metric = METRICS[number.metric]
     largest_hidden = MAX_HIDDEN_HALF_RANGE if metric.unit == "percent" and not number.shows_std else 0.0
-    half_range = (number.std if number.shows_std else number.half_range) or 0.0
+    half_range = number.plus_minus or 0.0
     marks = (
         f"({number.seeds}/{number.seeds_required})" if lacks_seeds(number) else "",
         format_marks(number.marks, number.seeds_required, has_value=number.ours is not None).strip(),
