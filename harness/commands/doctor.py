@@ -17,6 +17,7 @@ from harness.commands.grammar import add_study_arguments, make_study
 from harness.commands.output import print_json
 from harness.commands.submit import Submission, add_submit_arguments
 from harness.core.check_result import CheckResult
+from harness.study.study import check_site_answers
 
 STATE_COLOURS = {"ok": "green", "warn": "yellow", "fail": "bold red"}
 
@@ -30,7 +31,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def doctor(json: bool, **arguments: Any) -> int:
     """Print one line for each check; return 1 if a check fails, else 0."""
-    pending = make_study(arguments).doctor()
+    pending = check_site_answers() or make_study(arguments).doctor()  # making a study already reads the storage
     results = list(pending if json else _print_results(pending))
     if json:
         print_json([asdict(result) for result in results])

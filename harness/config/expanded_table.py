@@ -15,7 +15,7 @@ from harness.core.redaction import escape_controls
 from harness.core.wording import join_words
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
 from harness.specs.custom_method import METHOD_RECIPE_KEY
-from harness.specs.datasets import DATASETS
+from harness.specs.datasets import DATASETS, describe_copy_difference
 from harness.specs.metrics import find_metric, held_out_name
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import flatten_settings, to_json_value
@@ -94,8 +94,9 @@ class CellReplicate:
 
     @property
     def at_paper_scale(self) -> bool:
-        """Return whether the profile changed no settings, so that the result is comparable with the paper's number."""
-        return not self.replaced
+        """Return whether settings and data are the paper's, so that the result is comparable with its number."""
+        used = [spec.data for spec in (self.pretraining, self.evaluation) if spec]
+        return not (self.replaced or any(describe_copy_difference(data.dataset, data.split_id) for data in used))
 
     @property
     def pretraining(self) -> PretrainSpec | None:

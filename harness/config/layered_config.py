@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from contextvars import ContextVar
 from dataclasses import fields, is_dataclass
 from functools import cache
 from typing import Any, TypeVar, get_type_hints
@@ -13,11 +15,12 @@ from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, UnknownKeyError, from_dict, unknown_name_message
 from harness.specs.custom_method import METHOD_SETTINGS_KEY
-from harness.specs.datasets import DATASETS, register_custom_datasets
+from harness.specs.datasets import DATASETS, ORIGINALS, read_prepared_split, register_custom_datasets, register_split
 from harness.specs.meanings import list_settings
 from harness.specs.run_key import flatten_settings
 
 T = TypeVar("T")
+_ASSUMED_SPLITS = ContextVar[Mapping[str, str]]("assumed_splits")
 
 
 class LayeredConfig:
@@ -151,6 +154,16 @@ def _default_values(cls: type) -> dict[str, Any]:
     return defaults
 
 
+@contextmanager
+def assume_splits(split_ids: Mapping[str, str]) -> Iterator[None]:
+    """Build specs for the copies or originals with these `split_id`s, whichever are prepared here."""
+    token = _ASSUMED_SPLITS.set(split_ids)
+    try:
+        yield
+    finally:
+        _ASSUMED_SPLITS.reset(token)
+
+
 def with_derived_settings(config: LayeredConfig, placeholders: Mapping[str, Any]) -> LayeredConfig:
     """Return a copy of `config` that also contains the values in `placeholders` and the properties of the dataset."""
     config = config.copy()
@@ -163,6 +176,8 @@ def with_derived_settings(config: LayeredConfig, placeholders: Mapping[str, Any]
         if not isinstance(name, str) or name not in DATASETS:
             problem = unknown_name_message(name, DATASETS, "dataset")
             raise ConfigError(f"{config.where('data.dataset')}: data.dataset: {problem}")
+        if name in ORIGINALS:
+            register_split(name, _ASSUMED_SPLITS.get({}).get(name) or read_prepared_split(name, data_folder()))
         for fact, value in DATASETS[name].spec_fields().items():
             config.add(f"data.{fact}", value)
     return config

@@ -161,6 +161,8 @@ class ActiveRun:
         return ended
 
     def _find_caveats(self, record: Record) -> Iterator[str]:
+        if not self.spec.is_candidate:  # its choice has the same data
+            yield from caveats.describe_copy(self.spec)
         yield from caveats.describe_first_weights(self.spec, self.runs)
         yield from caveats.describe_chosen_candidate(self.spec, record, self.runs)
         yield from caveats.describe_skipped_updates(self.spec, self.observer.reports)

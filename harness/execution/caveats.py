@@ -11,11 +11,21 @@ from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.execution.dataset_check import check_opened_dataset
 from harness.specs.base import EncoderSpec, RunSpec
 from harness.specs.choice import ChoiceSpec
+from harness.specs.datasets import describe_copy_difference, find_copy
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec
+
+
+def describe_copy(spec: RunSpec) -> Iterator[str]:
+    """Yield how the copy of a dataset that a run has read relates to the paper's split."""
+    name, split_id = spec.data.dataset, spec.data.split_id
+    if difference := describe_copy_difference(name, split_id):
+        yield f"{name} is a copy that is not the paper's split: {difference}"
+    elif find_copy(name, split_id):
+        yield f"{name} is a copy with the original's numbers of images, but is not known to be the paper's split"
 
 
 def describe_first_weights(spec: RunSpec, runs: RunsFolder) -> Iterator[str]:

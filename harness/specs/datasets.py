@@ -6,11 +6,16 @@ the same images as `food101`, stored with their longer side limited to 500 pixel
 
 Users can also prepare datasets from their own images, under any other name. The properties of these datasets are in
 their manifests, in the folder of prepared datasets.
+
+A public dataset may also be prepared from a *copy*: somebody else's parquet files, whose images or splits may differ
+from the owner's. The copy takes the dataset's name, but has a `split_id` of its own, and so its runs have other keys.
 """
 
 from __future__ import annotations
 
 import json
+import re
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Literal
@@ -27,6 +32,8 @@ LONGEST_SIDES_PX = (256, 400, 500)  # limits for the longer side of stored image
 MANIFEST = "manifest.json"
 # the `split_id` of a user's own dataset is this text and a hash of all images, labels and splits
 OWN_SPLIT_PREFIX = "content-"
+# the `split_id` of a copy has the sizes of its three splits, and such a hash
+_COPY_SPLIT_ID = re.compile(r"copy" + r"-([1-9][0-9]{0,7})" * 3 + r"-[0-9a-f]{16}")
 
 # What the label of an image is: a class, a flag for each class, boxes, or for each pixel a class or a depth in metres.
 # Images that are `unlabelled` serve only for pretraining, so all of them are in the split `train`.
@@ -80,6 +87,11 @@ class DatasetFacts:
     def is_own(self) -> bool:
         """Return whether a user has prepared the dataset from own images."""
         return self.split_id.startswith(OWN_SPLIT_PREFIX)
+
+    @property
+    def is_copy(self) -> bool:
+        """Return whether a copy stands in the place of the owner's files."""
+        return bool(_COPY_SPLIT_ID.fullmatch(self.split_id))
 
     def spec_fields(self) -> dict[str, Any]:
         """Return the properties that become part of the settings of every run that uses this dataset."""
@@ -152,14 +164,66 @@ DATASETS = {
     },
 }
 REAL_DATASETS = ("digits", *_PUBLIC_DATASETS)
+# The datasets that a copy may replace, as their owners distribute them. The readers of ImageNet and CIFAR take parquet
+# files for the original, and refuse those with other counts.
+ORIGINALS = {
+    name: facts
+    for name, facts in DATASETS.items()
+    if facts.record in ("class", "labels")
+    and not facts.stand_in
+    and name.partition("-")[0] not in ("imagenet", "cifar10", "cifar100")
+}
+
+
+def name_copy_split(sizes: Sequence[int], sha256: str) -> str:
+    """Return the `split_id` of a copy with these numbers of training, validation and test images."""
+    return "-".join(["copy", *map(str, sizes), sha256[:16]])
+
+
+def find_copy(name: str, split_id: str) -> DatasetFacts | None:
+    """Return the properties of the copy that a `split_id` names; None if it names no copy."""
+    if name not in ORIGINALS or not (match := _COPY_SPLIT_ID.fullmatch(split_id)):
+        return None
+    train, valid, test = map(int, match.groups())
+    return replace(ORIGINALS[name], train_images=train, valid_images=valid, test_images=test, split_id=split_id)
+
+
+def describe_copy_difference(name: str, split_id: str) -> str:
+    """Say why the scores on a copy cannot be compared with the paper's; return "" if no reason is known."""
+    if (copy := find_copy(name, split_id)) is None:
+        return ""
+    ours, papers = (
+        f"{one.images('train+valid')} training and {one.test_images} test" for one in (copy, ORIGINALS[name])
+    )
+    if ours != papers:
+        return f"it has {ours} images, and the original {papers} images"
+    return "it does not mark difficult objects" if copy.record == "labels" else ""
+
+
+def register_split(name: str, split_id: str = "") -> None:
+    """Let the name of a public dataset mean the copy with this `split_id`, or else the original."""
+    if (copy := find_copy(name, split_id)) or DATASETS[name].is_copy:
+        DATASETS[name] = copy or ORIGINALS[name]
+
+
+def read_prepared_split(name: str, folder: Path) -> str:
+    """Return the `split_id` with which a dataset is prepared in `folder`; "" if it is missing or damaged."""
+    try:
+        return str(json.loads(read_file(folder / name / MANIFEST))["split_id"])
+    except (OSError, ValueError, LookupError, TypeError) as error:
+        if is_storage_failure(error):
+            raise
+        return ""
 
 
 def register_custom_datasets(folder: Path) -> None:
-    """Add the users' own datasets in `folder`, which contains the prepared datasets, to DATASETS."""
+    """Add the users' own datasets and the copies in `folder`, which contains the prepared datasets, to DATASETS."""
     for path in folder.glob(f"[!.]*/{MANIFEST}"):  # a dataset that is still being written has a hidden folder
         registered = DATASETS.get(path.parent.name)
         if (registered is None or registered.is_own) and (facts := _read_own_facts(path)):
             DATASETS[path.parent.name] = facts
+        elif path.parent.name in ORIGINALS:
+            register_split(path.parent.name, read_prepared_split(path.parent.name, folder))
 
 
 def _read_own_facts(manifest: Path) -> DatasetFacts | None:

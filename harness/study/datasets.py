@@ -11,7 +11,7 @@ from harness.core.wording import pluralize
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS, IMAGE_COUNT_TABLE, PreparedDatasets
-from harness.specs.datasets import DATASETS, MANIFEST, STAND_IN_SUFFIX
+from harness.specs.datasets import DATASETS, MANIFEST, STAND_IN_SUFFIX, register_custom_datasets
 
 
 def table10_datasets(tables: Iterable[str], profile: str) -> dict[str, str]:
@@ -32,6 +32,8 @@ def inspect_datasets(tables: Iterable[str], profile: str, site: Site, plan: Plan
     from harness.data.preparation import inventory  # noqa: PLC0415  # imports readers and numpy
     from harness.data.storage.dataset_names import command_to_prepare  # noqa: PLC0415  # imports numpy
 
+    if counted:  # no run may have looked for the copies among them
+        register_custom_datasets(site.data)
     counts: dict[tuple[str, str], float] = {}
     commands: dict[tuple[str, str], tuple[str, ...]] = {}
     for cell, name in counted.items():

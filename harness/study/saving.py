@@ -56,6 +56,7 @@ from harness.data.storage.dataset_names import OWN_NAME_PATTERN
 from harness.planning.site import check_tables_writable
 from harness.specs.datasets import DATASETS, DatasetFacts
 from harness.specs.pretraining_checks import ENCODER_NAMES
+from harness.tracking.inputs import find_usual_splits
 from harness.tracking.local_store import open_tracking_store
 from harness.tracking.results import read_results
 from harness.tracking.results_file import ResultsFile
@@ -287,16 +288,19 @@ class Source:
 
     Attributes:
         name, origin: a word for the folder of its reports, and a sentence for their notes.
+        splits: the `split_id` of each dataset in a results file, which tells a copy from the original.
         stopped: for each experiment that has been unpacked, what `unpack_definition` has returned.
 
     """
 
     def __init__(self, address: str) -> None:
+        self.splits: dict[str, str] = {}
         if "://" in address:
             self.results = read_results(None, (), open_tracking_store(address), warn=print_notice)
             self.name, self.origin = "mlflow", f"Our numbers come from MLflow at {mask_secrets(address)}."
         else:
             self.results = results = ResultsFile(file := Path(address))
+            self.splits = find_usual_splits(results.list_inputs())
             self.name = file.name.removesuffix(".gz").removesuffix(".json")
             self.origin = escape_controls(f"Our numbers come from {file.name}, written at commit {results.commit[:7]}.")
         self.definitions = self.results.definitions()

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Unpack
 
 from harness.config.expanded_table import ExpandedTable, describe_size_differences
 from harness.config.experiment import Experiment
+from harness.config.layered_config import assume_splits
 from harness.config.profile import read_chosen_precision, read_profile
 from harness.config.site_settings import data_folder
 from harness.core.breakpoints import refuse_breakpoints
@@ -107,7 +108,8 @@ class Study:
         named = list(targets) if isinstance(targets, Sequence) and not isinstance(targets, str) else [targets]
         self.profile, self._say, self._targets = profile, say, named
         self._source = None if source is None else Source(os.fspath(source))
-        selection = select_experiments(named, modifiers, profile, say, self._source)
+        with assume_splits(self._source.splits if self._source else {}):
+            selection = select_experiments(named, modifiers, profile, say, self._source)
         if self._source:  # its datasets must not stay in the place of local ones with the same names
             register_custom_datasets(data_folder())
         self.selection = replace(selection, patterns=(cell,) if isinstance(cell, str) else tuple(cell))
@@ -169,13 +171,10 @@ class Study:
         from harness.doctor.all_checks import list_checks  # noqa: PLC0415  # imports the readers of datasets
 
         requested, machine = self.selection.requested, read_profile(self.profile)[0].machine
-        try:
-            site = run_in_thread(read_site).result(CHECK_TIMEOUT_S)
-        except TimeoutError:  # resolving a path accesses its disk or network storage, which may not answer
-            yield fail_result(
-                "site", f"HARNESS_HOME or HARNESS_DATA did not answer within {CHECK_TIMEOUT_S:g} s", STORAGE_REMEDY
-            )
+        if failures := check_site_answers():
+            yield from failures
             return
+        site = read_site()
         plan = run_in_thread(lambda: plan_runs(requested, self.profile, site, measured=False))
         checks = list_checks(plan, machine, table10_datasets(self.selection.tables, self.profile).values(), site)
         with hide_working_folder():
@@ -370,6 +369,16 @@ class Study:
                 if following.best_of:
                     self._say(describe_winners(expand_here(following, self.profile)))
         return self.experiments != before
+
+
+def check_site_answers() -> list[CheckResult]:
+    """Return a failure if the storage of the site does not answer, and otherwise nothing."""
+    try:
+        run_in_thread(read_site).result(CHECK_TIMEOUT_S)
+    except TimeoutError:  # resolving a path accesses its disk or network storage
+        problem = f"HARNESS_HOME or HARNESS_DATA did not answer within {CHECK_TIMEOUT_S:g} s"
+        return [fail_result("site", problem, STORAGE_REMEDY)]
+    return []
 
 
 def _check_mlflow(uri: str) -> CheckResult:

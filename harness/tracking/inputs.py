@@ -18,7 +18,8 @@ from __future__ import annotations
 import hashlib
 import json
 import re
-from collections.abc import Callable, Mapping
+from collections import Counter
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
@@ -93,6 +94,13 @@ def dataset_digests(manifest: Mapping[str, Any]) -> dict[str, str]:
 
 def _name_dataset_part(fields: Mapping[str, Any], part: str) -> str:
     return ":".join(["dataset", *(str(fields[name]) for name in DATASET_FIELDS), part])
+
+
+def find_usual_splits(inputs: Iterable[str]) -> dict[str, str]:
+    """Return for each dataset the `split_id` that is most frequent among these names of inputs."""
+    parts = (re.match(r"dataset:([^:]+):[^:]+:([^:]+):", name) for name in inputs)
+    counts = Counter((part[1], part[2]) for part in parts if part)
+    return dict(sorted(counts, key=counts.__getitem__))
 
 
 def output_digest(record: Record) -> str:

@@ -53,6 +53,12 @@ class ResultsFile:
     def keys(self) -> list[str]:
         return list(self._runs)
 
+    def list_inputs(self) -> list[str]:
+        """Return the names of the inputs of all runs, without parsing the runs."""
+        records = (self._part(key, "record") for key in self._runs)
+        inputs = (record.get("inputs") for record in records if isinstance(record, dict))
+        return [name for named in inputs if isinstance(named, dict) for name in named]
+
     def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
         requested = {key: self._part(key, "stored") for key in keys}
         return {

@@ -9,6 +9,7 @@ from harness.core.errors import ConfigError, DataError
 from harness.data.storage.dataset_names import dataset_facts, is_generated
 from harness.data.storage.manifest import load_manifest
 from harness.data.storage.prepared_dataset import COMBINED_SPLITS, open_dataset
+from harness.specs.datasets import ORIGINALS
 
 OFFICIAL_VALID_SPLIT_IDS = (
     "official",
@@ -39,7 +40,8 @@ def count_images(name: str, directory: Path) -> dict[str, int]:
     except DataError:
         return {}
     splits = manifest.counts
-    original_train = splits["train"] + (0 if manifest.split_id in OFFICIAL_VALID_SPLIT_IDS else splits["valid"])
+    split_id = ORIGINALS[name].split_id if name in ORIGINALS else manifest.split_id
+    original_train = splits["train"] + (0 if split_id in OFFICIAL_VALID_SPLIT_IDS else splits["valid"])
     return {"classes": len(manifest.classes), "original_train": original_train, **splits}
 
 

@@ -31,6 +31,7 @@ from harness.data.preparation.staging import PrintLine, StagingFolders, explain_
 from harness.data.raw_files.images import LONGEST_SIDE_PREFIX
 from harness.data.readers.custom import read_own_images
 from harness.data.readers.digits import read_digits
+from harness.data.readers.parquet_copy import find_parquet_files, read_parquet_copy
 from harness.data.storage.beton import ENCODINGS, Beton, fingerprint_file
 from harness.data.storage.dataset_names import check_own_name, command_to_prepare, dataset_facts, is_generated
 from harness.data.storage.manifest import FORMAT_VERSION, Manifest, compute_split_id, save_image_list, size_and_sha256
@@ -44,7 +45,7 @@ from harness.data.storage.prepared_dataset import (
 )
 from harness.data.storage.source import SPLITS, SourceDataset
 from harness.data.storage.splits import balanced_subset, read_image_list
-from harness.specs.datasets import DATASETS, DatasetFacts, register_custom_datasets
+from harness.specs.datasets import DATASETS, ORIGINALS, register_custom_datasets, register_split
 
 # this text is hashed together with image names to draw balanced subsets; it is the same for every dataset
 SUBSET_SALT = "imagenet-balanced"
@@ -95,11 +96,12 @@ def prepare_dataset(
         return manifest
     require_source_folder(name, source)
     with lock_dataset(name, directory, say) as staging:
+        register_custom_datasets(directory)  # a child process knows no copy yet, and another may have just made one
         manifest = _existing_manifest(name, directory, say)
         if manifest:
             return manifest
         say(f"{name}: reading the image lists")
-        images = _open_source(name, dataset_facts(name), staging, source)
+        images = _read_files(name, source, say) if source else _generate_source(name, staging)
         origin = source.resolve().name if source else "generated"
         return _convert_and_install(name, images, origin, staging, say, skip_broken, progress)
 
@@ -222,14 +224,27 @@ def _convert_and_install(
     return manifest
 
 
-def _open_source(name: str, facts: DatasetFacts, staging: StagingFolders, folder: Path | None) -> SourceDataset:
-    """Open a dataset in the form in which its owner distributes it.
+def _read_files(name: str, folder: Path, say: PrintLine) -> SourceDataset:
+    """Open the owner's files of a dataset, or else a copy in parquet files, and register which of them it is."""
+    register_split(name)
+    try:
+        return find_reader(name).read(folder, dataset_facts(name))
+    except DataError:
+        if name not in ORIGINALS or not (files := find_parquet_files(folder)):
+            raise
+    source, split_id = read_parquet_copy(files, ORIGINALS[name])
+    register_split(name, split_id)
+    say(f"{name}: these parquet files are a copy, which gets runs of its own and a note in the tables")
+    return source
+
+
+def _generate_source(name: str, staging: StagingFolders) -> SourceDataset:
+    """Open a dataset that needs no files from its owner.
 
     For a stand-in, which is a small imitation of a dataset, the files are generated first, and then read like the real
     ones.
     """
-    if folder:
-        return find_reader(name).read(folder, facts)
+    facts = dataset_facts(name)
     if name == "digits":
         digits = read_digits()
         if compute_split_id(digits.splits) != facts.split_id:

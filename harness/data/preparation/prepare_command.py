@@ -23,16 +23,19 @@ from harness.data.preparation.staging import PrintLine
 from harness.data.preparation.verify import verify_dataset
 from harness.data.readers import digits
 from harness.data.readers.custom import count_possible_images
+from harness.data.readers.parquet_copy import find_parquet_files
 from harness.data.storage.dataset_names import check_own_name, dataset_facts, full_dataset_name, is_generated
 from harness.data.storage.manifest import MANIFEST_FILE
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.specs.datasets import DATASETS, register_custom_datasets
+from harness.specs.datasets import DATASETS, ORIGINALS, register_custom_datasets
 
 # The memory limit for preparing a dataset from its original files is the sum of three parts. BASE_MEMORY_BYTES is
 # enough to decode the largest allowed image. The memory limit grows by BYTES_PER_CORE for each CPU core, because all
 # cores decode images at the same time. The memory limit grows by BYTES_PER_IMAGE for each image, to store the image's
 # name.
 BASE_MEMORY_BYTES, BYTES_PER_CORE, BYTES_PER_IMAGE = 1_500_000_000, 100_000_000, 1_500
+# A row group of large photographs may fill its file, and several groups are kept or being read at the same time.
+PARQUET_FILES_IN_MEMORY = 8
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -115,6 +118,9 @@ def prepare_within_memory_limit(
         return _prepare_with_progress(*arguments)
     images = count_possible_images(options.own) if options.own else dataset_facts(name).images("train+valid+test")
     memory_bytes = BASE_MEMORY_BYTES + BYTES_PER_CORE * usable_cores() + BYTES_PER_IMAGE * images
+    if options.source and name in ORIGINALS:
+        parts = find_parquet_files(options.source).values()
+        memory_bytes += PARQUET_FILES_IN_MEMORY * max((file.stat().st_size for one in parts for file in one), default=0)
     name = run_with_memory_limit(_prepare_with_progress, *arguments, limit_bytes=memory_bytes, files=files)
     register_custom_datasets(directory)
     return name
@@ -176,7 +182,7 @@ def _list_datasets(directory: Path, say: PrintLine) -> int:
     say(f"    from:  {digits.WHERE}")
     for name, reader in READERS.items():
         say(summary(name, reader.TITLE))
-        say(f"    holds: {reader.LAYOUT}")
+        say(f"    holds: {reader.LAYOUT}" + "; or a copy as train*.parquet and test*.parquet" * (name in ORIGINALS))
         say(f"    from:  {reader.WHERE}")
         if name in ARCHIVES:
             say(f"    or:    harness prepare {name} --download")

@@ -23,6 +23,7 @@ from harness.data.storage.source import SPLITS
 
 # names that the columns of images and of labels may have
 IMAGE_COLUMNS, LABEL_COLUMNS = ("image", "img"), ("label", "labels", "fine_label")
+LABEL_LIST_COLUMN = "classes"  # for images with several classes; only the limit on memory bounds one of its rows
 CACHED_ROW_GROUPS = 4  # number of row groups that are kept in memory; a row group of ImageNet takes about 11 MB
 # The values that are read at once may take this many times the size of their file, plus a fixed amount.
 UNPACKED_BYTES_PER_FILE_BYTE, BASE_UNPACKED_BYTES = 100, 20_000_000
@@ -47,14 +48,21 @@ class ParquetImages:
     """
 
     def __init__(
-        self, files: Iterable[Path], max_rows: int, make_error: Callable[[str], DataError], needs_labels: bool = True
+        self,
+        files: Iterable[Path],
+        max_rows: int,
+        make_error: Callable[[str], DataError],
+        needs_labels: bool = True,
+        label_columns: Sequence[str] = LABEL_COLUMNS,
     ) -> None:
         """Read the paths and labels of all rows.
 
         A file must not have more than `max_rows` rows. `make_error` turns the description of a problem into an error.
         Unless it `needs_labels`, a file may lack their column, and then has the label None in each row.
+        The labels are in the first of `label_columns` that a file has.
         """
         self._max_rows, self._make_error, self._needs_labels = max_rows, make_error, needs_labels
+        self._label_columns = label_columns
         self._groups: list[tuple[pq.FileMetaData, Path, int]] = []
         self._starts = [0]  # the number of the first row of each row group, and at the end the total number of rows
         self._cache: OrderedDict[int, Future[pa.ChunkedArray]] = OrderedDict()
@@ -91,7 +99,7 @@ class ParquetImages:
             opened = pq.ParquetFile(file)
             content, label = (
                 _image_bytes_column(opened.schema_arrow),
-                _find_column(opened.schema_arrow.names, LABEL_COLUMNS),
+                _find_column(opened.schema_arrow.names, self._label_columns),
             )
             if content is None or (label is None and self._needs_labels):
                 wanted = "image and label" if self._needs_labels else "image"
@@ -128,7 +136,9 @@ class ParquetImages:
         too_large = f"its values unpack to more than {limit / 1e6:.0f} MB"
         parts, unpacked = [_to_plain_columns(opened.read_row_groups([], columns=columns))], 0
         for field in parts[0].schema:
-            if not (pa.types.is_primitive(field.type) or field.type in FLAT_TYPES):
+            is_list = field.name == LABEL_LIST_COLUMN and pa.types.is_list(field.type)
+            kind = field.type.value_type if is_list else field.type
+            if not (pa.types.is_primitive(kind) or kind in FLAT_TYPES):
                 raise self._refusal(file, f"its column {field.name} has the type {field.type}, not a number or a text")
         for group in groups:
             declared, rows = opened.metadata.row_group(group), 0

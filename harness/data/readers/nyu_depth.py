@@ -1,7 +1,7 @@
 """Read NYU Depth v2 (Silberman et al., 2012) from the h5 files that most research on depth estimation uses.
 
 There are 47584 images for training and 654 for testing. Each file contains one image as `rgb` (3, height, width), and
-the distance of each pixel in metres as `depth` (height, width).
+the distance of each pixel in metres as `depth` (height, width). Hugging Face has the same files in several archives.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 
 from harness.core.errors import DataError
 from harness.data.raw_files.archives import find_or_unpack
-from harness.data.raw_files.folders import DatasetFolder, concatenate_splits
+from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
 from harness.data.raw_files.hdf5 import check_array_size, open_array
 from harness.data.raw_files.synthetic import generate_picture, stand_in_samples
 from harness.data.storage.source import SourceDataset
@@ -27,18 +27,29 @@ from harness.data.storage.targets import encode_depth
 from harness.specs.datasets import DatasetFacts
 
 TITLE = "NYU Depth v2"
-LAYOUT = "nyudepthv2/train/<scene>/*.h5 and nyudepthv2/val/official/*.h5"
-WHERE = "the h5 archive nyudepthv2.tar.gz of MIT's FastDepth (http://datasets.lids.mit.edu/nyudepthv2/)"
+LAYOUT = "nyudepthv2/train/<scene>/*.h5 and nyudepthv2/val/official/*.h5, or train-*.tar and val-*.tar"
+WHERE = (
+    "the h5 archive nyudepthv2.tar.gz of MIT's FastDepth (http://datasets.lids.mit.edu/nyudepthv2/), or its parts in "
+    "sayakpaul/nyu_depth_v2 on Hugging Face"
+)
 
 
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official training and test images; some training images are held out at random for validation."""
-    folder = DatasetFolder(find_or_unpack(source, "nyudepthv2", ("nyudepthv2.tar.gz",), WHERE), facts, WHERE)
-    listing = concatenate_splits({"train": _list_frames(folder, "train"), "test": _list_frames(folder, "val")})
-    train, valid = hold_out_random(listing.names, listing.splits["train"], facts.valid_images, "nyu-depth")
+    root = dataset_root(source, "data")
+    is_sharded = any(root.glob("train-*.tar"))
+    if not is_sharded:
+        root = find_or_unpack(source, "nyudepthv2", ("nyudepthv2.tar.gz",), WHERE)
+    folder, list_frames = DatasetFolder(root, facts, WHERE), _unpack_shards if is_sharded else _list_frames
+    listing = concatenate_splits({"train": list_frames(folder, "train"), "test": list_frames(folder, "val")})
+    names = [path.partition("/")[2] if is_sharded else path for path in listing.names]
+    train, valid = hold_out_random(names, listing.splits["train"], facts.valid_images, "nyu-depth")
     dataset = folder.to_source_dataset(listing, (), {"train": train, "valid": valid, "test": listing.splits["test"]})
     return replace(
-        dataset, image=partial(_read_image, folder, listing.names), target=partial(_read_depth, folder, listing.names)
+        dataset,
+        names=names,
+        image=partial(_read_image, folder, listing.names),
+        target=partial(_read_depth, folder, listing.names),
     )
 
 
@@ -59,6 +70,15 @@ def write_stand_in(target: Path, facts: DatasetFacts) -> None:
         with h5py.File(path, "w") as file:
             file["rgb"] = pixels.transpose(2, 0, 1)
             file["depth"] = depth
+
+
+def _unpack_shards(folder: DatasetFolder, part: str) -> list[tuple[str, int]]:
+    """Unpack each archive of `part` into a folder of its own; return the images in the order of the whole archive."""
+    frames = []
+    for shard in sorted(folder.root.glob(f"{part}-*.tar")):
+        find_or_unpack(folder.root, shard.stem, (shard.name,), WHERE)
+        frames += _list_frames(folder, f"{shard.stem}/{part}")
+    return sorted(frames, key=lambda frame: frame[0].split("/")[1:])
 
 
 def _list_frames(folder: DatasetFolder, part: str) -> list[tuple[str, int]]:

@@ -16,7 +16,9 @@ def check_own_name(name: str) -> None:
     if not OWN_NAME_PATTERN.fullmatch(name):
         raise DataError(f"a dataset cannot be named {name!r}; use up to 100 letters, digits, dashes, dots and _")
     if name.endswith(STAND_IN_SUFFIX) or (name in DATASETS and not DATASETS[name].is_own):
-        raise DataError(f"{name} is the name of a public dataset; choose another name for your own images")
+        raise DataError(
+            f"{name} is the name of a public dataset", "choose another name for your own images, or use --source FOLDER"
+        )
 
 
 def full_dataset_name(name: str, stand_in: bool = False, longest_side: int | None = None) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+import tarfile
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -121,3 +122,15 @@ def test_depths_in_another_format_are_refused(home: Path, change: Callable[[Any]
         file["depth"] = depth
     with pytest.raises(DataError, match=words):
         source.target(5)
+
+
+def test_the_archives_of_hugging_face_give_the_same_dataset(made: Path, tmp_path: Path) -> None:
+    """Check that names, splits and frames do not depend on how the files are spread over archives."""
+    whole = read(made, FACTS)
+    for number, name in enumerate(reversed(whole.names)):
+        with tarfile.open(tmp_path / f"{name.split('/')[0]}-{number % 2:06d}.tar", "a") as shard:
+            shard.add(made / "nyudepthv2" / name, name)
+    sharded = read(tmp_path, FACTS)
+    assert sharded.names == whole.names
+    np.testing.assert_equal(sharded.splits, whole.splits)
+    assert all(sharded.target(number) == whole.target(number) for number in range(len(whole.names)))

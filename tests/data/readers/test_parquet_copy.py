@@ -1,0 +1,131 @@
+"""Test that public datasets accept copies in parquet files, and that no copy passes for the original."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+from harness.cli import main
+from harness.config.expand import expand_table
+from harness.core.errors import DataError
+from harness.data.readers.parquet_copy import find_parquet_files, read_parquet_copy
+from harness.data.storage.prepared_dataset import open_dataset
+from harness.execution.context import RunContext
+from harness.execution.run import execute_run
+from harness.planning.site import Site, read_site
+from harness.specs.datasets import DATASETS, ORIGINALS, REAL_DATASETS
+from harness.study.saving import pack_definitions
+from harness.study.study import Study
+from harness.tracking.results import read_results
+from harness.tracking.results_file import write_results_file
+from harness.tracking.spec_file import write_spec
+from tests.support import GOLDEN_FOLDER
+from tests.support.parquet_copies import ORIGINAL_SIZES, shrink_dataset, write_copy
+from tests.support.sweeps import declare
+
+pytestmark = pytest.mark.usefixtures("read_here", "only_public_datasets")
+FEWER = {"train": 25, "test": 10}
+# the columns from which MTEB's tasks read the classes
+COLUMNS = {"birdsnap": "common", "aircraft": "variant", "voc2007": "classes"}
+
+
+@pytest.fixture
+def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
+    monkeypatch.setenv("HARNESS_DATA", str(tmp_path / "data"))
+    return read_site()
+
+
+@pytest.mark.parametrize("name", [name for name in REAL_DATASETS if name in ORIGINALS])
+def test_every_classification_dataset_accepts_parquet(
+    name: str, here: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shrink_dataset(name, monkeypatch)
+    to_label = (lambda label: [label]) if name == "voc2007" else int
+    source = write_copy(tmp_path / "copy", FEWER, COLUMNS.get(name, "label"), to_label)
+    assert main(["prepare", name, "--source", str(source)]) == 0
+    assert main(["prepare", name, "--check"]) == 0
+    assert open_dataset(name, here.data).manifest.counts == {"train": 20, "valid": 5, "test": 10}
+
+
+@pytest.mark.parametrize(
+    ("sizes", "per_class"),
+    [({"train": 25, "validation": 10}, [4, 1, 2]), ({"train": 5, "validation": 10, "test": 15}, [1, 2, 3])],
+)
+def test_validation_files_are_the_test_split_only_if_there_is_none(
+    sizes: dict[str, int], per_class: list[int], tmp_path: Path
+) -> None:
+    files = find_parquet_files(write_copy(tmp_path, sizes, to_label="edcba".__getitem__))
+    source, _ = read_parquet_copy(files, DATASETS["pets-stand-in"])
+    assert [set(np.bincount(source.labels[part])) for part in source.splits.values()] == [{n} for n in per_class]
+    assert [source.classes[label] for label in source.labels[:5]] == list("edcba")
+
+
+def test_an_image_may_have_several_classes(tmp_path: Path) -> None:
+    files = find_parquet_files(write_copy(tmp_path, FEWER, "classes", lambda label: [label, 4]))
+    source, _ = read_parquet_copy(files, DATASETS["voc2007-stand-in"])
+    assert np.frombuffer(source.target(1), np.int8).tolist() == [-1, 1, -1, -1, 1]
+
+
+@pytest.mark.parametrize(
+    ("sizes", "to_label", "words"),
+    [
+        ({"train": 25}, int, "no file test"),
+        (FEWER, lambda label: label % 4, "4 classes, not 5"),
+        (FEWER, lambda label: label - 1, "row 0: the image has no label"),
+        (FEWER, float, "whole number"),
+        (FEWER, lambda label: [label], "has the type list"),
+    ],
+)
+def test_a_wrong_copy_is_refused(
+    sizes: dict[str, int], to_label: Callable[[int], object], words: str, tmp_path: Path
+) -> None:
+    files = find_parquet_files(write_copy(tmp_path, sizes, to_label=to_label))
+    with pytest.raises(DataError, match=words):
+        read_parquet_copy(files, DATASETS["cars-stand-in"])
+
+
+def test_each_copy_has_keys_of_its_own(here: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that only the dataset's cells get other keys, and that only a copy of another size loses its verdicts."""
+
+    def list_cells() -> set[tuple[str, str, bool]]:
+        return {(one.cell, one.evaluation_key, one.at_paper_scale) for one in expand_table("3", "imagenet").replicates}
+
+    shrink_dataset("cars", monkeypatch)
+    seen = papers = list_cells()
+    of_cars = {cell for cell, _, _ in papers if cell.endswith("_cars")}
+    copies = [(ORIGINAL_SIZES, int), (FEWER, int), (FEWER, lambda label: 4 - label)]
+    for number, (sizes, to_label) in enumerate(copies):
+        source = write_copy(tmp_path / f"copy{number}", sizes, to_label=to_label)
+        assert main(["prepare", "cars", "--source", str(source)]) == 0
+        DATASETS["cars"] = ORIGINALS["cars"]  # as in a new process
+        new = list_cells() - seen
+        assert {(cell, is_judged) for cell, _, is_judged in new} == {(cell, sizes != FEWER) for cell in of_cars}
+        seen = seen | new
+        shutil.rmtree(here.data / "cars")
+    assert list_cells() == papers
+
+
+@pytest.mark.usefixtures("without_children")
+def test_the_table_tells_of_a_copy(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check the way from a copy to the note on its table, also from a results file where the copy is not prepared."""
+    monkeypatch.setattr("harness.interop.importing.DEEPMIND_IMAGE_SIZE", 16)
+    monkeypatch.setenv("HARNESS_DATA", str(data := own_checkout / "prepared"))
+    shrink_dataset("cars", monkeypatch)
+    assert main(["prepare", "cars", "--source", str(write_copy(own_checkout / "copy", FEWER))]) == 0
+    encoder = str(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl")
+    declare(["evaluate", encoder, "--evaluate", "knn_imagenet", "--evaluate-on", "cars", "--name", "mine"])
+    expansion = expand_table("mine", "laptop")
+    runs, spec = read_site().runs, expansion.replicates[0].evaluation
+    DATASETS["cars"] = ORIGINALS["cars"]  # as in a worker
+    execute_run(write_spec(runs, spec), RunContext(runs=str(runs.path), data=str(data), commit="test"))
+    file, results = own_checkout / "results.json", read_results(runs, (), warn=print)
+    write_results_file(file, results, expansion.replicates[0].keys, "test", pack_definitions([expansion]))
+    shutil.rmtree(data)
+    Study("mine", source=file).report()
+    (notes,) = own_checkout.rglob("*-from-results/mine.notes.md")
+    assert "not the paper's split: it has 25 training and 10 test images" in notes.read_text()
