@@ -51,7 +51,7 @@ VERB_GROUPS = {
     },
     "Other words for run": RUN_WORDS,
     "Data and encoders": {
-        "prepare": Verb("prepare a dataset; without a name, list all datasets", "cifar10 --download"),
+        "prepare": Verb("prepare datasets; without a name, list all of them", "table3 --download"),
         "pretrain": Verb("train an encoder on a folder of images", "photos --encoder timm/resnet18.a1_in1k"),
         "embed": Verb(
             "write the features of the images in a folder", "timm/resnet50.tv_in1k photos --out features.parquet"

@@ -2,24 +2,47 @@
 
 from __future__ import annotations
 
+import re
 from argparse import ArgumentParser, ArgumentTypeError
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from harness.commands.arguments import positive_int
 from harness.commands.submit import Submission, add_submit_arguments
+from harness.config.experiment import saved_names
+from harness.config.experiment_files import PAPER_PROFILE, is_file_name
+from harness.core.errors import ConfigError, DataError
 from harness.core.notice import print_line
 from harness.planning.site import check_site_writable, read_site
+from harness.specs.datasets import DATASETS, register_custom_datasets
+from harness.study.datasets import table10_datasets
+from harness.study.selection import select_experiments
+
+if TYPE_CHECKING:
+    from harness.data.preparation.prepare_command import PrepareOptions
+
+_PAPERS_TARGET = re.compile(r"(no-)?(table|figure|\d)")
 
 
 def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
-        "dataset", nargs="?", help="food101, food101-stand-in, food101-500px ..., or a new name for your images"
+        "targets",
+        nargs="*",
+        metavar="DATASET|TABLE",
+        help="food101, food101-500px ..., a new name for your images, or table3 for all datasets of a table",
     )
+    parser.add_argument("--profile", default=PAPER_PROFILE, help="the scale of the tables (default: %(default)s)")
     files = parser.add_mutually_exclusive_group()
-    files.add_argument("--source", type=Path, metavar="FOLDER", help="folder with the dataset's original files")
     files.add_argument(
-        "--download", nargs="?", const="", metavar="URL", help="fetch cifar10 from its owner, or from this mirror"
+        "--source", type=Path, metavar="FOLDER", help="folder with the dataset's original or parquet files"
+    )
+    files.add_argument(
+        "--download",
+        nargs="?",
+        const="",
+        metavar="URL",
+        help="fetch the files from their owners, or this mirror, or Hugging Face",
     )
     files.add_argument("--stand-in", action="store_true", help="generate a small dataset in the same layout instead")
     files.add_argument(
@@ -55,17 +78,59 @@ def _title_and_file(text: str) -> tuple[str, Path]:
     return title, Path(file)
 
 
-def prepare(dataset: str | None, **options: Any) -> int:
-    """Prepare a dataset, add image lists to it, or check it; if no name is given, list all datasets."""
-    from harness.data.preparation import prepare_command  # noqa: PLC0415  # imports numpy and dataset readers
+def prepare(targets: Sequence[str], profile: str, download: str | None, **options: Any) -> int:
+    """Prepare datasets, add image lists to one, or check them; if no name is given, list all datasets."""
+    from harness.data.preparation import download_command, prepare_command  # noqa: PLC0415  # imports the readers
 
-    return prepare_command.run_prepare_command(
-        dataset, prepare_command.PrepareOptions(**options), read_site().data, print_line
-    )
+    chosen, directory = prepare_command.PrepareOptions(**options), read_site().data
+    datasets = _list_datasets(targets, profile, download, chosen)
+    if download is None or chosen.check:
+        return max(prepare_command.run_prepare_command(one, chosen, directory, print_line) for one in datasets)
+    names = [prepare_command.name_dataset(one, chosen) for one in datasets]
+    return download_command.DownloadCommand(names, download, directory, print_line).prepare(chosen)
 
 
-def check_job(_gpus: object, dataset: str | None, **options: Any) -> bool:
-    from harness.data.preparation import prepare_command  # noqa: PLC0415  # imports numpy and dataset readers
+def check_job(_gpus: object, targets: Sequence[str], profile: str, download: str | None, **options: Any) -> bool:
+    """Check the command, and download its files here, because the nodes of a cluster often have no network."""
+    from harness.data.preparation import download_command, prepare_command  # noqa: PLC0415  # imports the readers
 
     check_site_writable(site := read_site())
-    return prepare_command.check_sources(dataset, prepare_command.PrepareOptions(**options), site.data, print_line)
+    chosen = prepare_command.PrepareOptions(**options)
+    names = at_hand = [
+        prepare_command.name_dataset(one, chosen) for one in _list_datasets(targets, profile, download, chosen)
+    ]
+    if download is not None and not chosen.check:
+        at_hand = download_command.DownloadCommand(names, download, site.data, print_line).fetch()
+    to_do = [
+        one
+        for one in at_hand
+        if prepare_command.check_sources(one, chosen, site.data, print_line, download is not None)
+    ]
+    if not to_do and at_hand != names:
+        raise DataError("no job was submitted, because none of the missing datasets could be downloaded")
+    return bool(to_do)
+
+
+def _list_datasets(
+    targets: Sequence[str], profile: str, download: str | None, options: PrepareOptions
+) -> Sequence[str | None]:
+    """Return the named datasets and those of the named tables; None stands for a command without a name."""
+    register_custom_datasets(read_site().data)
+    datasets = []
+    for word in targets:
+        is_target = _PAPERS_TARGET.match(word) or is_file_name(word) or word in saved_names()
+        if options.own or word in DATASETS or not is_target:
+            datasets.append(word)
+    if tables := [word for word in targets if word not in datasets]:
+        selection = select_experiments(tables, {}, profile, print_line)
+        needed = [spec.data.dataset for one in selection.requested for spec in one.runs().values()]
+        needed += table10_datasets(selection.tables, profile).values()
+        if not needed:
+            raise ConfigError(f"no dataset is needed for {', '.join(tables)}")
+        datasets += needed
+    if len(datasets := list(dict.fromkeys(datasets))) > 1 and (
+        options.lists or (download is None and not options.check)
+    ):
+        problem = f"these are {len(datasets)} datasets ({', '.join(datasets)})"
+        raise ConfigError(problem, "name one of them, or give only --download or --check")
+    return datasets if datasets else [None]

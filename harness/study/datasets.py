@@ -8,6 +8,7 @@ from harness.config.profile import read_profile
 from harness.core.errors import DataError
 from harness.core.notice import Say, print_notice
 from harness.core.wording import pluralize
+from harness.data.storage.dataset_names import command_to_prepare, list_commands_to_prepare
 from harness.planning.plan import Plan
 from harness.planning.site import Site
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS, IMAGE_COUNT_TABLE, PreparedDatasets
@@ -30,7 +31,6 @@ def inspect_datasets(tables: Iterable[str], profile: str, site: Site, plan: Plan
     if not (counted or missing):
         return PreparedDatasets()
     from harness.data.preparation import inventory  # noqa: PLC0415  # imports readers and numpy
-    from harness.data.storage.dataset_names import command_to_prepare  # noqa: PLC0415  # imports numpy
 
     if counted:  # no run may have looked for the copies among them
         register_custom_datasets(site.data)
@@ -50,11 +50,16 @@ def inspect_datasets(tables: Iterable[str], profile: str, site: Site, plan: Plan
     return PreparedDatasets(counts, any(name.endswith(STAND_IN_SUFFIX) for name in counted.values()), commands)
 
 
+def join_commands(commands: Collection[str]) -> str:
+    """Return the commands that prepare some datasets as one text, with a single command for all downloads."""
+    return ", ".join(list_commands_to_prepare(name for name in DATASETS if command_to_prepare(name) in commands))
+
+
 def warn_of_missing_datasets(plan: Plan, site: Site) -> None:
     """Tell the user how many cells of a plan wait for datasets, and which commands prepare these datasets."""
     waiting = inspect_datasets((), plan.profile, site, plan).commands
     if waiting:
-        commands = ", ".join(sorted({command for commands in waiting.values() for command in commands}))
+        commands = join_commands({command for commands in waiting.values() for command in commands})
         print_notice(f"the data of {pluralize(len(waiting), 'cell')} is not prepared here; run {commands}")
 
 
@@ -94,7 +99,7 @@ def _warn_of_absent_datasets(absent: Mapping[str, DataError], site: Site) -> Non
     together = never if len(never) > 1 else []
     if together:
         problem = f"{', '.join(together)} have not been prepared in {site.data}, so their runs are left out"
-        print_notice(f"{problem}; for each that you want, run `harness prepare NAME --source FOLDER`")
+        print_notice(f"{problem}; run {', '.join(list_commands_to_prepare(together))}")
     for name, why in absent.items():
         if name not in together:
             print_notice(f"{why}; runs that need it are left out")

@@ -35,6 +35,7 @@ from harness.reporting.tables.verdict import INTERVAL_NAME
 from harness.reporting.tables.versus import VERSUS_LAYOUT, build_versus_table
 from harness.reporting.tables.write import NOTES_SUFFIX, write_table
 from harness.specs.metrics import METRICS
+from harness.study.datasets import join_commands
 from harness.study.saving import experiment_folder
 from harness.study.selection import Selection, list_requested_cells
 from harness.tracking.record import FINISHED_STATES
@@ -206,7 +207,7 @@ def _write_papers_page(report: Report, page: Page, folder: Path) -> None:
 def _list_table_files(report: Report, table: Table, paths: Sequence[Path]) -> None:
     """Add the lines below a table: how to prepare the data that it lacks, and its files."""
     if commands := dict.fromkeys(one for number in table.numbers.values() for one in number.commands):
-        report.lines.append(f"to prepare the missing data, run {', '.join(commands)}")
+        report.lines.append(f"to prepare the missing data, run {join_commands(commands)}")
     notes = [path for path in paths if path.name == f"{table.layout.name}.{NOTES_SUFFIX}"]
     report.add_files("written", [path for path in paths if path not in notes])
     report.add_files("notes", notes)

@@ -57,7 +57,7 @@ def test_a_dataset_that_holds_back_only_its_own_runs_is_a_warning(here: Site) ->
     """Check that Birdsnap, without which a sweep starts, is a warning, and that ImageNet is a failure."""
     told = {one.name: one for one in found("3", "imagenet", here)}
     assert (told["dataset birdsnap"].state, told["dataset imagenet"].state) == ("warn", "fail")
-    assert told["dataset birdsnap"].remedy == "run `harness prepare birdsnap --source FOLDER`"
+    assert told["dataset birdsnap"].remedy == "run `harness prepare birdsnap --download`"
 
 
 def test_tables_without_runs(here: Site) -> None:

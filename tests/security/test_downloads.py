@@ -1,111 +1,220 @@
-"""Check `harness prepare --download` against a local server that is honest, broken or hostile."""
+"""Check `harness prepare --download`, with torchvision and huggingface_hub, against a local server."""
 
 from __future__ import annotations
 
 import hashlib
+import json
+import os
 import shutil
-import tempfile
+import subprocess
+import sys
 import threading
+import time
 from collections.abc import Iterator
-from contextlib import suppress
-from dataclasses import replace
-from http.server import BaseHTTPRequestHandler, HTTPServer
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
-from torchvision.datasets import CIFAR10
+import torchvision
 
 from harness.cli import main
-from harness.data.preparation.download import ARCHIVES
-from harness.data.readers import cifar10
-from harness.specs.datasets import DATASETS
+from harness.data.preparation import download
+from harness.data.preparation.addresses import HUB_COPIES, OWNER_FILES
+from harness.data.readers import pets
+from harness.data.storage.dataset_names import is_downloadable
+from harness.specs.datasets import DATASETS, REAL_DATASETS
+from tests.support.parquet_copies import shrink_dataset, write_copy
+from tests.support.programs.dataset_server import DatasetServer
+from tests.support.programs.slurm import FakeSlurm
+from tests.support.small_disk import mount_small_disk
 
-pytestmark = pytest.mark.usefixtures("read_here")
+pytestmark = pytest.mark.usefixtures("read_here", "only_public_datasets")
+Captured = pytest.CaptureFixture[str]
+# the two files of a dataset from its owner, and of one from Hugging Face
+FILES = {
+    "pets": ("images.tar.gz", "annotations.tar.gz"),
+    "cars": ("test-00000-of-00001.parquet", "train-00000-of-00001.parquet"),
+}
 
 
-class Mirror(HTTPServer):
-    """A server with a small archive in CIFAR-10's layout, and with damaged versions of it."""
+@pytest.fixture(scope="module")
+def published(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return a folder with small archives in the layout of Pets, and with parquet files in `data`."""
+    folder = write_copy(tmp_path_factory.mktemp("published"), {"train": 25, "test": 10})
+    pets.write_stand_in(folder, DATASETS["pets-stand-in"])
+    for part in ("images", "annotations"):
+        shutil.make_archive(str(folder / part), "gztar", folder / "oxford-iiit-pet", part)
+    return folder
 
-    def __init__(self, archive: bytes) -> None:
-        super().__init__(("127.0.0.1", 0), Reply)
-        self.url = f"http://127.0.0.1:{self.server_port}"
-        self.files = {"/whole": archive, "/short": archive[:-1], "/changed": archive[:-1] + b"?", "/endless": archive}
-        self.asked: list[str] = []
 
-
-class Reply(BaseHTTPRequestHandler):
-    server: Mirror
-
-    def do_GET(self) -> None:
-        self.server.asked.append(self.path)
-        if self.path not in self.server.files:
-            self.send_error(404)
-            return
-        self.send_response(200)
-        self.end_headers()
-        self.wfile.write(self.server.files[self.path])
-        with suppress(ConnectionError):  # the client hangs up
-            while self.path == "/endless":
-                self.wfile.write(bytes(1024))
-
-    def log_message(self, *_: object) -> None:
-        """Keep the server's log out of the command's error messages."""
+def read_shards(folder: Path) -> dict[str, bytes]:
+    return {f"data/{file}": (folder / "data" / file).read_bytes() for file in FILES["cars"]}
 
 
 @pytest.fixture
-def mirror(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Mirror]:
-    """Serve the stand-in of CIFAR-10, and make it the published archive."""
-    facts = DATASETS["cifar10-stand-in"]
-    cifar10.write_stand_in(tmp_path / "owner", facts)
-    archive = Path(shutil.make_archive(str(tmp_path / "archive"), "gztar", tmp_path / "owner", "cifar-10-batches-py"))
-    content = archive.read_bytes()
-    (tmp_path / "temporary").mkdir()
-    monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "temporary"))
+def server(published: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[DatasetServer]:
+    """Take the place of all owners and of Hugging Face, but serve only Pets and Cars."""
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     monkeypatch.setenv("HARNESS_DATA", str(tmp_path / "data"))
     monkeypatch.setenv("no_proxy", "127.0.0.1")
-    monkeypatch.setitem(DATASETS, "cifar10", facts)
-    with Mirror(content) as server:
-        published = {"size_bytes": len(content), "sha256": hashlib.sha256(content).hexdigest()}
-        monkeypatch.setitem(ARCHIVES, "cifar10", replace(ARCHIVES["cifar10"], url=f"{server.url}/whole", **published))
+    with DatasetServer() as server:
+        for name in OWNER_FILES:
+            monkeypatch.setitem(OWNER_FILES, name, {f"{server.url}/{name}.tar": ""})
+        server.files |= {f"/{file}": (published / file).read_bytes() for file in FILES["pets"]}
+        OWNER_FILES["pets"] = {server.url + path: hashlib.md5(one).hexdigest() for path, one in server.files.items()}
+        server.add_repository(*HUB_COPIES["cars"], read_shards(published) | {"train.py": b"", "../test.tar": b""})
+        template = server.url + "/{repo_id}/resolve/{revision}/{filename}"
+        hub = {"ENDPOINT": server.url, "HUGGINGFACE_CO_URL_TEMPLATE": template, "HF_HUB_OFFLINE": False}
+        for constant, value in hub.items():  # the library has already read its environment variables
+            monkeypatch.setattr(f"huggingface_hub.constants.{constant}", value)
+        monkeypatch.setattr("huggingface_hub.file_download.time", SimpleNamespace(**vars(time) | {"sleep": id}))
+        for name in FILES:
+            shrink_dataset(name, monkeypatch)
         threading.Thread(target=server.serve_forever, args=(0.01,), daemon=True).start()
         yield server
         server.shutdown()
 
 
-def test_the_address_is_that_of_torchvision() -> None:
-    assert (ARCHIVES["cifar10"].url, ARCHIVES["cifar10"].file) == (CIFAR10.url, CIFAR10.filename)
+@pytest.fixture
+def small_disk(tmp_path: Path) -> Iterator[Path]:
+    yield from mount_small_disk(tmp_path / "data", 8)
 
 
-def test_one_command_fetches_and_prepares(mirror: Mirror, tmp_path: Path) -> None:
-    """Check that the dataset is whole, that no copy of the archive stays, and that it is fetched only once."""
-    assert main(["prepare", "cifar10", "--download"]) == 0
-    assert main(["prepare", "cifar10", "--check"]) == 0
-    assert main(["prepare", "cifar10", "--download"]) == 0
-    assert mirror.asked == ["/whole"]
-    assert not list((tmp_path / "temporary").rglob("cifar*"))
+def read_complaint(capsys: Captured) -> str:
+    """Return the only line of the error output that is not a progress bar."""
+    (line,) = [line for line in capsys.readouterr().err.splitlines() if line.strip() and "B/s" not in line]
+    return line
+
+
+def test_files_and_checksums_are_those_of_torchvision() -> None:
+    code = "".join(file.read_text() for file in Path(torchvision.datasets.__file__).parent.glob("*.py"))
+    for name in OWNER_FILES.keys() - {"nyu-depth-labelled", *(() if "caltech-101.zip" in code else ["caltech101"])}:
+        for url, md5 in OWNER_FILES[name].items():
+            folder, _, file = url.removeprefix("https://thor").rpartition("/")
+            assert f"{folder}/" in code
+            assert f'{file}"' in code
+            assert md5 in code or name == "aircraft"
+
+
+def test_hints_offer_a_download_only_if_there_is_an_address() -> None:
+    assert set(filter(is_downloadable, REAL_DATASETS)) == {*OWNER_FILES, *HUB_COPIES}
+
+
+def test_one_command_prepares_what_a_table_can_get(server: DatasetServer, tmp_path: Path, capsys: Captured) -> None:
+    """Check that sizes come first, that dead sources stop nothing, and that nothing is fetched twice or left behind."""
+    server.add_repository(*HUB_COPIES["birdsnap"], {"train.parquet": b"damaged", "test.parquet": b"damaged"})
+    assert main(["prepare", "table3", "--download"]) == 1
+    said, _, left = capsys.readouterr().out.partition("2 of 13 datasets are prepared")
+    assert said.index("B from mteb/StanfordCars") < said.index("B from 127.0.0.1") < said.index(": downloading")
+    assert len(left.splitlines()[1:]) == 11
+    assert "`harness prepare imagenet --source FOLDER`" in left
+    assert {file.read_bytes() for file in (tmp_path / "data/.downloads").glob("[!.]*/*/[!.]*")} == {b"damaged"}
+    assert not server.asked.keys() & {"train.py", "test.tar"}
+    assert (DATASETS["pets"].is_copy, DATASETS["cars"].is_copy) == (False, True)
+    server.asked.clear()
+    assert main(["prepare", *FILES, "--check"]) == main(["prepare", *FILES, "--download"]) == 0
+    assert not server.asked
+
+
+def test_a_copy_replaces_a_dead_owner_but_no_mirror(server: DatasetServer, published: Path) -> None:
+    server.add_repository(*HUB_COPIES["pets"], read_shards(published))
+    assert main(["prepare", "pets", "--download", f"{server.url}/mistyped"]) == 2
+    server.faults["images.tar.gz"] = "page"
+    assert main(["prepare", "pets", "--download"]) == 0
+    assert DATASETS["pets"].is_copy
 
 
 @pytest.mark.parametrize(
-    ("dataset", "address", "words"),
+    ("dataset", "fault", "words"),
     [
-        ("cifar10", "{}/changed", "is not the published cifar-10-python.tar.gz"),
-        ("cifar10", "{}/endless", "is not the published cifar-10-python.tar.gz"),
-        ("cifar10", "{}/short", "ended after"),
-        ("cifar10", "{}/missing", "404"),
-        ("cifar10", "file:///etc/passwd", "http://"),
-        ("cifar10", "https://me:hunter2@example.org/file", "without a password"),
-        ("food101", "{}/whole", "knows only cifar10"),
+        ("pets", "changed", "checksum"),
+        ("pets", "dropped", "ended after"),
+        ("pets", "page", "web page"),
+        ("pets", "gone", "404"),
+        ("pets", "silent", "timed out"),
+        ("pets", "endless", "too large"),
+        ("cars", "changed", "checksum"),
+        ("cars", "dropped", "closed connection"),
+        ("cars", "page", "checksum"),
+        ("cars", "gone", "404"),
     ],
 )
 def test_a_wrong_download_is_refused(
-    mirror: Mirror, dataset: str, address: str, words: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+    server: DatasetServer, dataset: str, fault: str, words: str, tmp_path: Path, capsys: Captured
 ) -> None:
-    """Check that anything but the published file ends in one sentence, and leaves nothing behind."""
-    assert main(["prepare", dataset, "--download", address.format(mirror.url)]) == 2
-    told = capsys.readouterr()
-    assert words in told.err
-    assert told.err.count("\n") == 1
-    assert "hunter2" not in told.out + told.err
+    """Check that a fault ends in one sentence, prepares nothing, and that the same command then continues."""
+    (whole, faulty), command = FILES[dataset], ["prepare", dataset, "--download", server.url]
+    server.faults[faulty] = fault
+    with pytest.MonkeyPatch.context() as patch:
+        if fault == "silent":
+            patch.setattr(download, "SILENT_SERVER_S", 2.0)
+        assert main(command) == 2
+    assert words in read_complaint(capsys)
     assert not (tmp_path / "data" / dataset).exists()
-    assert not list((tmp_path / "temporary").iterdir())
+    assert not list((tmp_path / "data").rglob(faulty))
+    has_begun = dataset == "cars" or fault not in ("page", "gone")
+    server.faults = {whole: "changed"} if has_begun else {}  # fetching the complete file again would fail
+    assert main(command) == main(["prepare", dataset, "--check"]) == 0
+
+
+@pytest.mark.parametrize("dataset", FILES)
+@pytest.mark.parametrize("is_foreseen", [True, False])
+@pytest.mark.usefixtures("server")
+def test_a_full_disk(
+    dataset: str, is_foreseen: bool, small_disk: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured
+) -> None:
+    """Check a disk that is too small, and one that seems large enough, as it does under a quota."""
+    empty = shutil.disk_usage(small_disk)
+    (small_disk / "ballast").write_bytes(bytes(empty.free - 24_000))
+    if not is_foreseen:
+        monkeypatch.setattr(shutil, "disk_usage", lambda _: empty)
+    assert main(["prepare", dataset, "--download"]) == 2
+    complaint = read_complaint(capsys)
+    assert "free some space" in complaint
+    assert ("has only" if is_foreseen else "cannot be downloaded") in complaint
+    assert not (small_disk / dataset).exists()
+    (small_disk / "ballast").unlink()
+    assert main(["prepare", dataset, "--download"]) == 0
+
+
+@pytest.mark.parametrize(
+    ("arguments", "words"),
+    [
+        ("pets --download file:///etc/passwd", "http://"),
+        ("pets --download https://me:hunter2@example.org/file", "without a password"),
+        ("imagenet --download", "account"),
+        ("pest --download", "did you mean 'pets'"),
+        ("pets cars --source .", "name one"),
+        ("--download", "name the dataset"),
+    ],
+)
+def test_a_wrong_command_asks_no_server(server: DatasetServer, arguments: str, words: str, capsys: Captured) -> None:
+    assert main(["prepare", *arguments.split()]) == 2
+    assert words in (complaint := read_complaint(capsys))
+    assert "hunter2" not in complaint
+    assert not server.asked
+
+
+def test_a_submitted_job_needs_no_network(
+    server: DatasetServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    slurm = FakeSlurm(tmp_path / "slurm")
+    for name, value in {"PATH": f"{slurm.folder}:{os.defpath}", "RAY_ADDRESS": "", "SLURM_JOB_ID": ""}.items():
+        monkeypatch.setenv(name, value)
+    assert main(["prepare", "imagenet", "flowers", "--download", "--submit"]) == 2
+    assert main(["prepare", *FILES, "--download", "--submit"]) == 0
+    assert not list((tmp_path / "data").glob("[!.]*")), "the login node converts nothing"
+    server.asked.clear()
+    job, _ = json.loads((slurm.folder / "queued").read_text())
+    assert main(job[job.index("harness") + 1 :]) == main(["prepare", *FILES, "--check"]) == 0
+    assert not server.asked
+
+
+def test_hf_endpoint_names_a_mirror(server: DatasetServer, tmp_path: Path) -> None:
+    """Check the command with nothing patched, and with its child process, on a copy with all 196 classes of Cars."""
+    rows = iter(range(1000))
+    copy = write_copy(tmp_path / "copy", {"train": 392, "test": 10}, to_label=lambda _: next(rows) % 196)
+    server.add_repository(*HUB_COPIES["cars"], read_shards(copy))
+    environment = os.environ | {"HF_ENDPOINT": server.url, "HF_HUB_OFFLINE": "0"}
+    subprocess.run([sys.executable, "-m", "harness", "prepare", "cars", "--download"], env=environment, check=True)
+    assert len(json.loads((tmp_path / "data/cars/manifest.json").read_text())["classes"]) == 196

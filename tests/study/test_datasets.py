@@ -62,18 +62,18 @@ def test_a_sweep_without_transfer_datasets(home: Path, capsys: pytest.CaptureFix
     told = capsys.readouterr()
     (complaint,) = [line for line in told.err.splitlines() if "not been prepared" in line]
     assert complaint.startswith(f"harness: {', '.join(TWELVE)} have not been prepared in ")
-    assert "run `harness prepare NAME --source FOLDER`" in complaint
     assert "3 of 231 runs are finished; 228 wait for data" in told.out
+    assert f"run `harness prepare {' '.join(TWELVE)} --download`" in complaint
     assert "-- data not prepared" in told.out
     notes = (report_folder("cifar10") / "table3.notes.md").read_text()
-    (pets,) = [line for line in notes.splitlines() if "`harness prepare pets --source FOLDER`" in line]
+    (pets,) = [line for line in notes.splitlines() if "`harness prepare pets --download`" in line]
     cells = [
         f"{way}, {method}, Pets"
         for way in ("Linear evaluation", "Fine-tuned")
         for method in ("BYOL", "SimCLR (repro)", "Supervised-IN")
     ]
     assert pets.strip() == (
-        "- Pending, 0 of 1 seeds finished; data not prepared here, run `harness prepare pets --source FOLDER`: "
+        "- Pending, 0 of 1 seeds finished; data not prepared here, run `harness prepare pets --download`: "
         f"{'; '.join(cells)}; Fine-tuned, Random init, Pets."
     )
 
@@ -83,7 +83,7 @@ def test_a_sweep_without_its_pretraining_dataset(capsys: pytest.CaptureFixture[s
     assert main(["run", "table3", "--profile", "cifar10"]) == 2
     told = capsys.readouterr()
     assert told.err.startswith("harness: cifar10 has not been prepared: ")
-    assert "run `harness prepare cifar10 --source FOLDER`" in told.err
+    assert "run `harness prepare cifar10 --download`" in told.err
     assert told.err.count("\n") == 1
 
 
@@ -94,7 +94,7 @@ def test_a_report_names_all_datasets_that_a_cell_waits_for(capsys: pytest.Captur
     notes = (report_folder("imagenet") / "table3.notes.md").read_text()
     lines = [line for line in notes.splitlines() if "Linear evaluation, BYOL, DTD" in line]
     assert [
-        "run `harness prepare imagenet --source FOLDER` and `harness prepare dtd --source FOLDER`: " in line
+        "run `harness prepare imagenet --source FOLDER` and `harness prepare dtd --download`: " in line
         for line in lines
     ] == [True]
 
@@ -150,7 +150,7 @@ def test_table_10_at_the_papers_scale(tmp_path: Path, capsys: pytest.CaptureFixt
         if name != "dtd":
             manifest_of(name, tmp_path / "data" / name)
     assert main(["run", "table10", "--profile", "imagenet"]) == 1, "exit code 1, because one dataset is missing"
-    assert "missing data, run `harness prepare dtd --source FOLDER`\n" in capsys.readouterr().out
+    assert "missing data, run `harness prepare dtd --download`\n" in capsys.readouterr().out
     differing = {
         key: (float(row["ours"]), float(row["paper"]))
         for key, row in counted("imagenet").items()
@@ -219,7 +219,7 @@ def test_one_missing_dataset_holds_back_only_its_cells(
             keys = [key for key in replicate.keys if key in runs]
             expected |= set(keys) if all(runs[key].data.dataset != absent for key in keys) else set()
     assert started == expected
-    told, command = capsys.readouterr(), f"`harness prepare {absent} --source FOLDER`"
+    told, command = capsys.readouterr(), f"`harness prepare {absent} --download`"
     assert (told.err.count("harness prepare"), command in told.err, command in told.out) == (1, True, True)
     assert Path("tables/built/imagenet/table3.md").exists()
 
@@ -233,6 +233,5 @@ def test_a_plan_names_the_missing_dataset(
     told = capsys.readouterr()
     waiting = {cell for run in json.loads(told.out)["runs"] for cell in run["cells"] if cell.endswith("_birdsnap")}
     assert told.err == (
-        f"harness: the data of {len(waiting)} cells is not prepared here; "
-        "run `harness prepare birdsnap --source FOLDER`\n"
+        f"harness: the data of {len(waiting)} cells is not prepared here; run `harness prepare birdsnap --download`\n"
     )

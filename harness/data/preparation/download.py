@@ -1,80 +1,167 @@
-"""Download the archive of a dataset for `harness prepare --download`, and check it by its digest."""
+"""Find a server that has the files of a dataset, and download them with torchvision or huggingface_hub."""
 
 from __future__ import annotations
 
-import hashlib
+import importlib
 import re
-import tempfile
-from collections.abc import Iterator
+import resource
+import shutil
+import socket
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
-from http.client import HTTPException
+from functools import partial
 from pathlib import Path
+from typing import Any, NamedTuple
+from urllib.parse import urlsplit
 from urllib.request import build_opener
 
-from harness.core.errors import DataError, first_line
-from harness.core.redaction import escape_controls
+from harness.core.errors import DataError, first_line, is_disk_full
+from harness.core.redaction import escape_controls, mask_secrets
 from harness.core.units import format_bytes
-from harness.data.preparation.staging import PrintLine
-from harness.data.readers.cifar10 import CIFAR10
+from harness.data.preparation.addresses import HUB_COPIES, OWNER_FILES
+from harness.data.preparation.catalogue import find_reader, original_name
+from harness.data.preparation.staging import PrintLine, explain_write_errors
+from harness.data.storage.manifest import size_and_sha256
 
-SILENT_SERVER_S = 60.0  # a download fails if the server sends nothing for this number of seconds
-CHUNK_BYTES = 1 << 20
-REMEDY = "try again, name a mirror with --download URL, or get the file yourself and name its folder with --source"
+SILENT_SERVER_S = 30.0  # a download fails if the server sends nothing for this number of seconds
+SPARE_BYTES = 100_000_000  # by which a file may exceed its announced size; the limit also applies to this process's log
+SPACE_REMEDY = "free some space, or set HARNESS_DATA to another folder"
+_HUB_FILE = re.compile(r"(data/)?(train|val|test)[\w.-]*\.(parquet|tar)")
 
 
-@dataclass(frozen=True, kw_only=True)
-class PublishedArchive:
-    """The file that the owner of a dataset distributes to everybody, without an account or an agreement."""
+class RemoteFile(NamedTuple):
+    """A file on a server; `fetch` puts it at `path` in a given folder, unless it is there, and checks its checksum."""
 
-    file: str
-    url: str
+    path: str
     size_bytes: int
-    sha256: str
+    fetch: Callable[[Path], None]
 
 
-ARCHIVES = {
-    "cifar10": PublishedArchive(
-        file=CIFAR10.archive,
-        url=f"https://www.cs.toronto.edu/~kriz/{CIFAR10.archive}",
-        size_bytes=170_498_071,
-        sha256="6d958be074577803d12ecdefd02955f39262c83c16fe9348329d7fe0b5c001ce",
-    )
-}
+class Download(NamedTuple):
+    """The files of a dataset on one server."""
+
+    server: str
+    files: list[RemoteFile]
+
+    @property
+    def size_bytes(self) -> int:
+        return sum(file.size_bytes for file in self.files)
+
+
+def check_mirror(mirror: str) -> None:
+    if mirror and not re.fullmatch(r"https?://[^/@]+(/.*)?", mirror):  # it is not repeated, as it may hold a password
+        raise DataError(
+            "--download takes nothing, or the address of a mirror with http:// or https:// and without a password"
+        )
+
+
+def find_download(name: str, mirror: str, say: PrintLine) -> Download:
+    """Ask the owner of a dataset for the sizes of its files, or else Hugging Face; raise DataError if none has them.
+
+    A `mirror` of the owner's files is asked in place of both.
+    """
+    original = original_name(name)
+    if original in OWNER_FILES:
+        try:
+            return _ask_owner(name, mirror)
+        except DataError as error:
+            if mirror or original not in HUB_COPIES:
+                raise
+            say(f"{name}: {error.problem}, so a copy is tried")
+    if original not in HUB_COPIES:
+        raise DataError("its owner asks for an account", _describe_manual_way(name))
+    return _ask_hub(name)
+
+
+def fetch_files(name: str, download: Download, target: Path) -> None:
+    """Download the files into the folder `target`, which exists only once all of them are checked.
+
+    Until then they are in a folder beside it, where the next call finds those that are complete.
+    """
+    folder = target.with_name(re.sub(r"\W", "-", download.server) + ".partial")
+    with explain_write_errors(target.parent):
+        folder.mkdir(parents=True, exist_ok=True)
+    needed = sum(file.size_bytes for file in download.files if not (folder / file.path).exists())
+    if needed > (free := shutil.disk_usage(folder).free):
+        problem = f"the download needs {format_bytes(needed)}, but {target.parent} has only {format_bytes(free)}"
+        raise DataError(problem, SPACE_REMEDY)
+    for file in download.files:
+        try:
+            with _explain_failure(name, f"{file.path} from {download.server}"), _limit_transfer(file.size_bytes):
+                file.fetch(folder)
+        except DataError:
+            (folder / file.path).unlink(missing_ok=True)
+            raise
+    folder.rename(target)
+
+
+def _ask_owner(name: str, mirror: str) -> Download:
+    files, opener = [], build_opener()
+    opener.addheaders = [("User-Agent", "pytorch/vision")]  # as in the download; some servers refuse Python's default
+    for address, md5 in OWNER_FILES[original_name(name)].items():
+        file = address.rpartition("/")[2]
+        url = f"{mirror.removesuffix(file).rstrip('/')}/{file}" if mirror else address
+        # this is no HEAD request, which the signed addresses of cloud storage refuse
+        with _explain_failure(name, url), opener.open(url, timeout=SILENT_SERVER_S) as reply:
+            if reply.headers.get_content_type() == "text/html":
+                raise DataError("the server sends a web page in its place")
+            if not reply.length:
+                raise DataError("the server does not tell its size")
+            files.append(RemoteFile(file, reply.length, partial(_fetch_from_owner, url, md5, reply.length)))
+    return Download(urlsplit(url).netloc, files)
+
+
+def _fetch_from_owner(url: str, md5: str, size_bytes: int, folder: Path) -> None:
+    download_url, file = importlib.import_module("torchvision.datasets.utils").download_url, folder / Path(url).name
+    try:
+        download_url(url, folder, file.name, md5)
+    except RuntimeError:  # torchvision does not tell a lost connection from another file
+        if (received := file.stat().st_size) < size_bytes:
+            raise DataError(f"the connection ended after {received} of {size_bytes} bytes") from None
+        raise DataError(f"its checksum is not the published MD5 {md5}") from None
+
+
+def _ask_hub(name: str) -> Download:
+    repository, revision = HUB_COPIES[original_name(name)]
+    hub, server = importlib.import_module("huggingface_hub"), f"{repository} on Hugging Face"
+    hub.logging.set_verbosity_error()  # it would report every further attempt
+
+    def fetch(file: Any, folder: Path) -> None:
+        hub.hf_hub_download(repository, file.rfilename, repo_type="dataset", revision=listed.sha, local_dir=folder)
+        if size_and_sha256(folder / file.rfilename)["sha256"] != file.lfs.sha256:  # the library compares only sizes
+            raise DataError(f"its checksum is not the published SHA-256 {file.lfs.sha256}")
+
+    with _explain_failure(name, server):
+        listed = hub.HfApi().dataset_info(repository, revision=revision, files_metadata=True, timeout=SILENT_SERVER_S)
+        if not (files := [file for file in listed.siblings if _HUB_FILE.fullmatch(file.rfilename)]):
+            raise DataError("it has no files that are named after splits")
+        return Download(server, [RemoteFile(one.rfilename, int(one.lfs.size), partial(fetch, one)) for one in files])
 
 
 @contextmanager
-def download_source(name: str, mirror: str, say: PrintLine) -> Iterator[Path]:
-    """Yield a temporary folder with the checked archive of a dataset, from its owner if `mirror` is empty.
+def _limit_transfer(size_bytes: int) -> Iterator[None]:
+    """Make a download fail if its server falls silent or never stops sending; torchvision has no limit for either."""
+    timeout, (soft, hard) = socket.getdefaulttimeout(), resource.getrlimit(resource.RLIMIT_FSIZE)
+    limit = size_bytes + SPARE_BYTES
+    resource.setrlimit(resource.RLIMIT_FSIZE, (limit if soft == resource.RLIM_INFINITY else min(limit, soft), hard))
+    socket.setdefaulttimeout(SILENT_SERVER_S)
+    try:
+        yield
+    finally:
+        socket.setdefaulttimeout(timeout)
+        resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
 
-    Raises DataError if the download fails, or if the file is not the one that the owner has published.
-    """
-    if name not in ARCHIVES:
-        raise DataError(
-            f"--download knows only {', '.join(ARCHIVES)}", f"name the folder with the files of {name} with --source"
-        )
-    archive = ARCHIVES[name]
-    url = mirror or archive.url
-    if not re.fullmatch(r"https?://[^/@]+/.*", url):  # the address is not repeated, because it may hold a password
-        raise DataError("--download takes the address of a file, with http:// or https:// and without a password")
-    shown = escape_controls(url)
-    say(f"{name}: downloading {format_bytes(archive.size_bytes)} from {shown}")
-    with tempfile.TemporaryDirectory() as temporary:
-        folder = Path(temporary) / "download"  # the manifest records the name of this folder as the source
-        folder.mkdir()
-        digest, received_bytes = hashlib.sha256(), 0
-        try:
-            with build_opener().open(url, timeout=SILENT_SERVER_S) as reply, (folder / archive.file).open("wb") as file:
-                # a server that never stops sending must not fill the disk
-                while chunk := reply.read(min(CHUNK_BYTES, archive.size_bytes + 1 - received_bytes)):
-                    file.write(chunk)
-                    digest.update(chunk)
-                    received_bytes += len(chunk)
-        except (OSError, HTTPException, ValueError) as error:
-            raise DataError(f"{shown} cannot be downloaded ({escape_controls(first_line(error))})", REMEDY) from None
-        if received_bytes < archive.size_bytes:
-            raise DataError(f"{shown} ended after {received_bytes} of {archive.size_bytes} bytes", REMEDY)
-        if digest.hexdigest() != archive.sha256:
-            raise DataError(f"{shown} is not the published {archive.file}, whose SHA-256 is {archive.sha256}", REMEDY)
-        say(f"{name}: the SHA-256 is that of the published {archive.file}")
-        yield folder
+
+@contextmanager
+def _explain_failure(name: str, what: str) -> Iterator[None]:
+    try:
+        yield
+    except Exception as error:  # the errors of two libraries, of their HTTP clients and of the disk have no common base
+        reason = mask_secrets(first_line(error.__cause__ or error))[:200]
+        problem = escape_controls(f"{what} cannot be downloaded ({reason})")
+        remedy = SPACE_REMEDY if is_disk_full(error) else f"repeat the command, or {_describe_manual_way(name)}"
+        raise DataError(problem, remedy) from None
+
+
+def _describe_manual_way(name: str) -> str:
+    return f"run `harness prepare {name} --source FOLDER` with the files from {find_reader(name).WHERE}"

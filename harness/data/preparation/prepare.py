@@ -33,7 +33,13 @@ from harness.data.readers.custom import read_own_images
 from harness.data.readers.digits import read_digits
 from harness.data.readers.parquet_copy import find_parquet_files, read_parquet_copy
 from harness.data.storage.beton import ENCODINGS, Beton, fingerprint_file
-from harness.data.storage.dataset_names import check_own_name, command_to_prepare, dataset_facts, is_generated
+from harness.data.storage.dataset_names import (
+    check_own_name,
+    command_to_prepare,
+    dataset_facts,
+    is_downloadable,
+    is_generated,
+)
 from harness.data.storage.manifest import FORMAT_VERSION, Manifest, compute_split_id, save_image_list, size_and_sha256
 from harness.data.storage.prepared_dataset import (
     BETON_BY_SPLIT,
@@ -188,7 +194,8 @@ def require_source_folder(name: str, source: Path | None) -> None:
     reader = find_reader(name)
     wanted = f"a folder that contains {reader.LAYOUT}; get them from {reader.WHERE}"
     if source is None:
-        raise DataError(f"{name} ({reader.TITLE}) is prepared from the original files: use --source FOLDER, {wanted}")
+        options = "--download, or --source FOLDER" if is_downloadable(name) else "--source FOLDER"
+        raise DataError(f"{name} ({reader.TITLE}) is prepared from the original files: use {options}, {wanted}")
     if not source.is_dir():
         raise DataError(f"there is no folder {source}; --source must be {wanted}")
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 
 from harness.core.errors import ConfigError, DataError
@@ -11,7 +11,6 @@ from harness.core.limited_process import BASE_LIMIT_BYTES, run_with_memory_limit
 from harness.core.parallel_map import usable_cores
 from harness.core.progress_bar import ProgressBar
 from harness.data.preparation.catalogue import READERS, original_name
-from harness.data.preparation.download import ARCHIVES, download_source
 from harness.data.preparation.prepare import (
     OwnChoices,
     add_image_list,
@@ -24,7 +23,13 @@ from harness.data.preparation.verify import verify_dataset
 from harness.data.readers import digits
 from harness.data.readers.custom import count_possible_images
 from harness.data.readers.parquet_copy import find_parquet_files
-from harness.data.storage.dataset_names import check_own_name, dataset_facts, full_dataset_name, is_generated
+from harness.data.storage.dataset_names import (
+    check_own_name,
+    dataset_facts,
+    full_dataset_name,
+    is_downloadable,
+    is_generated,
+)
 from harness.data.storage.manifest import MANIFEST_FILE
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.specs.datasets import DATASETS, ORIGINALS, register_custom_datasets
@@ -43,7 +48,6 @@ class PrepareOptions:
     """The options of `harness prepare`."""
 
     source: Path | None = None
-    download: str | None = None  # the address of a mirror, or empty for the address of the dataset's owner
     imagefolder: Path | None = None
     parquet: list[str] | None = None
     stand_in: bool = False
@@ -64,12 +68,9 @@ def run_prepare_command(dataset: str | None, options: PrepareOptions, directory:
     register_custom_datasets(directory)
     if dataset is None and options == PrepareOptions():
         return _list_datasets(directory, say)
-    name = _name_dataset(dataset, options)
+    name = name_dataset(dataset, options)
     if options.check:
         return _verify_with_progress(name, directory, say)
-    if options.download is not None and not _is_prepared(name, directory):
-        with download_source(name, options.download, say) as source:
-            return run_prepare_command(name, replace(options, source=source, download=None), directory, say)
     prepare_within_memory_limit(name, options, directory, say)
     for title, file in options.lists:
         memory_bytes = BASE_LIMIT_BYTES + BYTES_PER_IMAGE * dataset_facts(name).images("train+valid+test")
@@ -79,7 +80,8 @@ def run_prepare_command(dataset: str | None, options: PrepareOptions, directory:
     return 0
 
 
-def _name_dataset(dataset: str | None, options: PrepareOptions) -> str:
+def name_dataset(dataset: str | None, options: PrepareOptions) -> str:
+    """Return the full name of the dataset that a name and the options mean."""
     if dataset is None:
         raise ConfigError("name the dataset to prepare; `harness prepare` without arguments lists them")
     if options.no_labels and not options.own:
@@ -87,10 +89,12 @@ def _name_dataset(dataset: str | None, options: PrepareOptions) -> str:
     return dataset if options.own else full_dataset_name(dataset, options.stand_in, options.longest_side)
 
 
-def check_sources(dataset: str | None, options: PrepareOptions, directory: Path, say: PrintLine) -> bool:
+def check_sources(
+    dataset: str | None, options: PrepareOptions, directory: Path, say: PrintLine, is_downloaded: bool = False
+) -> bool:
     """Raise the errors of `harness prepare` that need no file to be read; return whether it has anything to do."""
     register_custom_datasets(directory)
-    name = _name_dataset(dataset, options)
+    name = name_dataset(dataset, options)
     for path in (options.imagefolder, *(file for _, file in options.lists)):
         if path and not path.exists():
             raise DataError(f"there is no {path}")
@@ -103,7 +107,7 @@ def check_sources(dataset: str | None, options: PrepareOptions, directory: Path,
         open_dataset(name, directory)
     elif _is_prepared(name, directory):
         return bool(options.lists)
-    elif options.download is None:
+    elif not is_downloaded:
         require_source_folder(name, options.source)
     say(f"to do: the {images} images of {name}, in {directory}")
     return True
@@ -184,7 +188,7 @@ def _list_datasets(directory: Path, say: PrintLine) -> int:
         say(summary(name, reader.TITLE))
         say(f"    holds: {reader.LAYOUT}" + "; or a copy as train*.parquet and test*.parquet" * (name in ORIGINALS))
         say(f"    from:  {reader.WHERE}")
-        if name in ARCHIVES:
+        if is_downloadable(name):
             say(f"    or:    harness prepare {name} --download")
     for name in own:
         say(summary(name, "your own images"))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Iterable
 
 from harness.core.errors import DataError
 from harness.core.from_dict import unknown_name_message
@@ -45,7 +46,25 @@ def is_generated(name: str) -> bool:
     return name.endswith(STAND_IN_SUFFIX) or name == "digits"
 
 
+def is_downloadable(name: str) -> bool:
+    """Return whether `--download` has an address for a dataset; of the public ones, only ImageNet needs an account."""
+    is_public = name in DATASETS and not (DATASETS[name].is_own or is_generated(name))
+    return is_public and name.partition("-")[0] != "imagenet"
+
+
 def command_to_prepare(name: str) -> str:
     """Return the command that prepares a dataset, in backticks."""
-    option = " --imagefolder FOLDER" if name in DATASETS and DATASETS[name].is_own else " --source FOLDER"
-    return f"`harness prepare {name}{'' if is_generated(name) else option}`"
+    return list_commands_to_prepare([name])[0]
+
+
+def list_commands_to_prepare(names: Iterable[str]) -> list[str]:
+    """Return the commands that prepare datasets, in backticks; all that can be downloaded share the last one."""
+    arguments, downloads = [], []
+    for name in names:
+        if is_downloadable(name):
+            downloads.append(name)
+        else:
+            option = "--imagefolder" if name in DATASETS and DATASETS[name].is_own else "--source"
+            arguments.append(name if is_generated(name) else f"{name} {option} FOLDER")
+    arguments += [f"{' '.join(downloads)} --download"] if downloads else []
+    return [f"`harness prepare {words}`" for words in arguments]

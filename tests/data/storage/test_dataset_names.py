@@ -35,7 +35,7 @@ def test_which_datasets_are_generated_on_demand() -> None:
     assert is_generated("imagenet-stand-in")
     assert not is_generated("imagenet")
     assert command_to_prepare("voc2007-boxes-stand-in") == "`harness prepare voc2007-boxes-stand-in`"
-    assert command_to_prepare("voc2007-boxes") == "`harness prepare voc2007-boxes --source FOLDER`"
+    assert command_to_prepare("voc2007-boxes") == "`harness prepare voc2007-boxes --download`"
 
 
 def test_looking_up_a_dataset_imports_no_reader() -> None:

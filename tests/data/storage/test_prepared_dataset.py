@@ -55,7 +55,7 @@ def test_a_dataset_that_is_not_prepared(tmp_path: Path) -> None:
         open_dataset("digits", tmp_path)
     with pytest.raises(DataError, match=r"run `harness prepare food101-stand-in`$"):
         open_dataset("food101-stand-in", tmp_path)
-    with pytest.raises(DataError, match=r"run `harness prepare food101 --source FOLDER`$"):
+    with pytest.raises(DataError, match=r"run `harness prepare food101 --download`$"):
         open_dataset("food101", tmp_path)
 
 
