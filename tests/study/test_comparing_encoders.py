@@ -20,9 +20,10 @@ from harness.specs.imported import ImportedEncoderSpec
 from harness.study import encoders
 from harness.study.modifiers import modify_experiment
 from harness.study.report import Report
+from harness.study.study import Study
 from harness.tracking.record import Record
 from harness.tracking.spec_file import write_spec
-from tests.support import GOLDEN_FOLDER
+from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.sweeps import declare, saved_file
 
 pytestmark = pytest.mark.usefixtures("without_children")
@@ -84,6 +85,23 @@ def test_released_encoders_stand_beside_their_published_results(
         declare(["evaluate", files[0], *changed, "--name", f"changed{number}"])
         assert main(["report", f"changed{number}"]) == 0
         assert "74.3" not in capfd.readouterr().out
+
+
+def test_the_example_puts_the_released_ablations_beside_the_paper(
+    own_checkout: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check the file names of DeepMind's README against the top-1 that Tables 16 and 17 print."""
+    batches = {2048: 72.4, 1024: 72.2, 512: 72.2, 256: 71.8, 128: 69.6, 64: 59.7}
+    printed = {"baseline": 72.5, "no_grayscale": 70.3, "no_color": 63.4, "crop_only": 59.4}
+    printed |= {"crop_and_blur_only": 61.1, "crop_and_color_only": 70.7}
+    printed |= {f"batchsize_{size}": top1 for size, top1 in batches.items()}
+    monkeypatch.chdir(own_checkout)
+    for name in printed:
+        shutil.copy(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl", f"res50x1_{name}.pkl")
+    selection = Study(CHECKOUT / "examples" / "released_ablations.yaml", profile="imagenet").selection
+    paper = selection.layouts["released-ablations"].paper
+    assert {cell.removeprefix("res50x1_"): one["linear_imagenet.top1"].mean for cell, one in paper.items()} == printed
+    assert not any(replicate.pretraining for replicate in selection.expansions[0].replicates)
 
 
 def test_an_imported_encoder_beside_a_recipe(own_checkout: Path) -> None:

@@ -50,7 +50,14 @@ if TYPE_CHECKING:
     import pandas as pd
 
 # the files of the encoders that BYOL's authors have released, with the table and cell of their published results
-RELEASED_ENCODER_CELLS = {"pretrain_res50x1.pkl": ("1a", "byol"), "pretrain_res200x2.pkl": ("1b", "byol_200x2")}
+RELEASED_ENCODER_CELLS = {
+    "pretrain_res50x1.pkl": ("1a", "byol"),
+    "pretrain_res200x2.pkl": ("1b", "byol_200x2"),
+    "res50x1_baseline.pkl": ("16", "byol_4096"),
+    **{f"res50x1_batchsize_{size}.pkl": ("16", f"byol_{size}") for size in (2048, 1024, 512, 256, 128, 64)},
+    **{f"res50x1_no_{step}.pkl": ("17", f"byol_remove_{step}") for step in ("grayscale", "color")},
+    **{f"res50x1_{kept}_only.pkl": ("17", f"byol_{kept}_only") for kept in ("crop", "crop_and_blur", "crop_and_color")},
+}
 # what captions call the evaluations, by their names or by the first part of the names of their metrics
 _EVALUATION_TITLES = {
     "transfer_linear": "logistic regression",
