@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections import Counter
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, replace
@@ -61,13 +62,15 @@ def _share_spare_cores(plan: Plan, site: Site, cores: int) -> dict[str, int]:
     """Return the threads of the full-size runs on a CPU: pretrainings share the cores, and then evaluations do.
 
     The number of threads changes the rounding. So a run keeps that of its first attempt, and the runs of the papers'
-    tables always have one.
+    tables always have one. Threads that compete with other work wait for each other, so OMP_NUM_THREADS is respected.
     """
+    limit = os.environ.get("OMP_NUM_THREADS", "")
+    most = int(limit) if limit.isdecimal() else cores
     rivals, threads = Counter(run.spec.is_pretraining for run in plan.missing), {}
     for run in plan.list_full_size_runs():
         begun = site.runs.read(run.key)
         kept = begun.environment.get("threads") if begun and begun.environment.get("device") == "cpu" else None
-        threads[run.key] = min(cores, kept or max(1, cores // rivals[run.spec.is_pretraining]))
+        threads[run.key] = min(cores, kept or max(1, min(most, cores // rivals[run.spec.is_pretraining])))
     return threads
 
 

@@ -235,7 +235,7 @@ def test_small_updates_need_little_memory(encoder: str, size: int) -> None:
 
 
 def test_a_lone_training_gets_the_cores_and_keeps_their_number(
-    planned: Callable[..., Plan], write: Callable[..., Record], tmp_path: Path
+    planned: Callable[..., Plan], write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     site = replace(here(), home=tmp_path, threads=None)
     lone = planned(expand_experiment(Experiment(name="lone", recipe="byol_r50_300ep", values="recipe"), "laptop"))
@@ -244,6 +244,9 @@ def test_a_lone_training_gets_the_cores_and_keeps_their_number(
         demands = resource_demands(plan, site, summarize_gpus([{"CPU": cores}]))
         return {run.kind: demands[run.key].cpus for run in plan.missing}
 
+    monkeypatch.setenv("OMP_NUM_THREADS", "2")
+    assert list_threads(lone, 8) == {"pretrain": 2, "linear": 2}
+    monkeypatch.delenv("OMP_NUM_THREADS")
     assert list_threads(lone, 8) == {"pretrain": 8, "linear": 4}
     write(
         next(run.spec for run in lone.runs if run.kind == "pretrain"),
