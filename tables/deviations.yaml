@@ -196,6 +196,7 @@ topics:
       released: absent
       ours: 8 to 100 % of the area, as in pretraining
     - what: the curve Supervised of Figure 4
+      of: [fractions]
       paper: trained from scratch; no protocol is stated
       released: absent
       ours: as in Table 2a at 1 and 10 % (1000 and 200 epochs, with weight decay); on all labels, the 200 epochs and the

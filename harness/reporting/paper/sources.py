@@ -32,6 +32,7 @@ from harness.reporting.tables.latex import LATEX_PACKAGES, render_latex
 from harness.reporting.tables.latex_text import escape_latex
 from harness.reporting.tables.notes import MISPRINTS_HEADING, note_sections
 from harness.reporting.tables.table import Table
+from harness.reporting.tables.versus import VERSUS_LAYOUT
 
 MAIN_FILE = "paper.tex"
 # the files that depend on the results; those of an earlier report must not outlast it
@@ -63,10 +64,15 @@ class Paper:
     runs: RunSummary
     two_columns: bool
 
+    @property
+    def primary_tables(self) -> list[Table]:
+        """Return the tables without `versus`, whose numbers would otherwise count twice."""
+        return [table for table in self.tables if table.layout.table != VERSUS_LAYOUT.table]
+
     @cached_property
     def agreement(self) -> Drawing | None:
         """Return the figure of our numbers against the paper's; stand-in data cannot be compared with them."""
-        return plan_agreement_figure(table for table in self.tables if not table.stand_in)
+        return plan_agreement_figure(table for table in self.primary_tables if not table.stand_in)
 
 
 class Latex(str):
@@ -95,7 +101,7 @@ def write_sources(paper: Paper, folder: Path) -> Path:
 def render_main_file(paper: Paper) -> str:
     sections = build_sections(paper.tables, paper.figures, list(judge_shown_claims(paper.tables)))
     shown = [table for section in sections for table in section.tables]
-    numbers = [number for table in shown for number in table.numbers.values() if number.ours is not None]
+    numbers = [number for table in paper.primary_tables for number in table.numbers.values() if number.ours is not None]
     # the report names the origin of its numbers only once
     notes = {one.layout.table: _list_our_notes(replace(one, origin="")) for one in shown}
     first_notes = next(iter(notes.values())) if len(notes) > 1 else []
