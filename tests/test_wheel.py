@@ -150,7 +150,7 @@ def test_commands_without_a_checkout(installed: Path, tmp_path: Path) -> None:
     built = Path("tables/built/laptop-from-laptop/table5b.md")
     reported = output("report", "5b", "--from", "laptop.json.gz")
     assert "**Table 5b.**" in reported
-    assert reported.splitlines()[-1] == f"notes: {built.with_suffix('.notes.md')}"
+    assert f"notes: {built.with_suffix('.notes.md')}" in reported.splitlines()
     assert (tmp_path / built).exists()
     assert files(installed) == before
 

@@ -37,6 +37,7 @@ def test_table_7_forms_pairs() -> None:
         {"logit_penalty": 0.1},
         {"learning_rates": (1.0,)},
         {"momentum": 0.5},
+        {"weight_decay": 1e-3},
         {"optimizer": "adam"},
         {"evaluation": "other"},
         {"evaluation_version": 2},
@@ -76,7 +77,7 @@ def test_every_setting_of_a_linear_evaluation_is_classified() -> None:
     """Check which settings of a linear evaluation affect the encoder's features; any new setting fails the test."""
     apart = {
         "kind", "evaluation", "evaluation_version", "learning_rates", "momentum", "optimizer", "logit_clip",
-        "logit_penalty",
+        "logit_penalty", "weight_decay",
     }  # fmt: skip
     assert {field.name for field in fields(LinearSpec)} - apart == {
         "subject",

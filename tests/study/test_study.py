@@ -177,6 +177,7 @@ def test_a_results_file_brings_encoders_methods_and_datasets(
         Image.new("RGB", (20, 20), (number, 0, 9)).save(f"beans/{number % 2}/{number}.png")
     encoder = GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl"
     rows = [f"--encoder={encoder}", "--label=Theirs", f"--method={EXAMPLE_METHODS['vicreg']}", "--data=beans"]
+    rows.append("--evaluate=linear_imagenet")  # `finish` records its metric
     declare(["run", *rows, "--set=schedule.update_batch=8", "--set=schedule.statistics_batch=8", "--name=mine"])
     finish(write, "mine", {"vicreg": 50.0, "byol_tiny_checkpoint": 60.0})
     table = render_markdown(Study("mine").report().tables["mine"])
@@ -201,8 +202,8 @@ def test_the_table_is_written_before_the_last_seed(
     said: list[str] = []
     with pytest.raises(KeyboardInterrupt):
         Study("5b", say=said.append).run()
-    assert pd.read_csv("tables/built/laptop/table5b.csv")["seeds"].tolist() == [1] * 8
-    assert sum("50.0" in line for line in said) == 8
+    assert pd.read_csv("tables/built/laptop/table5b.csv")["seeds"].tolist() == [1] * (9 + 8)  # Top-1, spread
+    assert sum("50.0" in line for line in said) == 9
 
 
 def test_explain_hides_what_the_table_hides(write: Callable[..., Record], capsys: pytest.CaptureFixture[str]) -> None:
@@ -218,7 +219,7 @@ def test_a_file_adds_a_row_to_a_table_of_the_paper() -> None:
     declare(["run", "more.yaml"])
     assert Study("more").plan().plan.keys() > Study("5b").plan().plan.keys()
     table = Study("more").report().tables["more"]
-    assert (table.cells[-1], table.numbers["byol", TOP1].paper.mean) == ("slow", 72.5)
+    assert (*table.cells[-2:], table.numbers["byol", TOP1].paper.mean) == ("slow", "untrained", 72.5)
 
 
 def test_the_table_of_another_paper() -> None:
