@@ -129,3 +129,4 @@ settings:
   - {of: evaluations/knn_imagenet, field: temperature}
   - {of: evaluations/transfer_knn, field: neighbours}
   - {of: evaluations/transfer_knn, field: temperature}
+  - {of: evaluations/logistic_probe, field: cross_validate_below}
