@@ -194,7 +194,7 @@ def test_the_table_is_written_before_the_last_seed(
 ) -> None:
     def execute(plan: Plan, _site: Site, _say: Say, on_result: Callable[[], None]) -> None:
         for run in plan.missing[: len(plan.missing) // 3]:
-            write(run.spec, "done", results={} if run.spec.is_pretraining else {TOP1: 50.0})
+            write(run.spec, "done", results={"pretrain.spread": 0.9} if run.spec.is_pretraining else {TOP1: 50.0})
         on_result()
         raise KeyboardInterrupt
 
