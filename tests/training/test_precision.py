@@ -30,6 +30,9 @@ SPECS = {
     "simclr": pretrain_spec(SIMCLR),
     **{name: mechanism_spec(name) for name in MECHANISMS},
 }
+# In the tests' narrow heads, a group has four features, whose variance may by chance be so small that rounding decides.
+_GROUP_NORM = SPECS["group norm"]
+SPECS["group norm"] = replace(_GROUP_NORM, model=replace(_GROUP_NORM.model, projector=(256, 16), predictor=(256, 16)))
 # Tolerances for bfloat16, which keeps 8 bits; batch-norm statistics over only 8 images amplify its rounding errors. In
 # the worst case, the loss in bfloat16 differs by 6 % from that in float32, and the two gradients have a cosine
 # similarity of 0.956.
