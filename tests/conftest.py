@@ -123,9 +123,10 @@ def _copied_databases(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None
     def copied(store: LocalStore) -> Any:
         if store._opened is None and not store._path.exists():
             if not empty.exists():
-                from mlflow.tracking import MlflowClient  # noqa: PLC0415  # importing MLflow takes seconds
+                from harness.tracking import mlflow_store  # noqa: PLC0415  # importing MLflow takes seconds
 
-                MlflowClient(f"{SQLITE_PREFIX}{empty}").search_experiments(max_results=1)
+                mlflow_store._silence_logs()  # or the first test to need a database would see them
+                mlflow_store.MlflowClient(f"{SQLITE_PREFIX}{empty}").search_experiments(max_results=1)
             store._path.parent.mkdir(parents=True, exist_ok=True)
             shutil.copyfile(empty, store._path)
         return own(store)
