@@ -12,7 +12,6 @@ from statistics import fmean
 from typing import Any
 
 from matplotlib.axes import Axes
-from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 from matplotlib.ticker import MaxNLocator
@@ -22,7 +21,6 @@ from harness.reporting.figures.drawing import Drawing
 from harness.reporting.figures.point_marks import draw_marks
 from harness.reporting.figures.style import (
     COLUMN_WIDTH_IN,
-    DPI,
     GREY,
     LOG_AXIS_RATIO,
     MARKERS,
@@ -37,6 +35,7 @@ from harness.reporting.figures.sweep_parts import (
     colour_cells,
     draw_baselines,
     draw_legend,
+    make_figure,
     set_up_setting_axis,
 )
 from harness.reporting.layouts.table_layout import (
@@ -102,8 +101,7 @@ def _draw_search(
     has_rungs = any(column in row for row, _ in numbered_rows for column in layout.rung_columns)
     has_one_panel = has_one_axis and not has_rungs
     width = COLUMN_WIDTH_IN if has_one_panel else PAGE_WIDTH_IN
-    figure = Figure(figsize=(width, PANEL_HEIGHT_IN * len(groups)), dpi=DPI, layout="constrained")
-    FigureCanvasAgg(figure)
+    figure = make_figure(width, PANEL_HEIGHT_IN * len(groups))
     form: dict[str, Any] = {"sharex": "row"} if has_one_axis else {"width_ratios": (1, 2)}
     grid = figure.subplots(len(groups), 1 if has_one_panel else 2, squeeze=False, sharey="col", **form)
     legend: dict[object, Line2D] = {}

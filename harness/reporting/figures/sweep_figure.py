@@ -10,7 +10,6 @@ from itertools import cycle
 from statistics import mean
 
 from matplotlib.axes import Axes
-from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 
@@ -20,7 +19,6 @@ from harness.reporting.figures.point_marks import draw_marks
 from harness.reporting.figures.search_figure import plan_search_figure
 from harness.reporting.figures.style import (
     COLUMN_WIDTH_IN,
-    DPI,
     GREY,
     MARKERS,
     PAGE_WIDTH_IN,
@@ -35,6 +33,7 @@ from harness.reporting.figures.sweep_parts import (
     colour_together,
     draw_baselines,
     draw_legend,
+    make_figure,
     set_up_setting_axis,
 )
 from harness.reporting.layouts.table_layout import LabelValue, TableLayout
@@ -74,14 +73,8 @@ def _value(label: object) -> LabelValue:
     return label if isinstance(label, int | float) and not isinstance(label, bool) else str(label)
 
 
-def _make_figure(width: float, height: float) -> Figure:
-    figure = Figure(figsize=(width, height), dpi=DPI, layout="constrained")
-    FigureCanvasAgg(figure)
-    return figure
-
-
 def _draw_methods(layout: TableLayout, numbers: list[CellNumber]) -> Figure:
-    figure = _make_figure(COLUMN_WIDTH_IN, RANKING_AXIS_IN + RANKING_ROW_IN * len(numbers))
+    figure = make_figure(COLUMN_WIDTH_IN, RANKING_AXIS_IN + RANKING_ROW_IN * len(numbers))
     _draw_ranking(figure.subplots(), layout, numbers)
     return figure
 
@@ -93,7 +86,7 @@ def _draw_method_lines(
     baselines: dict[str, CellNumber],
 ) -> Figure:
     """Draw a line for each method along the only setting."""
-    figure, (_, setting), lines = _make_figure(COLUMN_WIDTH_IN, PANEL_HEIGHT_IN), values, []
+    figure, (_, setting), lines = make_figure(COLUMN_WIDTH_IN, PANEL_HEIGHT_IN), values, []
     axes, methods = figure.subplots(), values[METHOD_COLUMN]
     for method, marker in zip(_distinct_sorted(methods), cycle(MARKERS)):
         # the other methods' cells keep their places on the axis
@@ -116,7 +109,7 @@ def _draw(
     if len(values) == 2:
         best = max((number for number in numbers if number.ours is not None), key=lambda number: number.ours or 0.0)
         ranking_height = RANKING_ROW_IN * (1 + len(baselines))
-        figure = _make_figure(COLUMN_WIDTH_IN, PANEL_HEIGHT_IN + bool(baselines) * (RANKING_AXIS_IN + ranking_height))
+        figure = make_figure(COLUMN_WIDTH_IN, PANEL_HEIGHT_IN + bool(baselines) * (RANKING_AXIS_IN + ranking_height))
         if baselines:
             heights = (PANEL_HEIGHT_IN, RANKING_AXIS_IN + ranking_height)
             upper, lower = figure.subfigures(2, squeeze=False, height_ratios=heights).flat
@@ -127,7 +120,7 @@ def _draw(
         _draw_heat_map(heat_map, layout, values, numbers)
         return figure
     columns, rows = (3, math.ceil(len(values) / 3)) if len(values) > 2 else (1, 1)
-    figure = _make_figure(COLUMN_WIDTH_IN if columns == 1 else PAGE_WIDTH_IN, rows * PANEL_HEIGHT_IN)
+    figure = make_figure(COLUMN_WIDTH_IN if columns == 1 else PAGE_WIDTH_IN, rows * PANEL_HEIGHT_IN)
     axes = figure.subplots(rows, columns, squeeze=False, sharey=True)
     for spare in axes.flat[len(values) :]:
         spare.remove()

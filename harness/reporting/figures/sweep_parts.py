@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
 from matplotlib.axes import Axes
+from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 from matplotlib.ticker import LogLocator, NullLocator
@@ -13,7 +14,7 @@ from matplotlib.ticker import LogLocator, NullLocator
 from harness.config.cells import UNTRAINED_CELL, is_before_training
 from harness.config.labels import METHOD_COLUMN
 from harness.reporting.figures.drawing import Drawing
-from harness.reporting.figures.style import GREY, LOG_AXIS_RATIO, PALETTE, plain_text
+from harness.reporting.figures.style import DPI, GREY, LOG_AXIS_RATIO, PALETTE, plain_text
 from harness.reporting.layouts.figure_layout import assign_colours
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.marks import explain_marks
@@ -24,6 +25,12 @@ from harness.reporting.tables.table import Table
 LEGEND_ROW_IN = 0.16  # the height that a figure gains for each row of its legend
 MAX_VALUE_TICKS = 5  # up to this many values of a setting get a tick each
 _BASELINE_DASHES: tuple[Any, ...] = ("--", "-.", (0, (6, 2, 1, 2, 1, 2)), (0, (8, 3)))
+
+
+def make_figure(width_in: float, height_in: float) -> Figure:
+    figure = Figure(figsize=(width_in, height_in), dpi=DPI, layout="constrained")
+    FigureCanvasAgg(figure)
+    return figure
 
 
 def caption_drawing(table: Table, draw: Callable[[], Figure], explanation: str) -> Drawing:

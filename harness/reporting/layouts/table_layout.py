@@ -222,6 +222,10 @@ class TableLayout:
             if any(row.get(column) is not None and cell in cells_by_group(row).values() for row in self.rows)
         }
 
+    def locate_cells(self) -> dict[str, tuple[Row, str]]:
+        """Return the row and the group of each cell."""
+        return {cell: (row, group) for row in self.rows for group, cell in cells_by_group(row).items()}
+
     def cell_names(self) -> dict[str, str]:
         """Return a readable name for each cell: the name of its row, followed by its group if the table has groups."""
         return {

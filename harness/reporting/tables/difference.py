@@ -14,6 +14,7 @@ from harness.config.cells import is_before_training
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import find_recipe
 from harness.core.wording import pluralize
+from harness.reporting.seed_results import PRETRAIN_METRIC_PREFIX
 from harness.reporting.tables.aggregate import CellNumber, aggregate_seeds
 from harness.reporting.tables.verdict import INTERVAL_NAME, critical_value, standard_deviation
 from harness.specs.metrics import METRICS, find_metric, is_test_metric
@@ -214,7 +215,7 @@ def compare_with_baseline(expansion: ExpandedTable, numbers: Mapping[Place, Cell
             shown.setdefault((cells[cell].row, metric), []).append(number)
     pairs = []
     for (cell, metric), number in numbers.items():
-        if cell in cells and cells[cell].row in partners and not metric.startswith("pretrain."):
+        if cell in cells and cells[cell].row in partners and not metric.startswith(PRETRAIN_METRIC_PREFIX):
             others = shown.get((partners[cells[cell].row], metric), [])
             alike = [one for one in others if len(others) == 1 or cells[one.cell].trial == cells[cell].trial]
             pairs += [(number, one) for one in alike if one is not number and number.seeds_required]

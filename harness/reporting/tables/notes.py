@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from harness.config.cells import is_before_training
 from harness.core.redaction import escape_controls
 from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE, IMAGE_COUNT_TABLE
-from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
+from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.marks import explain_marks
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.footer import summarize_verdicts
@@ -147,7 +147,7 @@ def equal_cell_notes(table: Table, cells: Collection[str], most_names: int | Non
 def _write_equations(layout: TableLayout, equal_cells: Sequence[Sequence[str]], most_names: int | None) -> list[str]:
     """Return `A = B` for each set of equal cells; rows that are equal in several groups of columns are named once."""
     names = layout.cell_names()
-    places = {cell: (row, group) for row in layout.rows for group, cell in cells_by_group(row).items()}
+    places = layout.locate_cells()
     titles_by_names: dict[tuple[str, ...], list[str]] = {}
     for cells in equal_cells:
         group, *other_groups = {places[cell][1] for cell in cells}

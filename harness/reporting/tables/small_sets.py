@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator, Mapping, Sequence
-from statistics import NormalDist
 
 from harness.config.expanded_table import CellReplicate
 from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.verdict import CONFIDENCE, INTERVAL_NAME
+from harness.reporting.tables.verdict import INTERVAL_NAME, critical_value
 from harness.specs.datasets import DATASETS
 from harness.specs.logistic import FOLDS, LogisticSpec
 
@@ -17,7 +16,7 @@ FEW_TEST_IMAGES = 1000  # with fewer, an accuracy can be off by three points and
 
 def wilson_interval(accuracy: float, images: int) -> tuple[float, float]:
     """Return Wilson's confidence interval of an accuracy in percent, which also holds near 100 % and for few images."""
-    share, weight = accuracy / 100, NormalDist().inv_cdf((1 + CONFIDENCE) / 2) ** 2 / images
+    share, weight = accuracy / 100, critical_value(math.inf) ** 2 / images
     centre, half = share + weight / 2, math.sqrt(max(0, weight * share * (1 - share)) + weight**2 / 4)
     return 100 * (centre - half) / (1 + weight), 100 * (centre + half) / (1 + weight)
 

@@ -8,7 +8,7 @@ from dataclasses import replace
 from harness.config.expand import declared_cell_ids, expand_experiment
 from harness.config.experiment import Experiment, read_table, table_ids
 from harness.core.wording import join_words
-from harness.reporting.layouts.table_layout import BoldRule, ColumnGroup, Row, TableLayout, cells_by_group
+from harness.reporting.layouts.table_layout import BoldRule, ColumnGroup, Row, TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.build import build_table, is_byol_cell
@@ -103,7 +103,7 @@ def _list_comparisons(versus: Experiment, profile: str, results: Results) -> Ite
 def _describe_setting(table: Table, difference: Difference) -> str:
     """Return the labels that the two cells share, and the metric: `Linear evaluation, DTD, Top-1`."""
     layout = table.layout
-    places = {cell: (row, group) for row in layout.rows for group, cell in cells_by_group(row).items()}
+    places = layout.locate_cells()
     (row, group), (other, other_group) = places[difference.number.cell], places[difference.baseline.cell]
     labels, others = (
         [label.removeprefix(method).removesuffix(REPLACED_MARK).strip() for label in format_row_labels(table, one)]
