@@ -81,6 +81,8 @@ class ModelSpec:
             `timm/vit_small_patch16_224`, a Python file, or any other encoder, whose weights are not used.
         weights: the encoder from whose weights the training continues, such as `timm/resnet50.tv_in1k` or a file; it
             implies the architecture. None for random weights.
+        calibrate_norms: whether the batch norms of these weights are first rewritten for the statistics of the training
+            images, so that the encoder gives the same features in training mode as in eval mode.
         arguments: the arguments with which timm builds the encoder, by name, such as `drop_path_rate`.
         definition: the identity of the imported encoder that `encoder` names, which is filled in automatically.
         width: a factor on the number of channels in the encoder.
@@ -100,6 +102,7 @@ class ModelSpec:
     residual_scale: float = neutral(1.0)
     target_start: Literal["copy", "random"] = neutral("copy")
     weights: ImportedEncoderSpec | None = neutral(None)
+    calibrate_norms: bool = neutral(False)
     arguments: Arguments = field(default_factory=dict, hash=False, metadata={"neutral": {}})
     definition: ImportedEncoderSpec | None = neutral(None)
 
@@ -243,6 +246,8 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
             objective = replace(objective, tau_base=None, tau_schedule="cosine")
         if objective.target not in ("ema", "constant"):
             model = replace(model, target_start="copy")
+        if model.weights is None:
+            model = replace(model, calibrate_norms=False)
         if objective.beta == 0.0:
             objective = replace(objective, temperature=None, scaled=True)
         if not objective.predictor or objective.predictor_fit == "least_squares":

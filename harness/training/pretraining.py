@@ -25,6 +25,7 @@ from harness.training.checkpoint import save_encoder
 from harness.training.directions import DirectionLog
 from harness.training.distributed import Ranks
 from harness.training.loop import Diverged
+from harness.training.norm_calibration import calibrate_norms, load_calibration_views
 from harness.training.online_classifier import OnlineClassifier
 from harness.training.precision import parameter_dtype
 from harness.training.random_layers import seed_random_layers
@@ -59,10 +60,11 @@ def build_pretraining_state(
     ranks: Ranks,
     method_file: Path | None = None,
     runs: ImportFolders | None = None,
+    calibration: Tensor | None = None,
 ) -> TrainingState:
     """Create the initial state for a dataset of this size, which for a given seed is equal in all processes.
 
-    `runs` holds the import that the spec names as its backbone, if any.
+    `runs` holds the import that the spec names as its backbone, if any; `calibration` are views for its batch norms.
     """
     schedule, optimizer = spec.schedule, spec.optimizer
     total = total_updates(schedule.epochs, images, schedule.update_batch)
@@ -80,6 +82,9 @@ def build_pretraining_state(
     torch.manual_seed(spec.seed)
     backbone = spec.describe_backbone()
     encoder = None if backbone is None else build_initial_backbone(backbone, runs)
+    if encoder is not None and calibration is not None:  # before a method copies the encoder to a target network
+        calibrate_norms(encoder.to(calibration), calibration)
+        encoder.to("cpu", torch.get_default_dtype())  # where a method builds its other networks
     method = build_method(spec, classes, method_file, encoder).to(ranks.device, parameter_dtype(spec.precision))
     method.views = len(spec.sized_views())
     state = TrainingState(method, optimizer, learning_rate, total, spec.precision, ranks)
@@ -109,7 +114,8 @@ class Pretraining:
     ) -> None:
         self.spec, self.ranks = spec, ranks
         images = len(dataset.image_numbers(spec.training_split))
-        self.state = build_pretraining_state(spec, images, dataset.classes, ranks, method_file, runs)
+        calibration = load_calibration_views(spec, dataset, ranks) if spec.model.calibrate_norms else None
+        self.state = build_pretraining_state(spec, images, dataset.classes, ranks, method_file, runs, calibration)
         self.total, method = self.state.total, self.state.method
         views, sizes = zip(*spec.sized_views(), strict=True)
         self._feed = ViewFeed(spec, views, dataset, ranks, sizes)

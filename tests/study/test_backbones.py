@@ -31,6 +31,7 @@ from harness.tracking.record import Record
 from harness.tracking.spec_file import write_spec
 from harness.training.batches import noise_groups
 from harness.training.distributed import CPU, Ranks
+from harness.training.norm_calibration import load_calibration_views
 from harness.training.pretraining import Pretraining, build_pretraining_state
 from harness.training.step import train_step
 from tests.support.foreign_encoders import (
@@ -86,6 +87,20 @@ def test_a_continued_training_starts_with_the_weights_and_shows_them_as_a_row(di
     assert bitwise_equal(dict(load_encoder(read_site().runs, before.subject_key).state_dict()), tensors)
     assert before.evaluation_config == after.evaluation_config
     assert expansion.row_names[before.cell] == "Before: start.pth"
+
+
+def test_both_networks_start_with_calibrated_norms(digits: Dataset, accelerator: ModuleType) -> None:
+    """Check on a device that training mode gives the file's features, and that random weights ignore the setting."""
+    given = ResNet("resnet_tiny").eval()
+    given.load_state_dict(save_resnet("start.pth"))
+    spec = pretraining("model.weights=start.pth", "model.calibrate_norms=true")
+    ranks = Ranks.join(256, 256, accelerator.DEVICE)
+    views = load_calibration_views(spec, digits, ranks)
+    with closing(Pretraining(spec, digits, ranks, runs=read_site().runs)) as task, torch.no_grad():
+        for name in ("online.encoder", "target.network.encoder"):
+            features = task.state.method.get_submodule(name)(views).cpu()
+            torch.testing.assert_close(features, given(views.cpu()), rtol=1e-3, atol=1e-3)
+    assert run_key(pretraining("model.calibrate_norms=true", name="random")) == run_key(pretraining(name="plain"))
 
 
 @pytest.mark.parametrize(
