@@ -162,6 +162,8 @@ def _declare_pretraining(
     }
     if not changes and methods.model.encoder == papers.model.encoder:
         changes[ENCODER] = "resnet18_cifar" if size <= SMALL_SIZE else "resnet18"
+    if WEIGHTS in changes:
+        changes["model.calibrate_norms"] = True
     epochs = options.epochs or (CONTINUED_EPOCHS if WEIGHTS in changes else EPOCHS)
     epochs = options.set.get("schedule.epochs", epochs)
     changes["data.image_size"] = options.set.get("data.image_size", size)

@@ -164,6 +164,7 @@ def test_weights_are_continued_at_a_lower_rate(declared: Declare, capsys: pytest
     assert "from random weights" in capsys.readouterr().out
     assert (continued.model.weights is not None, continued.optimizer.base_lr) == (True, 0.2)
     assert (scratch.model.weights, scratch.optimizer.base_lr) == (None, 2.0)
+    assert continued.model.calibrate_norms
 
 
 def test_test_images_are_left_out_or_named(declared: Declare, capsys: pytest.CaptureFixture[str]) -> None:
