@@ -4,7 +4,7 @@
 
 KEY is the key of a finished pretraining. The features of the augmented training images are computed once, for as many
 epochs as the profile's evaluation has. The evaluation trains on them, and so does scikit-learn's L-BFGS. `--try` also
-trains with other epochs, another batch and FACTOR times the paper's learning rates. All scores are on held-out images.
+trains with other epochs, another batch and FACTOR times the paper's learning rates. It prints validation scores.
 """
 
 from __future__ import annotations
@@ -62,9 +62,9 @@ def main() -> None:
         evaluation.close()
 
     def logits(view: Tensor) -> Tensor:
-        held_out = source.encoder(view)
-        of_sklearn = torch.from_numpy(converged.decision_function(scaler.transform(held_out.numpy()))).float()
-        return torch.stack([of_sklearn, *(head(held_out) for _, _, of_spec in heads for head in of_spec)])
+        validation = source.encoder(view)
+        of_sklearn = torch.from_numpy(converged.decision_function(scaler.transform(validation.numpy()))).float()
+        return torch.stack([of_sklearn, *(head(validation) for _, _, of_spec in heads for head in of_spec)])
 
     count = 1 + sum(len(of_spec) for _, _, of_spec in heads)
     scores = (

@@ -161,7 +161,7 @@ topics:
       ours: >-
         unlike the released code, statistics of all 1024 images of an update, so that the result does not depend on the
         number of GPUs; running averages in the test
-    - what: "fine-tuning: held-out images that are in SimCLR's lists of training images"
+    - what: "fine-tuning: validation images that are in SimCLR's lists of training images"
       of: [finetune_*]
       paper: not stated
       released: absent
@@ -313,14 +313,14 @@ topics:
       ours: >-
         weights, but neither biases nor the scales and offsets of batch norm, as in pretraining
   Datasets:
-    - what: held-out ImageNet images
+    - what: ImageNet's validation split
       of: [imagenet, imagenet-*]
       paper: "10009"
       released: "10000"
       ours: >-
         10009: the last in ascending md5 of `train` + file name, which is the order of TFDS (inferred from its source
         code, not checked against its files)
-    - what: other held-out images
+    - what: other validation images
       paper: >-
         selected by the authors; Table 10 prints their number; 10 images per class for SUN397, 20 for Pets, 5 for
         Caltech-101
@@ -341,7 +341,7 @@ topics:
       released: absent
       ours: >-
         102, including the background; 25 training and 5 validation images per class, the rest for the test; one split
-    - what: Places365's held-out images
+    - what: Places365's validation images
       of: [places365*]
       paper: none in Table 10
       released: absent

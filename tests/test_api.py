@@ -32,7 +32,7 @@ from harness.training.distributed import Ranks
 from tests.support import CHECKOUT
 from tests.support.checkout import checkout_with_golden_home
 
-TOP1, HELD_OUT = "linear_imagenet.top1", "linear_imagenet.valid.top1"
+TOP1, VALIDATION = "linear_imagenet.top1", "linear_imagenet.valid.top1"
 ENCODER, EVALUATION, INTERRUPTED = "7dca3ae631a2603c", "26f3701c493e0b5c", "a50d25a451259054"
 
 
@@ -163,7 +163,7 @@ def test_a_diverged_pretraining_has_no_encoder(home: Path) -> None:
 
 @pytest.fixture
 def finishing(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Record results for missing runs instead of executing them; the held-out score of a run is its tau."""
+    """Record results for missing runs instead of executing them; the validation score of a run is its tau."""
     runs = RunsFolder(home / "runs")
     known = runs.read(EVALUATION)
     assert known is not None
@@ -183,9 +183,9 @@ def finishing(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("finishing")
 def test_a_sweep_from_python() -> None:
-    """Check that `sweep` accepts NumPy's numbers, runs all combinations, and returns their held-out scores."""
+    """Check that `sweep` accepts NumPy's numbers, runs all combinations, and returns their validation scores."""
     found = harness.sweep("byol_r50_300ep", {"objective.tau_base": np.linspace(0.5, 0.75, 2)}, seeds=2, name="mine")
-    trained = found.query("cell != 'untrained' and metric == @HELD_OUT")
+    trained = found.query("cell != 'untrained' and metric == @VALIDATION")
     assert set(found["experiment"]) == {"mine"}
     assert sorted(trained["objective.tau_base"]) == [0.5, 0.5, 0.75, 0.75]
     assert list(trained["value"]) == list(trained["objective.tau_base"])
@@ -199,7 +199,7 @@ def test_a_sweep_hides_test_results(test: str, tested: set[str]) -> None:
     found = frame.pivot_table("value", "cell", "metric")
     for metric in (TOP1, "linear_imagenet.top5"):
         assert set(found[metric].dropna().index) == {*tested, "untrained"}
-    assert found[HELD_OUT].count() == 3
+    assert found[VALIDATION].count() == 3
 
 
 @pytest.mark.usefixtures("finishing")
@@ -207,7 +207,7 @@ def test_a_sweep_with_other_values() -> None:
     """Check that a notebook's cell can be edited and run again, and always returns the results of its own values."""
     first = "byol_r50_300ep-tau_base"
     for values, name in (([0.5], first), ([0.5, 0.75], first), ([0.25], f"{first}-2")):
-        found = harness.sweep("byol_r50_300ep", {"objective.tau_base": values}).query("metric == @HELD_OUT")
+        found = harness.sweep("byol_r50_300ep", {"objective.tau_base": values}).query("metric == @VALIDATION")
         assert (list(found["objective.tau_base"].dropna()), set(found["experiment"])) == (values, {name})
     with pytest.raises(ConfigError, match="differs in grid"):
         harness.sweep("byol_r50_300ep", {"objective.tau_base": [0.1]}, name=first)

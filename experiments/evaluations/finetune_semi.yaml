@@ -1,6 +1,6 @@
 # The paper's semi-supervised evaluation (its Appendix C.1): the whole network is trained on SimCLR's 1 % or 10 % of
 # ImageNet's labels. There are ten candidates: five learning rates, in the paper's order, each with 30 and with 50
-# epochs. The best candidate on the held-out part of the training set is tested once, on the official validation set.
+# epochs. The best candidate on the validation split is tested once, on the official validation set.
 kind: finetune
 evaluation: semi
 evaluation_version: 1

@@ -1,5 +1,5 @@
 # The paper's linear evaluation (its appendix C.1): SGD with Nesterov momentum, five learning rates, no regularisation.
-# The best learning rate on the held-out part of the training set is tested once, on the official validation set.
+# The best learning rate on the validation split is tested once, on the official validation set.
 kind: linear
 evaluation: linear_imagenet
 evaluation_version: 1

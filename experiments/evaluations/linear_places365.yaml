@@ -1,5 +1,5 @@
 # The linear evaluation of linear_imagenet.yaml, applied to Places365 (Table 13). The official validation set, whose
-# labels are public, is the test split. The learning rate is chosen on 50 held-out training images of each class.
+# labels are public, is the test split. The learning rate is chosen on 50 validation images of each class.
 kind: linear
 evaluation: linear_places365
 evaluation_version: 1

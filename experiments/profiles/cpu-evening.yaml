@@ -1,5 +1,5 @@
 # Two CPU cores for an evening: photographs instead of the digits of the profile `laptop`.
-# docs/results/README.md has its results, and the search on held-out images that chose its settings.
+# docs/results/README.md has its results, and the search on validation images that chose its settings.
 # All settings that are not in this file are those of `gpu-day`.
 profile: cpu-evening
 description: CIFAR-10 at 32 px, a small network, two CPU cores

@@ -16,7 +16,7 @@ from harness.core.wording import join_words
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
 from harness.specs.custom_method import METHOD_RECIPE_KEY
 from harness.specs.datasets import DATASETS, describe_copy_difference
-from harness.specs.metrics import find_metric, held_out_name
+from harness.specs.metrics import find_metric, validation_name
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import flatten_settings, to_json_value
 from harness.specs.untrained import UntrainedEncoderSpec
@@ -90,7 +90,7 @@ class CellReplicate:
     @property
     def validation_metric(self) -> str:
         """Return the same metric on the validation split; empty if the evaluation has none."""
-        return name if find_metric(name := held_out_name(self.test_metric)) else ""
+        return name if find_metric(name := validation_name(self.test_metric)) else ""
 
     @property
     def at_paper_scale(self) -> bool:

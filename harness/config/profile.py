@@ -80,7 +80,7 @@ class ProfileFile:
         own: conversions for a single recipe or evaluation, by its name; they take precedence over general conversions.
         stand_ins: whether Table 10 counts the images of small generated datasets instead of the real ones.
         tuned_on: the tables by whose results the settings were chosen; empty if they are untuned, None if they
-            are those of the paper or were chosen on held-out images.
+            are those of the paper or were chosen on validation images.
         notes: for some tables, a sentence that is added to the table's notes at this profile only.
         shortcuts: which cells get fewer seeds or candidates than in the paper.
         published: the result with which `harness accept` compares the row BYOL of Table 5b.

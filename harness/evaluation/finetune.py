@@ -63,7 +63,7 @@ class NearChanceError(Diverged):
 
     def __init__(self, updates: int, score: float, chance: float) -> None:
         super().__init__(updates, {})
-        self.args = (f"ended at update {updates}: {score:.1f} on held-out images, where chance is {chance:.1f}",)
+        self.args = (f"ended at update {updates}: {score:.1f} on validation images, where chance is {chance:.1f}",)
 
 
 class Finetuning(FinetuneTask[Classifier]):
@@ -111,7 +111,7 @@ class Finetuning(FinetuneTask[Classifier]):
         return {"train_top1": self.ranks.percentage(outputs["correct"])}
 
     def results(self) -> dict[str, float]:
-        """Return the score on the held-out split, without images that were also used for training."""
+        """Return the score on the validation split, without images that were also used for training."""
         data = self.spec.data
         return {
             selection_metric(self.spec): self.scores(data.select, apart_from=data.train)[DATASETS[data.dataset].metric]

@@ -89,7 +89,7 @@ class KnnClassifier:
 
 
 def evaluate_knn(spec: KnnSpec, store: FeatureCache, ranks: Ranks, seal: Seal) -> EvaluationResult:
-    """Choose the number of neighbours on the held-out split, and test it; broken features raise an error."""
+    """Choose the number of neighbours on the validation split, and test it; broken features raise an error."""
     data = spec.data
     images = store.expect((data.train, data.select, data.test))
     store.meter.expect("votes", images - len(store.dataset.positions(data.train)), weight=_vote_weight(spec, store))

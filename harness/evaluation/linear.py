@@ -118,7 +118,7 @@ class LinearEvaluation:
         self.optimizer.load_state_dict(state["optimizer"])
 
     def score(self, seal: Seal) -> EvaluationResult:
-        """Choose the best head by its score on the held-out split, record the choice, and then test this head."""
+        """Choose the best head by its score on the validation split, record the choice, and then test this head."""
         names = [f"learning_rate={rate}" for rate in self.spec.learning_rates]
         tried = dict(zip(names, self.heads, strict=True))
         return choose_by_top1(self.spec.evaluation, self.spec.data, tried, self._scores, seal, self.ranks)

@@ -1,7 +1,7 @@
 """The linear evaluation for transfer to other datasets: logistic regression on frozen features.
 
-The regularisation strength is chosen on the held-out split. The final classifier is fitted on the training and held-out
-images together, and tested.
+The regularisation strength is chosen on the validation split. The final classifier is fitted on the training and
+validation images together, and tested.
 """
 
 from __future__ import annotations
@@ -64,10 +64,10 @@ class LogisticEvaluation:
         self._store, self._solver, self._observer = store, solver, observer
         self._started, self._resumed_at = time.monotonic(), 0
         self._unconverged: list[str] = []
-        self._last: LogisticFit  # the fit on training and held-out images together
+        self._last: LogisticFit  # the fit on training and validation images together
 
     def score(self, seal: Seal) -> EvaluationResult:
-        """Choose the regularisation strength on the held-out split, fit again including the held-out images, and test.
+        """Choose the regularisation strength on the validation split, fit again with this split too, and test.
 
         If an interrupted attempt has already recorded the best strength, this strength is used without repeating the
         fits. If a stop is requested, Stopped is raised only after the features so far have been saved, or after the
@@ -96,7 +96,7 @@ class LogisticEvaluation:
             raise loop.Stopped(done)
 
     def _selection(self) -> Selection:
-        """Fit a classifier for every regularisation strength, and score it on the held-out split.
+        """Fit a classifier for every regularisation strength, and score it on the validation split.
 
         A classifier whose weights are not finite gets no score.
 
@@ -157,7 +157,7 @@ class LogisticEvaluation:
         yield from self._solver(features.values, features.labels, self._store.dataset.classes, strengths)
 
     def _fit_on_all(self, strength: float) -> bool:
-        """Fit a classifier on the training and held-out images together; return whether its weights are finite."""
+        """Fit a classifier on the training and validation images together; return whether its weights are finite."""
         (self._last,) = self._fits([strength], self.spec.data.train, self.spec.data.select)
         self._report_fit(self._last, self.total, {})
         if self._unconverged:

@@ -28,20 +28,20 @@ def max_online_images(spec: PretrainSpec) -> int:
 
 
 def can_measure_knn(dataset: Dataset) -> bool:
-    """Return whether a dataset has class labels and held-out images."""
+    """Return whether a dataset has class labels and validation images."""
     return dataset.facts.record == "class" and dataset.manifest.counts["valid"] > 0
 
 
 def build_online_knn(
     spec: PretrainSpec, dataset: Dataset, ranks: Ranks, note: Callable[[str], None]
 ) -> Callable[[Encoder], dict[str, float]] | None:
-    """Return a function that measures the held-out accuracies of an encoder during its pretraining.
+    """Return a function that measures the validation accuracies of an encoder during its pretraining.
 
     The function works on a copy of the encoder, so the pretraining does not change. If the dataset has no class labels
-    or no held-out images, call `note` with a message, and return None.
+    or no validation images, call `note` with a message, and return None.
     """
     if not can_measure_knn(dataset):
-        note(f"no kNN accuracy is reported, because {spec.data.dataset} lacks class labels or held-out images")
+        note(f"no kNN accuracy is reported, because {spec.data.dataset} lacks class labels or validation images")
         return None
     most = max_online_images(spec)
     dataset = replace(dataset, rehearsal_images=min(dataset.rehearsal_images or most, most))

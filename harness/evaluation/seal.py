@@ -22,7 +22,7 @@ class SealError(RuntimeError):
 
 @dataclass(frozen=True)
 class Selection:
-    """The scores of all candidates on the held-out split, by which the best candidate is chosen.
+    """The scores of all candidates on the validation split, by which the best candidate is chosen.
 
     A diverged candidate has no score.
     """

@@ -75,12 +75,12 @@ class SegmentationTraining(FinetuneTask[FCN]):
         return {"train_pixels": 100 * correct / max(pixels, 1.0)}
 
     def results(self) -> dict[str, float]:
-        """Return the score on the held-out split."""
+        """Return the score on the validation split."""
         metric = self._dataset.facts.metric
         return {selection_metric(self.spec): self.scores(self.spec.data.select)[metric]}
 
     def score(self, _seal: Seal) -> EvaluationResult:
-        """Return the score on the held-out split; the test split is not opened."""
+        """Return the score on the validation split; the test split is not opened."""
         return EvaluationResult(self.results(), {})
 
     @torch.no_grad()

@@ -1,4 +1,4 @@
-"""Choose the best candidate by its score on the held-out split, and test it through the seal."""
+"""Choose the best candidate by its score on the validation split, and test it through the seal."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ class ScoredTask(Task, Protocol):
     """A task that trains an evaluation's network and scores it after the last update."""
 
     def score(self, seal: Seal) -> EvaluationResult:
-        """Choose the best network by its score on the held-out split, and test it on the test split."""
+        """Choose the best network by its score on the validation split, and test it on the test split."""
         ...
 
 
 @dataclass(frozen=True)
 class ScoredCandidate:
-    """A trained network that may be chosen: its name, its run key, and its held-out score (None if it diverged)."""
+    """A trained network that may be chosen: its name, its run key, and its validation score (None if it diverged)."""
 
     name: str
     key: str
@@ -43,7 +43,7 @@ class ScoredCandidate:
 
 
 def selection_metric(spec: CandidateSpec) -> str:
-    """Return the metric by which candidates are compared: the dataset's main metric on the held-out split."""
+    """Return the metric by which candidates are compared: the dataset's main metric on the validation split."""
     return f"{spec.kind}.{spec.data.select}.{DATASETS[spec.data.dataset].metric}"
 
 
@@ -99,7 +99,7 @@ def choose_by_top1(
     seal: Seal,
     ranks: Ranks,
 ) -> EvaluationResult:
-    """Choose the classifier with the best top-1 accuracy on the held-out split, record the choice, and test it.
+    """Choose the classifier with the best top-1 accuracy on the validation split, record the choice, and test it.
 
     Args:
         evaluation: The name of the evaluation, with which the names of its metrics begin.

@@ -129,7 +129,7 @@ class ActiveRun:
         record = replace(self.record, state="done", results=scores.results, selection=selection, cost=cost)
         if self.spec.is_candidate:  # tables show the scores of the choice among the candidates
             return record
-        shown = record.held_out_score | record.results
+        shown = record.validation_score | record.results
         trivial = flag_trivial_scores(shown, self.training_spec, self.dataset, self.context.threads)
         return replace(record, flags=trivial | flag_grid_edge(selection))
 

@@ -1,4 +1,4 @@
-"""Define the base class of runs that compete with others on the held-out split."""
+"""Define the base class of runs that compete with others on the validation split."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from harness.specs.base import EndToEndSpec, Spec, replace_settings
 
 
 class CandidateSpec(EndToEndSpec):
-    """Trains one of several candidate networks, and scores it on held-out images, but not on test images.
+    """Trains one of several candidate networks, and scores it on validation images, but not on test images.
 
     A run of the kind `choice` then selects the best of these networks, and tests it.
     """

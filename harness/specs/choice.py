@@ -1,4 +1,4 @@
-"""Define the run that selects the best of several trained networks by their held-out scores, and tests it."""
+"""Define the run that selects the best of several trained networks by their validation scores, and tests it."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from harness.specs.evaluation_data import DenseData, RandomCropData
 
 @dataclass(frozen=True, kw_only=True)
 class ChoiceSpec(EvaluationSpec):
-    """Selects the trained network with the best score on held-out images, and tests it.
+    """Selects the trained network with the best score on validation images, and tests it.
 
     Attributes:
         candidates: the run keys of the candidates.

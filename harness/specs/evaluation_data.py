@@ -16,7 +16,7 @@ class EvaluationData:
     Attributes:
         dataset: the name of the dataset.
         train: the images on which the evaluation trains.
-        select: the held-out images on which candidates are compared.
+        select: the validation images on which candidates are compared.
         test: the images on which the chosen candidate is scored.
 
     """

@@ -23,7 +23,7 @@ _LIST_NAME = re.compile(r"[a-z0-9][a-z0-9.-]*-(\d+(\.\d+)?)")
 
 @dataclass(frozen=True, kw_only=True)
 class FinetuneSpec(CandidateSpec):
-    """Trains the whole network on labelled images, and scores it on held-out images to compare hyperparameters.
+    """Trains the whole network on labelled images, and scores it on validation images to compare hyperparameters.
 
     The learning rate is multiplied by batch / 256, and falls to 0 along a cosine, without warm-up. Batch statistics are
     computed over `batch` images.
@@ -34,7 +34,7 @@ class FinetuneSpec(CandidateSpec):
         statistics_steps: how fast the running statistics of batch norm change. If `statistics_steps` is n, each update
             gives the old running statistics a weight of max(1 - n / updates per epoch, 0.9). If `statistics_steps` is
             None, the old running statistics have a weight of 0.9.
-        hopeless_points: end the training after half of its updates if the held-out score is less than this many
+        hopeless_points: end the training after half of its updates if the validation score is less than this many
             percentage points above random guessing. A training that ends early has no score. The paper does not mention
             that trainings are ended early.
 
@@ -88,8 +88,8 @@ class FinetuneSpec(CandidateSpec):
     def with_training_images(self, images: str) -> Self:
         """Return a copy of these settings with another split or list of training images.
 
-        With the returned settings, a low held-out score does not end the training early, because the training images
-        may include the held-out images.
+        With the returned settings, a low validation score does not end the training early, because the training images
+        may include the validation images.
         """
         return replace(super().with_training_images(images), hopeless_points=None)
 
@@ -181,7 +181,7 @@ class FinetuneGrid(CandidateGrid):
 def _check_training_images(data: RandomCropData) -> None:
     """Raise an error if `data.train` does not name valid training images.
 
-    Held-out and test images are not valid. The name of a list of images must end in a percentage, as in `simclr-1`.
+    Validation and test images are not valid. The name of a list of images must end in a percentage, as in `simclr-1`.
     """
     if any(part in ("valid", "test") for part in data.train.split("+")):
         problem = f"{data.train} holds images of {data.select} or {data.test}, used for selection and testing"

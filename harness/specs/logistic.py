@@ -48,7 +48,7 @@ class LogisticSpec(EvaluationSpec, EvaluationConfig):
 
         sum_i cross_entropy(W f_i + b, y_i) + lambda / 2 |W|^2.
 
-    With the lambda that gives the best held-out score, the weights are fitted again on training and held-out images
+    With the lambda that gives the best validation score, the weights are fitted again on training and validation images
     together, and then tested. If an image can have several classes, the cross-entropy is the sum of the binary
     cross-entropies of all classes.
 
@@ -76,7 +76,7 @@ class LogisticSpec(EvaluationSpec, EvaluationConfig):
         """Estimate the cost: a forward pass for each image, and the operations of the fits.
 
         Each fit reads all features PASSES_PER_FIT times, and multiplies them with the weights and with the gradient of
-        the logits. There is one fit on the training images for every lambda, and another on training and held-out
+        the logits. There is one fit on the training images for every lambda, and another on training and validation
         images together for the best lambda. Disk space is needed only for the features.
         """
         shape = self.workload_shape(others, self.data.image_size)

@@ -48,8 +48,8 @@ class DirectionCounts:
     counts: tuple[int, ...]
 
 
-def held_out_name(metric: str) -> str:
-    """Return the name that a metric has on the held-out split: `semi.valid.top1` for `semi.top1`."""
+def validation_name(metric: str) -> str:
+    """Return the name that a metric has on the validation split: `semi.valid.top1` for `semi.top1`."""
     evaluation, _, what = metric.partition(".")
     return f"{evaluation}.valid.{what}"
 
@@ -63,12 +63,12 @@ def trivial_flag(metric: str) -> str:
     return f"trivial.{metric}"
 
 
-def with_held_out(*metrics: Metric) -> tuple[Metric, ...]:
-    """Return the metrics of an evaluation that compares candidates, followed by the same on the held-out split."""
-    held_out = (
-        replace(metric, name=held_out_name(metric.name), title=f"{metric.title}, held out") for metric in metrics
+def with_validation(*metrics: Metric) -> tuple[Metric, ...]:
+    """Return the metrics of an evaluation that compares candidates, followed by the same on the validation split."""
+    validation = (
+        replace(metric, name=validation_name(metric.name), title=f"{metric.title}, validation") for metric in metrics
     )
-    return (*metrics, *held_out)
+    return (*metrics, *validation)
 
 
 class _Metrics(dict[str, Metric]):
@@ -103,7 +103,7 @@ METRICS = _Metrics(
             Metric("pretrain.loss", "Loss", "1", 3, higher_is_better=False),
             Metric("pretrain.align", "Align", "1", 3, higher_is_better=False),
             Metric("pretrain.uniform", "Uniform", "1", 3, higher_is_better=False),
-            *with_held_out(
+            *with_validation(
                 # linear
                 Metric("linear_imagenet.top1", "Top-1", "percent", 1, guesses=1),
                 Metric("linear_imagenet.top5", "Top-5", "percent", 1, guesses=5),

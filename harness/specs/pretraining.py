@@ -43,7 +43,7 @@ class PretrainData:
 
     Attributes:
         dataset: the name of the dataset.
-        split: the images to train on; `train+valid` includes the held-out images.
+        split: the images to train on; `train+valid` includes the validation images.
         image_size: the height and width of the images that the encoder gets, in pixels.
 
     """

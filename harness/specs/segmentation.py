@@ -17,7 +17,7 @@ from harness.specs.grid import CandidateGrid
 
 @dataclass(frozen=True, kw_only=True)
 class SegmentationSpec(CandidateSpec):
-    """Trains a segmentation network, and scores it by mean IoU on held-out images to compare learning rates.
+    """Trains a segmentation network, and scores it by mean IoU on validation images to compare learning rates.
 
     Attributes:
         crop: the side of the square that is cut from an image, in pixels.

@@ -89,8 +89,8 @@ class Record:
         return " ".join(self.environment.get("packages", ()))
 
     @property
-    def held_out_score(self) -> dict[str, float]:
-        """Return the held-out score of the candidate that an evaluation has chosen, by the name of the metric."""
+    def validation_score(self) -> dict[str, float]:
+        """Return the validation score of the candidate that an evaluation has chosen, by the name of the metric."""
         choice = self.selection
         scores = dict(zip(choice.get("candidates", ()), choice.get("scores", ()), strict=False))
         score = scores.get(choice.get("chosen"))

@@ -67,15 +67,15 @@ def merge_tags(key: str, stored_tags: Mapping[str, str], new_tags: Mapping[str, 
 
 
 def _as_sent(record: Record, points: list[MetricPoint], stamp: str) -> Record:
-    """Return a record with its held-out score among the results, and with an end if a search has stopped its run."""
+    """Return a record with its validation score among the results, and with an end if a search has stopped its run."""
     if stamp.endswith(STOPPED_EARLY_FILE) and record.state == "running" and points:
         stopped = f"stopped at update {points[-1].step} by a search"
         return record.with_end("running", points[-1].time_unix_ms / 1000, error=stopped)
-    return _with_held_out_score(record)
+    return _with_validation_score(record)
 
 
-def _with_held_out_score(record: Record) -> Record:
-    score = record.held_out_score
+def _with_validation_score(record: Record) -> Record:
+    score = record.validation_score
     return replace(record, results={**score, **record.results}) if score else record
 
 
@@ -91,7 +91,7 @@ def as_recorded(record: Record, copy: TrackedRun | None) -> TrackedRun:
         copy or TrackedRun(record.key, "", record.state, ""),
         state=record.state,
         packages=record.packages,
-        results=_with_held_out_score(record).results,
+        results=_with_validation_score(record).results,
         flags=record.flags,
         caveats=record.caveats,
         inputs=record.inputs,
@@ -131,7 +131,7 @@ def sync_runs(
         merged = merge_tags(key, stored[key].tags if key in stored else {}, (tags or {}).get(key, {}))
         stamp = run_stamp(runs, key)
         sent_before = not rebuild and key in stored and stored[key].stamp == stamp
-        if sent_before and agrees_with_record(stored[key], _with_held_out_score(first_read)):
+        if sent_before and agrees_with_record(stored[key], _with_validation_score(first_read)):
             if not merged.items() <= stored[key].tags.items():
                 store.add_tags(stored[key], merged)
                 changed.append(key)
@@ -148,7 +148,7 @@ def sync_runs(
             warn(f"{runs.attempt_folder(key)} cannot be read at the moment ({error.strerror}); its run is left out")
             continue
         assert record is not None, "the file of the record existed a moment ago"
-        if sent_before and not agrees_with_record(stored[key], _with_held_out_score(record)):
+        if sent_before and not agrees_with_record(stored[key], _with_validation_score(record)):
             corrected.append(key)
         if rebuild:
             store.delete(record)

@@ -150,8 +150,8 @@ def test_the_last_updates_hardly_change_the_score(nyu: Dataset, spec: DepthSpec)
 
     The scores after the last ten updates must differ by less than BYOL and SimCLR do in the paper: 1.3 points.
     """
-    held_out = replace(spec.data, train="train", test="valid")
-    small = replace(declared("laptop"), data=held_out, frame=spec.frame, crop=spec.crop, batch=4, seed=10)
+    validation = replace(spec.data, train="train", test="valid")
+    small = replace(declared("laptop"), data=validation, frame=spec.frame, crop=spec.crop, batch=4, seed=10)
     task, scores = begun(small, nyu), []
     for step, batch in enumerate(task.feed(0)):
         task.update(step, batch)

@@ -125,7 +125,7 @@ def changed_images(digits: Dataset) -> Dataset:
 
 
 def changed_list(digits: Dataset) -> Dataset:
-    """Return the digits dataset with another hash of its list of held-out images, as if this list had changed."""
+    """Return the digits dataset with another hash of its list of validation images, as if this list had changed."""
     lists = {**digits.manifest.lists, "valid": digits.manifest.lists["valid"] | {"sha256": "0" * 64}}
     return replace(digits, manifest=replace(digits.manifest, lists=lists))
 

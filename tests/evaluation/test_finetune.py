@@ -1,4 +1,4 @@
-"""Test fine-tuning: updates against plain torch, held-out scores, resumed runs, several ranks, and lists of images."""
+"""Test fine-tuning: updates against plain torch, validation scores, resumed runs, several ranks, lists of images."""
 
 from __future__ import annotations
 
@@ -158,8 +158,8 @@ def test_each_class_of_voc_2007_is_a_binary_problem(spec: FinetuneSpec, voc: Dat
     task.close()
 
 
-def held_out_logits(task: Finetuning, dataset: Dataset) -> torch.Tensor:
-    """Return the logits for the centre crops of the held-out images, in their order."""
+def validation_logits(task: Finetuning, dataset: Dataset) -> torch.Tensor:
+    """Return the logits for the centre crops of the validation images, in their order."""
 
     def middle(_part: range, _index: Any, height: Any, width: Any) -> tuple[ViewParams]:
         return (centre_crop_params(height, width),)
@@ -172,23 +172,23 @@ def held_out_logits(task: Finetuning, dataset: Dataset) -> torch.Tensor:
         )
 
 
-def test_held_out_mean_accuracy_per_class(spec: FinetuneSpec, pets: Dataset, tmp_path: Path) -> None:
-    """Check the mean per-class accuracy on held-out images, which selects the best network for some datasets."""
+def test_validation_mean_accuracy_per_class(spec: FinetuneSpec, pets: Dataset, tmp_path: Path) -> None:
+    """Check the mean per-class accuracy on validation images, which selects the best network for some datasets."""
     task = begun(transfer(spec, "pets-stand-in"), pets)
     run_and_record(task, tmp_path)
     labels = Beton(pets.beton_path("valid")).labels[pets.positions("valid")]
-    expected = 100 * balanced_accuracy_score(labels, held_out_logits(task, pets).argmax(1))
+    expected = 100 * balanced_accuracy_score(labels, validation_logits(task, pets).argmax(1))
     assert task.results() == {"finetune.valid.mean_per_class": pytest.approx(expected)}
     task.close()
 
 
-def test_held_out_average_precision(spec: FinetuneSpec, voc: Dataset, tmp_path: Path) -> None:
-    """Check the held-out 11-point average precision of VOC 2007 against scikit-learn's precisions."""
+def test_validation_average_precision(spec: FinetuneSpec, voc: Dataset, tmp_path: Path) -> None:
+    """Check the validation 11-point average precision of VOC 2007 against scikit-learn's precisions."""
     task = begun(transfer(spec, "voc2007-stand-in", steps=20), voc)
     told = run_and_record(task, tmp_path)
     losses = [told.reports[step]["finetune.loss"] for step in range(1, 21)]
     assert np.mean(losses[10:]) < np.mean(losses[:5]), "the loss must fall"
-    file, logits = Beton(voc.beton_path("valid")), held_out_logits(task, voc).double()
+    file, logits = Beton(voc.beton_path("valid")), validation_logits(task, voc).double()
     flags = np.stack([decode_labels(file.target(int(position))) for position in voc.positions("valid")])
     found = []
     for own, scores in zip(flags.T, logits.numpy().T, strict=True):
@@ -214,15 +214,15 @@ def test_a_resumed_fine_tuning_gives_the_same_results(spec: FinetuneSpec, digits
     assert_resumes_exactly(lambda: begun(spec, digits), lambda task, _: task.results(), tmp_path, (1, 4))
 
 
-def test_the_held_out_accuracy(task: Finetuning, digits: Dataset, tmp_path: Path) -> None:
-    """Check that the saved network has the reported accuracy on the 200 held-out digits."""
+def test_the_validation_accuracy(task: Finetuning, digits: Dataset, tmp_path: Path) -> None:
+    """Check that the saved network has the reported accuracy on the 200 validation digits."""
     run_and_record(task, tmp_path)
     results = task.results()
     task.save_network(tmp_path / "network.safetensors")
     again = begun(task.spec, digits)
     again.network.load_state_dict(load_file(tmp_path / "network.safetensors"))
     labels = Beton(digits.beton_path("valid")).labels[digits.positions("valid")]
-    named = held_out_logits(again, digits).argmax(1)
+    named = validation_logits(again, digits).argmax(1)
     assert results == {selection_metric(task.spec): pytest.approx(100 * accuracy_score(labels, named))}
 
 
@@ -240,7 +240,7 @@ def test_a_nan_loss_ends_the_fine_tuning(task: Finetuning) -> None:
 def test_a_candidate_near_chance_level_ends_early(spec: FinetuneSpec, digits: Dataset, tmp_path: Path) -> None:
     """Check that a training near chance level is ended after half of its updates, but only if its spec says so."""
     useless = replace(spec, learning_rate=1e-9, hopeless_points=30.0)
-    with pytest.raises(NearChanceError, match=r"ended at update 3: \d+\.\d on held-out images, where chance is 10.0"):
+    with pytest.raises(NearChanceError, match=r"ended at update 3: \d+\.\d on validation images, where chance is 10.0"):
         run_and_record(begun(useless, digits), tmp_path / "useless")
     never_requested = begun(replace(useless, hopeless_points=None), digits)
     run_and_record(never_requested, tmp_path / "unasked")
@@ -305,7 +305,7 @@ def test_a_class_with_only_difficult_images_is_missing(voc: Dataset, monkeypatch
 
 
 def scored(dataset: Dataset) -> int:
-    """Return how many held-out images are scored if the images of the training list `own-10` are excluded."""
+    """Return how many validation images are scored if the images of the training list `own-10` are excluded."""
     seen = 0
 
     def count(view: torch.Tensor) -> torch.Tensor:
@@ -318,18 +318,18 @@ def scored(dataset: Dataset) -> int:
     return seen
 
 
-def test_held_out_images_in_the_training_list_are_not_scored(
+def test_validation_images_in_the_training_list_are_not_scored(
     digits: Dataset, listed: Callable[[Iterable[int]], Dataset]
 ) -> None:
-    """Check that held-out images are not scored if the training list contains them, as SimCLR's lists do."""
+    """Check that validation images are not scored if the training list contains them, as SimCLR's lists do."""
     own = listed([*digits.image_numbers("balanced-1"), *digits.image_numbers("valid")[:150]])
     assert scored(own) == 50
 
 
-def test_a_list_with_all_held_out_images_is_refused(
+def test_a_list_with_all_validation_images_is_refused(
     digits: Dataset, listed: Callable[[Iterable[int]], Dataset]
 ) -> None:
-    """Check that a training list that contains all held-out images is refused."""
+    """Check that a training list that contains all validation images is refused."""
     with pytest.raises(DataError, match="every image of valid is in own-10 too; none is left to score"):
         scored(listed(digits.image_numbers("valid")))
 
@@ -342,7 +342,7 @@ def shared(spec: FinetuneSpec, digits: Dataset, _folder: Path) -> dict[str, Any]
 @pytest.mark.slow
 @pytest.mark.usefixtures("float64")
 def test_two_ranks_make_the_same_updates_as_one(digits: Dataset, spec: FinetuneSpec, tmp_path: Path) -> None:
-    """Check that two ranks give the same updates and held-out scores as one rank."""
+    """Check that two ranks give the same updates and validation scores as one rank."""
     assert_same_on_two_ranks(shared, tmp_path, spec, digits)
 
 

@@ -77,7 +77,7 @@ def test_votes_equal_scikit_learns(chunk: int, monkeypatch: pytest.MonkeyPatch) 
 
 
 def test_the_best_number_of_neighbours_is_tested(digits: Dataset, tmp_path: Path) -> None:
-    """Check all held-out scores, the choice and the test accuracy against scikit-learn's, for the same features."""
+    """Check all validation scores, the choice and the test accuracy against scikit-learn's, for the same features."""
     seen = {split: reference_features(split, digits, encoder(), 16) for split in ("train", "valid", "test")}
     trained = [reference(min(k, len(seen["train"][1]))).fit(*seen["train"]) for k in NEIGHBOURS]
     valid, test = ([100 * one.score(*seen[split]) for one in trained] for split in ("valid", "test"))

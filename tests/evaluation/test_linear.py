@@ -260,7 +260,7 @@ def test_the_precision_of_features() -> None:
     torch.testing.assert_close(features, exact, rtol=0.05, atol=0.05 * float(exact.abs().max()))
 
 
-def test_the_held_out_split_chooses_and_the_test_split_scores(
+def test_the_validation_split_chooses_and_the_test_split_scores(
     trained: LinearEvaluation, digits: Dataset, tmp_path: Path
 ) -> None:
     """Check that the classifier with the best accuracy on `valid` is chosen, and its accuracy on `test` is reported."""

@@ -49,7 +49,7 @@ def features_of(dataset: Dataset, folder: Path) -> dict[str, LabelledFeatures]:
 
 @pytest.mark.parametrize("solver", [fit_regularisation_path, fit_path_sklearn], ids=["torch", "scikit-learn"])
 def test_the_protocol_of_table_3(solver: Solver, digits: Dataset, tmp_path: Path) -> None:
-    """Check Table 3's protocol: choose the regularisation on held-out images, fit again on train+valid, and test once.
+    """Check Table 3's protocol: choose the regularisation on validation images, refit on train+valid, and test once.
 
     Features are not scaled. The penalty of lambda / 2 times the squared weights, added to the sum of the losses,
     corresponds to C = 1 / lambda in scikit-learn.
@@ -62,13 +62,13 @@ def test_the_protocol_of_table_3(solver: Solver, digits: Dataset, tmp_path: Path
         return LogisticRegression(C=1 / strength, tol=1e-5, max_iter=1000).fit(values, labels)
 
     strengths = [1e-2, 1e0, 1e2, 1e4]
-    held_out = [100 * fitted(strength, "train").score(*arrays["valid"]) for strength in strengths]
-    best = max(range(4), key=lambda i: (held_out[i], -i))
+    validation = [100 * fitted(strength, "train").score(*arrays["valid"]) for strength in strengths]
+    best = max(range(4), key=lambda i: (validation[i], -i))
     expected = 100 * fitted(strengths[best], "train", "valid").score(*arrays["test"])
     told = StoppingObserver()
     scores = logistic_evaluation(digits, tmp_path, solver, told).score(Seal(tmp_path))
     assert scores.selection["candidates"] == [f"lambda={strength:g}" for strength in strengths]
-    assert scores.selection["scores"] == pytest.approx(held_out, abs=0.5)  # rounding may change 1 of 200 predictions
+    assert scores.selection["scores"] == pytest.approx(validation, abs=0.5)  # rounding may change 1 of 200 predictions
     assert scores.selection["chosen"] == f"lambda={strengths[best]:g}"
     assert scores.selection["metric"] == "transfer.valid.top1"
     assert set(scores.results) == {"transfer.top1", "transfer.top5", "transfer.mean_per_class"}
@@ -83,7 +83,7 @@ def test_the_protocol_of_table_3(solver: Solver, digits: Dataset, tmp_path: Path
 
 
 def test_voc_2007_is_scored_by_average_precision(voc: Dataset, tmp_path: Path) -> None:
-    """Check VOC 2007: each class is a binary problem, and the held-out mAP selects one regularisation for all classes.
+    """Check VOC 2007: each class is a binary problem, and the validation mAP selects one regularisation for all.
 
     Images in which a class is marked as difficult are not used to train the classifier of this class.
     """
@@ -102,11 +102,11 @@ def test_voc_2007_is_scored_by_average_precision(voc: Dataset, tmp_path: Path) -
         return classification.map11(torch.from_numpy(np.stack(said, 1)), seen[on].labels)
 
     strengths = [1e-2, 1e0, 1e2, 1e4]
-    held_out = [map11(strength, "valid", "train") for strength in strengths]
-    best = max(range(4), key=lambda i: (held_out[i], -i))
+    validation = [map11(strength, "valid", "train") for strength in strengths]
+    best = max(range(4), key=lambda i: (validation[i], -i))
     scores = logistic_evaluation(voc, tmp_path).score(Seal(tmp_path))
     assert scores.selection["metric"] == "transfer.valid.map11"
-    assert scores.selection["scores"] == pytest.approx(held_out, rel=1e-3)
+    assert scores.selection["scores"] == pytest.approx(validation, rel=1e-3)
     assert scores.results == {"transfer.map11": pytest.approx(map11(strengths[best], "test", "train", "valid"), 1e-3)}
     assert set(seen["test"].labels.unique().tolist()) >= {PRESENT, ABSENT}
 
@@ -219,10 +219,10 @@ def flowers(data: Path) -> Dataset:
     return open_dataset("flowers-stand-in", data)
 
 
-def test_a_class_without_held_out_images_is_left_out(
+def test_a_class_without_validation_images_is_left_out(
     flowers: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that a class without held-out images is noted, and does not count in the mean per-class accuracy."""
+    """Check that a class without validation images is noted, and does not count in the mean per-class accuracy."""
     told = StoppingObserver()
     scores = logistic_evaluation(without(flowers, "valid", 2, monkeypatch), tmp_path, told=told).score(Seal(tmp_path))
     assert told.notes == ["valid has no image of 1 of the 5 classes; mean_per_class averages over the others"]

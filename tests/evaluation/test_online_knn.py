@@ -57,13 +57,13 @@ def test_an_encoder_whose_statistics_are_shared(digits: Dataset) -> None:
     assert encoder.training
 
 
-def test_a_dataset_without_classes_or_held_out_images(digits: Dataset) -> None:
+def test_a_dataset_without_classes_or_validation_images(digits: Dataset) -> None:
     """Check that nothing is measured, and that a single note says why."""
     manifest = replace(digits.manifest, counts={**digits.manifest.counts, "valid": 0})
     for lacking in (replace(digits, manifest=manifest), replace(digits, facts=replace(digits.facts, record="boxes"))):
         notes: list[str] = []
         assert build_online_knn(SPEC, lacking, ONE, notes.append) is None
-        assert notes == ["no kNN accuracy is reported, because digits lacks class labels or held-out images"]
+        assert notes == ["no kNN accuracy is reported, because digits lacks class labels or validation images"]
 
 
 @pytest.mark.parametrize(

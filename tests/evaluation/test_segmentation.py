@@ -107,8 +107,8 @@ def test_first_updates_equal_plain_torch(voc2012: Dataset) -> None:
         torch.testing.assert_close(ours[name], value, rtol=1e-9, atol=1e-12, msg=lambda text, name=name: name + text)
 
 
-def test_the_held_out_score(task: SegmentationTraining, voc2012: Dataset, tmp_path: Path) -> None:
-    """Check the held-out mean IoU over central crops against scikit-learn; scoring must not change the network."""
+def test_the_validation_score(task: SegmentationTraining, voc2012: Dataset, tmp_path: Path) -> None:
+    """Check the validation mean IoU over central crops against scikit-learn; scoring must not change the network."""
     run_and_record(task, tmp_path)
     before = copy.deepcopy(task.network.state_dict())
     results = task.results()
@@ -195,5 +195,5 @@ def shared(voc2012: Dataset, _folder: Path) -> dict[str, Any]:
 @pytest.mark.slow
 @pytest.mark.usefixtures("float64")
 def test_two_ranks_make_the_same_updates_as_one(voc2012: Dataset, tmp_path: Path) -> None:
-    """Check that two ranks give the same updates and held-out scores as one rank."""
+    """Check that two ranks give the same updates and validation scores as one rank."""
     assert_same_on_two_ranks(shared, tmp_path, voc2012)

@@ -63,7 +63,7 @@ def test_each_dataset_has_its_own_metric_for_the_choice(dataset: str, metric: st
 
 
 def tried(*scores: float | None) -> list[ScoredCandidate]:
-    """Return candidates for the choice, with the given accuracies on held-out images."""
+    """Return candidates for the choice, with the given accuracies on validation images."""
     return [ScoredCandidate(f"learning_rate={number}", f"key{number}", score) for number, score in enumerate(scores)]
 
 

@@ -58,7 +58,7 @@ def test_a_rehearsed_run_is_interrupted_once(
         execute_run(key, rehearsal)
     assert stopped.value.step == 1
     record = execute_run(key, rehearsal)
-    schedule, images = tiny[0].schedule, 256 + 200  # a rehearsal uses 256 training images and all 200 held-out images
+    schedule, images = tiny[0].schedule, 256 + 200  # a rehearsal uses 256 training images and all 200 validation images
     expected = total_updates(schedule.epochs, images, schedule.update_batch)
     assert (record.state, record.cost["updates"]) == ("done", expected)
     assert 0 < record.cost["update_s"] < record.cost["wall_s"]

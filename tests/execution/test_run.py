@@ -125,7 +125,7 @@ def _top1(spec: PretrainSpec, state: dict[str, torch.Tensor], data: Path) -> flo
 
 
 def test_a_fine_tuning_and_its_choice(runs: RunsFolder, place: RunContext) -> None:
-    """Check that the better of two fine-tunings is chosen on the held-out split and tested without retraining."""
+    """Check that the better of two fine-tunings is chosen on the validation split and tested without retraining."""
     replicate = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").replicates[0]
     encoder = replace(replicate.subject, seed=3)
     write_spec(runs, encoder)

@@ -31,7 +31,7 @@ EPOCHS, BATCH, HALF, ALL = 4, 128, 20, 1000  # 4 epochs have 40 updates, and the
 # differed by at most 1.2e-6 in the first updates after one worker took over from two, and by 5e-4 later.
 # tests/training/test_distributed.py compares float64 losses to 1e-8.
 AT_FIRST, LATER = 1e-5, 1e-2
-# Tolerance for accuracies in percentage points, equal to 6 of 200 held-out images. With eight seeds, accuracies on
+# Tolerance for accuracies in percentage points, equal to 6 of 200 validation images. With eight seeds, accuracies on
 # one worker and on two differed by at most 3 images.
 NEAR_A_TIE = 3.0
 
@@ -90,7 +90,7 @@ def worlds(*homes: Path, key: str) -> list[object]:
 
 
 def scores(home: Path, evaluated: str) -> object:
-    """Return the held-out accuracy of a linear evaluation at each learning rate."""
+    """Return the validation accuracy of a linear evaluation at each learning rate."""
     record = RunsFolder(home).read(evaluated)
     assert record is not None
     return record.selection["scores"]

@@ -94,7 +94,7 @@ def test_the_end_compares_before_and_after(capsys: pytest.CaptureFixture[str]) -
     assert f"accuracy {before} % before, {after} % after" in said
     assert (f"harness embed {checkpoint}" in said) == (float(after) <= float(before))
     page = Path(re.findall(r"^curves: (\S+)$", said, re.MULTILINE)[0]).read_text()
-    assert f"Best on held-out images</dt><dd><strong>{max(after, before, key=float)}</strong>" in page
+    assert f"Best on validation images</dt><dd><strong>{max(after, before, key=float)}</strong>" in page
     assert "is an imported encoder" not in page
 
 

@@ -54,7 +54,7 @@ def executed(monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]) -> l
 
 
 def test_the_best_combination_gets_seeds_of_its_own(executed: list[tuple[str, int]]) -> None:
-    """Check that the combination with the best held-out score is trained with seeds that the search has not used."""
+    """Check that the combination with the best validation score is trained with seeds that the search has not used."""
     assert main(["search", "byol_r50_300ep", *OVER, "--trials", "5", "--seeds", "2", "--name", "mine"]) == 0
     assert executed == [("mine", 5), ("mine-best", 2)]
     rates = [m.pretraining.optimizer.base_lr for m in expand_table("mine", "laptop").replicates if m.pretraining]

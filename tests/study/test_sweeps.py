@@ -53,7 +53,7 @@ def test_a_sweep_shares_runs_with_tables() -> None:
 def test_only_the_best_cell_shows_its_test_result(
     write: Callable[..., Record], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Check that rows are sorted by their held-out scores, and that the best cell's test result is shown at the end."""
+    """Check that rows are sorted by validation score, and that the best cell's test result is shown at the end."""
     declare(["sweep", "byol_r50_300ep", *GRID, "--seeds", "2", "--name", "mine"])
     low, high = "tau_base0.9-base_lr0.2", "tau_base0.99-base_lr0.4"
     finish(write, "mine", {low: 50.0, high: 80.0})
@@ -97,7 +97,7 @@ def test_no_file_contains_hidden_test_results(write: Callable[..., Record], tmp_
         assert ("87.7" in text) == (name != "mine.notes.md")
         assert "57.7" not in text
     header = (tmp_path / "experiments" / "mine" / "laptop" / "index.html").read_text().partition("</header>")[0]
-    assert "Best on held-out images</dt><dd><strong>86.7</strong>" in header
+    assert "Best on validation images</dt><dd><strong>86.7</strong>" in header
 
 
 def test_all_test_results_on_request(
@@ -115,7 +115,7 @@ def test_all_test_results_on_request(
 
 
 def test_three_settings_get_a_panel_each(write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that each panel shows all held-out scores, and their means over the other two settings."""
+    """Check that each panel shows all validation scores, and their means over the other two settings."""
     drawn = []
     target = "harness.reporting.figures.write.render_drawing"
     monkeypatch.setattr(target, lambda drawing: drawn.append(drawing.draw()) or {"svg": b""})

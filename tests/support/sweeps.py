@@ -28,12 +28,12 @@ def saved_file(name: str) -> Path:
     return experiments_folder() / name / EXPERIMENT_FILE
 
 
-def finish(write: Callable[..., Record], sweep: str, held_out: dict[str, float]) -> None:
-    """Record results for all runs of the given cells; the test result of a cell is its held-out score plus 1."""
+def finish(write: Callable[..., Record], sweep: str, validation: dict[str, float]) -> None:
+    """Record results for all runs of the given cells; the test result of a cell is its validation score plus 1."""
     expansion = expand_table(sweep, "laptop")
     for replicate in expansion.replicates:
-        if replicate.cell in held_out:
-            score = held_out[replicate.cell] + replicate.seed
+        if replicate.cell in validation:
+            score = validation[replicate.cell] + replicate.seed
             chosen = {"metric": "linear_imagenet.valid.top1", "candidates": ["a", "b"], "chosen": "b"}
             if replicate.pretraining:
                 write(replicate.subject, "done")

@@ -166,10 +166,10 @@ FACTS: dict[str, Callable[[], tuple[object, ...]]] = {
         round(100 * declared("evaluations/depth_nyu", "warmup_fraction")),
         declared("evaluations/depth_nyu", "decay"),
     ),
-    "held-out ImageNet images": lambda: (DATASETS["imagenet"].valid_images,),
+    "ImageNet's validation split": lambda: (DATASETS["imagenet"].valid_images,),
     "Birdsnap's validation images": lambda: (DATASETS["birdsnap"].valid_images,),
     "Caltech-101's classes": lambda: (DATASETS["caltech101"].classes,),
-    "Places365's held-out images": lambda: (DATASETS["places365"].valid_images // DATASETS["places365"].classes,),
+    "Places365's validation images": lambda: (DATASETS["places365"].valid_images // DATASETS["places365"].classes,),
     "NYU depth's training frames": lambda: (DATASETS["nyu-depth"].images("train+valid"),),
     "RAFT: linear evaluation": lambda: (declared("evaluations/linear_raft", "batch"),),
     "supervised baseline": lambda: (

@@ -1,6 +1,6 @@
 """Read the images of a user, from a folder or from parquet files, with or without labels, and divide them into splits.
 
-Where the user provides no test images or no held-out images, they are taken from each class, by the hash of
+Where the user provides no test images or no validation images, they are taken from each class, by the hash of
 each image file. Splits, subsets and the order of the images depend only on the content of the files, and not on their
 names. Datasets with the same `split_id` are therefore equal. Images without labels are all training images.
 """

@@ -1,4 +1,4 @@
-"""Select the images of held-out splits and of subsets.
+"""Select the images of validation splits and of subsets.
 
 The sha256 of an image's name decides whether the image is held out or belongs to a subset. Splits and subsets are the
 same on every machine and never change, because they depend neither on random numbers of a library nor on the order in
@@ -33,7 +33,7 @@ def hold_out_random(names: Sequence[str], numbers: Integers, count: int, salt: s
 def hold_out_balanced(
     names: Sequence[str], labels: Integers, numbers: Integers, per_class: int, salt: str
 ) -> tuple[Integers, Integers]:
-    """Hold out `per_class` images of every class; return the remaining images and the held-out images.
+    """Hold out `per_class` images of every class; return the remaining images and the validation images.
 
     Raises DataError if a class would have no images left.
     """
@@ -48,10 +48,10 @@ def hold_out_balanced(
 
 
 def hold_out_last_by_md5(names: Sequence[str], numbers: Integers, count: int, prefix: str) -> tuple[Integers, Integers]:
-    """Hold out the `count` images whose md5 of prefix + name is highest; return the remaining and the held-out images.
+    """Hold out the `count` images whose md5 of prefix + name is highest; return the others, and these.
 
     TensorFlow Datasets sorts the images of ImageNet by the md5 of `train` + name, where names do not include folders.
-    The held-out images are therefore the last images in the order of TensorFlow Datasets.
+    The validation images are therefore the last images in the order of TensorFlow Datasets.
     """
     ordered = _sort_by_digest(
         names, numbers, lambda name: hashlib.md5((prefix + name).encode(), usedforsecurity=False).digest()
@@ -115,7 +115,7 @@ def _sort_by_digest(names: Sequence[str], numbers: Integers, digest: Callable[[s
 
 
 def _hold_out_first(ordered: Integers, count: int, what: str) -> tuple[Integers, Integers]:
-    """Hold out the first `count` images of `ordered`; return the remaining and the held-out images, both sorted."""
+    """Hold out the first `count` images of `ordered`; return the remaining and the validation images, both sorted."""
     if count > len(ordered):
         raise DataError(f"{what}: {count} images are to be held out, but there are only {len(ordered)} to choose from")
     return np.sort(ordered[count:]), np.sort(ordered[:count])

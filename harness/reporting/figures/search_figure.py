@@ -54,7 +54,7 @@ STOPPED_GREY = "0.8"  # the grey of trainings that were stopped
 
 def plan_search_figure(table: Table, layout: TableLayout) -> Drawing | None:
     """Return the figure of a search; None without any result."""
-    by_cell = {cell: number for (cell, metric), number in table.numbers.items() if metric == layout.held_out_metric}
+    by_cell = {cell: number for (cell, metric), number in table.numbers.items() if metric == layout.validation_metric}
     trials = [row for row in layout.rows if row["cell"] not in layout.baseline_cells]
     groups = []
     for _, competitors in groupby(trials, lambda row: row.get(GROUP_KEY)):
@@ -134,7 +134,7 @@ def _draw_trials(panels: list[Axes], layout: TableLayout, numbered_rows: list[tu
         left.set_xlabel(plain_text(layout.columns[TRIAL_COLUMN]))
         _draw_parallel_coordinates(others[0], layout, scored_rows, colour)
     method = f"{plain_text(str(first[METHOD_COLUMN]))}\n" if first.get(GROUP_KEY) else ""
-    left.set_ylabel(method + plain_text(layout.metric_title(layout.held_out_metric)))
+    left.set_ylabel(method + plain_text(layout.metric_title(layout.validation_metric)))
     return rung_lines
 
 
@@ -159,7 +159,7 @@ def _draw_rungs(axes: Axes, layout: TableLayout, places: list[float], rows: list
             axes.plot([x], [float(str(row[column]))], markerfacecolor=face, **style)
         if reached:
             entries.append(Line2D([], [], label=plain_text(layout.columns[column]), **(style | {"color": GREY})))
-    axes.set_ylabel("kNN accuracy, held out")
+    axes.set_ylabel("kNN accuracy, validation")
     return entries
 
 

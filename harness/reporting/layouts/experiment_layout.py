@@ -202,7 +202,7 @@ def _derive_layout(expansion: ExpandedTable) -> TableLayout:
         cell_metrics={cell: of_cell for cell, of_cell in of_cells.items() if of_cell != metrics},
         axes=axes,
         baseline_cells=(*(cell.name for cell in cells if axes and not cell.trial), *untrained),
-        held_out_metric=validated[0] if len(validated) == 1 else "",
+        validation_metric=validated[0] if len(validated) == 1 else "",
         search=search,
         best_table=name_best(experiment.name) if search else "",
         rung_columns=tuple(rungs),
@@ -226,7 +226,7 @@ def _choose_metrics(experiment: Experiment, replicate: CellReplicate) -> tuple[s
 def rank_rows(layout: TableLayout, expansion: ExpandedTable, frame: pd.DataFrame) -> TableLayout:
     """Return a layout whose rows are sorted by their validation scores, and which knows the winners."""
     layout = replace(layout, hidden_cells=tuple(sorted(list_hidden_cells(expansion, frame))))
-    if not layout.held_out_metric:
+    if not layout.validation_metric:
         return layout
     scores = score_cells(expansion, frame)
     # the untrained encoder is no candidate, so it is last whatever its score

@@ -112,7 +112,7 @@ class TableLayout:
         cell_metrics: the metrics of those cells that do not have all of the table.
         axes: the settings that vary independently of each other. Settings that vary together count as one.
         baseline_cells: the cells with which the varied ones are compared, and the encoders before their training.
-        held_out_metric: the metric by which rows are sorted, the best first; empty if they keep their order.
+        validation_metric: the metric by which rows are sorted, the best first; empty if they keep their order.
         hidden_cells: the cells whose test results are not shown.
         best_cell: the cell with the best validation score; empty until every cell has its score, and in a search.
         search, best_table, rung_columns: how a search has chosen the cells, the table that tests the best of them,
@@ -149,7 +149,7 @@ class TableLayout:
     cell_metrics: dict[str, tuple[str, ...]] = field(default_factory=dict)
     axes: tuple[str, ...] = ()
     baseline_cells: tuple[str, ...] = ()
-    held_out_metric: str = ""
+    validation_metric: str = ""
     hidden_cells: tuple[str, ...] = ()
     best_cell: str = ""
     search: SearchConfig | None = None

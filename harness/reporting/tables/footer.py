@@ -97,7 +97,7 @@ def _label_lines(table: Table) -> Iterator[str]:
     if any(map(table.layout.is_diagnostic, table.layout.metrics)):
         yield f"Spread: of the projections, from 0 (all equal) to 1; below {COLLAPSED_BELOW_SPREAD} is a collapse."
     if table.layout.rung_columns:
-        yield "kNN at x %: held-out accuracy after x % of the updates, which decided whether to stop."
+        yield "kNN at x %: validation accuracy after x % of the updates, which decided whether to stop."
     if table.used_values:
         yield "(here X) our runs use X instead."
     if any(replacements_without_column(table, cell) for cell in table.cells):

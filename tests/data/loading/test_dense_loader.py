@@ -38,7 +38,7 @@ def dataset(folder: Path) -> Dataset:
 
 @pytest.fixture(params=[1, 3])
 def scenes(dataset: Dataset, request: pytest.FixtureRequest) -> Iterator[DenseLoader]:
-    """Return a loader of the held-out images that uses one or three threads."""
+    """Return a loader of the validation images that uses one or three threads."""
     made = DenseLoader(dataset, "valid", request.param)
     yield made
     made.close()

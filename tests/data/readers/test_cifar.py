@@ -75,7 +75,7 @@ def test_images_and_labels_equal_torchvisions(
     assert source.splits["test"].tolist() == list(range(150, 200))
 
 
-def test_held_out_images_are_balanced_or_random(made: Path) -> None:
+def test_validation_images_are_balanced_or_random(made: Path) -> None:
     """Check that CIFAR-10 holds out equally many images of each class, and CIFAR-100 those with the lowest hashes."""
     ten, hundred = cifar10.read(made, TEN), cifar100.read(made, HUNDRED)
     np.testing.assert_array_equal(np.bincount(ten.labels[ten.splits["valid"]]), [6] * 5)

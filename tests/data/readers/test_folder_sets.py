@@ -21,7 +21,7 @@ from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DATASETS, DatasetFacts
 
 SETS = ("food101", "birdsnap", "sun397", "cars", "aircraft", "dtd", "pets", "caltech101", "flowers")
-RANDOM = ("birdsnap", "cars")  # in these datasets, the held-out images are selected without regard to classes
+RANDOM = ("birdsnap", "cars")  # in these datasets, the validation images are selected without regard to classes
 COUNTS = {"train": 4, "valid": 2, "test": 3}  # number of images per class in each split
 
 
@@ -311,7 +311,7 @@ def test_a_nested_archive(nested: Path, made: Callable[[str], Path]) -> None:
 
 
 def test_names_do_not_depend_on_the_layout_of_folders(made: Callable[[str], Path], tmp_path: Path) -> None:
-    """Check that image names do not depend on the layout of folders, since held-out images are selected by their names.
+    """Check that image names do not depend on the layout of folders, since names decide the validation split.
 
     For example, the download script of Birdsnap puts images one folder deeper.
     """

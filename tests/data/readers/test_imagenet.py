@@ -78,8 +78,8 @@ def test_images_and_labels_equal_torchvisions(tree: Path) -> None:
     assert source.classes == STAND_IN_WNIDS
 
 
-def test_the_held_out_images_are_the_last_by_md5(tree: Path) -> None:
-    """Check that the held-out images are those with the largest MD5 hash of the string `train` plus the file name."""
+def test_the_validation_images_are_the_last_by_md5(tree: Path) -> None:
+    """Check that the validation images are those with the largest MD5 hash of the string `train` plus the file name."""
     source = read(tree, FACTS)
     assert {split: len(part) for split, part in source.splits.items()} == {"train": 120, "valid": 30, "test": 50}
     train = [name for name in source.names if not name.startswith("ILSVRC")]

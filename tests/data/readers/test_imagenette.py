@@ -33,7 +33,7 @@ def home(made: Path, tmp_path: Path) -> Path:
 
 
 def test_images_and_labels_equal_torchvisions(home: Path) -> None:
-    """Check labels and image bytes against torchvision, and that each class has equally many held-out images."""
+    """Check labels and image bytes against torchvision, and that the validation split is balanced."""
     source = imagenette.read(home, FACTS)
     expected = {}
     for part in ("train", "val"):

@@ -52,8 +52,8 @@ def test_images_and_depths_equal_the_files(home: Path) -> None:
         check_target("depth", source.target(number), FACTS.classes, *pixels.shape[:2])
 
 
-def test_the_held_out_frames_do_not_depend_on_the_folder(home: Path, tmp_path: Path) -> None:
-    """Check that the held-out frames stay the same if the dataset's folder is moved."""
+def test_the_validation_frames_do_not_depend_on_the_folder(home: Path, tmp_path: Path) -> None:
+    """Check that the validation frames stay the same if the dataset's folder is moved."""
     source = read(home, FACTS)
     other = home / "elsewhere"
     other.mkdir()

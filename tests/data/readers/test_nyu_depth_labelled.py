@@ -79,8 +79,8 @@ def test_the_test_frames_are_the_official_ones(home: Path) -> None:
     assert (len(splits["train"]), len(splits["valid"])) == (24, 6)
 
 
-def test_the_held_out_frames_follow_the_hash_of_their_names(home: Path) -> None:
-    """Check that the held-out frames are the training frames whose names have the lowest SHA-256 hashes."""
+def test_the_validation_frames_follow_the_hash_of_their_names(home: Path) -> None:
+    """Check that the validation frames are the training frames whose names have the lowest SHA-256 hashes."""
     source = nyu_depth_labelled.read(home, FACTS)
     names = {number: f"nyu_depth_v2_labeled.mat/{number:04d}" for number in lists(home)["trainNdxs"].tolist()}
     order = sorted(names, key=lambda number: hashlib.sha256(f"nyu-depth-labelled/{names[number]}".encode()).digest())

@@ -34,7 +34,7 @@ def home(made: Path, tmp_path: Path) -> Path:
 
 
 def test_images_and_labels_equal_torchvisions(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check names, labels and image bytes against torchvision, and that each class has equally many held-out images."""
+    """Check names, labels and image bytes against torchvision, and that the validation split is balanced."""
     monkeypatch.setattr(Places365, "_check_integrity", lambda *_: True)  # torchvision expects the real files
     source = read(home, FACTS)
     start = 0

@@ -1,4 +1,4 @@
-"""Test how held-out images and labelled subsets are selected; these selections must never change."""
+"""Test how validation images and labelled subsets are selected; these selections must never change."""
 
 from __future__ import annotations
 
@@ -110,8 +110,8 @@ def test_different_salts_give_different_draws() -> None:
     assert draws[0] != draws[1]
 
 
-def test_the_held_out_images_of_imagenet() -> None:
-    """Check that ImageNet's held-out images are those with the largest MD5 hashes, as in DeepMind's released code."""
+def test_the_validation_images_of_imagenet() -> None:
+    """Check that ImageNet's validation images are those with the largest MD5 hashes, as in DeepMind's released code."""
     names = [Path(name).name for name in NAMES]
     rest, chosen = hold_out_last_by_md5(names, EVERYTHING, 9, "train")
     ordered = sorted(names, key=lambda name: hashlib.md5(b"train" + name.encode()).hexdigest())

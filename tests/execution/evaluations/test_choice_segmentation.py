@@ -100,7 +100,7 @@ def plainly(runs: RunsFolder, masks: Path, key: str) -> dict[str, float]:
 
 
 def test_the_best_candidate_is_retrained_and_tested(ready: tuple[Path, str], runs: RunsFolder, masks: Path) -> None:
-    """Check that the candidate with the best held-out mean IoU is retrained on train+valid and tested (Table 4a)."""
+    """Check that the candidate with the best validation mean IoU is retrained on train+valid and tested (Table 4a)."""
     record = execute_run(ready[1], place(runs, masks))
     spec = read_spec(runs, ready[1])
     assert isinstance(spec, ChoiceSpec)

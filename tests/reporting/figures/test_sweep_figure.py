@@ -32,7 +32,7 @@ def plan_as_sweep(table: Table, form: str, label: str) -> Drawing:
         paper={},
         source="",
         axes=("a",) if form == "line" else ("a", "b"),
-        held_out_metric=TOP1,
+        validation_metric=TOP1,
         search=SearchConfig(over={}, trials=8) if form == "search" else None,
     )
     return plan_sweep_figure(replace(table, layout=layout))

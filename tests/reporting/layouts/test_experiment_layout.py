@@ -57,7 +57,7 @@ def test_methods_stand_beside_their_baselines(write: Callable[..., Record], draw
     finish(write, "mine", {"byol_r50_300ep": 60.0, "simclr_r50_300ep": 70.0, "untrained": 80.0})
     caption, rows = report_rows()
     assert "BYOL compared with SimCLR (resnet_tiny at 16 px, 40 epochs on digits, linear evaluation)" in caption
-    assert rows[0] == ["Method", "Top-1, held out", "Top-1, test"]
+    assert rows[0] == ["Method", "Top-1, validation", "Top-1, test"]
     assert rows[1:] == [["SimCLR", "70.0", "71.0"], ["BYOL", "60.0", "61.0"], ["Untrained encoder", "80.0", "81.0"]]
     (panel,) = drawn[0].axes
     assert [label.get_text() for label in panel.get_yticklabels()] == ["SimCLR", "BYOL", "Untrained encoder"]
@@ -135,7 +135,7 @@ def test_labels_change_no_run(write: Callable[..., Record]) -> None:
     declare([*SWEEP, *TAU])
     caption, rows = report_rows()
     assert "Slow targets help (resnet_tiny at 16 px, 40 epochs on digits, linear evaluation)" in caption
-    assert rows[0] == ["Method", "Decay", "Top-1, held out", "Test"]
+    assert rows[0] == ["Method", "Decay", "Top-1, validation", "Test"]
     assert [row[0] for row in rows[1:]] == ["Ours = slow", "BYOL", "Random"]
     declare(["sweep", "mine", "--label", "tau_base0.99="])
     assert report_rows()[1][0][0] == "Decay"

@@ -40,7 +40,7 @@ def _spooled_points(runs: RunsFolder) -> Iterator[tuple[str, str, int, int, str]
         assert record is not None
         ended = round((record.ended_unix_s or record.started_unix_s) * 1000)
         for prefix, numbers in (
-            (RESULT_PREFIX, {**record.held_out_score, **record.results}),
+            (RESULT_PREFIX, {**record.validation_score, **record.results}),
             (COST_PREFIX, record.cost),
         ):
             for name, value in numbers.items():
