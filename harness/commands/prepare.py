@@ -117,11 +117,11 @@ def _list_datasets(
     """Return the named datasets and those of the named tables; None stands for a command without a name."""
     register_custom_datasets(read_site().data)
     datasets = []
-    for word in targets:
-        is_target = _PAPERS_TARGET.match(word) or is_file_name(word) or word in saved_names()
-        if options.own or word in DATASETS or not is_target:
-            datasets.append(word)
-    if tables := [word for word in targets if word not in datasets]:
+    for target in targets:
+        is_target = _PAPERS_TARGET.match(target) or is_file_name(target) or target in saved_names()
+        if options.images or target in DATASETS or not is_target:
+            datasets.append(target)
+    if tables := [target for target in targets if target not in datasets]:
         selection = select_experiments(tables, {}, profile, print_line)
         needed = [spec.data.dataset for one in selection.requested for spec in one.runs().values()]
         needed += table10_datasets(selection.tables, profile).values()

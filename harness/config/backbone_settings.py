@@ -49,11 +49,11 @@ def resolve_backbone(config: LayeredConfig, changes: Mapping[str, SettingChange]
 def varies_backbone(experiment: Experiment, cells: Iterable[DeclaredCell]) -> bool:
     """Return whether no cell starts from the encoder that the table's common settings describe, but from backbones."""
 
-    def has_own_backbone(changes: Mapping[str, SettingChange]) -> bool:
+    def has_custom_backbone(changes: Mapping[str, SettingChange]) -> bool:
         own = (changes[name].value for name in (ENCODER, WEIGHTS) if name in changes and name not in experiment.set)
         return any(word is not None and word not in ENCODER_NAMES for word in own)
 
-    return all(has_own_backbone(cell.recipe_changes) for cell in cells)
+    return all(has_custom_backbone(cell.recipe_changes) for cell in cells)
 
 
 def list_varied_weights(

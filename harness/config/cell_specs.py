@@ -86,12 +86,12 @@ class _Scaled(NamedTuple, Generic[S]):
 class ImageSizes(NamedTuple):
     """The height and width of an encoder's images in pixels, at the paper's scale and at the profile's scale.
 
-    `is_own` says that `here` came with an imported encoder, and replaces the sizes in evaluations and profiles too.
+    `is_imported` says that `here` came with the encoder, and replaces the sizes in evaluations and profiles too.
     """
 
     paper: int
     here: int
-    is_own: bool = False
+    is_imported: bool = False
 
 
 class CellEncoder(NamedTuple):
@@ -192,7 +192,9 @@ def _read_imported_encoder(cell: DeclaredCell, context: ExpansionContext) -> Cel
     at_paper_scale = replace(context, experiment=replace(context.experiment, values="recipe"))
     unchanged_recipe = replace(cell, recipe=cell.recipe or _RECIPE_FOR_IMPORTED, recipe_changes={})
     paper_size = _build_pretraining(unchanged_recipe, at_paper_scale).here.data.image_size
-    return CellEncoder(spec, (), ImageSizes(paper_size, pretraining_size or paper_size, is_own=True), pretraining_size)
+    return CellEncoder(
+        spec, (), ImageSizes(paper_size, pretraining_size or paper_size, is_imported=True), pretraining_size
+    )
 
 
 def _build_pretraining(cell: DeclaredCell, context: ExpansionContext) -> _Scaled[PretrainSpec]:
@@ -333,7 +335,7 @@ def _build_evaluation_uncached(cell: DeclaredCell, sizes: ImageSizes, context: E
         config = with_derived_settings(config, placeholders)
         if config.has(_IMAGE_SIZE):
             size, where = config.get(_IMAGE_SIZE), config.where(_IMAGE_SIZE)
-            if sizes.is_own and not at_paper_scale:
+            if sizes.is_imported and not at_paper_scale:
                 chosen = (inherited | cell.evaluation_changes).get(_IMAGE_SIZE)
                 size, where = (chosen.value, chosen.where) if chosen else (ENCODER_IMAGE_SIZE, where)
             if size == ENCODER_IMAGE_SIZE:
@@ -345,7 +347,7 @@ def _build_evaluation_uncached(cell: DeclaredCell, sizes: ImageSizes, context: E
     scaled = _apply_changes_and_profile(
         unchanged, inherited, cell.evaluation_changes, resolve_evaluation_view, build, context, (kind, base)
     )
-    protocol_size = unchanged.get(_IMAGE_SIZE) if sizes.is_own and unchanged.has(_IMAGE_SIZE) else None
+    protocol_size = unchanged.get(_IMAGE_SIZE) if sizes.is_imported and unchanged.has(_IMAGE_SIZE) else None
     return _ScaledEvaluation(
         scaled.here,
         _replaced_settings(scaled.paper or scaled.here, scaled.here, scaled.tuned, EVALUATION_PREFIX),

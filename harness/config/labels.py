@@ -14,7 +14,7 @@ from harness.config.experiment import EVALUATION_PREFIX, Experiment, find_recipe
 from harness.config.experiment_files import is_file_name, short_name
 
 SettingLabel = bool | int | float | str | None
-METHOD_COLUMN = "method"  # the column that names recipes, own methods and imported encoders
+METHOD_COLUMN = "method"  # the column that names recipes, custom methods and imported encoders
 MAX_DISTINGUISHING_SETTINGS = 2  # how many settings a name lists to tell two recipes of one method apart
 # the settings after which recipes are named; the others only follow from them
 _MAIN_SETTINGS = ("data.dataset", "model.encoder", "schedule.epochs", "schedule.update_batch")

@@ -1,4 +1,4 @@
-"""Read which settings follow from the Python file of a user's own method, without executing the file."""
+"""Read which settings follow from the Python file of a custom method, without executing the file."""
 
 from __future__ import annotations
 

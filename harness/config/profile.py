@@ -192,7 +192,7 @@ def apply_profile(
 def _is_of_user(key: str, value: Any) -> bool:
     """Return whether a value is a dataset or a backbone of the user; profiles replace only those of the paper."""
     if key == "data.dataset":
-        return value in DATASETS and DATASETS[value].is_own
+        return value in DATASETS and DATASETS[value].is_custom
     return key == "model.encoder" and value not in ENCODER_NAMES
 
 

@@ -146,7 +146,7 @@ def data_folder() -> Path:
 
 
 def experiments_folder() -> Path:
-    """Return HARNESS_EXPERIMENTS, the folder that contains the user's own experiments."""
+    """Return HARNESS_EXPERIMENTS, the folder that contains custom experiments."""
     return resolve_folder(read_site_settings().get("experiments")) or home_folder() / "experiments"
 
 

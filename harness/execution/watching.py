@@ -1,4 +1,4 @@
-"""Watch a pretraining with a user's own images, method or backbone: measure its kNN accuracy, and draw its picture."""
+"""Watch a pretraining with custom images, method or backbone: measure its kNN accuracy, and draw its picture."""
 
 from __future__ import annotations
 
@@ -37,8 +37,8 @@ class Watcher:
 
     def __init__(self, run: ActiveRun, spec: PretrainSpec) -> None:
         self._run, self._spec = run, spec
-        is_own = run.dataset.facts.is_own or spec.objective.name == "own" or spec.describe_backbone() is not None
-        is_watched = is_own and not run.context.rehearsal
+        is_custom = run.dataset.facts.is_custom or spec.objective.name == "own" or spec.describe_backbone() is not None
+        is_watched = is_custom and not run.context.rehearsal
         self._draws = is_watched and run.ranks.plan.rank == 0
         self._initial_weights: dict[str, Tensor] = {}
         self.knn: OnlineKnn | None = None

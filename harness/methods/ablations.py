@@ -1,6 +1,6 @@
 """The ablations of BYOL that use no negatives: other targets and predictors, and other normalisations in the loss.
 
-These are the rows of Tables 5, 19, 20, 21 and 22 with beta = 0. SimCLR, RAFT and a user's own loss have the same choice
+These are the rows of Tables 5, 19, 20, 21 and 22 with beta = 0. SimCLR, RAFT and a custom loss have the same choice
 of networks, and replace only `compare`.
 """
 

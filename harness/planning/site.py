@@ -29,7 +29,7 @@ class Site:
     online_knn: whether to report the accuracy of nearest neighbours ten times during every pretraining.
     compiles: True to compile networks without a trial, False to compile nothing, and None to let a trial decide.
     scratch: the folder on each node's own disk to which datasets are copied; an empty text if none is set.
-    experiments: the folder that contains the user's own experiments, which `harness sweep` has written.
+    experiments: the folder that contains custom experiments, which `harness sweep` has written.
     sbatch, launcher: the options of SLURM jobs, and what stands before each of their programs (docs/slurm.md).
     """
 

@@ -61,7 +61,7 @@ def range_limits(allowed: Range) -> tuple[float, float]:
 
 @dataclass(frozen=True, kw_only=True)
 class MethodSource:
-    """The identity of a user's own method: the `name` of its function or class, and the hash of its code.
+    """The identity of a custom method: the `name` of its function or class, and the hash of its code.
 
     interface: a number that changes if methods get other arguments.
     bounds, loss_range: the values that the file allows for its settings and its loss; None means no limit.

@@ -30,8 +30,8 @@ STAND_IN_CLASSES = 5
 STAND_IN_PER_CLASS = {"train": 24, "valid": 6, "test": 10}
 LONGEST_SIDES_PX = (256, 400, 500)  # limits for the longer side of stored images, in pixels
 MANIFEST = "manifest.json"
-# the `split_id` of a user's own dataset is this text and a hash of all images, labels and splits
-OWN_SPLIT_PREFIX = "content-"
+# the `split_id` of a custom dataset is this text and a hash of all images, labels and splits
+CUSTOM_SPLIT_PREFIX = "content-"
 # the `split_id` of a copy has the sizes of its three splits, and such a hash
 _COPY_SPLIT_ID = re.compile(r"copy" + r"-([1-9][0-9]{0,7})" * 3 + r"-[0-9a-f]{16}")
 
@@ -84,9 +84,9 @@ class DatasetFacts:
         return sum(int(getattr(self, f"{part}_images")) for part in split.split("+"))
 
     @property
-    def is_own(self) -> bool:
-        """Return whether a user has prepared the dataset from own images."""
-        return self.split_id.startswith(OWN_SPLIT_PREFIX)
+    def is_custom(self) -> bool:
+        """Return whether a user has prepared the dataset from custom images."""
+        return self.split_id.startswith(CUSTOM_SPLIT_PREFIX)
 
     @property
     def is_copy(self) -> bool:
@@ -217,17 +217,17 @@ def read_prepared_split(name: str, folder: Path) -> str:
 
 
 def register_custom_datasets(folder: Path) -> None:
-    """Add the users' own datasets and the copies in `folder`, which contains the prepared datasets, to DATASETS."""
+    """Add custom datasets and the copies in `folder`, which contains the prepared datasets, to DATASETS."""
     for path in folder.glob(f"[!.]*/{MANIFEST}"):  # a dataset that is still being written has a hidden folder
         registered = DATASETS.get(path.parent.name)
-        if (registered is None or registered.is_own) and (facts := _read_own_facts(path)):
+        if (registered is None or registered.is_custom) and (facts := _read_custom_facts(path)):
             DATASETS[path.parent.name] = facts
         elif path.parent.name in ORIGINALS:
             register_split(path.parent.name, read_prepared_split(path.parent.name, folder))
 
 
-def _read_own_facts(manifest: Path) -> DatasetFacts | None:
-    """Return the properties of a user's own dataset; None if the manifest is damaged or of another dataset."""
+def _read_custom_facts(manifest: Path) -> DatasetFacts | None:
+    """Return the properties of a custom dataset; None if the manifest is damaged or of another dataset."""
     try:
         content = json.loads(read_file(manifest))
         skipped = [image["split"] for image in content["images"]["skipped"]]
@@ -236,7 +236,7 @@ def _read_own_facts(manifest: Path) -> DatasetFacts | None:
         facts = _facts(
             len(content["classes"]), train, valid, test, content["split_id"], store=content["store"], record=record
         )
-        return facts if facts.is_own else None
+        return facts if facts.is_custom else None
     except (OSError, ValueError, LookupError, TypeError, AttributeError) as error:
         if is_storage_failure(error):
             raise

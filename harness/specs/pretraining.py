@@ -116,7 +116,7 @@ class ObjectiveSpec:
             beta = 0, and SimCLR's for beta = 1 without predictor and target network. `align` is the loss of the RAFT
             paper: the distance between the predictions of both views, plus `cross_model` times the distance of these
             predictions from the target. `cross_model` is -1 for RAFT and +1 for BYOL'. `supervised` is the
-            cross-entropy between labels and predictions, on one view. `own` is the loss of a user's own `method`.
+            cross-entropy between labels and predictions, on one view. `own` is the loss of a custom `method`.
         target: how the target network changes. With `ema`, the target network is a moving average of the online network
             with decay rate tau, and with `constant`, it keeps its initial weights. With `stop_gradient`, the online
             network is also the target network, but gets no gradient from the targets. With `online`, the online network
@@ -130,14 +130,14 @@ class ObjectiveSpec:
         tangential: whether the part of the gradient that only changes the length of a projection is removed (RAFT).
         label_smoothing: the fraction of a label's weight that is spread over all classes. Only supervised training
             smooths labels.
-        settings: the values of the parameters of the user's own method, by name.
+        settings: the values of the parameters of the custom method, by name.
         predictor: whether a predictor follows the projector of the online network.
         tau_base: the decay rate tau of the target network's moving average at the first update.
         tau_schedule: `cosine` raises tau from `tau_base` to 1 during the training; `constant` keeps it at `tau_base`.
         beta: the weight of the negative examples in the loss: 0 for BYOL, 1 for SimCLR.
         temperature: the number by which similarities are divided in the InfoNCE loss; None if beta is 0.
         cross_model: the weight of the distance between predictions and targets in the loss `align`.
-        method: the identity of the file with the user's own loss, which `--method` names.
+        method: the identity of the file with the custom loss, which `--method` names.
 
     """
 
@@ -158,8 +158,8 @@ class ObjectiveSpec:
     settings: dict[str, Any] = field(default_factory=dict, hash=False, metadata={"neutral": {}})
 
     @property
-    def is_own_class(self) -> bool:
-        """Whether the method is a user's own module, which builds its networks itself."""
+    def is_custom_class(self) -> bool:
+        """Whether the method is a custom module, which builds its networks itself."""
         return self.method is not None and self.method.is_class
 
 
@@ -240,7 +240,7 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
     def canonical(self) -> Self:
         objective, model = self.objective, self.model
         # with a decay rate of 1, the moving average would never change; a class still needs the number
-        if objective.target == "ema" and objective.tau_base == 1.0 and not objective.is_own_class:
+        if objective.target == "ema" and objective.tau_base == 1.0 and not objective.is_custom_class:
             objective = replace(objective, target="constant")
         if objective.target != "ema":
             objective = replace(objective, tau_base=None, tau_schedule="cosine")

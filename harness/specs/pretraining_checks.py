@@ -65,7 +65,7 @@ def _check_further_views(spec: PretrainSpec) -> None:
             raise StructureError(f"{key}.size", f"must be a fraction of data.image_size, up to 1, not {views.size}")
         if views.multiple_of < 1:
             raise StructureError(f"{key}.multiple_of", f"must be at least 1, not {views.multiple_of}")
-        if views.count and not spec.objective.is_own_class:
+        if views.count and not spec.objective.is_custom_class:
             raise StructureError(key, "this loss takes no further views; use a method that is a class, or other views")
 
 
@@ -160,7 +160,7 @@ def _check_scale(spec: PretrainSpec) -> None:
 
 
 def _check_bounds(objective: ObjectiveSpec) -> None:
-    """Check the settings of a user's own method against the bounds in its file."""
+    """Check the settings of a custom method against the bounds in its file."""
     bounds = objective.method.bounds if objective.method else {}
     for name, value in objective.settings.items():
         if name in bounds:

@@ -93,7 +93,7 @@ class ViewPair:
     """The random augmentations of an image's two views: `first` is the paper's distribution T, and `second` is T'.
 
     Attributes:
-        further: more views for a user's own method, by name; they follow the second view in the order of their names.
+        further: more views for a custom method, by name; they follow the second view in the order of their names.
 
     """
 

@@ -94,7 +94,7 @@ def ensure_datasets(plan: Plan, counted: Collection[str], site: Site, say: Say) 
 
 def _warn_of_absent_datasets(absent: Mapping[str, DataError], site: Site) -> None:
     """Name the public datasets that were never prepared in one line; any other problem gets a line of its own."""
-    public = [name for name in absent if name in DATASETS and not DATASETS[name].is_own]
+    public = [name for name in absent if name in DATASETS and not DATASETS[name].is_custom]
     never = [name for name in public if not (site.data / name / MANIFEST).exists()]
     together = never if len(never) > 1 else []
     if together:

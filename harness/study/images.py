@@ -38,7 +38,7 @@ class PreparedImages(NamedTuple):
 def list_named_datasets(directory: Path) -> set[str]:
     """Return the datasets that `--data` prefers to a folder of the same name: all but our own copies of folders."""
     register_custom_datasets(directory)
-    return {name for name, one in DATASETS.items() if not one.is_own or one.store != f"longest-side-{STORED_SIDE}"}
+    return {name for name, one in DATASETS.items() if not one.is_custom or one.store != f"longest-side-{STORED_SIDE}"}
 
 
 def prepare_images(
@@ -96,5 +96,5 @@ def _name_dataset(word: str) -> str:
     path = Path(os.path.abspath(word))
     stem = path.name.removesuffix(".parquet") if os.path.exists(word) else path.parent.name
     name = re.sub(r"[^A-Za-z0-9_.-]+", "-", stem).strip("_.-")[:60] or "images"
-    is_public = name.endswith(STAND_IN_SUFFIX) or (name in DATASETS and not DATASETS[name].is_own)
+    is_public = name.endswith(STAND_IN_SUFFIX) or (name in DATASETS and not DATASETS[name].is_custom)
     return f"{name}-own" if is_public else name

@@ -234,7 +234,9 @@ def _choose_probe(experiment: Experiment) -> Experiment:
     facts = DATASETS.get(experiment.evaluate_on or experiment.data or "")
     is_named = "evaluate" in experiment.origins or experiment.evaluate != Experiment.evaluate
     return (
-        replace(experiment, evaluate=CUSTOM_DATA_EVALUATION) if facts and facts.is_own and not is_named else experiment
+        replace(experiment, evaluate=CUSTOM_DATA_EVALUATION)
+        if facts and facts.is_custom and not is_named
+        else experiment
     )
 
 

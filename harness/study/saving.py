@@ -52,7 +52,7 @@ from harness.core.notice import print_notice
 from harness.core.paths import display_path
 from harness.core.redaction import escape_controls, mask_secrets
 from harness.core.wording import join_words
-from harness.data.storage.dataset_names import OWN_NAME_PATTERN
+from harness.data.storage.dataset_names import CUSTOM_NAME_PATTERN
 from harness.planning.site import check_tables_writable
 from harness.specs.datasets import DATASETS, DatasetFacts
 from harness.specs.pretraining_checks import ENCODER_NAMES
@@ -241,7 +241,7 @@ def _pack_definition(experiment: Experiment, expansion: ExpandedTable) -> str:
     datasets = sorted({spec.data.dataset for spec in replace(expansion, stopped_trainings={}).runs().values()})
     definition = Definition(
         {name: content.decode("latin-1") for name, content in files.items()},
-        {name: DATASETS[name] for name in datasets if DATASETS[name].is_own},
+        {name: DATASETS[name] for name in datasets if DATASETS[name].is_custom},
         {profile: stops for profile in profile_names() if (stops := read_stopped_trainings(experiment.name, profile))},
     )
     return json.dumps(asdict(definition))
@@ -273,12 +273,16 @@ def unpack_definition(name: str, text: str, folder: Path) -> tuple[Experiment, d
         if (experiment := read_experiment(folder / EXPERIMENT_FILE)).name != name:
             raise ValueError(f"its experiment has the name {experiment.name}")
         for dataset, facts in definition.datasets.items():
-            if not OWN_NAME_PATTERN.fullmatch(dataset) or facts.train_images < 1:
+            if not CUSTOM_NAME_PATTERN.fullmatch(dataset) or facts.train_images < 1:
                 raise ValueError(f"{dataset} is no dataset")
     except (ValueError, RecursionError) as error:
         raise ConfigError(f"the definition of '{name}' is damaged ({error})", "export the results again") from None
     DATASETS.update(
-        {one: facts for one, facts in definition.datasets.items() if facts.is_own and DATASETS.get(one, facts).is_own}
+        {
+            one: facts
+            for one, facts in definition.datasets.items()
+            if facts.is_custom and DATASETS.get(one, facts).is_custom
+        }
     )
     return experiment, definition.stopped
 

@@ -347,7 +347,7 @@ def _check_baselines(expansions: Sequence[ExpandedTable]) -> None:
 def _check_runs(expansion: ExpandedTable) -> None:
     """Raise ConfigError if a batch would hold images twice, or if `set` undoes what tells two cells apart."""
     for spec in (replicate.pretraining for replicate in expansion.replicates):
-        if spec is not None and DATASETS[spec.data.dataset].is_own and spec.images < spec.update_batch:
+        if spec is not None and DATASETS[spec.data.dataset].is_custom and spec.images < spec.update_batch:
             problem = f"{spec.data.dataset} has {pluralize(spec.images, 'image')} to train on"
             smaller = f", or use a batch of at most {spec.images} (--batch, or --set schedule.update_batch)"
             raise ConfigError(

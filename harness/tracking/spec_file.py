@@ -26,7 +26,7 @@ S = TypeVar("S")
 def write_spec(runs: RunsFolder, spec: Spec) -> str:
     """Write a spec to the folder of its run, where the process that executes the run reads it; return the run's key.
 
-    If the run uses a user's own method, the folder also gets a copy of the method's file, which this process has read.
+    If the run uses a custom method, the folder also gets a copy of the method's file, which this process has read.
     A damaged spec.json is replaced.
     """
     key = run_key(spec)

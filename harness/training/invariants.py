@@ -96,7 +96,7 @@ def _find_target_mistake(state: TrainingState, spec: PretrainSpec) -> str | None
     kind = spec.objective.target
     target = next((network for network in state.networks if isinstance(network, MovingAverage)), None)
     is_declared = kind in ("ema", "constant")
-    if spec.objective.is_own_class and is_declared != (target is not None):
+    if spec.objective.is_custom_class and is_declared != (target is not None):
         # a class may move its teacher by code of its own, which cannot be checked here
         return None if is_declared else f'{state.method.name} has a MovingAverage; say so with target="ema" in @method'
     if is_declared != (target is not None):

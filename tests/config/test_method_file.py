@@ -1,4 +1,4 @@
-"""Test how the file of a user's own method is read: what follows from it, and which files are refused."""
+"""Test how the file of a custom method is read: what follows from it, and which files are refused."""
 
 from __future__ import annotations
 

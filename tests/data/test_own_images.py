@@ -25,7 +25,7 @@ from harness.data.preparation.prepare import prepare_custom_dataset
 from harness.data.preparation.verify import verify_dataset
 from harness.data.raw_files.parquet import ParquetImages
 from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture, write_file
-from harness.data.readers.custom import read_own_images
+from harness.data.readers.custom import read_custom_images
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.source import SPLITS
@@ -98,7 +98,7 @@ def test_the_same_images_as_torchvision(folder: Path) -> None:
     for other in ("notes.txt", "rose/notes.txt"):
         write_file(folder / other, "no image")
     theirs = ImageFolder(folder)
-    source, _ = read_own_images(folder, silent)
+    source, _ = read_custom_images(folder, silent)
     assert list(source.classes) == theirs.classes
     ours = {name: int(label) for name, label in zip(source.names, source.labels, strict=True)}
     assert ours == {str(Path(path).relative_to(folder)): label for path, label in theirs.samples}
@@ -135,14 +135,14 @@ def test_the_identity_depends_only_on_the_content(folder: Path, tmp_path: Path) 
     assert a.lists == b.lists  # splits and balanced subsets contain the same images, in the same order
     pixels = np.array(Image.open(io.BytesIO(FILES["rose/3.jpg"])))
     write_file(folder / "rose/3.jpg", encode_png(pixels))
-    changed = read_own_images(folder, silent)[1].spec_fields()
+    changed = read_custom_images(folder, silent)[1].spec_fields()
     pixels[0, 0, 0] ^= 1
     write_file(folder / "rose/3.jpg", encode_png(pixels))
     assert (
         len(
             {
                 str(one)
-                for one in (changed, read_own_images(folder, silent)[1].spec_fields(), DATASETS["a"].spec_fields())
+                for one in (changed, read_custom_images(folder, silent)[1].spec_fields(), DATASETS["a"].spec_fields())
             }
         )
         == 3
@@ -157,7 +157,7 @@ def test_copies_never_leak_into_training(folder: Path, tmp_path: Path) -> None:
             write_file(tmp_path / "split" / part / name / "b.jpg", encode_jpeg(generate_picture(label, 10 + number)))
     shutil.copy(tmp_path / "split/test/rose/a.jpg", tmp_path / "split/train/rose/c.jpg")
     said: list[str] = []
-    source, facts = read_own_images(tmp_path / "split", said.append)
+    source, facts = read_custom_images(tmp_path / "split", said.append)
     assert (facts.train_images, facts.valid_images, facts.test_images) == (6, 6, 6)
     assert "train/rose/c.jpg" not in source.names
     assert any("such as train/rose/c.jpg and test/rose/a.jpg" in line for line in said)
@@ -265,9 +265,9 @@ def test_parquet_files_that_are_refused(columns: dict[str, list[Any]], words: st
     """Check the errors for parquet files without usable images or labels, and for a pattern that no file matches."""
     pq.write_table(pa.table(columns), tmp_path / "train.parquet")
     with pytest.raises(DataError, match=words):
-        read_own_images([str(tmp_path / "*.parquet")], silent)
+        read_custom_images([str(tmp_path / "*.parquet")], silent)
     with pytest.raises(DataError, match="there is no file"):
-        read_own_images([str(tmp_path / "*.arrow")], silent)
+        read_custom_images([str(tmp_path / "*.arrow")], silent)
 
 
 @pytest.mark.parametrize("column", [b"label", b"bytes"])
@@ -277,7 +277,7 @@ def test_a_parquet_file_with_a_damaged_column_name(column: bytes, tmp_path: Path
     shard(file, [{"bytes": b"x"}], [0])
     file.write_bytes(file.read_bytes().replace(column, b"\x9f" + column[1:]))
     with pytest.raises(DataError, match=r"train\.parquet is damaged"):
-        read_own_images([str(file)], silent)
+        read_custom_images([str(file)], silent)
 
 
 @pytest.mark.parametrize("claimed", [6, 8])

@@ -9,7 +9,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from harness.core.errors import DataError
-from harness.data.preparation.prepare import OwnChoices, prepare_custom_dataset
+from harness.data.preparation.prepare import ImageChoices, prepare_custom_dataset
 from harness.data.preparation.verify import verify_dataset
 from harness.data.raw_files.synthetic import write_file
 from harness.data.storage.beton import Beton
@@ -19,7 +19,7 @@ from tests.data.test_every_dataset import silent
 from tests.data.test_own_images import FILES, shard
 
 pytestmark = pytest.mark.usefixtures("only_public_datasets")
-RENAMING = OwnChoices(may_rename=True)
+RENAMING = ImageChoices(may_rename=True)
 
 
 def write_flat(folder: Path) -> Path:
@@ -44,7 +44,7 @@ def test_every_form_gives_the_same_training_images(tmp_path: Path) -> None:
         "ignored": ([shard(tmp_path / "ignored.parquet", images, [0, 1] * (len(images) // 2))], True),
     }
     for name, (source, no_labels) in forms.items():
-        prepare_custom_dataset(name, data, silent, source, OwnChoices(no_labels=no_labels))
+        prepare_custom_dataset(name, data, silent, source, ImageChoices(no_labels=no_labels))
         prepared = DATASETS.pop(name)
         register_custom_datasets(data)  # like a new process
         assert DATASETS[name] == prepared == DATASETS["flat"]

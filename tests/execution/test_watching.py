@@ -58,7 +58,7 @@ def test_only_custom_pretrainings_are_watched(
     assert not (folder / PICTURE_FILE).exists()
     assert not list_measured_steps(folder)
 
-    monkeypatch.setattr(DatasetFacts, "is_own", True)
+    monkeypatch.setattr(DatasetFacts, "is_custom", True)
     monkeypatch.setattr("harness.execution.run.register_custom_datasets", Mock())
     lay_out = Mock(wraps=neighbour_picture.lay_out_sections)
     monkeypatch.setattr(neighbour_picture, "lay_out_sections", lay_out)

@@ -52,7 +52,7 @@ class DatasetReader(Protocol):
         """Write a small generated dataset with the same layout as the real one to the folder `target`."""
 
 
-# The digits and a user's own images are not listed, because they are not read from the files of a dataset's owner.
+# The digits and custom images are not listed, because they are not read from the files of a dataset's owner.
 READERS: dict[str, DatasetReader] = {
     "imagenet": imagenet,
     "food101": food101,
@@ -93,6 +93,6 @@ def find_reader(name: str) -> DatasetReader:
 
 def subset_percents(name: str) -> tuple[int, ...]:
     """Return the sizes of a dataset's class-balanced subsets, in percent of its training images."""
-    if DATASETS[name].is_own:
+    if DATASETS[name].is_custom:
         return SUBSET_PERCENTS if DATASETS[name].classes else ()
     return SUBSET_PERCENTS if original_name(name) in DATASETS_WITH_SUBSETS else ()

@@ -78,7 +78,7 @@ class DownloadCommand:
 
     def _needs_files(self, name: str) -> bool:
         register_custom_datasets(self.directory)
-        return not DATASETS[name].is_own and bool(find_missing_datasets([name], self.directory))
+        return not DATASETS[name].is_custom and bool(find_missing_datasets([name], self.directory))
 
     def _folder(self, name: str) -> Path:
         return self.directory / DOWNLOADS_FOLDER / name / "download"  # the manifest records this name as the source

@@ -29,12 +29,12 @@ from harness.data.preparation.convert import ImageConverter, ProgressCallback
 from harness.data.preparation.journal import JournaledWriter
 from harness.data.preparation.staging import PrintLine, StagingFolders, explain_write_errors, lock_dataset
 from harness.data.raw_files.images import LONGEST_SIDE_PREFIX
-from harness.data.readers.custom import read_own_images
+from harness.data.readers.custom import read_custom_images
 from harness.data.readers.digits import read_digits
 from harness.data.readers.parquet_copy import find_parquet_files, read_parquet_copy
 from harness.data.storage.beton import ENCODINGS, Beton, fingerprint_file
 from harness.data.storage.dataset_names import (
-    check_own_name,
+    check_custom_name,
     command_to_prepare,
     dataset_facts,
     is_downloadable,
@@ -57,7 +57,7 @@ from harness.specs.datasets import DATASETS, ORIGINALS, register_custom_datasets
 SUBSET_SALT = "imagenet-balanced"
 
 
-class OwnChoices(NamedTuple):
+class ImageChoices(NamedTuple):
     """How a user's images become a dataset.
 
     Attributes:
@@ -72,7 +72,7 @@ class OwnChoices(NamedTuple):
     may_rename: bool = False
 
 
-NO_CHOICES = OwnChoices()
+NO_CHOICES = ImageChoices()
 
 
 def no_progress(_done: int, _total: int) -> None:
@@ -117,19 +117,19 @@ def prepare_custom_dataset(
     directory: Path,
     say: PrintLine,
     images: Path | Sequence[str],
-    choices: OwnChoices = NO_CHOICES,
+    choices: ImageChoices = NO_CHOICES,
     *,
     skip_broken: bool = False,
     progress: ProgressCallback = no_progress,
 ) -> Manifest:
-    """Write the dataset `name` from a user's own images, unless it is already prepared from the same images.
+    """Write the dataset `name` from custom images, unless it is already prepared from the same images.
 
     `images` is a folder, or the names of parquet files. Raises DataError if the folder `directory`/`name` exists and
     contains anything else, unless the dataset may be renamed.
     """
     longest_side, no_labels, may_rename = choices
-    check_own_name(name)
-    source, facts = read_own_images(images, lambda line: say(f"{name}: {line}"), no_labels)
+    check_custom_name(name)
+    source, facts = read_custom_images(images, lambda line: say(f"{name}: {line}"), no_labels)
     facts = replace(facts, store=f"{LONGEST_SIDE_PREFIX}{longest_side}") if longest_side else facts
     register_custom_datasets(directory)
     if may_rename and (directory / name).exists() and DATASETS.get(name) != facts:
@@ -189,7 +189,7 @@ def require_source_folder(name: str, source: Path | None) -> None:
     """
     if is_generated(name):
         return
-    if dataset_facts(name).is_own:
+    if dataset_facts(name).is_custom:
         raise DataError(f"{name} is damaged, and consists of your own images", f"run {command_to_prepare(name)}")
     reader = find_reader(name)
     wanted = f"a folder that contains {reader.LAYOUT}; get them from {reader.WHERE}"
@@ -302,7 +302,7 @@ def _write_files(name: str, converter: ImageConverter, journal: JournaledWriter,
     )
     lists = {split: converter.kept_images(split) for split in SPLITS}
     # the few images that are converted in a public dataset at its own size are not worth reading all of it again
-    if converter.stats.converted and (facts.is_own or facts.store.startswith(LONGEST_SIDE_PREFIX)):
+    if converter.stats.converted and (facts.is_custom or facts.store.startswith(LONGEST_SIDE_PREFIX)):
         _write_originals(source, np.concatenate(list(lists.values())), folder / ORIGINALS_FILE)
         files[ORIGINALS_FILE] = size_and_sha256(folder / ORIGINALS_FILE)
     for percent in subset_percents(name):

@@ -12,7 +12,7 @@ from harness.core.parallel_map import usable_cores
 from harness.core.progress_bar import ProgressBar
 from harness.data.preparation.catalogue import READERS, original_name
 from harness.data.preparation.prepare import (
-    OwnChoices,
+    ImageChoices,
     add_image_list,
     prepare_custom_dataset,
     prepare_dataset,
@@ -24,7 +24,7 @@ from harness.data.readers import digits
 from harness.data.readers.custom import count_possible_images
 from harness.data.readers.parquet_copy import find_parquet_files
 from harness.data.storage.dataset_names import (
-    check_own_name,
+    check_custom_name,
     dataset_facts,
     full_dataset_name,
     is_downloadable,
@@ -58,8 +58,8 @@ class PrepareOptions:
     lists: list[tuple[str, Path]] = field(default_factory=list)
 
     @property
-    def own(self) -> Path | list[str] | None:
-        """Return the folder or the parquet files that contain the user's own images."""
+    def images(self) -> Path | list[str] | None:
+        """Return the folder or the parquet files that contain custom images."""
         return self.imagefolder or self.parquet
 
 
@@ -84,9 +84,9 @@ def name_dataset(dataset: str | None, options: PrepareOptions) -> str:
     """Return the full name of the dataset that a name and the options mean."""
     if dataset is None:
         raise ConfigError("name the dataset to prepare; `harness prepare` without arguments lists them")
-    if options.no_labels and not options.own:
+    if options.no_labels and not options.images:
         raise ConfigError("--no-labels is for your own images", "give --imagefolder or --parquet too")
-    return dataset if options.own else full_dataset_name(dataset, options.stand_in, options.longest_side)
+    return dataset if options.images else full_dataset_name(dataset, options.stand_in, options.longest_side)
 
 
 def check_sources(
@@ -98,9 +98,9 @@ def check_sources(
     for path in (options.imagefolder, *(file for _, file in options.lists)):
         if path and not path.exists():
             raise DataError(f"there is no {path}")
-    if options.own:
-        check_own_name(name)
-        count_possible_images(options.own)
+    if options.images:
+        check_custom_name(name)
+        count_possible_images(options.images)
         return True
     images = dataset_facts(name).images("train+valid+test")
     if options.check:
@@ -117,10 +117,10 @@ def prepare_within_memory_limit(
     name: str, options: PrepareOptions, directory: Path, say: PrintLine, may_rename: bool = False
 ) -> str:
     """Prepare a dataset, in a child process if its files come from elsewhere, and return the name that it has got."""
-    files, arguments = options.own or options.source, (name, options, directory, say, may_rename)
+    files, arguments = options.images or options.source, (name, options, directory, say, may_rename)
     if files is None:
         return _prepare_with_progress(*arguments)
-    images = count_possible_images(options.own) if options.own else dataset_facts(name).images("train+valid+test")
+    images = count_possible_images(options.images) if options.images else dataset_facts(name).images("train+valid+test")
     memory_bytes = BASE_MEMORY_BYTES + BYTES_PER_CORE * usable_cores() + BYTES_PER_IMAGE * images
     if options.source and name in ORIGINALS:
         parts = find_parquet_files(options.source).values()
@@ -131,7 +131,7 @@ def prepare_within_memory_limit(
 
 
 def _add_list_in_child(name: str, directory: Path, title: str, file: Path, say: PrintLine) -> None:
-    register_custom_datasets(directory)  # a child process does not know the user's own datasets yet
+    register_custom_datasets(directory)  # a child process does not know custom datasets yet
     add_image_list(name, directory, title, file, say)
 
 
@@ -154,12 +154,12 @@ def _prepare_with_progress(
     name: str, options: PrepareOptions, directory: Path, say: PrintLine, may_rename: bool
 ) -> str:
     with ProgressBar(name, say) as bar:
-        if not options.own:
+        if not options.images:
             prepare_dataset(name, directory, say, source=options.source, skip_broken=options.skip_broken, progress=bar)
             return name
-        choices, skips = OwnChoices(options.longest_side, options.no_labels, may_rename), options.skip_broken
+        choices, skips = ImageChoices(options.longest_side, options.no_labels, may_rename), options.skip_broken
         return prepare_custom_dataset(
-            name, directory, say, options.own, choices, skip_broken=skips, progress=bar
+            name, directory, say, options.images, choices, skip_broken=skips, progress=bar
         ).dataset
 
 
@@ -174,10 +174,12 @@ def _verify_with_progress(name: str, directory: Path, say: PrintLine) -> int:
 def _list_datasets(directory: Path, say: PrintLine) -> int:
     """Print for every dataset which versions are prepared, which files the dataset needs, and where to get them."""
     prepared = [name for name in DATASETS if (directory / name / MANIFEST_FILE).exists()]
-    own = [name for name in prepared if DATASETS[name].is_own]
+    custom = [name for name in prepared if DATASETS[name].is_custom]
 
     def summary(name: str, title: str) -> str:
-        versions = ", ".join(other for other in prepared if (other if other in own else original_name(other)) == name)
+        versions = ", ".join(
+            other for other in prepared if (other if other in custom else original_name(other)) == name
+        )
         facts = dataset_facts(name)
         count = f"{facts.images('train+valid+test')} images" + (f", {facts.classes} classes" if facts.classes else "")
         return f"{name}: {title}, {count}; {f'prepared: {versions}' if versions else 'not prepared'}"
@@ -190,6 +192,6 @@ def _list_datasets(directory: Path, say: PrintLine) -> int:
         say(f"    from:  {reader.WHERE}")
         if is_downloadable(name):
             say(f"    or:    harness prepare {name} --download")
-    for name in own:
+    for name in custom:
         say(summary(name, "your own images"))
     return 0

@@ -3,7 +3,7 @@
 Images are converted if they are not RGB or grey JPEG files, or if they have damage that some decoders overlook. The
 converted images are JPEG files of quality 95 without chroma subsampling, whose pixel values differ from the original by
 at most one or two. Like other data loaders, the conversion removes transparency, keeps only the first picture of an
-animation, and ignores the camera's orientation tag. custom_images.py treats a user's own images before that.
+animation, and ignores the camera's orientation tag. custom_images.py treats custom images before that.
 """
 
 from __future__ import annotations

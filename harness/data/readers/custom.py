@@ -35,7 +35,7 @@ from harness.data.raw_files.custom_images import ImageSurvey, hash_pixels, refus
 from harness.data.raw_files.folders import read_image_file
 from harness.data.raw_files.images import MIN_IMAGE_BYTES, decode_image
 from harness.data.storage.source import SPLITS, SourceDataset
-from harness.specs.datasets import OWN_SPLIT_PREFIX, DatasetFacts
+from harness.specs.datasets import CUSTOM_SPLIT_PREFIX, DatasetFacts
 
 if TYPE_CHECKING:
     from harness.data.raw_files.parquet import ParquetImages
@@ -46,7 +46,7 @@ NO_LABEL = -1  # as in the files of Hugging Face
 
 
 @dataclass(frozen=True)
-class _OwnImages:
+class _ImageListing:
     """The images of a user, in the order in which they can be read fastest; `splits` has the split of each image."""
 
     names: list[str]
@@ -72,7 +72,7 @@ def count_possible_images(images: Path | Sequence[str]) -> int:
     return min(MAX_IMAGES, size // MIN_IMAGE_BYTES)
 
 
-def read_own_images(
+def read_custom_images(
     images: Path | Sequence[str], say: Callable[[str], None], no_labels: bool = False
 ) -> tuple[SourceDataset, DatasetFacts]:
     """Return the images in a folder or in parquet files, and the properties of the dataset that they form.
@@ -111,7 +111,7 @@ def read_own_images(
 
 
 def _split_labelled(
-    listing: _OwnImages, digests: Sequence[str], pixels: Sequence[str], say: Callable[[str], None]
+    listing: _ImageListing, digests: Sequence[str], pixels: Sequence[str], say: Callable[[str], None]
 ) -> tuple[SourceDataset, DatasetFacts]:
     """Return images with classes in their three splits, given the hashes of their files and of their pixels."""
     _tell_of_several_classes(listing, pixels, say)
@@ -139,11 +139,11 @@ def _split_labelled(
         train_images=len(splits["train"]),
         valid_images=len(splits["valid"]),
         test_images=len(splits["test"]),
-        split_id=f"{OWN_SPLIT_PREFIX}{identity}",
+        split_id=f"{CUSTOM_SPLIT_PREFIX}{identity}",
     )
 
 
-def _collect_unlabelled(listing: _OwnImages, digests: Sequence[str]) -> tuple[SourceDataset, DatasetFacts]:
+def _collect_unlabelled(listing: _ImageListing, digests: Sequence[str]) -> tuple[SourceDataset, DatasetFacts]:
     """Return images without labels as training images."""
     order = sorted(range(len(digests)), key=digests.__getitem__)
     numbers = np.arange(len(order), dtype=np.int64)
@@ -162,16 +162,16 @@ def _collect_unlabelled(listing: _OwnImages, digests: Sequence[str]) -> tuple[So
         train_images=len(order),
         valid_images=0,
         test_images=0,
-        split_id=f"{OWN_SPLIT_PREFIX}{identity}",
+        split_id=f"{CUSTOM_SPLIT_PREFIX}{identity}",
         record="unlabelled",
     )
 
 
-def _list_without_labels(names: list[str], image: Callable[[int], bytes]) -> _OwnImages:
-    return _OwnImages(names, [NO_LABEL] * len(names), (), ["train"] * len(names), image)
+def _list_without_labels(names: list[str], image: Callable[[int], bytes]) -> _ImageListing:
+    return _ImageListing(names, [NO_LABEL] * len(names), (), ["train"] * len(names), image)
 
 
-def _list_folder(root: Path, say: Callable[[str], None], no_labels: bool) -> _OwnImages:
+def _list_folder(root: Path, say: Callable[[str], None], no_labels: bool) -> _ImageListing:
     if no_labels or not has_subfolders(root):
         names = list_image_names(root, say)
         return _list_without_labels(names, partial(read_image_file, root, names))
@@ -182,7 +182,7 @@ def _list_folder(root: Path, say: Callable[[str], None], no_labels: bool) -> _Ow
     numbers = {name: number for number, name in enumerate(classes)}
     names = [str(file.relative_to(root)) for _, _, file in rows]
     labels = [numbers[name] for _, name, _ in rows]
-    return _OwnImages(names, labels, classes, [part for part, _, _ in rows], partial(read_image_file, root, names))
+    return _ImageListing(names, labels, classes, [part for part, _, _ in rows], partial(read_image_file, root, names))
 
 
 def _find_files(patterns: Sequence[str]) -> list[Path]:
@@ -193,7 +193,7 @@ def _find_files(patterns: Sequence[str]) -> list[Path]:
     return sorted({Path(file) for files in matches.values() for file in files})
 
 
-def _list_parquet(patterns: Sequence[str], say: Callable[[str], None], no_labels: bool) -> _OwnImages:
+def _list_parquet(patterns: Sequence[str], say: Callable[[str], None], no_labels: bool) -> _ImageListing:
     from harness.data.raw_files.parquet import ParquetImages  # noqa: PLC0415 - pyarrow is slow to import
 
     files = _find_files(patterns)
@@ -216,7 +216,7 @@ def _list_parquet(patterns: Sequence[str], say: Callable[[str], None], no_labels
     if named and kinds == {int} and (unnamed := [file for file in files if file not in rows.class_names]):
         say(f"{len(unnamed)} files without a list of classes, such as {unnamed[0]}, get the list of the other files")
     values = {value: number for number, value in enumerate(sorted(set(labels)))}
-    return _OwnImages(
+    return _ImageListing(
         names,
         [values[label] for label in labels],
         tuple(str(named.get(value, value)) for value in values),
@@ -246,17 +246,17 @@ def _split_of_file(file: Path) -> str:
     return SPLIT_BY_FOLDER_NAME.get(word) or SPLIT_BY_FOLDER_NAME.get(file.parent.name, "train")
 
 
-def _decode_readable(listing: _OwnImages, survey: ImageSurvey) -> Iterator[np.ndarray]:
+def _decode_readable(listing: _ImageListing, survey: ImageSurvey) -> Iterator[np.ndarray]:
     for number in range(len(listing.names)):
         with suppress(DataError):  # the image is reported, or left out, when it is prepared
             yield decode_image(show_image(_read_image(listing, number), survey))
 
 
-def _read_image(listing: _OwnImages, number: int) -> bytes:
+def _read_image(listing: _ImageListing, number: int) -> bytes:
     return retry_read(lambda: listing.image(number), listing.names[number])
 
 
-def _inspect_image(listing: _OwnImages, number: int) -> _Inspection:
+def _inspect_image(listing: _ImageListing, number: int) -> _Inspection:
     """Hash and survey an image. Without labels its pixels need no hash, because no copy can leak into a test."""
     content = b""
     try:
@@ -267,7 +267,7 @@ def _inspect_image(listing: _OwnImages, number: int) -> _Inspection:
     return _Inspection(hashlib.sha256(content).hexdigest(), pixels, survey)
 
 
-def _tell_of_several_classes(listing: _OwnImages, pixels: Sequence[str], say: Callable[[str], None]) -> None:
+def _tell_of_several_classes(listing: _ImageListing, pixels: Sequence[str], say: Callable[[str], None]) -> None:
     """Tell the user of images that are in several classes; only the user can know which class is right."""
     first_with_pixels: dict[str, int] = {}
     conflicts: dict[int, int] = {}
@@ -284,7 +284,7 @@ def _tell_of_several_classes(listing: _OwnImages, pixels: Sequence[str], say: Ca
         say(f"{len(conflicts)} images are in several classes, such as {pair}; remove the copies whose class is wrong")
 
 
-def _fill_missing_splits(listing: _OwnImages, digests: Sequence[str], say: Callable[[str], None]) -> list[str]:
+def _fill_missing_splits(listing: _ImageListing, digests: Sequence[str], say: Callable[[str], None]) -> list[str]:
     """Return the split of each image, after taking a share of each class for the splits that the user does not provide.
 
     `test` gets the files with the lowest hashes and `valid` those with the highest, so a new image moves few others.

@@ -9,14 +9,14 @@ from harness.core.errors import DataError
 from harness.core.from_dict import unknown_name_message
 from harness.specs.datasets import DATASETS, STAND_IN_SUFFIX, DatasetFacts
 
-OWN_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}")
+CUSTOM_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}")
 
 
-def check_own_name(name: str) -> None:
-    """Raise DataError if a user's own dataset cannot have this name."""
-    if not OWN_NAME_PATTERN.fullmatch(name):
+def check_custom_name(name: str) -> None:
+    """Raise DataError if a custom dataset cannot have this name."""
+    if not CUSTOM_NAME_PATTERN.fullmatch(name):
         raise DataError(f"a dataset cannot be named {name!r}; use up to 100 letters, digits, dashes, dots and _")
-    if name.endswith(STAND_IN_SUFFIX) or (name in DATASETS and not DATASETS[name].is_own):
+    if name.endswith(STAND_IN_SUFFIX) or (name in DATASETS and not DATASETS[name].is_custom):
         raise DataError(
             f"{name} is the name of a public dataset", "choose another name for your own images, or use --source FOLDER"
         )
@@ -48,7 +48,7 @@ def is_generated(name: str) -> bool:
 
 def is_downloadable(name: str) -> bool:
     """Return whether `--download` has an address for a dataset; of the public ones, only ImageNet needs an account."""
-    is_public = name in DATASETS and not (DATASETS[name].is_own or is_generated(name))
+    is_public = name in DATASETS and not (DATASETS[name].is_custom or is_generated(name))
     return is_public and name.partition("-")[0] != "imagenet"
 
 
@@ -64,7 +64,7 @@ def list_commands_to_prepare(names: Iterable[str]) -> list[str]:
         if is_downloadable(name):
             downloads.append(name)
         else:
-            option = "--imagefolder" if name in DATASETS and DATASETS[name].is_own else "--source"
+            option = "--imagefolder" if name in DATASETS and DATASETS[name].is_custom else "--source"
             arguments.append(name if is_generated(name) else f"{name} {option} FOLDER")
     arguments += [f"{' '.join(downloads)} --download"] if downloads else []
     return [f"`harness prepare {words}`" for words in arguments]

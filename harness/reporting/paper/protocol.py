@@ -94,7 +94,7 @@ def find_dataset_source(dataset: str) -> DatasetSource:
         return DatasetSource(title="generated images in place of the papers' other datasets")
     known = (one for name, one in read_paper_file().datasets.items() if f"{dataset}-".startswith(f"{name}-"))
     custom = DatasetSource(title=dataset)
-    return next(known, custom) if dataset in DATASETS and not DATASETS[dataset].is_own else custom
+    return next(known, custom) if dataset in DATASETS and not DATASETS[dataset].is_custom else custom
 
 
 def choose_baseline(expansions: Sequence[ExpandedTable], finished: Collection[str]) -> CellReplicate | None:

@@ -29,7 +29,7 @@ def describe_small_sets(
     for one in replicates:
         name, number = one.evaluation.data.dataset, numbers.get((one.cell, one.test_metric))
         if (
-            DATASETS[name].is_own
+            DATASETS[name].is_custom
             and DATASETS[name].test_images < FEW_TEST_IMAGES
             and number
             and number.ours is not None

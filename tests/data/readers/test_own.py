@@ -1,4 +1,4 @@
-"""Test that none of a user's own images is silently lost, mislabelled, or used for both training and testing."""
+"""Test that none of custom images is silently lost, mislabelled, or used for both training and testing."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from torchvision.datasets import ImageFolder
 
 from harness.core.errors import DataError
 from harness.data.raw_files.synthetic import encode_png, write_file
-from harness.data.readers.custom import read_own_images
+from harness.data.readers.custom import read_custom_images
 from harness.data.storage.source import SourceDataset
 from tests.data.test_own_images import CLASSES, FILES, by_hash, shard
 
@@ -30,7 +30,7 @@ def folder(tmp_path: Path) -> Path:
 def read(images: Path | list[str]) -> tuple[SourceDataset, str]:
     """Return the dataset, and everything that the user is told about it."""
     said: list[str] = []
-    return read_own_images(images, said.append)[0], "\n".join(said)
+    return read_custom_images(images, said.append)[0], "\n".join(said)
 
 
 def write_shards(folder: Path, *class_lists: tuple[str, ...]) -> list[str]:
@@ -56,7 +56,7 @@ def test_the_name_of_a_file_is_not_a_pattern(folder: Path) -> None:
     """Check that a file with brackets in its name is read, and not the file that this name matches as a pattern."""
     first, second = write_shards(folder, CLASSES, CLASSES)
     bracketed = Path(second).rename(folder / "part-[0].parquet")
-    assert read_own_images([first, str(bracketed)], print)[1] == read_own_images(folder, print)[1]
+    assert read_custom_images([first, str(bracketed)], print)[1] == read_custom_images(folder, print)[1]
 
 
 def test_each_parquet_file_has_its_own_class_list(folder: Path) -> None:
@@ -71,8 +71,8 @@ def test_each_parquet_file_has_its_own_class_list(folder: Path) -> None:
 
 def test_the_order_of_class_lists_makes_no_new_dataset(folder: Path) -> None:
     """Check that files with different lists are the same dataset as the folder of their images."""
-    expected = read_own_images(folder, print)[1]
-    assert read_own_images(write_shards(folder, CLASSES[::-1], CLASSES), print)[1] == expected
+    expected = read_custom_images(folder, print)[1]
+    assert read_custom_images(write_shards(folder, CLASSES[::-1], CLASSES), print)[1] == expected
 
 
 @pytest.mark.parametrize("names", [(), ("rose",), ("rose", "rose")], ids=["none", "short", "twice"])
