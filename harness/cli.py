@@ -35,7 +35,7 @@ class Verb(NamedTuple):
     example: str
 
 
-RUN_WORDS = {
+RUN_ALIASES = {
     "sweep": Verb("compare values of settings", "byol_r50_300ep --grid objective.tau_base=0.9,0.99"),
     "search": Verb("look for the best values", "byol_r50_300ep --over optimizer.base_lr=log:0.02:2 --trials 12"),
     "evaluate": Verb("compare trained encoders, which are its targets", "timm/resnet50.tv_in1k --profile imagenet"),
@@ -49,7 +49,7 @@ VERB_GROUPS = {
         "status": Verb("show what is running and what was made last; with a target, every run", "table5b"),
         "report": Verb("write tables and figures, or a PDF report, from finished runs", "table5b"),
     },
-    "Other words for run": RUN_WORDS,
+    "Aliases of run": RUN_ALIASES,
     "Data and encoders": {
         "prepare": Verb("prepare datasets; without a name, list all of them", "table3 --download"),
         "pretrain": Verb("train an encoder on a folder of images", "photos --encoder timm/resnet18.a1_in1k"),
@@ -93,7 +93,7 @@ def _describe_verbs() -> str:
 
 def add_verb_arguments(verb: str, parser: argparse.ArgumentParser) -> None:
     """Import the file of a verb, and add the verb's arguments to the parser."""
-    module = f"{verb}_" if keyword.iskeyword(verb) else "run" if verb in RUN_WORDS else verb
+    module = f"{verb}_" if keyword.iskeyword(verb) else "run" if verb in RUN_ALIASES else verb
     import_module(f"harness.commands.{module}").add_arguments(parser)
 
 

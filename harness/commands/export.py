@@ -11,7 +11,7 @@ from harness.core.notice import print_line
 from harness.core.paths import display_path
 from harness.planning.site import read_site
 from harness.study.addresses import address_with_seed, warn_if_outdated
-from harness.study.encoders import ENCODER_HELP, find_own_run, names_own_run, resolve_encoder
+from harness.study.encoders import ENCODER_HELP, find_named_run, names_run, resolve_encoder
 from harness.study.export import export_results, publish_encoder, publish_results
 
 
@@ -73,10 +73,10 @@ def export_encoder(address: str, profile: str, form: str, out: Path | None, seed
     """Write the encoder of a run to a file for use in other projects."""
     from harness.interop import exporting  # noqa: PLC0415  # imports torch
 
-    site, word = read_site(), address_with_seed(address, seed)
-    if names_own_run(word):
-        key, size = find_own_run(word, profile), None
+    site, reference = read_site(), address_with_seed(address, seed)
+    if names_run(reference):
+        key, size = find_named_run(reference, profile), None
     else:
-        _, key, size, _ = resolve_encoder(word, profile)
+        _, key, size, _ = resolve_encoder(reference, profile)
     warn_if_outdated(key, site.runs)
     return exporting.export_encoder(key, form, out, site.runs, print_line, size)

@@ -14,7 +14,7 @@ from harness.study.encoders import ENCODER_HELP, import_reference
 
 def add_arguments(parser: ArgumentParser) -> None:
     add_profile(parser)
-    parser.add_argument("word", metavar="ENCODER", help=ENCODER_HELP)
+    parser.add_argument("reference", metavar="ENCODER", help=ENCODER_HELP)
     parser.add_argument("--as", dest="name", required=True, metavar="NAME", help="its name in commands and tables")
     parser.add_argument("--part", metavar="NAME", help="one of several encoders in a checkpoint, such as student")
     meaning = "the model of timm to which a file's tensors belong, settings such as num_heads=12, or both with a comma"
@@ -31,8 +31,8 @@ def numbers(text: str) -> tuple[float, ...]:
     return tuple(float(part) for part in text.split(","))
 
 
-def import_encoder(word: str, name: str, profile: str, **options: Any) -> int:
+def import_encoder(reference: str, name: str, profile: str, **options: Any) -> int:
     """Store an encoder from another project as a finished run."""
     check_name(name)
-    import_reference(word, name, profile, ImportOptions(**options), print_line)
+    import_reference(reference, name, profile, ImportOptions(**options), print_line)
     return 0

@@ -25,8 +25,8 @@ def resolve_backbone(config: LayeredConfig, changes: Mapping[str, SettingChange]
     """Return a recipe whose backbone is identified by content; `changes` are the values that its cell has named."""
     if not (config.has(ENCODER) and config.has(WEIGHTS)):  # the later check of all settings reports this
         return config
-    word, weights = config.get(ENCODER), config.get(WEIGHTS)
-    if weights is None and word in ENCODER_NAMES:
+    reference, weights = config.get(ENCODER), config.get(WEIGHTS)
+    if weights is None and reference in ENCODER_NAMES:
         return config
     config = config.copy()
     for name, usual in BACKBONE_INITIALISATION.items():  # a recipe or profile chooses these for our ResNets
@@ -35,14 +35,14 @@ def resolve_backbone(config: LayeredConfig, changes: Mapping[str, SettingChange]
     if weights is not None:
         setting, where = WEIGHTS, config.where(WEIGHTS)
         imported = read_description(str(weights), where).spec
-    elif (named := _read_named_import(word)) is not None:
+    elif (named := _read_named_import(reference)) is not None:
         setting, where, imported = DEFINITION, config.where(ENCODER), named
     else:
-        if isinstance(word, str) and word.startswith(TIMM_PREFIX):  # what follows the dot only names weights
-            config.set(ENCODER, word.partition(".")[0], config.where(ENCODER))
+        if isinstance(reference, str) and reference.startswith(TIMM_PREFIX):  # what follows the dot only names weights
+            config.set(ENCODER, reference.partition(".")[0], config.where(ENCODER))
         return config
     config.set(setting, to_json_value(imported), where)
-    _imply_architecture(config, changes, imported, str(weights or word), where)
+    _imply_architecture(config, changes, imported, str(weights or reference), where)
     return config
 
 
@@ -51,7 +51,7 @@ def varies_backbone(experiment: Experiment, cells: Iterable[DeclaredCell]) -> bo
 
     def has_custom_backbone(changes: Mapping[str, SettingChange]) -> bool:
         own = (changes[name].value for name in (ENCODER, WEIGHTS) if name in changes and name not in experiment.set)
-        return any(word is not None and word not in ENCODER_NAMES for word in own)
+        return any(reference is not None and reference not in ENCODER_NAMES for reference in own)
 
     return all(has_custom_backbone(cell.recipe_changes) for cell in cells)
 
@@ -73,7 +73,11 @@ def list_varied_weights(
 
 
 def _imply_architecture(
-    config: LayeredConfig, changes: Mapping[str, SettingChange], imported: ImportedEncoderSpec, word: str, where: str
+    config: LayeredConfig,
+    changes: Mapping[str, SettingChange],
+    imported: ImportedEncoderSpec,
+    reference: str,
+    where: str,
 ) -> None:
     """Give a recipe the architecture of an import; raise ConfigError if its cell has named another one."""
     implied: dict[str, object] = {ENCODER: imported.encoder, "model.width": imported.width}
@@ -81,16 +85,16 @@ def _imply_architecture(
         implied["model.norm"] = imported.norm
     for name, value in implied.items():
         if name in changes and not _agrees(changes[name].value, value, imported):
-            problem = f"{changes[name].value} does not fit {word}, whose {name.partition('.')[2]} is {value}"
+            problem = f"{changes[name].value} does not fit {reference}, whose {name.partition('.')[2]} is {value}"
             raise ConfigError(f"{changes[name].where}: {name}: {problem}", f"leave out {name}")
         config.set(name, value, where)
 
 
-def _read_named_import(word: object) -> ImportedEncoderSpec | None:
+def _read_named_import(reference: object) -> ImportedEncoderSpec | None:
     """Return the import that a value of `model.encoder` names; None if it names none."""
-    name = str(word).removeprefix(IMPORT_PREFIX)
+    name = str(reference).removeprefix(IMPORT_PREFIX)
     is_described = name.endswith(".yaml") or name in experiment_file_names("imported")
-    return read_description(name).spec if word not in ENCODER_NAMES and is_described else None
+    return read_description(name).spec if reference not in ENCODER_NAMES and is_described else None
 
 
 def _agrees(named: object, implied: object, imported: ImportedEncoderSpec) -> bool:

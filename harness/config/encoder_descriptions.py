@@ -40,7 +40,7 @@ class EncoderDescription:
 
     Attributes:
         image_size: the side in pixels of the images that it was made for; None in files of earlier versions.
-        source: facts about its files: `file`, `origin`, `sha256`, and the `word` by which the user named them.
+        source: facts about its files: `file`, `origin`, `sha256`, and `word`, the reference that named them.
         title: what tables call it.
 
     """
@@ -107,9 +107,9 @@ def write_description(name: str | None, spec: ImportedEncoderSpec, image_size: i
     return path
 
 
-def _claim_name(word: str, spec: ImportedEncoderSpec, image_size: int) -> str:
-    """Return the last part of a word as a name, with a hash if another encoder was first to get this name."""
-    stem = re.sub(r"[^A-Za-z0-9_.+-]+", "-", FILE_ENDINGS.sub("", Path(word).name)).strip("_.+-")[:40] or "encoder"
+def _claim_name(reference: str, spec: ImportedEncoderSpec, image_size: int) -> str:
+    """Return the last part of a reference as a name, with a hash if another encoder was first to get this name."""
+    stem = re.sub(r"[^A-Za-z0-9_.+-]+", "-", FILE_ENDINGS.sub("", Path(reference).name)).strip("_.+-")[:40] or "encoder"
     content, claim = _hash_content(spec, image_size), _claim_path(stem)
     named = read_description(stem) if (folder_for_kind("imported") / f"{stem}.yaml").exists() else None
     if stem != UNTRAINED_CELL and (named is None or (named.spec, named.image_size) == (spec, image_size)):

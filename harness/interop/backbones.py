@@ -76,9 +76,9 @@ def define_backbone(backbone: Backbone, runs: ImportFolders | None) -> tuple[Imp
             return spec, definition
         stored = json.loads(definition)
         name, arguments = stored["architecture"], stored["arguments"] | backbone.arguments
-    word = f"{TIMM_PREFIX}{name}"
-    with errors_of_network(word, "check model.arguments"), forbid_fetching(), torch.random.fork_rng(devices=[]):
-        settings = complete_timm_settings(name, arguments, word, backbone.image_size)
+    reference = f"{TIMM_PREFIX}{name}"
+    with errors_of_network(reference, "check model.arguments"), forbid_fetching(), torch.random.fork_rng(devices=[]):
+        settings = complete_timm_settings(name, arguments, reference, backbone.image_size)
         with torch.device("meta"):
             network = build_timm_network(settings)
     features = getattr(network, "head_hidden_size", network.num_features)

@@ -51,21 +51,25 @@ class CheckedEncoder:
 
 
 def check_resnet(
-    tensors: Mapping[str, Tensor], conventions: EncoderConventions, size: int | None, options: ImportOptions, word: str
+    tensors: Mapping[str, Tensor],
+    conventions: EncoderConventions,
+    size: int | None,
+    options: ImportOptions,
+    reference: str,
 ) -> CheckedEncoder:
     """Return the ResNet whose tensors have torchvision's names."""
     try:
         encoder, width, state = match_resnet(tensors)
     except ArchitectureMismatchError as error:
-        raise ConfigError(f"{word}: {error}") from None
+        raise ConfigError(f"{reference}: {error}") from None
     for name, tensor in state.items():
         if not tensor.isfinite().all():
-            raise ConfigError(f"{word}: {name} holds NaN or infinity", "take a checkpoint from before it diverged")
+            raise ConfigError(f"{reference}: {name} holds NaN or infinity", "take a checkpoint from before it diverged")
     with torch.device("meta"):
         network = build_imported_encoder(encoder, width)
     network.load_state_dict(state, assign=True)
-    _compute_features(network, _draw_images(_SMALL_IMAGE_SIZE), word)  # finite weights may still overflow
-    mean, std = _choose_normalisation(conventions.mean, conventions.std, options, word)
+    _compute_features(network, _draw_images(_SMALL_IMAGE_SIZE), reference)  # finite weights may still overflow
+    mean, std = _choose_normalisation(conventions.mean, conventions.std, options, reference)
     spec = ImportedEncoderSpec(
         kind="imported",
         encoder=encoder,
@@ -79,13 +83,13 @@ def check_resnet(
     return CheckedEncoder(spec, state, options.image_size or size)
 
 
-def check_library_model(model: LibraryModel, options: ImportOptions, word: str) -> CheckedEncoder:
+def check_library_model(model: LibraryModel, options: ImportOptions, reference: str) -> CheckedEncoder:
     """Return a model as an encoder, if it gives one finite vector for each image; a plain ResNet becomes ours."""
     size = options.image_size or model.image_size
     if size is not None and not (isinstance(size, int) and 0 < size <= MAX_IMAGE_SIZE):
-        problem = f"{word}: the size of its images must be one number up to {MAX_IMAGE_SIZE}, not {size!r}"
-        raise ConfigError(problem, f"give it with `harness import {word} --as NAME --image-size N`")
-    mean, std = _choose_normalisation(model.mean, model.std, options, word)
+        problem = f"{reference}: the size of its images must be one number up to {MAX_IMAGE_SIZE}, not {size!r}"
+        raise ConfigError(problem, f"give it with `harness import {reference} --as NAME --image-size N`")
+    mean, std = _choose_normalisation(model.mean, model.std, options, reference)
     spec = ImportedEncoderSpec(
         kind="imported",
         encoder=model.architecture,
@@ -99,19 +103,19 @@ def check_library_model(model: LibraryModel, options: ImportOptions, word: str) 
     )
     images = _draw_images(size or ASSUMED_IMAGE_SIZE)
     encoder = wrap_network(model.network.float().cpu(), spec)
-    features = _compute_features(encoder, images, word)
+    features = _compute_features(encoder, images, reference)
     notes = model.notes if model.mean is not None or options.mean else (*model.notes, ASSUMED_NORMALISATION)
     if resnet := _as_our_resnet(model.network, EncoderConventions(mean=mean, std=std), images, features):
         return replace(resnet, image_size=size, notes=notes)
     state = {name: tensor.clone(memory_format=torch.contiguous_format) for name, tensor in encoder.state_dict().items()}
     spec = replace(spec, tensors_sha256=tensors_sha256(state), features=features.shape[1])
     # runs build the network from a copy of its definition, in another folder, and load the stored tensors
-    copy = Path(f"the copy of {word}", spec.definition_file)
-    with errors_of_network(word, "its network must be built in the same way every time"):
+    copy = Path(f"the copy of {reference}", spec.definition_file)
+    with errors_of_network(reference, "its network must be built in the same way every time"):
         rebuilt = build_library_encoder(spec, model.definition, copy)
         rebuilt.load_state_dict(state)
-    if not _are_same(_compute_features(rebuilt, images, word), features):
-        problem = f"{word} gives other features when it is built again from its state_dict"
+    if not _are_same(_compute_features(rebuilt, images, reference), features):
+        problem = f"{reference} gives other features when it is built again from its state_dict"
         raise ConfigError(problem, "keep all its tensors in parameters or buffers, and draw nothing in eval mode")
     return CheckedEncoder(spec, state, size, model.definition, notes)
 
@@ -120,17 +124,19 @@ def _draw_images(side: int) -> Tensor:
     return torch.randn(2, 3, side, side, generator=torch.Generator().manual_seed(0))
 
 
-def _compute_features(encoder: nn.Module, images: Tensor, word: str) -> Tensor:
+def _compute_features(encoder: nn.Module, images: Tensor, reference: str) -> Tensor:
     """Return the features of images; raise ConfigError unless they are one finite vector for each image."""
-    with torch.no_grad(), errors_of_network(word, f"it must take images of {images.shape[-1]} px (--image-size)"):
+    with torch.no_grad(), errors_of_network(reference, f"it must take images of {images.shape[-1]} px (--image-size)"):
         features = encoder.eval()(images.clone())
     if not isinstance(features, Tensor):
-        raise ConfigError(f"{word} returns a {type(features).__name__}", "return one tensor (images, features)")
+        raise ConfigError(f"{reference} returns a {type(features).__name__}", "return one tensor (images, features)")
     if features.ndim != 2 or len(features) != len(images) or not features.numel() or not features.is_floating_point():
-        problem = f"{word} returns the shape {tuple(features.shape)} for {len(images)} images, not a vector for each"
+        problem = (
+            f"{reference} returns the shape {tuple(features.shape)} for {len(images)} images, not a vector for each"
+        )
         raise ConfigError(problem, "pool maps or tokens, so that it returns real numbers (images, features)")
     if not features.isfinite().all():
-        raise ConfigError(f"{word} returns NaN or infinity", "check its weights")
+        raise ConfigError(f"{reference} returns NaN or infinity", "check its weights")
     return features
 
 
@@ -153,7 +159,7 @@ def _are_same(ours: Tensor, theirs: Tensor) -> bool:
 
 
 def _choose_normalisation(
-    own_mean: Any, own_std: Any, options: ImportOptions, word: str
+    own_mean: Any, own_std: Any, options: ImportOptions, reference: str
 ) -> tuple[tuple[float, ...], tuple[float, ...]] | tuple[None, None]:
     """Return the mean and the deviation of an encoder's images; None for both if they are ImageNet's."""
     chosen = []
@@ -164,14 +170,14 @@ def _choose_normalisation(
         values = usual if given is None else given if isinstance(given, list | tuple) else [given]
         lowest = 0 if name == "std" else -math.inf
         if len(values) not in (1, 3) or not all(isinstance(x, int | float) and lowest < x < math.inf for x in values):
-            problem = f"{word}: its {name} must be one or three finite numbers, a std above 0, not {given!r}"
+            problem = f"{reference}: its {name} must be one or three finite numbers, a std above 0, not {given!r}"
             raise ConfigError(problem)
         chosen.append(tuple(round(float(value), 7) for value in values) * (3 // len(values)))
     mean, std = chosen
     return (None, None) if (mean, std) == (tuple(IMAGENET_MEAN), tuple(IMAGENET_STD)) else (mean, std)
 
 
-def copy_own_encoder(spec: EncoderSpec, state: dict[str, Tensor], size: int | None, runs: RunsFolder) -> CheckedEncoder:
+def copy_run_encoder(spec: EncoderSpec, state: dict[str, Tensor], size: int | None, runs: RunsFolder) -> CheckedEncoder:
     """Return the encoder of one of our runs as an imported one."""
     if backbone := find_backbone(spec):
         imported, definition = define_backbone(backbone, runs)

@@ -62,24 +62,24 @@ def import_encoder(
     commit: str,
     say: Callable[[str], None],
     options: ImportOptions = NO_OPTIONS,
-    word: str | None = None,
+    reference: str | None = None,
 ) -> str:
     """Store the encoder in a file or folder as a finished run, describe it under `name`, and return this name.
 
     Without `name`, the encoder is named by its content. For a TensorFlow checkpoint, `file` is the path of its index
     file, with or without `.index`, or the folder of the checkpoint. `commit` is the commit of the harness, which the
-    record of the run names. `word` is what the user has typed, if that is not the path.
+    record of the run names. `reference` is what the user has typed, if that is not the path.
     """
-    word = word or str(file)
-    encoder, source = retry_read(lambda: _read_encoder(file, options, word), file)
-    return store_encoder(encoder, source, name, word, runs, commit, say)
+    reference = reference or str(file)
+    encoder, source = retry_read(lambda: _read_encoder(file, options, reference), file)
+    return store_encoder(encoder, source, name, reference, runs, commit, say)
 
 
 def store_encoder(
     encoder: CheckedEncoder,
     source: Mapping[str, str],
     name: str | None,
-    word: str,
+    reference: str,
     runs: RunsFolder,
     commit: str,
     say: Callable[[str], None],
@@ -103,60 +103,69 @@ def store_encoder(
         caveats=encoder.notes,
     )
     runs.write(record.with_end("done", time.time()))
-    described = write_description(name, spec, size, {**source, "word": word})
+    described = write_description(name, spec, size, {**source, "word": reference})
     shape = f"of width {spec.width}" if spec.has_feature_maps else f"with {spec.features} features"
     unusual = "" if (conventions := EncoderConventions.of(spec)) == TORCH_CONVENTIONS else f", {conventions}"
-    say(f"{word}: {spec.encoder} {shape} for {size} px{unusual}, from {source['origin']}: {runs.attempt_folder(key)}")
+    network = f"{spec.encoder} {shape} for {size} px{unusual}"
+    say(f"{reference}: {network}, from {source['origin']}: {runs.attempt_folder(key)}")
     for note in encoder.notes:
-        say(f"{word}: {note}")
+        say(f"{reference}: {note}")
     if encoder.image_size is None:
-        say(f"{word} does not say for which size of images it was made; {size} px is assumed (--image-size)")
+        say(f"{reference} does not say for which size of images it was made; {size} px is assumed (--image-size)")
     if name is not None:
         say(f"`harness evaluate {name}` evaluates it; tables refer to it by {described}")
     return described.stem
 
 
-def _read_encoder(file: Path, options: ImportOptions, word: str) -> tuple[CheckedEncoder, dict[str, str]]:
+def _read_encoder(file: Path, options: ImportOptions, reference: str) -> tuple[CheckedEncoder, dict[str, str]]:
     """Return the encoder in a file or folder, and facts about its files."""
     if is_model_folder(file) or file.suffix == ".py":
         if options.architecture or options.part:
-            raise ConfigError(f"{word} says itself what its architecture is", "leave out --architecture and --part")
-        sha256 = files_sha256(list_model_files(file, word) if file.is_dir() else [file])
-        model = load_model_folder(file, word) if file.is_dir() else load_python_model(file)
+            raise ConfigError(
+                f"{reference} says itself what its architecture is", "leave out --architecture and --part"
+            )
+        sha256 = files_sha256(list_model_files(file, reference) if file.is_dir() else [file])
+        model = load_model_folder(file, reference) if file.is_dir() else load_python_model(file)
         source = {"file": file.name, "origin": model.library, "sha256": sha256}
-        return check_library_model(model, options, word), source
+        return check_library_model(model, options, reference), source
     if file.is_dir() and not any(file.glob("*.index")):
         first = min((str(path) for path in file.iterdir() if FILE_ENDINGS.search(path.name)), default=None)
         remedy = "name a folder that timm or transformers has saved, or a file" + (f" such as {first}" if first else "")
-        raise ConfigError(f"{word} is a folder without {CONFIG_FILE}", remedy)
-    return _read_checkpoint_encoder(file, options, word)
+        raise ConfigError(f"{reference} is a folder without {CONFIG_FILE}", remedy)
+    return _read_checkpoint_encoder(file, options, reference)
 
 
-def _read_checkpoint_encoder(file: Path, options: ImportOptions, word: str) -> tuple[CheckedEncoder, dict[str, str]]:
+def _read_checkpoint_encoder(
+    file: Path, options: ImportOptions, reference: str
+) -> tuple[CheckedEncoder, dict[str, str]]:
     """Return the encoder in a file of tensors or in a checkpoint of TensorFlow, and facts about the file."""
     content, conventions, source = _read_tensorflow(file) if is_tensorflow_checkpoint(file) else _read_file(file)
     facts = read_metadata(file) if source["origin"] == "safetensors" else {}
     if {"library", "definition"} <= facts.keys():
-        model = load_exported_model(facts, content, word)
+        model = load_exported_model(facts, content, reference)
         model = replace(model, image_size=read_image_size(file), mean=conventions.mean, std=conventions.std)
-        return check_library_model(model, options, word), source
+        return check_library_model(model, options, reference), source
     exported_padding = "stem_padding=2" if conventions.padding == "wide_stem" else None
     try:
         found = find_encoder(content, options.part, options.architecture or exported_padding)
     except ConfigError as error:
         in_model_folder = file.name in WEIGHTS_FILES and is_model_folder(file.parent)
-        raise ConfigError(f"{word} {error.problem}", "name its folder" if in_model_folder else error.remedy) from None
+        raise ConfigError(
+            f"{reference} {error.problem}", "name its folder" if in_model_folder else error.remedy
+        ) from None
     architecture, notes = found.architecture, found.describe_choices()
     if architecture.timm_name is not None:
         config = {"architecture": architecture.timm_name, "model_args": architecture.arguments}
-        model = replace(load_timm_model(config, found.tensors, word), image_size=architecture.image_size)
+        model = replace(load_timm_model(config, found.tensors, reference), image_size=architecture.image_size)
         if "embed_dim" in architecture.arguments:  # the name by which timm builds it would tell of other sizes
             model = replace(model, architecture=PLAIN_VIT)
-        encoder = check_library_model(model, options, word)
+        encoder = check_library_model(model, options, reference)
     else:
         if architecture.has_wide_padding or exported_padding:
             conventions = replace(conventions, padding="wide_stem" if architecture.has_wide_padding else "torch")
-        encoder = check_resnet(found.tensors, conventions, _pretraining_size(file, source["origin"]), options, word)
+        encoder = check_resnet(
+            found.tensors, conventions, _pretraining_size(file, source["origin"]), options, reference
+        )
         if found.part != WHOLE_FILE and not options.mean:
             notes.append(ASSUMED_NORMALISATION)
     if found.part != WHOLE_FILE:

@@ -78,48 +78,48 @@ class LibraryModel:
     notes: tuple[str, ...] = ()
 
 
-def load_model_folder(folder: Path, word: str) -> LibraryModel:
-    """Load the model that timm or transformers has saved in a folder; messages call it `word`."""
-    config = read_json_object(folder / CONFIG_FILE, word)
-    library = find_library(config, word)
+def load_model_folder(folder: Path, reference: str) -> LibraryModel:
+    """Load the model that timm or transformers has saved in a folder; messages call it `reference`."""
+    config = read_json_object(folder / CONFIG_FILE, reference)
+    library = find_library(config, reference)
     tensors: dict[str, Tensor] = {}
-    for file in list_weights_files(folder, word):
+    for file in list_weights_files(folder, reference):
         if not file.is_file():
-            raise ConfigError(f"{word} lacks {file.name}, a part of its weights", "fetch it again")
+            raise ConfigError(f"{reference} lacks {file.name}, a part of its weights", "fetch it again")
         tensors |= read_safetensors(file)[0] if file.suffix == ".safetensors" else read_state_dict(file)
     if library == "timm":
-        return load_timm_model(config, tensors, word)
+        return load_timm_model(config, tensors, reference)
     has_preprocessor = (folder / PREPROCESSOR_FILE).is_file()
-    prepared = read_json_object(folder / PREPROCESSOR_FILE, word) if has_preprocessor else {}
-    with errors_of_network(word), forbid_fetching():
-        return _load_transformers_model(config, prepared, tensors, word)
+    prepared = read_json_object(folder / PREPROCESSOR_FILE, reference) if has_preprocessor else {}
+    with errors_of_network(reference), forbid_fetching():
+        return _load_transformers_model(config, prepared, tensors, reference)
 
 
-def load_exported_model(facts: Mapping[str, str], tensors: dict[str, Tensor], word: str) -> LibraryModel:
+def load_exported_model(facts: Mapping[str, str], tensors: dict[str, Tensor], reference: str) -> LibraryModel:
     """Load a model that `harness export` has written with its definition, which is checked like any configuration."""
     if facts["library"] not in ("timm", "transformers"):
-        problem = f"{word} is built by the Python code in its metadata, which is never executed"
+        problem = f"{reference} is built by the Python code in its metadata, which is never executed"
         raise ConfigError(problem, "name a Python file whose load_weights reads it")
-    with errors_of_network(word, "export it again"), forbid_fetching():
+    with errors_of_network(reference, "export it again"), forbid_fetching():
         settings = json.loads(facts["definition"])
         if facts["library"] == "transformers":
-            if find_library(settings["config"], word) != "transformers":
-                raise ConfigError(f"{word}: its metadata is no configuration of transformers", "export it again")
-            return _load_transformers_model(settings["config"], {}, tensors, word)
+            if find_library(settings["config"], reference) != "transformers":
+                raise ConfigError(f"{reference}: its metadata is no configuration of transformers", "export it again")
+            return _load_transformers_model(settings["config"], {}, tensors, reference)
         config = {"architecture": settings["architecture"], "model_args": settings["arguments"]}
-        model = load_timm_model(config, tensors, word)
+        model = load_timm_model(config, tensors, reference)
     return replace(model, architecture=PLAIN_VIT) if facts.get("encoder") == PLAIN_VIT else model
 
 
-def load_timm_model(config: Mapping[str, Any], tensors: Mapping[str, Tensor], word: str) -> LibraryModel:
+def load_timm_model(config: Mapping[str, Any], tensors: Mapping[str, Tensor], reference: str) -> LibraryModel:
     """Load tensors into the model that `config` describes, as timm's config.json does: `architecture`, `model_args`."""
     timm, architecture = importlib.import_module("timm"), str(config["architecture"])
-    with errors_of_network(word):
+    with errors_of_network(reference):
         prepared, arguments = config.get("pretrained_cfg", config), dict(config.get("model_args") or {})
         size = prepared.get("input_size", [None])[-1]
         if prepared.get("fixed_input_size") and size:
             arguments.setdefault("img_size", size)
-        settings = complete_timm_settings(architecture, arguments, word)
+        settings = complete_timm_settings(architecture, arguments, reference)
         network: Any = build_timm_network(settings)
         wanted = network.state_dict().keys()
         rename = getattr(inspect.getmodule(timm.models.model_entrypoint(architecture)), "checkpoint_filter_fn", None)
@@ -132,17 +132,17 @@ def load_timm_model(config: Mapping[str, Any], tensors: Mapping[str, Tensor], wo
         for name, tensor in network.state_dict().items():
             if name in tensors and tensors[name].shape != tensor.shape:
                 shapes = f"{list(tensors[name].shape)}, and {architecture} needs {list(tensor.shape)}"
-                raise ConfigError(f"{word}: {name} has the shape {shapes}")
+                raise ConfigError(f"{reference}: {name} has the shape {shapes}")
         missing, unused = network.load_state_dict(tensors, strict=False)
-    _check_complete(word, architecture, missing)
+    _check_complete(reference, architecture, missing)
     if unused := [name for name in unused if not name.startswith(heads) and not _is_recomputed(name, network)]:
-        raise ConfigError(f"{word} has the tensor {unused[0]}, for which {architecture} has no place")
+        raise ConfigError(f"{reference} has the tensor {unused[0]}, for which {architecture} has no place")
     definition = json.dumps(settings, sort_keys=True).encode()
     return LibraryModel("timm", architecture, network, definition, size, prepared.get("mean"), prepared.get("std"))
 
 
 def complete_timm_settings(
-    architecture: str, arguments: Mapping[str, Any], word: str, image_size: int = 0
+    architecture: str, arguments: Mapping[str, Any], reference: str, image_size: int = 0
 ) -> dict[str, Any]:
     """Return the settings with which timm builds a model that takes images of any size, and reads no file.
 
@@ -150,9 +150,11 @@ def complete_timm_settings(
     """
     known = importlib.import_module("timm").list_models()
     if architecture not in known:
-        raise ConfigError(f"{word}: {unknown_name_message(architecture, ['those of timm'], 'architecture', known)}")
+        raise ConfigError(
+            f"{reference}: {unknown_name_message(architecture, ['those of timm'], 'architecture', known)}"
+        )
     if loading := next(filter(_TIMM_LOADING.fullmatch, arguments), None):
-        raise ConfigError(f"{word}: its model_args set {loading}, which would read another file; refused")
+        raise ConfigError(f"{reference}: its model_args set {loading}, which would read another file; refused")
     with torch.device("meta"):
         classes = type(build_timm_network({"architecture": architecture, "arguments": arguments})).__mro__
     accepted = {name for one in classes for name in inspect.signature(one).parameters}
@@ -167,17 +169,19 @@ def _is_recomputed(name: str, network: nn.Module) -> bool:
 
 
 def _load_transformers_model(
-    config: Mapping[str, Any], prepared: Mapping[str, Any], tensors: dict[str, Tensor], word: str
+    config: Mapping[str, Any], prepared: Mapping[str, Any], tensors: dict[str, Tensor], reference: str
 ) -> LibraryModel:
     transformers, model_type = importlib.import_module("transformers"), str(config["model_type"])
     transformers.logging.set_verbosity_error()  # it would list the tensors of the head, which are left out on purpose
     transformers.logging.disable_progress_bar()
     if model_type not in transformers.CONFIG_MAPPING:
-        raise ConfigError(f"{word} is a {model_type} model, which transformers does not know", "update transformers")
+        raise ConfigError(
+            f"{reference} is a {model_type} model, which transformers does not know", "update transformers"
+        )
     settings = _network_settings(config) | ({"mask_ratio": 0.0} if model_type == "vit_mae" else {})
     model_class, built_config = find_transformers_class(settings)
     if model_class.main_input_name != "pixel_values":
-        raise not_for_images(word, model_type)
+        raise not_for_images(reference, model_type)
     with torch.device("meta"):
         pooler = getattr(model_class(built_config), "pooler", None)
     # the dense layer that ViT puts behind its class token is not trained, or is missing, in most checkpoints
@@ -185,7 +189,7 @@ def _load_transformers_model(
     network, loading = model_class.from_pretrained(
         None, config=built_config, state_dict=tensors, dtype=torch.float32, output_loading_info=True, **arguments
     )
-    _check_complete(word, model_type, sorted(loading["missing_keys"]))
+    _check_complete(reference, model_type, sorted(loading["missing_keys"]))
     cropped = prepared.get("do_center_crop", True) and prepared.get("crop_size")
     size = cropped or prepared.get("size") or getattr(built_config, "image_size", None)
     if isinstance(size, dict):
@@ -206,9 +210,9 @@ def _network_settings(config: Mapping[str, Any]) -> dict[str, Any]:
     }
 
 
-def _check_complete(word: str, architecture: str, missing: list[str]) -> None:
+def _check_complete(reference: str, architecture: str, missing: list[str]) -> None:
     if missing := [name for name in missing if not name.endswith("num_batches_tracked")]:
-        problem = f"{word} lacks {len(missing)} of the tensors of {architecture}, such as {missing[0]}"
+        problem = f"{reference} lacks {len(missing)} of the tensors of {architecture}, such as {missing[0]}"
         raise ConfigError(problem, "they would be random, so get the complete weights")
 
 

@@ -43,33 +43,37 @@ def with_its_folder(path: Path) -> Path:
     return path
 
 
-def read_json_object(path: Path, word: str) -> dict[str, Any]:
-    """Return the content of a JSON file of the model that the user has called `word`."""
+def read_json_object(path: Path, reference: str) -> dict[str, Any]:
+    """Return the content of a JSON file of the model that the user has called `reference`."""
     try:
         content = json.loads(read_bounded(path, MAX_JSON_BYTES))
     except (OSError, RecursionError, TooLargeError, ValueError) as error:
-        raise ConfigError(f"{word}: its {path.name} cannot be read ({first_line(error)})", "fetch it again") from None
+        raise ConfigError(
+            f"{reference}: its {path.name} cannot be read ({first_line(error)})", "fetch it again"
+        ) from None
     if not isinstance(content, dict):
-        raise ConfigError(f"{word}: its {path.name} holds no settings", "fetch it again")
+        raise ConfigError(f"{reference}: its {path.name} holds no settings", "fetch it again")
     return content
 
 
-def find_library(config: Mapping[str, Any], word: str) -> Literal["timm", "transformers"]:
+def find_library(config: Mapping[str, Any], reference: str) -> Literal["timm", "transformers"]:
     """Return the library of a model; raise ConfigError if its configuration shows that it cannot be an encoder."""
     own_file, names = "build it in a Python file of your own, and name that file", _list_setting_names(config)
     if "auto_map" in names:
-        raise ConfigError(f"{word} needs code from its repository, which is never executed", f"to trust it, {own_file}")
+        raise ConfigError(
+            f"{reference} needs code from its repository, which is never executed", f"to trust it, {own_file}"
+        )
     if "architecture" in config:
         return "timm"
     if "model_type" not in config:
-        raise ConfigError(f"{word}: its {CONFIG_FILE} is neither timm's nor that of transformers", own_file)
+        raise ConfigError(f"{reference}: its {CONFIG_FILE} is neither timm's nor that of transformers", own_file)
     if "vocab_size" in config and not {"vision_config", "image_size", "num_channels"} & config.keys():
-        raise not_for_images(word, config["model_type"])
+        raise not_for_images(reference, config["model_type"])
     if loading := next(filter(_LOADING_SETTINGS.fullmatch, names), None):
-        raise ConfigError(f"{word} sets {loading}, by which transformers could load other files or code", own_file)
+        raise ConfigError(f"{reference} sets {loading}, by which transformers could load other files or code", own_file)
     if config.get("is_encoder_decoder"):
-        raise ConfigError(f"{word} is a {config['model_type']} model, and no plain encoder of images", own_file)
-    require_transformers(word)
+        raise ConfigError(f"{reference} is a {config['model_type']} model, and no plain encoder of images", own_file)
+    require_transformers(reference)
     return "transformers"
 
 
@@ -87,32 +91,32 @@ def _list_setting_names(config: Mapping[str, Any]) -> list[str]:
     return names
 
 
-def not_for_images(word: str, model_type: object) -> ConfigError:
+def not_for_images(reference: str, model_type: object) -> ConfigError:
     """Return the error for a model of text or sound."""
-    problem = f"{word} is a {model_type} model, which takes no images"
+    problem = f"{reference} is a {model_type} model, which takes no images"
     return ConfigError(problem, "name a vision model, such as facebook/dinov2-small")
 
 
-def require_transformers(word: str) -> None:
+def require_transformers(reference: str) -> None:
     """Raise ConfigError if transformers, which is optional, is not installed."""
     if find_spec("transformers") is None:
-        raise ConfigError(f"{word} needs the package transformers", "install it with `pip install transformers`")
+        raise ConfigError(f"{reference} needs the package transformers", "install it with `pip install transformers`")
 
 
-def list_weights_files(folder: Path, word: str) -> list[Path]:
+def list_weights_files(folder: Path, reference: str) -> list[Path]:
     """Return the files that hold the weights of a model."""
     first = next((folder / name for name in WEIGHTS_FILES if (folder / name).is_file()), None)
     if first is None:
-        raise ConfigError(f"{word} has no weights", f"it needs {WEIGHTS_FILES[0]} or {WEIGHTS_FILES[2]}")
+        raise ConfigError(f"{reference} has no weights", f"it needs {WEIGHTS_FILES[0]} or {WEIGHTS_FILES[2]}")
     if first.suffix != ".json":
         return [first]
-    parts = read_json_object(first, word).get("weight_map")
+    parts = read_json_object(first, reference).get("weight_map")
     if not isinstance(parts, dict) or not all(isinstance(x, str) and _FILE_NAME.fullmatch(x) for x in parts.values()):
-        raise ConfigError(f"{word}: its {first.name} must name files in the same folder", "fetch it again")
+        raise ConfigError(f"{reference}: its {first.name} must name files in the same folder", "fetch it again")
     return [folder / name for name in sorted(set(parts.values()))]
 
 
-def list_model_files(folder: Path, word: str) -> list[Path]:
+def list_model_files(folder: Path, reference: str) -> list[Path]:
     """Return all files of a model's folder on which its encoder depends."""
     settings = [folder / name for name in (CONFIG_FILE, PREPROCESSOR_FILE) if (folder / name).is_file()]
-    return [*settings, *list_weights_files(folder, word)]
+    return [*settings, *list_weights_files(folder, reference)]

@@ -46,13 +46,13 @@ def prepare_images(
 ) -> PreparedImages:
     """Prepare both sets of images; if they are the same, the test images are left out of the pretraining.
 
-    A word in `datasets` never means a folder.
+    A name in `datasets` never means a folder.
     """
     register_custom_datasets(directory)
-    for word in filter(None, (images, labelled)):
-        if not (os.path.isdir(word) or word.endswith(".parquet") or word in DATASETS):
+    for source in filter(None, (images, labelled)):
+        if not (os.path.isdir(source) or source.endswith(".parquet") or source in DATASETS):
             remedy = "name a folder of images, parquet files, or a dataset that `harness prepare` lists"
-            raise DataError(f"there is no folder and no dataset {word}", remedy)
+            raise DataError(f"there is no folder and no dataset {source}", remedy)
     side = STORED_SIDE * max(view_size or 0, LARGEST_SIZE) // LARGEST_SIZE
     tested = _open_images(labelled, side, directory, say, datasets, no_labels=False) if labelled else None
     if tested and not tested.classes:
@@ -73,28 +73,28 @@ def prepare_images(
 
 
 def _open_images(
-    word: str, side: int, directory: Path, say: Say, datasets: Collection[str], no_labels: bool
+    source: str, side: int, directory: Path, say: Say, datasets: Collection[str], no_labels: bool
 ) -> Dataset:
     """Open the dataset that a folder, a pattern of parquet files or a name stands for, after preparing it."""
-    is_folder = os.path.isdir(word) and word not in datasets
-    if not is_folder and word in DATASETS:
-        generate_missing_datasets([word], directory, say)
-        return open_dataset(word, directory)
+    is_folder = os.path.isdir(source) and source not in datasets
+    if not is_folder and source in DATASETS:
+        generate_missing_datasets([source], directory, say)
+        return open_dataset(source, directory)
     options = PrepareOptions(
-        imagefolder=Path(word) if is_folder else None,
-        parquet=None if is_folder else [word],
+        imagefolder=Path(source) if is_folder else None,
+        parquet=None if is_folder else [source],
         longest_side=side,
         skip_broken=True,
         no_labels=no_labels,
     )
-    name = prepare_within_memory_limit(_name_dataset(word), options, directory, say, may_rename=True)
+    name = prepare_within_memory_limit(_name_dataset(source), options, directory, say, may_rename=True)
     return open_dataset(name, directory)
 
 
-def _name_dataset(word: str) -> str:
+def _name_dataset(source: str) -> str:
     """Return a name for the images of a folder or a pattern that no public dataset has."""
-    path = Path(os.path.abspath(word))
-    stem = path.name.removesuffix(".parquet") if os.path.exists(word) else path.parent.name
+    path = Path(os.path.abspath(source))
+    stem = path.name.removesuffix(".parquet") if os.path.exists(source) else path.parent.name
     name = re.sub(r"[^A-Za-z0-9_.-]+", "-", stem).strip("_.-")[:60] or "images"
     is_public = name.endswith(STAND_IN_SUFFIX) or (name in DATASETS and not DATASETS[name].is_custom)
     return f"{name}-own" if is_public else name

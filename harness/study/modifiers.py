@@ -40,7 +40,7 @@ from harness.core.notice import Say, print_notice
 from harness.specs.backbone import TIMM_PREFIX
 from harness.specs.datasets import DATASETS, register_custom_datasets
 from harness.specs.pretraining_checks import ENCODER_NAMES
-from harness.study.encoders import names_own_run, resolve_encoder, resolve_encoders
+from harness.study.encoders import names_run, resolve_encoder, resolve_encoders
 
 _SEARCH_KEYS = ("over", "trials", "budget_gpu_hours", "budget_hours", "metric", "scheduler", "algorithm", "shared")
 _NAMES_LENGTH = 40  # if the names of several rows are longer, the name of their experiment only counts them
@@ -189,7 +189,7 @@ def _needs_import(reference: str) -> bool:
     is_path = os.path.exists(reference)
     if reference in ENCODER_NAMES or (reference.startswith((TIMM_PREFIX, IMPORT_PREFIX)) and not is_path):
         return False
-    return is_path or "/" in reference or bool(FILE_ENDINGS.search(reference)) or names_own_run(reference)
+    return is_path or "/" in reference or bool(FILE_ENDINGS.search(reference)) or names_run(reference)
 
 
 def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experiment:

@@ -126,14 +126,16 @@ def plan_pretraining(options: PretrainOptions, say: Say) -> Study:
 
 def _name_backbone(options: PretrainOptions) -> tuple[dict[str, str], int | None]:
     """Return the setting that names the user's encoder, and the image size for which this encoder was made."""
-    word = options.encoder
-    if word is None:
+    reference = options.encoder
+    if reference is None:
         return {}, None
     # the name of a model of timm has a dot if, and only if, it names weights
-    is_timms = word.startswith(TIMM_PREFIX) and not os.path.exists(word)
-    if word in ENCODER_NAMES or (is_timms and (options.from_scratch or "." not in word)):
-        return {ENCODER: word.partition(".")[0]}, None
-    return {ENCODER if options.from_scratch else WEIGHTS: word}, resolve_encoder(word, options.profile).image_size
+    is_timms = reference.startswith(TIMM_PREFIX) and not os.path.exists(reference)
+    if reference in ENCODER_NAMES or (is_timms and (options.from_scratch or "." not in reference)):
+        return {ENCODER: reference.partition(".")[0]}, None
+    return {ENCODER if options.from_scratch else WEIGHTS: reference}, resolve_encoder(
+        reference, options.profile
+    ).image_size
 
 
 def _declare_pretraining(

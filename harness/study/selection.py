@@ -185,37 +185,37 @@ def read_targets(
     means all tables and figures of the papers. `no-table9` leaves out Table 9, and every figure that draws its cells.
     """
     custom = [*saved_names(), *(source.definitions if source else ())]
-    words = [one if isinstance(one, Experiment) else str(to_plain(one, "target")) for one in targets]
+    named = [one if isinstance(one, Experiment) else str(to_plain(one, "target")) for one in targets]
     exclusions = [
         one
-        for one in words
+        for one in named
         if isinstance(one, str) and one.startswith("no-") and one not in custom and not is_file_name(one)
     ]
-    words = [one for one in words if one not in exclusions] or ["tables"]
+    named = [one for one in named if one not in exclusions] or ["tables"]
     found, figures = list[Experiment](), list[str]()
-    for word in words:
-        if isinstance(word, Experiment):
-            found.append(word)
-        elif word in ("tables", "figures"):
-            found += map(_read_papers_table, table_layout_ids() if word == "tables" else ())
+    for target in named:
+        if isinstance(target, Experiment):
+            found.append(target)
+        elif target in ("tables", "figures"):
+            found += map(_read_papers_table, table_layout_ids() if target == "tables" else ())
             figures += figure_ids()
-        elif name := next((name for name in (word, f"table{word}") if name in custom), None):
+        elif name := next((name for name in (target, f"table{target}") if name in custom), None):
             found.append(source.unpack(name) if source and name in source.definitions else find_experiment(name))
-        elif is_file_name(word):
-            found.append(read_target_file(word, profile, say))
-        elif word in experiment_file_names("recipes"):
-            found.append(Experiment(recipe=word))
-        elif word.startswith("figure"):
-            figures += _match_ids(word.removeprefix("figure"), figure_ids(), "figure", custom)
+        elif is_file_name(target):
+            found.append(read_target_file(target, profile, say))
+        elif target in experiment_file_names("recipes"):
+            found.append(Experiment(recipe=target))
+        elif target.startswith("figure"):
+            figures += _match_ids(target.removeprefix("figure"), figure_ids(), "figure", custom)
         else:
             known = [*table_layout_ids(), VERSUS_LAYOUT.table]
-            found += map(_read_papers_table, _match_ids(word.removeprefix("table"), known, "table", custom))
-    for word in exclusions:
-        left_out = _match_ids(word.removeprefix("no-").removeprefix("table"), table_layout_ids(), "table", ())
+            found += map(_read_papers_table, _match_ids(target.removeprefix("table"), known, "table", custom))
+    for target in exclusions:
+        left_out = _match_ids(target.removeprefix("no-").removeprefix("table"), table_layout_ids(), "table", ())
         found = [one for one in found if one.id not in left_out]
         figures = [one for one in figures if set(read_figure_layout(one)[0].table_ids()).isdisjoint(left_out)]
     distinct = [one for number, one in enumerate(found) if one not in found[:number]]
-    return distinct, list(dict.fromkeys(figures)), "tables" in words and not exclusions
+    return distinct, list(dict.fromkeys(figures)), "tables" in named and not exclusions
 
 
 def _read_papers_table(table: str) -> Experiment:
