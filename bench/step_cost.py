@@ -366,7 +366,7 @@ def main() -> None:
     chosen = options.parse_args()
     if chosen.gpus > 1:
         dist.init_process_group("fake", rank=0, world_size=chosen.gpus, store=FakeStore())
-    spec = expand_table(chosen.table, chosen.profile, 1, chosen.cell).replicates[0].subject
+    spec = expand_table(chosen.table, chosen.profile, 1, chosen.cell).replicates[0].encoder
     assert isinstance(spec, PretrainSpec)
     batch = chosen.images * chosen.gpus
     schedule = replace(spec.schedule, update_batch=batch, statistics_batch=batch)

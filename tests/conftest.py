@@ -289,11 +289,11 @@ def kept_checkpoints(monkeypatch: pytest.MonkeyPatch) -> None:
 def tiny() -> tuple[PretrainSpec, LinearSpec]:
     """Return a BYOL pretraining (20 updates) and its linear evaluation (17 updates), both with 64 images per update."""
     replicate = expand_table("5b", "laptop", seeds=1, cell="byol").replicates[0]
-    assert isinstance(replicate.subject, PretrainSpec)
+    assert isinstance(replicate.encoder, PretrainSpec)
     shape = {"epochs": 1, "warmup_epochs": 0, "update_batch": 64, "statistics_batch": 64}
     # the paper's trust and learning rates, because the larger ones of the profile amplify rounding errors
-    optimizer, rates = replace(replicate.subject.optimizer, trust=1e-3), (0.4, 0.3, 0.2, 0.1, 0.05)
-    subject = replace(replicate.subject, optimizer=optimizer, schedule=replace(replicate.subject.schedule, **shape))
+    optimizer, rates = replace(replicate.encoder.optimizer, trust=1e-3), (0.4, 0.3, 0.2, 0.1, 0.05)
+    subject = replace(replicate.encoder, optimizer=optimizer, schedule=replace(replicate.encoder.schedule, **shape))
     return subject, replace(replicate.evaluation, subject=run_key(subject), epochs=1, batch=64, learning_rates=rates)
 
 
@@ -364,7 +364,7 @@ def home_with_garbage(
             table.unlink()
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
-    subject = expand_table("5b", "laptop", seeds=1).replicates[0].subject
+    subject = expand_table("5b", "laptop", seeds=1).replicates[0].encoder
     assert isinstance(subject, PretrainSpec)
     spent = runs.attempt_folder(write(subject, "done").key) / "checkpoints"
     other = runs.attempt_folder(write(replace(subject, recipe_version=1234), "done").key)

@@ -138,7 +138,7 @@ def test_errors_in_yaml_files(fails: Fails, checkout: Path, verb: str, wrong: tu
 
 def test_a_damaged_record(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that commands say how to repair a damaged `record.json` of a run, and continue with the other runs."""
-    key = expand_table("5b", "laptop").replicates[0].subject_key
+    key = expand_table("5b", "laptop").replicates[0].encoder_key
     path = tmp_path / "home" / "runs" / key / "record.json"
     path.parent.mkdir(parents=True)
     path.write_text("{")
@@ -154,7 +154,7 @@ def test_a_run_folder_that_only_another_user_may_read(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], fails: Fails, forbid: Callable[[Path], None]
 ) -> None:
     """Check the message for a run's folder that this user may not read: it says what the folder's owner can do."""
-    folder = tmp_path / "home" / "runs" / expand_table("5b", "laptop").replicates[0].subject_key
+    folder = tmp_path / "home" / "runs" / expand_table("5b", "laptop").replicates[0].encoder_key
     folder.mkdir(parents=True)
     forbid(folder)
     complaint = f"{folder / 'record.json'} cannot be read by this user; ask its owner to run `chmod -R a+rX {folder}`"
@@ -213,10 +213,10 @@ def test_plan_json(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     expansion = expand_table("5b", "laptop", 1, "byol")
     (replicate,) = expansion.replicates
     record = Record(
-        key=replicate.subject_key,
+        key=replicate.encoder_key,
         kind="pretrain",
         state="done",
-        spec=to_json_value(replicate.subject),
+        spec=to_json_value(replicate.encoder),
         commit="",
         environment={},
         started_unix_s=1.0,
@@ -225,7 +225,7 @@ def test_plan_json(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     planned = _json(capsys, "plan", "5b", "--seeds", "1", "--cell", "byol", "--json")
     assert (planned["profile"], planned["shared"]) == ("laptop", 0)
     assert [(run["key"], run["kind"], run["state"]) for run in planned["runs"]] == [
-        (replicate.subject_key, "pretrain", "done"),
+        (replicate.encoder_key, "pretrain", "done"),
         (replicate.evaluation_key, "linear", "missing"),
     ]
     assert all(run["flops"] > 0 and run["gpu_hours"] > 0 and run["disk_bytes"] > 0 for run in planned["runs"])
@@ -245,7 +245,7 @@ def test_explain_and_report_before_the_first_run(
     pytest.importorskip("mlflow")
     facts = _json(capsys, "explain", "table5b:byol", "--json")
     assert [seed["state"] for seed in facts["seeds"]] == ["pending"] * 3
-    assert facts["subject"]["objective"]["target"] == "ema"
+    assert facts["encoder"]["objective"]["target"] == "ema"
     assert main(["report", "5b"]) == 0
     assert "\n-- no result yet, or not published.\n" in capsys.readouterr().out
     built = checkout / "tables" / "built" / "laptop"

@@ -70,7 +70,7 @@ def read_settings(recipe: str, evaluate: str, profile: str) -> dict[str, tuple[s
     replicate = expand_experiment(experiment, profile).replicates[0]
     return {
         f"{prefix}{name}": (json.dumps(attrgetter(name)(spec), default=vars).replace('"', ""), meaning)
-        for prefix, spec in (("", replicate.subject), (EVALUATION_PREFIX, replicate.evaluation_config))
+        for prefix, spec in (("", replicate.encoder), (EVALUATION_PREFIX, replicate.evaluation_config))
         if spec is not None
         for name, meaning in list_settings(type(spec)).items()
     }

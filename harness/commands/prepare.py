@@ -118,8 +118,8 @@ def _list_datasets(
     register_custom_datasets(read_site().data)
     datasets = []
     for target in targets:
-        is_target = _PAPERS_TARGET.match(target) or is_file_name(target) or target in saved_names()
-        if options.images or target in DATASETS or not is_target:
+        is_experiment = _PAPERS_TARGET.match(target) or is_file_name(target) or target in saved_names()
+        if options.images or target in DATASETS or not is_experiment:
             datasets.append(target)
     if tables := [target for target in targets if target not in datasets]:
         selection = select_experiments(tables, {}, profile, print_line)

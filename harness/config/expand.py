@@ -147,22 +147,20 @@ def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionCon
         remedy = "leave out seeds_of, or name another evaluation"
         raise ConfigError(f"{cell.evaluation_where}: cell '{cell.name}': {problem}; {remedy}")
     for seed in seeds[: cell.seeds]:
-        subject = encoder.spec.with_seed(0 if seeds_vary_evaluation else seed)
-        key = run_key(subject)
+        seeded = encoder.spec.with_seed(0 if seeds_vary_evaluation else seed)
+        key = run_key(seeded)
         final_run: RunSpec
         candidates: tuple[RunSpec, ...] = ()
         if evaluation is None:
-            final_run = _training_as_evaluation(subject, cell)
+            final_run = _training_as_evaluation(seeded, cell)
         else:
-            final_run, candidates = evaluation.runs_for(
-                key, seed if seeds_vary_evaluation or subject.is_imported else 0
-            )
+            final_run, candidates = evaluation.runs_for(key, seed if seeds_vary_evaluation or seeded.is_imported else 0)
         yield CellReplicate(
             table=context.experiment.id,
             cell=cell.name,
             seed=seed,
-            subject=subject,
-            subject_key=key,
+            encoder=seeded,
+            encoder_key=key,
             evaluation=final_run,
             evaluation_key=run_key(final_run),
             evaluation_config=evaluation,
@@ -176,9 +174,9 @@ def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionCon
         )
 
 
-def _training_as_evaluation(subject: EncoderSpec, cell: DeclaredCell) -> RunSpec:
+def _training_as_evaluation(encoder: EncoderSpec, cell: DeclaredCell) -> RunSpec:
     """Return the training run of a cell with `evaluation: none`; raise ConfigError if the cell needs an evaluation."""
-    if not isinstance(subject, RunSpec) or cell.evaluation_changes:
+    if not isinstance(encoder, RunSpec) or cell.evaluation_changes:
         problem = "has no settings" if cell.evaluation_changes else "requires a trained encoder; name an evaluation"
         raise ConfigError(f"{cell.evaluation_where}: cell '{cell.name}': evaluation '{NO_EVALUATION}' {problem}")
-    return subject
+    return encoder

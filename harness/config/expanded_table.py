@@ -62,8 +62,8 @@ class CellReplicate:
     table: str
     cell: str
     seed: int
-    subject: EncoderSpec
-    subject_key: str
+    encoder: EncoderSpec
+    encoder_key: str
     evaluation: RunSpec
     evaluation_key: str
     evaluation_config: EvaluationConfig | None
@@ -101,29 +101,29 @@ class CellReplicate:
     @property
     def pretraining(self) -> PretrainSpec | None:
         """Return the training of the encoder that is evaluated; None if the encoder is untrained or imported."""
-        return self.subject if isinstance(self.subject, PretrainSpec) else None
+        return self.encoder if isinstance(self.encoder, PretrainSpec) else None
 
     @property
     def settings(self) -> dict[str, Any]:
         """Return all settings of the encoder and of its evaluation, by dotted name."""
         of_evaluation = flatten_settings(to_json_value(self.evaluation_config) or {}, EVALUATION_PREFIX)
-        return {**dict(flatten_settings(to_json_value(self.subject))), **dict(of_evaluation)}
+        return {**dict(flatten_settings(to_json_value(self.encoder))), **dict(of_evaluation)}
 
     @property
     def condition(self) -> tuple[Spec, ...]:
         """Return a value that is equal for runs that process images in the same way, even if their settings differ."""
-        return tuple(spec.effective_settings() for spec in (self.subject, *self.candidates, self.evaluation))
+        return tuple(spec.effective_settings() for spec in (self.encoder, *self.candidates, self.evaluation))
 
     @property
     def keys(self) -> tuple[str, ...]:
         """Return the keys of the cell's runs without repetitions, in the order in which the runs are executed."""
         candidates = self.evaluation.needs if self.candidates else ()
-        return tuple(dict.fromkeys((self.subject_key, *candidates, self.evaluation_key)))
+        return tuple(dict.fromkeys((self.encoder_key, *candidates, self.evaluation_key)))
 
     @property
     def specs(self) -> dict[str, Spec]:
         """Return the complete settings of each run, by run key."""
-        return dict(zip(self.keys, (self.subject, *self.candidates, self.evaluation), strict=False))
+        return dict(zip(self.keys, (self.encoder, *self.candidates, self.evaluation), strict=False))
 
 
 @dataclass(frozen=True)
@@ -216,7 +216,7 @@ class ExpandedTable:
         Imported and untrained encoders are not included, because nothing is executed for them. Trainings that a search
         has stopped early are not needed either, nor are their evaluations.
         """
-        needed = (replicate for replicate in self.replicates if replicate.subject_key not in self.stopped_trainings)
+        needed = (replicate for replicate in self.replicates if replicate.encoder_key not in self.stopped_trainings)
         specs = {key: spec for replicate in needed for key, spec in replicate.specs.items()}
         runs = [(key, spec) for key, spec in specs.items() if isinstance(spec, RunSpec)]
         return dict(sorted(runs, key=lambda run: not run[1].is_pretraining))
@@ -232,8 +232,8 @@ class ExpandedTable:
         kept = (replicate for replicate in self.replicates if replicate.cell not in cells)
         return replace(self, replicates=(*kept, *(replicate for replicate in self.forgone if replicate.cell in cells)))
 
-    def subjects(self) -> dict[str, EncoderSpec]:
-        return {replicate.subject_key: replicate.subject for replicate in self.replicates}
+    def encoders(self) -> dict[str, EncoderSpec]:
+        return {replicate.encoder_key: replicate.encoder for replicate in self.replicates}
 
 
 def list_shortcuts(replicates: Iterable[CellReplicate]) -> list[str]:
@@ -243,9 +243,9 @@ def list_shortcuts(replicates: Iterable[CellReplicate]) -> list[str]:
 
 def describe_training(pretrainings: Sequence[PretrainSpec], replicates: Sequence[CellReplicate]) -> str:
     """Return the epochs and the datasets of pretrainings, and other datasets of evaluations: `40 epochs on digits`."""
-    epochs = sorted({subject.schedule.epochs for subject in pretrainings})
+    epochs = sorted({encoder.schedule.epochs for encoder in pretrainings})
     span = f"{epochs[0]} to {epochs[-1]}" if len(epochs) > 1 else epochs[0]
-    datasets = dict.fromkeys(subject.data.dataset for subject in pretrainings)
+    datasets = dict.fromkeys(encoder.data.dataset for encoder in pretrainings)
     evaluation_datasets = dict.fromkeys(
         replicate.evaluation.data.dataset
         for replicate in replicates
@@ -308,9 +308,9 @@ def describe_size_differences(expansion: ExpandedTable) -> list[str]:
     Segmentation, detection and depth are left out: they have no single image size, and never that of a pretraining.
     """
     names_by_difference: dict[str, list[str]] = {}
-    pretrained = {one.cell: one for one in expansion.replicates if not isinstance(one.subject, UntrainedEncoderSpec)}
+    pretrained = {one.cell: one for one in expansion.replicates if not isinstance(one.encoder, UntrainedEncoderSpec)}
     names = {
-        cell: expansion.row_names.get(cell, cell) if one.subject.is_imported else cell
+        cell: expansion.row_names.get(cell, cell) if one.encoder.is_imported else cell
         for cell, one in pretrained.items()
     }
     names |= {cell: own.label for cell, own in expansion.custom_cells.items() if cell in names}
@@ -318,7 +318,7 @@ def describe_size_differences(expansion: ExpandedTable) -> list[str]:
         trained, evaluated = replicate.pretraining_size, getattr(replicate.evaluation.data, "image_size", None)
         if trained and evaluated and trained != evaluated:
             # a checkpoint often does not state its size, which is then assumed at the import
-            origin = "Imported for" if replicate.subject.is_imported else "Pretrained at"
+            origin = "Imported for" if replicate.encoder.is_imported else "Pretrained at"
             difference = f"{origin} {trained} px, but evaluated at {evaluated} px"
             names_by_difference.setdefault(difference, []).append(names[cell])
         if replicate.protocol_size not in (None, evaluated):
@@ -336,7 +336,7 @@ def _describe_untrained_sizes(expansion: ExpandedTable) -> Iterator[str]:
     """Yield the image size of each encoder before its training, unless all pretrained ones share it for this metric."""
     cells = {one.cell: one for one in expansion.replicates if hasattr(one.evaluation.data, "image_size")}
     for cell, untrained in cells.items():
-        if is_before_training(cell) or isinstance(untrained.subject, UntrainedEncoderSpec):
+        if is_before_training(cell) or isinstance(untrained.encoder, UntrainedEncoderSpec):
             trained = (one for one in cells.values() if one.pretraining and one.test_metric == untrained.test_metric)
             size, *others = (vars(one.evaluation.data)["image_size"] for one in (untrained, *trained))
             if set(others) - {size}:

@@ -89,7 +89,7 @@ class Experiment:
         recipe, evaluate: a name in experiments/recipes and experiments/evaluations, or a path; `evaluate` may be
             `none`.
         seeds: a list, or in a file their number.
-        seeds_of: whether each seed gives a new pretraining (`subject`), whose evaluation has seed 0, or only a new
+        seeds_of: whether each seed gives a new pretraining (`encoder`), whose evaluation has seed 0, or only a new
             evaluation (`evaluation`) of the pretraining with seed 0.
         cells: rows with settings of their own. Like recipes, they are at the paper's scale, which profiles convert.
         methods: `byol`, `simclr`, recipes, or Python files of custom methods, which change `recipe`.
@@ -124,7 +124,7 @@ class Experiment:
     recipe: str = ""
     evaluate: str = "linear_imagenet"
     seeds: tuple[int, ...] = (0,)
-    seeds_of: Literal["subject", "evaluation"] = "subject"
+    seeds_of: Literal["encoder", "evaluation"] = "encoder"
     cells: tuple[CellEntry, ...] = ()
     methods: tuple[str, ...] = ()
     encoders: tuple[str, ...] = ()

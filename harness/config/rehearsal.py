@@ -22,23 +22,23 @@ _IDENTITY_SETTINGS = ("seed", "subject", "candidates")
 
 def shorten_for_rehearsal(expansions: Sequence[ExpandedTable]) -> list[ExpandedTable]:
     """Return the same tables, in which every run is replaced by a short run that stands for it."""
-    subjects: dict[str, EncoderSpec] = {}
+    encoders: dict[str, EncoderSpec] = {}
     evaluations: dict[str, tuple[RunSpec, tuple[RunSpec, ...]]] = {}
 
     def shorten(replicate: CellReplicate) -> CellReplicate:
-        subject = subjects.setdefault(_rehearsal_signature(replicate.subject), replicate.subject.for_rehearsal())
-        key = run_key(subject)
+        encoder = encoders.setdefault(_rehearsal_signature(replicate.encoder), replicate.encoder.for_rehearsal())
+        key = run_key(encoder)
         evaluation, candidates = replicate.evaluation.for_rehearsal(), replicate.candidates
         # in a cell without an evaluation, both keys are the key of the training, whose metrics the cell shows
-        if replicate.evaluation_key != replicate.subject_key:
+        if replicate.evaluation_key != replicate.encoder_key:
             signatures = [_rehearsal_signature(run) for run in (replicate.evaluation, *candidates[:1])]
-            signature = f"{subject.kind} {subject.architecture} {subject.cost_name} {signatures}"
+            signature = f"{encoder.kind} {encoder.architecture} {encoder.cost_name} {signatures}"
             short = _short_evaluation(replicate.evaluation, replicate.candidates, key)
             evaluation, candidates = evaluations.setdefault(signature, short)
         return replace(
             replicate,
-            subject=subject,
-            subject_key=key,
+            encoder=encoder,
+            encoder_key=key,
             evaluation=evaluation,
             evaluation_key=run_key(evaluation),
             candidates=candidates,

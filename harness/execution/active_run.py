@@ -27,7 +27,7 @@ from harness.execution.local_copies import open_run_dataset
 from harness.execution.packages import list_package_versions
 from harness.execution.rehearsal import RehearsalObserver
 from harness.execution.run_observer import RunObserver, skip_takeover_check
-from harness.specs.base import RunSpec, subject_key
+from harness.specs.base import RunSpec, find_encoder_key
 from harness.specs.run_key import to_json_value
 from harness.tracking.attempt import Attempt, begin_attempt
 from harness.tracking.code_digest import code_digest, remember_code
@@ -166,7 +166,7 @@ class ActiveRun:
         yield from caveats.describe_first_weights(self.spec, self.runs)
         yield from caveats.describe_chosen_candidate(self.spec, record, self.runs)
         yield from caveats.describe_skipped_updates(self.spec, self.observer.reports)
-        if record.state == "done" and not self.spec.is_candidate and (encoder := subject_key(self.spec)):
+        if record.state == "done" and not self.spec.is_candidate and (encoder := find_encoder_key(self.spec)):
             yield from caveats.describe_seen_images(self.dataset, encoder, self.runs, Path(self.context.data))
 
 

@@ -7,7 +7,7 @@ from harness.core.custom_code import find_versions, list_packages
 from harness.core.errors import UserError
 from harness.interop.backbones import define_backbone
 from harness.specs.backbone import find_backbone
-from harness.specs.base import EncoderSpec, Spec, subject_key
+from harness.specs.base import EncoderSpec, Spec, find_encoder_key
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.runs_folder import RunsFolder
@@ -27,7 +27,7 @@ def _list_modules(runs: RunsFolder, spec: Spec) -> set[str]:
     modules = set[str]()
     if isinstance(spec, PretrainSpec) and (method := spec.objective.method):
         modules = list_packages(read_method_copy(runs.run_folder(run_key(spec)) / METHOD_COPY_NAME, method.sha256))
-    encoder = read_spec(runs, subject) if (subject := subject_key(spec)) else spec
+    encoder = read_spec(runs, encoder_key) if (encoder_key := find_encoder_key(spec)) else spec
     if isinstance(encoder, EncoderSpec) and (backbone := find_backbone(encoder)):
         library = backbone.imported.library if backbone.imported else "timm"
         modules |= list_packages(define_backbone(backbone, runs)[1]) if library == "python" else {library}

@@ -29,7 +29,7 @@ from harness.execution.context import (
     requested_scratch,
 )
 from harness.execution.run import DiskFullError, execute_run
-from harness.specs.base import ENCODER_FILE, EncoderSpec, RunSpec, Spec, subject_key
+from harness.specs.base import ENCODER_FILE, EncoderSpec, RunSpec, Spec, find_encoder_key
 from harness.specs.kinds import parse_spec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import KEY_LENGTH
@@ -101,16 +101,16 @@ def _check_runnable(path: Path, spec: Spec, device: str, runs: RunsFolder) -> No
         raise ConfigError(
             f"{path}: an {which} encoder needs no training; give the spec of a pretraining or an evaluation"
         )
-    subject = subject_key(spec)
+    encoder_key = find_encoder_key(spec)
     check = InputCheck(runs.read, runs.datasets)
     for key in spec.needs:
         record = runs.read(key)
         if record is not None and check.is_outdated(record):
             raise ConfigError(f"{path}: needs {key}, whose inputs have changed since it was trained; train it again")
-        if key != subject and (record is None or record.state not in FINISHED_STATES):
+        if key != encoder_key and (record is None or record.state not in FINISHED_STATES):
             raise ConfigError(f"{path}: needs candidate {key}, which has not finished in {runs.path}; train it first")
-    if subject is not None and (subject in spec.needs or spec.retrain_candidates):
-        _check_encoder(path, subject, runs)
+    if encoder_key is not None and (encoder_key in spec.needs or spec.retrain_candidates):
+        _check_encoder(path, encoder_key, runs)
     if device.startswith("cuda"):
         require_gpu(device)
     try:
@@ -120,15 +120,15 @@ def _check_runnable(path: Path, spec: Spec, device: str, runs: RunsFolder) -> No
     prepare_device(run_precision(spec), torch.device(device))
 
 
-def _check_encoder(path: Path, subject: str, runs: RunsFolder) -> None:
+def _check_encoder(path: Path, encoder_key: str, runs: RunsFolder) -> None:
     """Raise ConfigError if the encoder to evaluate does not exist.
 
     An untrained encoder needs no file, because it is created when it is evaluated.
     """
-    if shared_path_exists(runs.attempt_folder(subject) / ENCODER_FILE):
+    if shared_path_exists(runs.attempt_folder(encoder_key) / ENCODER_FILE):
         return
     if (
-        not (runs.run_folder(subject) / "spec.json").exists()
-        or read_spec(runs, subject, EncoderSpec).initial_seed is None
+        not (runs.run_folder(encoder_key) / "spec.json").exists()
+        or read_spec(runs, encoder_key, EncoderSpec).initial_seed is None
     ):
-        raise ConfigError(f"{path}: evaluates {subject}, which has no encoder in {runs.path}; train it first")
+        raise ConfigError(f"{path}: evaluates {encoder_key}, which has no encoder in {runs.path}; train it first")

@@ -19,7 +19,7 @@ from harness.interop.backbones import define_backbone
 from harness.interop.conventions import TORCH_CONVENTIONS, EncoderConventions
 from harness.models.tensor_files import load_tensors
 from harness.specs.backbone import find_backbone
-from harness.specs.base import ENCODER_FILE, EncoderSpec, Spec, subject_key
+from harness.specs.base import ENCODER_FILE, EncoderSpec, Spec, find_encoder_key
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
@@ -103,7 +103,7 @@ def encoder_metadata(runs: RunsFolder, key: str) -> dict[str, Any]:
         raise ConfigError(f"there is no run {key} in {runs.path} yet; `harness status` shows what is running")
     spec: Spec = read_spec(runs, key)
     if not isinstance(spec, EncoderSpec):
-        raise ConfigError(f"{key} is an evaluation; export the encoder it measures, {subject_key(spec)}")
+        raise ConfigError(f"{key} is an evaluation; export the encoder it measures, {find_encoder_key(spec)}")
     encoder, width, norm = spec.architecture
     conventions, built_by = TORCH_CONVENTIONS, {}
     if backbone := find_backbone(spec):

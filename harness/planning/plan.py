@@ -11,7 +11,7 @@ from typing import Literal
 
 from harness.config.expanded_table import ExpandedTable
 from harness.planning.cost_model import MachineSpeeds, RunCost, estimate_cost, read_network_costs
-from harness.specs.base import EncoderSpec, RunSpec, Spec, subject_key
+from harness.specs.base import EncoderSpec, RunSpec, Spec, find_encoder_key
 from harness.specs.datasets import DATASETS
 from harness.tracking.attempt import attempt_seems_over
 from harness.tracking.code_digest import ACCEPTED_TAG, code_digest, find_other_code, read_acceptance
@@ -92,7 +92,7 @@ class Plan:
 
     profile: str
     runs: tuple[PlannedRun, ...]
-    subjects: dict[str, EncoderSpec]
+    encoders: dict[str, EncoderSpec]
     runs_before_sharing: int  # the number of runs if no two table cells shared a run
     speeds: MachineSpeeds
     expansions: Sequence[ExpandedTable] = ()
@@ -113,7 +113,7 @@ class Plan:
     @cached_property
     def specs(self) -> dict[str, Spec]:
         """Return the specs of all runs and of the encoders that they evaluate, by key."""
-        return {**self.subjects, **{run.key: run.spec for run in self.runs}}
+        return {**self.encoders, **{run.key: run.spec for run in self.runs}}
 
     def list_full_size_runs(self) -> list[PlannedRun]:
         """Return the missing runs whose networks no profile shrinks: those of `pretrain`, and of imported encoders."""
@@ -121,7 +121,7 @@ class Plan:
             key
             for expansion in self.expansions
             for replicate in expansion.replicates
-            if expansion.ignores_profile or replicate.subject.is_imported
+            if expansion.ignores_profile or replicate.encoder.is_imported
             for key in replicate.keys
         }
         return [run for run in self.missing if run.key in keys]
@@ -149,7 +149,7 @@ class Plan:
     def without_datasets(self, datasets: Collection[str]) -> Plan:
         """Return the plan without the unfinished runs that use these datasets, or evaluate an encoder that does."""
         left_out = {run.key for run in self.missing if run.dataset in datasets}
-        left_out |= {run.key for run in self.missing if subject_key(run.spec) in left_out}
+        left_out |= {run.key for run in self.missing if find_encoder_key(run.spec) in left_out}
         runs = tuple(run for run in self.runs if run.key not in left_out)
         return replace(self, runs=runs, runs_before_sharing=self.runs_before_sharing - len(left_out))
 
@@ -182,13 +182,13 @@ class Plan:
 def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: MachineSpeeds) -> Plan:
     """Combine the runs of several tables, and find the state and cost of each run."""
     specs: dict[str, RunSpec] = {}
-    subjects: dict[str, EncoderSpec] = {}
+    encoders: dict[str, EncoderSpec] = {}
     cells: dict[str, list[str]] = {}
     positions: dict[str, int] = {}
     runs_before_sharing = 0
     for expansion in expansions:
         specs.update(expansion.runs())
-        subjects.update(expansion.subjects())
+        encoders.update(expansion.encoders())
         table_seeds = list(dict.fromkeys(replicate.seed for replicate in expansion.replicates))
         for replicate in expansion.replicates:
             position = table_seeds.index(replicate.seed)
@@ -204,7 +204,7 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: Mac
         for replicate in expansion.replicates
         for key in reversed(replicate.keys)
     }
-    all_specs = {**subjects, **specs}
+    all_specs = {**encoders, **specs}
     row_names = {f"{one.name}:{cell}": name for one in expansions for cell, name in one.row_names.items()}
     planned, reader = [], _StatusReader(runs, attempt_seems_over)
     for key, spec in specs.items():
@@ -218,7 +218,7 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: Mac
             )
         )
     profile = expansions[0].profile if expansions else ""  # tables without runs have no profile
-    return Plan(profile, _order_runs(planned), subjects, runs_before_sharing, speeds, expansions)
+    return Plan(profile, _order_runs(planned), encoders, runs_before_sharing, speeds, expansions)
 
 
 def _order_runs(runs: Sequence[PlannedRun]) -> tuple[PlannedRun, ...]:
@@ -230,7 +230,7 @@ def _order_runs(runs: Sequence[PlannedRun]) -> tuple[PlannedRun, ...]:
     places = {run.key: place for place, run in enumerate(runs) if run.spec.is_pretraining}
 
     def priority(run: PlannedRun) -> tuple[int, int]:
-        encoder = places.get(subject_key(run.spec) or "")
+        encoder = places.get(find_encoder_key(run.spec) or "")
         is_first_probe = run.seed_position == 0 and run.spec.shared_features is not None
         if is_first_probe and encoder is not None and runs[encoder].cost.device_hours >= LONG_PRETRAINING_HOURS:
             return 0, encoder
@@ -264,8 +264,8 @@ class _StatusReader:
         try:
             record = self._read_record(key)
             if record is None or self._check.is_outdated(record):
-                return "diverged" if self._subject_has_diverged(spec) else OUTDATED if record else "missing", None
-            if record.state in ("retired", "failed") and self._subject_has_diverged(spec):
+                return "diverged" if self._encoder_has_diverged(spec) else OUTDATED if record else "missing", None
+            if record.state in ("retired", "failed") and self._encoder_has_diverged(spec):
                 return "diverged", None
         except RecordError:
             return "unreadable", None
@@ -273,9 +273,9 @@ class _StatusReader:
             return "interrupted" if self._is_free(self._runs.attempt_folder(key)) else "running", record
         return "missing" if record.state == "retired" else record.state, record
 
-    def _subject_has_diverged(self, spec: Spec) -> bool:
-        subject = subject_key(spec)
-        record = None if subject is None else self._read_record(subject)
+    def _encoder_has_diverged(self, spec: Spec) -> bool:
+        encoder_key = find_encoder_key(spec)
+        record = None if encoder_key is None else self._read_record(encoder_key)
         return record is not None and record.state == "diverged" and not self._check.is_outdated(record)
 
 

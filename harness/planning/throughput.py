@@ -12,7 +12,7 @@ from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError
 from harness.planning.cost_model import MachineSpeeds, Speed, read_network_costs
 from harness.planning.machines import Machine, find_machine, find_machine_name, read_machines
-from harness.specs.base import RunSpec, subject_key
+from harness.specs.base import RunSpec, find_encoder_key
 from harness.specs.costs import Workload, WorkloadShape
 from harness.specs.kinds import parse_spec
 from harness.tracking.record import Record, RecordError
@@ -106,10 +106,10 @@ def _devices_per_worker(record: Record) -> float:
 
 def _recorded_work(record: Record, runs: RunsFolder) -> Workload:
     spec = parse_spec(record.spec, RunSpec)
-    subject = subject_key(spec)
+    encoder_key = find_encoder_key(spec)
     return spec.workload(
         read_network_costs(),
-        {key: read_spec(runs, key) for key in (subject, *spec.retrain_candidates) if key is not None},
+        {key: read_spec(runs, key) for key in (encoder_key, *spec.retrain_candidates) if key is not None},
     )
 
 

@@ -26,15 +26,15 @@ def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[
     is_hidden = cell in list_hidden_cells(whole, tabulate_results(whole, collect_results(whole, results)))
     seeds = []
     for result in collect_results(expansion, results)[cell]:
-        reported = {name for run in (result.subject, result.evaluation) if run for name in run.results}
+        reported = {name for run in (result.encoder, result.evaluation) if run for name in run.results}
         marks = list_seed_marks(result, reported)
         entry: dict[str, Any] = {"seed": result.seed, "state": result.state, "marks": marks, "runs": {}}
         for role, key, stored in (
-            ("subject", result.subject_key, result.subject),
+            ("encoder", result.encoder_key, result.encoder),
             ("evaluation", result.evaluation_key, result.evaluation),
         ):
             # a cell without an evaluation shows metrics that its pretraining has reported
-            if role == "evaluation" and key == result.subject_key:
+            if role == "evaluation" and key == result.encoder_key:
                 continue
             record, folder = results.record(key), results.folder(key)
             entry["runs"][role] = {
@@ -47,8 +47,8 @@ def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[
                 entry["runs"][role]["results"] = {name: one for name, one in scores.items() if not is_test_metric(name)}
         seeds.append(entry)
     replicate = next(candidate for candidate in expansion.replicates if candidate.cell == cell)
-    specs: dict[str, Spec] = {"subject": replicate.subject}
-    if replicate.evaluation_key != replicate.subject_key:
+    specs: dict[str, Spec] = {"encoder": replicate.encoder}
+    if replicate.evaluation_key != replicate.encoder_key:
         specs["evaluation"] = replicate.evaluation
     return {
         "cell": f"{expansion.name}:{cell}",
@@ -82,7 +82,7 @@ def format_explanation(explained: dict[str, Any]) -> Iterator[str]:
         numbers = [f"{name} {value:g}" for name, value in last.get("results", {}).items()]
         yield f"  seed {seed['seed']}, run {last['key']}: {', '.join(numbers) or seed['state']}"
     yield f"MLflow: {explained['mlflow']}"
-    for part in ("subject", "evaluation"):
+    for part in ("encoder", "evaluation"):
         if part in explained:
             yield ""
             yield f"{part} (of the first seed)"

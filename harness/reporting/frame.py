@@ -34,7 +34,7 @@ def tabulate_results(
     rows = []
     for cell, replicate in {replicate.cell: replicate for replicate in expansion.replicates}.items():
         seeds = collected.get(cell, ())
-        reported = (name for seed in seeds for run in (seed.subject, seed.evaluation) if run for name in run.results)
+        reported = (name for seed in seeds for run in (seed.encoder, seed.evaluation) if run for name in run.results)
         names = (
             replicate.validation_metric,
             replicate.test_metric or "pretrain.loss",
@@ -70,7 +70,7 @@ def tabulate_with_settings(expansions: Iterable[ExpandedTable], results: Results
 def tabulate_seed(experiment: str, cell: str, result: SeedResult, metric: str) -> tuple[object, ...]:
     """Return the values of COLUMNS for one metric of one seed."""
     marks = count_marks([result], [metric] if find_metric(metric) else [])
-    facts = (result.value(metric), result.state, result.subject_key, result.evaluation_key)
+    facts = (result.value(metric), result.state, result.encoder_key, result.evaluation_key)
     return (experiment, cell, result.seed, metric, *facts, *(name in marks for name in MARK_COLUMNS))
 
 

@@ -61,5 +61,5 @@ def summarize_custom_pretrainings(
         for replicate in expansion.replicates:
             if replicate.pretraining and replicate.cell in expansion.row_names:
                 name = names.get(expansion.table, {}).get(replicate.cell, replicate.cell)
-                labels.setdefault(replicate.subject_key, (name, replicate.pretraining.seed))
+                labels.setdefault(replicate.encoder_key, (name, replicate.pretraining.seed))
     return [(*label, summary) for key, label in labels.items() if (summary := summarize_learning(key, results))]

@@ -74,7 +74,7 @@ def _is_not_finite(result: SeedResult, metrics: Collection[str]) -> bool:
 
 
 def _is_trivial(result: SeedResult, metrics: Collection[str]) -> bool:
-    runs = [run for run in (result.subject, result.evaluation) if run is not None]
+    runs = [run for run in (result.encoder, result.evaluation) if run is not None]
     return result.state == "done" and any(run.flags.get(trivial_flag(metric)) for run in runs for metric in metrics)
 
 

@@ -43,7 +43,7 @@ def collect_provenance(
         )
     cells: dict[str, list[dict[str, Any]]] = {}
     for replicate in replicates:
-        seed_keys = {"seed": replicate.seed, "subject": replicate.subject_key, "evaluation": replicate.evaluation_key}
+        seed_keys = {"seed": replicate.seed, "encoder": replicate.encoder_key, "evaluation": replicate.evaluation_key}
         cells.setdefault(f"{replicate.table}:{replicate.cell}", []).append(seed_keys)
     values = {
         f"{table.layout.table}:{cell}:{metric}": {str(seed): f"{value:.6g}" for seed, value in number.values.items()}

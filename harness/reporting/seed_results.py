@@ -22,9 +22,9 @@ class SeedResult:
     """The results of all runs for one seed of a cell; None stands for a run that has no results yet."""
 
     seed: int
-    subject_key: str
+    encoder_key: str
     evaluation_key: str
-    subject: TrackedRun | None
+    encoder: TrackedRun | None
     evaluation: TrackedRun | None
     classes: int
     # the evaluations from which the best is selected; empty if there is only one evaluation
@@ -34,19 +34,19 @@ class SeedResult:
     @property
     def runs(self) -> list[TrackedRun]:
         """Return those of the encoder, the candidates and the evaluation that have begun."""
-        return [run for run in (self.subject, *self.candidates, self.evaluation) if run is not None]
+        return [run for run in (self.encoder, *self.candidates, self.evaluation) if run is not None]
 
     @property
     def state(self) -> str:
         """Return a single state for all runs of this seed: done, diverged, failed, outdated or pending."""
-        for stored in (self.evaluation, self.subject):
+        for stored in (self.evaluation, self.encoder):
             if stored is not None and stored.state in ("failed", "diverged"):
                 return stored.state
         if self.evaluation is None and any(
             candidate is not None and candidate.state == "failed" for candidate in self.candidates
         ):
             return "failed"  # a diverged candidate is no failure, because another candidate can be selected
-        if any(stored is not None and stored.state == OUTDATED for stored in (self.evaluation, self.subject)):
+        if any(stored is not None and stored.state == OUTDATED for stored in (self.evaluation, self.encoder)):
             return OUTDATED
         return "done" if self.evaluation is not None and self.evaluation.state == "done" else "pending"
 
@@ -57,23 +57,23 @@ class SeedResult:
         """
         if self.state == "diverged":
             return known.chance(self.classes) if (known := find_metric(metric)) else None
-        run = self.subject if metric.startswith(PRETRAIN_METRIC_PREFIX) else self.evaluation
+        run = self.encoder if metric.startswith(PRETRAIN_METRIC_PREFIX) else self.evaluation
         return run.results.get(metric) if self.state == "done" and run else None
 
     @property
     def intact(self) -> bool:
         """Return whether the numbers in MLflow are still the same as those that the runs recorded."""
-        return all(stored is None or stored.intact for stored in (self.subject, self.evaluation))
+        return all(stored is None or stored.intact for stored in (self.encoder, self.evaluation))
 
     @property
     def caveats(self) -> list[str]:
         """Return the caveats of the encoder and of its evaluation, as far as these have finished."""
-        finished = (run for run in (self.subject, self.evaluation) if run and run.state in FINISHED_STATES)
+        finished = (run for run in (self.encoder, self.evaluation) if run and run.state in FINISHED_STATES)
         return [caveat for run in finished for caveat in run.caveats]
 
     @property
     def collapsed(self) -> bool:
-        return bool(self.subject is not None and self.subject.state != OUTDATED and self.subject.flags.get("collapsed"))
+        return bool(self.encoder is not None and self.encoder.state != OUTDATED and self.encoder.flags.get("collapsed"))
 
 
 def collect_results(expansion: ExpandedTable, results: Results) -> dict[str, list[SeedResult]]:
@@ -89,9 +89,9 @@ def collect_results(expansion: ExpandedTable, results: Results) -> dict[str, lis
 def _seed_result(replicate: CellReplicate, stored: Mapping[str, TrackedRun]) -> SeedResult:
     return SeedResult(
         replicate.seed,
-        replicate.subject_key,
+        replicate.encoder_key,
         replicate.evaluation_key,
-        stored.get(replicate.subject_key),
+        stored.get(replicate.encoder_key),
         stored.get(replicate.evaluation_key),
         DATASETS[replicate.evaluation.data.dataset].classes,
         tuple(stored.get(key) for key in replicate.keys[1:-1]),

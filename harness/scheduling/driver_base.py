@@ -18,7 +18,7 @@ from harness.planning.gpus import ClusterGpus
 from harness.planning.plan import Plan, PlannedRun, RunStatus, read_status
 from harness.planning.site import Site
 from harness.specs.backbone import find_import_key
-from harness.specs.base import ENCODER_FILE, subject_key
+from harness.specs.base import ENCODER_FILE, find_encoder_key
 from harness.specs.datasets import DATASETS
 from harness.tracking.attempt import end_dead_attempt
 from harness.tracking.git_commit import current_commit
@@ -101,13 +101,13 @@ def satisfied_dependencies(plan: Plan) -> set[str]:
     A run can start as soon as the returned keys contain all runs and encoders on which it depends.
     """
     done = {run.key for run in plan.runs if run.status == "done" or (run.finished and run.spec.is_candidate)}
-    return done | {key for key, subject in plan.subjects.items() if subject.kind != "pretrain"}
+    return done | {key for key, encoder in plan.encoders.items() if encoder.kind != "pretrain"}
 
 
 def check_imported_encoders(plan: Plan, runs: RunsFolder) -> None:
     """Raise ConfigError if the weights of an imported encoder are missing in HARNESS_HOME."""
     for run in plan.missing:
-        encoder = plan.subjects.get(subject_key(run.spec) or run.key)
+        encoder = plan.encoders.get(find_encoder_key(run.spec) or run.key)
         key = None if encoder is None else find_import_key(encoder)
         if key and not shared_path_exists(runs.attempt_folder(key) / ENCODER_FILE):
             remedy = "import its file again with `harness import`, under the name that the table uses"

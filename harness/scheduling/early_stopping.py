@@ -97,11 +97,11 @@ class EarlyStopper:
         self._fractions = RUNG_FRACTIONS[search.scheduler]
         missing = {run.key: run for run in plan.missing}
         self._trainings = {
-            replicate.subject_key: _Training(replicate.subject_key, spec, missing.get(replicate.subject_key))
+            replicate.encoder_key: _Training(replicate.encoder_key, spec, missing.get(replicate.encoder_key))
             for replicate in expansion.replicates
             if (spec := replicate.pretraining)
         }
-        keys = {replicate.cell: replicate.subject_key for replicate in expansion.replicates}
+        keys = {replicate.cell: replicate.encoder_key for replicate in expansion.replicates}
         self._trials = [[keys[cell] for cell in cells] for cells in expansion.group_cells("trial")]
         self._stoppable = {
             run.key for run in plan.missing if run.tables == {expansion.table} and run.key in self._trainings
@@ -110,7 +110,7 @@ class EarlyStopper:
         self._stopped, self._inputs = dict(expansion.stopped_trainings), read_training_inputs(expansion, runs)
         self._earlier_hours = read_elapsed_hours(name, plan.profile)
         self._judged = [0] * len(self._fractions)
-        groups = {one.subject_key: (expansion.declared[one.cell].row, one.seed) for one in expansion.replicates}
+        groups = {one.encoder_key: (expansion.declared[one.cell].row, one.seed) for one in expansion.replicates}
         self._brackets = {
             group: _Bracket(make_tune_scheduler(search), [0] * len(self._fractions))
             for group in dict.fromkeys(groups.values())

@@ -11,7 +11,7 @@ from harness.planning.plan import PlannedRun, RunStatus
 from harness.scheduling.capacity import ClusterCapacity, NodeResources, WorkerSlot
 from harness.scheduling.demand import ResourceDemand, describe_demand
 from harness.scheduling.slurm_job import request_requeue
-from harness.specs.base import subject_key
+from harness.specs.base import find_encoder_key
 from harness.tracking.record import FINISHED_STATES
 
 if TYPE_CHECKING:  # the processes of runs import this module too, and need nothing about searches
@@ -228,7 +228,7 @@ class Scheduler:
 
     def _drop_evaluations(self, key: str) -> set[str]:
         """Do not start the runs that evaluate the encoder of a run; return their keys."""
-        dropped = {other.key for other in self._waiting if subject_key(other.spec) == key}
+        dropped = {other.key for other in self._waiting if find_encoder_key(other.spec) == key}
         self._waiting = [other for other in self._waiting if other.key not in dropped]
         return dropped
 

@@ -317,7 +317,7 @@ class EvaluationConfig:
         return replace_settings(self, subject=subject, **({"seed": seed} if hasattr(self, "seed") else {})), ()
 
 
-def subject_key(spec: Spec) -> str | None:
+def find_encoder_key(spec: Spec) -> str | None:
     """Return the key of the encoder that a run evaluates; None if the run is no evaluation."""
     return getattr(spec, "subject", None)
 

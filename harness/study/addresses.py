@@ -59,7 +59,7 @@ def resolve_run_key(address: str, profile: str, runs: RunsFolder) -> str:
     seed, use the first seed.
     """
     if ":" in address:
-        return resolve_cell(address, profile).replicates[0].subject_key
+        return resolve_cell(address, profile).replicates[0].encoder_key
     matches = [key for key in runs.keys() if key.startswith(address)]  # noqa: SIM118  # Runs is not a mapping
     if address in matches:
         return address

@@ -32,7 +32,7 @@ from harness.interop.hub import HUB_NAME, fetch_model, list_timm_names
 from harness.interop.import_options import NO_OPTIONS, ImportOptions, files_sha256
 from harness.interop.model_folders import is_model_folder, list_model_files, with_its_folder
 from harness.planning.site import read_site
-from harness.specs.base import ENCODER_FILE, EncoderSpec, subject_key
+from harness.specs.base import ENCODER_FILE, EncoderSpec, find_encoder_key
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
@@ -200,7 +200,7 @@ def _find_run_encoder(reference: str, profile: str) -> str:
     """Return the key of the encoder of one of our runs; raise ConfigError if it does not exist yet."""
     runs, key = read_site().runs, find_named_run(reference, profile)
     if (runs.run_folder(key) / "spec.json").exists():
-        key = subject_key(read_spec(runs, key)) or key
+        key = find_encoder_key(read_spec(runs, key)) or key
         is_untrained = read_spec(runs, key, EncoderSpec).initial_seed is not None
         if is_untrained or shared_path_exists(runs.attempt_folder(key) / ENCODER_FILE):
             return key
@@ -282,7 +282,7 @@ def load_embedder(reference: str, profile: str, image_size: int | None, size_exa
         named = resolve_encoder(reference, profile)
         key, own_size = named.key, named.image_size
     try:
-        key = subject_key(read_spec(runs, key)) or key
+        key = find_encoder_key(read_spec(runs, key)) or key
         spec, network = read_spec(runs, key, EncoderSpec), load_encoder(runs, key)
     except FileNotFoundError:
         record = runs.read(key)

@@ -68,11 +68,11 @@ def publish_encoder(address: str, profile: str, licence: str, out: Path) -> None
     replicates = {replicate.seed: replicate for replicate in (*cell.replicates, chosen)}
     cell = replace(cell, replicates=tuple(replicates.values()))
     site = read_site()
-    if is_run_outdated(chosen.subject_key, site.runs):
+    if is_run_outdated(chosen.encoder_key, site.runs):
         raise ConfigError(f"{address} is outdated, because its dataset has changed; `harness run` trains it again")
     results = read_planned_results(plan_runs([cell], profile, site, measured=False), site, sync=False)
     with stage_publication(out, optional_files=[exporting.TIMM_CONFIG_FILE]) as staged:
-        facts, libraries = exporting.publish_encoder(chosen.subject_key, staged, site.runs)
+        facts, libraries = exporting.publish_encoder(chosen.encoder_key, staged, site.runs)
         card = render_model_card(cell, chosen, results, facts, libraries, licence)
         write_atomically(staged / CARD_FILE, card.encode())
 

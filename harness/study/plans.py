@@ -297,7 +297,7 @@ def read_planned_results(plan: Plan, site: Site, *, sync: bool) -> Results:
     # for unreadable records, `plan_runs` has already printed a warning
     keys = [run.key for run in plan.runs if run.status != "unreadable"]
     keys += [key for expansion in plan.expansions for key in expansion.stopped_trainings]
-    keys += sorted({key for one in plan.expansions for key, spec in one.subjects().items() if spec.is_imported})
+    keys += sorted({key for one in plan.expansions for key, spec in one.encoders().items() if spec.is_imported})
     store = open_tracking_store(site.tracking_uri)
     tags, definitions = collect_tags_and_definitions([plan]) if sync else (None, None)
     return read_results(site.runs, keys, store, tags=tags, definitions=definitions, warn=print_notice)

@@ -211,7 +211,7 @@ def judge_training(before: float | None, after: float | None, start: str) -> tup
 def _announce_outcome(expansion: ExpandedTable, options: PretrainOptions, say: Say) -> str | None:
     """Say which encoder is the better one and how to use it; return its reference, or None after a divergence."""
     name, trained, runs = expansion.name, expansion.replicates[0], read_site().runs
-    key, results = trained.subject_key, read_results(runs, (), warn=print_notice)
+    key, results = trained.encoder_key, read_results(runs, (), warn=print_notice)
     say("")
     if summary := summarize_learning(key, results):
         say(f"collapse check: {summary.diagnosis.describe()}")

@@ -83,7 +83,7 @@ def _reset_and_plan(short: Sequence[ExpandedTable], profile: str, site: Site, re
         shutil.rmtree(site.runs.run_folder(key), ignore_errors=True)
     for file in (*site.home.glob("mlflow.db*"), site.home / KILLED_FILE):
         file.unlink(missing_ok=True)
-    for key in filter(None, {find_import_key(subject) for subject in plan.subjects.values()}):
+    for key in filter(None, {find_import_key(encoder) for encoder in plan.encoders.values()}):
         if real.attempt_folder(key).is_dir():
             shutil.rmtree(site.runs.run_folder(key), ignore_errors=True)
             site.runs.attempt_folder(key).mkdir(parents=True)

@@ -25,7 +25,7 @@ from harness.scheduling.search_algorithms import (
     next_combinations,
     read_accuracies,
 )
-from harness.specs.base import subject_key
+from harness.specs.base import find_encoder_key
 from harness.specs.datasets import DATASETS
 from harness.study.plans import plan_runs
 from harness.tracking.results import Results
@@ -131,7 +131,7 @@ def _gpu_hours(expansion: ExpandedTable, profile: str) -> float:
     """Return the cost of all runs of a search; of a training that was stopped, only the cost of its updates so far."""
     hours, stopped = 0.0, expansion.stopped_trainings
     for run in plan_runs([replace(expansion, stopped_trainings={})], profile, read_site()).runs:
-        trained = run.key if run.spec.is_pretraining else subject_key(run.spec)
+        trained = run.key if run.spec.is_pretraining else find_encoder_key(run.spec)
         done = stopped.get(trained or "")
         share = 1.0 if done is None else done / run.spec.updates if run.spec.is_pretraining else 0.0
         hours += share * run.cost.device_hours
@@ -154,7 +154,7 @@ def declare_best(expansion: ExpandedTable, results: Results) -> Experiment:
     begun = {
         one.cell: one.evaluation_key
         for one in expansion.replicates
-        if expansion.stopped_trainings.get(one.subject_key) != 0
+        if expansion.stopped_trainings.get(one.encoder_key) != 0
     }
     trials = {row: len({key for cell, key in begun.items() if expansion.declared[cell].row == row}) for row in winners}
     first_seed = max(experiment.seeds) + 1

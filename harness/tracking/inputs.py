@@ -24,7 +24,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from harness.core.storage_failures import is_storage_failure, path_exists, read_file
-from harness.specs.base import EncoderSpec, RunSpec, subject_key
+from harness.specs.base import EncoderSpec, RunSpec, find_encoder_key
 from harness.specs.datasets import MANIFEST
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
@@ -49,14 +49,14 @@ def read_inputs(runs: RunsFolder, spec: RunSpec) -> dict[str, str]:
     inputs = {name: prepared[name] for name in names if name in prepared}
     if isinstance(spec, PretrainSpec) and spec.objective.method is not None:
         inputs["method"] = spec.objective.method.sha256
-    subject = subject_key(spec)
-    keys = [key for key in spec.needs if key != subject]
-    if subject is not None and path_exists(runs.run_folder(subject) / "spec.json"):
-        encoder = read_spec(runs, subject, EncoderSpec)
+    encoder_key = find_encoder_key(spec)
+    keys = [key for key in spec.needs if key != encoder_key]
+    if encoder_key is not None and path_exists(runs.run_folder(encoder_key) / "spec.json"):
+        encoder = read_spec(runs, encoder_key, EncoderSpec)
         if isinstance(encoder, ImportedEncoderSpec):
             inputs["imported"] = encoder.tensors_sha256
         elif isinstance(encoder, PretrainSpec):
-            keys.append(subject)
+            keys.append(encoder_key)
     for key in keys:
         record = runs.read(key)
         inputs[f"run:{key}"] = record.output if record is not None and record.state in FINISHED_STATES else ""

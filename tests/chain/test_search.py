@@ -45,7 +45,7 @@ def test_a_killed_search_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
     monkeypatch.setenv("HARNESS_HOME", str(checkout.home))
     search, best = expand_table("mine", "laptop"), expand_table("mine-best", "laptop")
-    trained = {replicate.subject_key for replicate in search.replicates if replicate.cell != UNTRAINED_CELL}
+    trained = {replicate.encoder_key for replicate in search.replicates if replicate.cell != UNTRAINED_CELL}
     assert len(trained) == 6
     assert search.stopped_trainings.keys() == trained - after.keys()
     assert search.stopped_trainings

@@ -51,8 +51,8 @@ def accept_generated(
             (expansion,) = study.selection.requested
             for seed, replicate in enumerate(expansion.replicates):
                 cost = {"updates": 1000.0, "wall_s": 256.0}
-                write(replicate.subject, state, cost=cost, environment={"device": "H100", "world": 8}, **changes)
-                spool = MetricLog(runs.attempt_folder(replicate.subject_key) / "spool.jsonl")
+                write(replicate.encoder, state, cost=cost, environment={"device": "H100", "world": 8}, **changes)
+                spool = MetricLog(runs.attempt_folder(replicate.encoder_key) / "spool.jsonl")
                 spool.append(250, {"pretrain.loss": 1.5})
                 spool.append(500, {"pretrain.loss": math.nan})
                 if scores:

@@ -71,12 +71,12 @@ def test_a_published_encoder_needs_no_harness(
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
     replicates = expand_table("5b", "imagenette", cell="byol").replicates[:2]
     for replicate in replicates:
-        write_spec(runs, replicate.subject)
-        write(replicate.subject, "done", flags={"collapsed": replicate.seed == 0})
+        write_spec(runs, replicate.encoder)
+        write(replicate.encoder, "done", flags={"collapsed": replicate.seed == 0})
         write(replicate.evaluation, "done", results={"linear_imagenet.top1": 80.0 + replicate.seed})
     torch.manual_seed(1)
     ours = ResNet("resnet18").eval()
-    save_tensors(runs.attempt_folder(replicates[1].subject_key) / "encoder.safetensors", ours.state_dict())
+    save_tensors(runs.attempt_folder(replicates[1].encoder_key) / "encoder.safetensors", ours.state_dict())
     out = own_checkout / "out"
     assert main(["export", "--publish", "table5b:byol:1", "--profile", "imagenette", "--out", str(out)]) == 0
     theirs = loaded(out, library, monkeypatch)
@@ -98,7 +98,7 @@ def test_an_encoder_of_our_own(checkout: Checkout, tmp_path: Path, monkeypatch: 
     """Check that README.md shows how to load an encoder that other libraries do not have."""
     assert main(["export", "--publish", "table5b:byol", "--out", str(tmp_path / "out")]) == 0
     (replicate, *_) = expand_table("5b", "laptop", cell="byol").replicates
-    ours = load_encoder(RunsFolder(checkout.home / "runs"), replicate.subject_key).eval()
+    ours = load_encoder(RunsFolder(checkout.home / "runs"), replicate.encoder_key).eval()
     x = torch.randn(2, 3, 16, 16)
     with torch.no_grad():
         torch.testing.assert_close(loaded(tmp_path / "out", "harness", monkeypatch)(x), ours(x))
@@ -162,9 +162,9 @@ def test_a_killed_publication(
     """
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
     replicate = expand_table("5b", "laptop", cell="byol").replicates[0]
-    write_spec(runs, replicate.subject)
-    write(replicate.subject, "done")
-    save_tensors(runs.attempt_folder(replicate.subject_key) / "encoder.safetensors", ResNet("resnet_tiny").state_dict())
+    write_spec(runs, replicate.encoder)
+    write(replicate.encoder, "done")
+    save_tensors(runs.attempt_folder(replicate.encoder_key) / "encoder.safetensors", ResNet("resnet_tiny").state_dict())
     out = own_checkout / "published" / "out"
     command = ["export", "--publish", "table5b:byol", "--out", str(out)]
     assert main(command) == 0
@@ -194,7 +194,7 @@ def test_export_of_a_seed(
 ) -> None:
     """Check that `harness export` needs no format, and takes the encoder of the given seed."""
     monkeypatch.chdir(checkout.elsewhere)
-    trained, missing, _ = (replicate.subject_key for replicate in expand_table("5b", "laptop", cell="byol").replicates)
+    trained, missing, _ = (replicate.encoder_key for replicate in expand_table("5b", "laptop", cell="byol").replicates)
     assert main(["export", "table5b:byol", "--seed", "0"]) == 0
     assert [path.name for path in checkout.elsewhere.iterdir()] == [f"resnet_tiny-{trained}.safetensors"]
     assert main(["export", "table5b:byol", "--seed", "1"]) == 2

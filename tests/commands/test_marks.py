@@ -57,8 +57,8 @@ def marked_home(
     with edit_yaml(own_checkout / "experiments" / "tables" / "table5b.yaml") as table:
         table["seeds"] = list(range(len(CAUSES) + 1))
     for replicate, name in zip(expand_table("5b", "laptop", cell="byol").replicates, [*CAUSES, ""], strict=True):
-        write_spec(runs, replicate.subject)
-        write(replicate.subject, "done", flags={"collapsed": name == "collapsed"})
+        write_spec(runs, replicate.encoder)
+        write(replicate.encoder, "done", flags={"collapsed": name == "collapsed"})
         write(replicate.evaluation, **{"state": "done", "results": {TOP1: 80.0}, **CAUSES.get(name, {})})
     return own_checkout
 
@@ -112,10 +112,10 @@ def test_top_5_of_five_classes_does_not_mark_the_seed(
 ) -> None:
     """Check that all outputs agree on a good seed whose top-5 cannot be wrong; that number itself keeps its mark."""
     replicate = expand_table("5b", "laptop", cell="simclr").replicates[0]
-    write_spec(runs, replicate.subject)
-    write(replicate.subject, "done")
+    write_spec(runs, replicate.encoder)
+    write(replicate.encoder, "done")
     write(replicate.evaluation, "done", results={TOP1: 95.0, TOP5: 100.0}, flags={f"trivial.{TOP5}": True})
-    save_tensors(runs.attempt_folder(replicate.subject_key) / "encoder.safetensors", ResNet("resnet_tiny").state_dict())
+    save_tensors(runs.attempt_folder(replicate.encoder_key) / "encoder.safetensors", ResNet("resnet_tiny").state_dict())
     monkeypatch.setattr("harness.reporting.seed_results.DATASETS", {"digits": SimpleNamespace(classes=classes)})
     rows = harness.results("table5b").query("cell == 'simclr' and seed == 0").set_index("metric")
     assert list(rows["trivial"][[TOP1, TOP5]]) == [False, True]

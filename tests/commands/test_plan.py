@@ -40,17 +40,17 @@ def finished(home: Path) -> str:
     """Write the record of Table 5b's first pretraining, which took 100 hours on an H100; return its key."""
     replicate = expand_table("5b", "imagenet").replicates[0]
     record = Record(
-        key=replicate.subject_key,
+        key=replicate.encoder_key,
         kind="pretrain",
         state="done",
-        spec=to_json_value(replicate.subject),
+        spec=to_json_value(replicate.encoder),
         commit="",
         environment={"device": "NVIDIA H100 80GB HBM3"},
         started_unix_s=1.0,
         cost={"worker_s": 360_000.0},
     )
     RunsFolder(home / "runs").write(record)
-    return replicate.subject_key
+    return replicate.encoder_key
 
 
 def printed(capsys: pytest.CaptureFixture[str], *arguments: str) -> list[str]:

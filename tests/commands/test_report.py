@@ -83,7 +83,7 @@ def test_cells_made_by_changed_code_are_marked(
     keys = set()
     for cell, code in (("byol", "0" * 16), ("simclr", code_digest())):
         (replicate,) = expand_table("5b", "laptop", seeds=1, cell=cell).replicates
-        write(replicate.subject, "done", code=code_digest())
+        write(replicate.encoder, "done", code=code_digest())
         write(replicate.evaluation, "done", code=code, results={"linear_imagenet.top1": 90.0})
         keys |= set(replicate.keys)
     assert main(["report", "5b", "--seeds", "1"]) == 0
@@ -122,7 +122,7 @@ def exported(path: Path, cells: dict[str, tuple[float, ...]]) -> Path:
     held = InMemoryResults()
     for cell, accuracies in cells.items():
         for replicate, accuracy in zip(expand_table("5b", "laptop", cell=cell).replicates, accuracies, strict=False):
-            held.add(_record(replicate.subject))
+            held.add(_record(replicate.encoder))
             held.add(_record(replicate.evaluation, "done", **{"linear_imagenet.top1": accuracy}))
     write_results_file(path, held, held.records, "c0ffee")
     return path
@@ -155,7 +155,7 @@ def test_a_number_that_is_absent_because_it_diverged(tmp_path: Path) -> None:
     (replicate,) = expand_table("4a", "laptop", cell="byol_detection").replicates
     for state, results in (("done", {"detection.ap50": 30.0}), ("diverged", {})):
         held = InMemoryResults()
-        held.add(_record(replicate.subject))
+        held.add(_record(replicate.encoder))
         held.add(_record(replicate.evaluation, state, **results))
         write_results_file(tmp_path / f"{state}.json", held, held.records, "c0ffee")
     done, diverged = tmp_path / "done.json", tmp_path / "diverged.json"

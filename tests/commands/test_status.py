@@ -56,7 +56,7 @@ def test_a_busy_home_fits_a_screen(
     replicates = expand_table("mine", "laptop").replicates
     write(replicates[-1].evaluation, "failed")
     for replicate in replicates[:12]:
-        record = write(replicate.subject, "running")
+        record = write(replicate.encoder, "running")
         attempt = begin_attempt(read_site().runs, record.key, lambda _, record=record: record)
         assert isinstance(attempt, Attempt)
         request.addfinalizer(attempt.release)
@@ -90,9 +90,9 @@ def test_a_home_without_requests_lists_only_what_has_begun(
     """Check that tables of which nothing has been run at the profile do not count as made."""
     monkeypatch.setattr("harness.study.selection.table_layout_ids", lambda: ["5b"])
     monkeypatch.setattr("harness.study.selection.figure_ids", list)
-    write(expand_table("5b", "imagenet").replicates[0].subject, "failed")
+    write(expand_table("5b", "imagenet").replicates[0].encoder, "failed")
     assert read_overview(capsys)[1].startswith("no experiment has runs at the profile laptop")
-    write(expand_table("5b", "laptop").replicates[0].subject, "failed")
+    write(expand_table("5b", "laptop").replicates[0].encoder, "failed")
     assert read_overview(capsys)[2].endswith("runs finished, 1 failed")
 
 

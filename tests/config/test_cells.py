@@ -72,8 +72,8 @@ def test_a_cell_can_set_optional_fields(table: Write) -> None:
     """Check that a cell can set optional fields that its recipe does not name."""
     table("  - {id: only, set: {objective.normalization: none, schedule.decay: none}, evaluate: {optimizer: adam}}\n")
     replicate = expand_table("5b", "laptop", 1, "only").replicates[0]
-    assert isinstance(replicate.subject, PretrainSpec)
-    assert (replicate.subject.objective.normalization, replicate.subject.schedule.decay) == ("none", "none")
+    assert isinstance(replicate.encoder, PretrainSpec)
+    assert (replicate.encoder.objective.normalization, replicate.encoder.schedule.decay) == ("none", "none")
     assert replicate.evaluation.optimizer == "adam"
 
 
@@ -116,7 +116,7 @@ def test_cells_with_other_evaluations_share_their_pretraining(table: Write) -> N
     table("  - {id: a, set: {}}\n  - {id: b, set: {}, evaluate: {epochs: 90}}\n")
     expansion = expand_table("5b", "imagenet", 1)
     a, b = expansion.replicates
-    assert a.subject_key == b.subject_key
+    assert a.encoder_key == b.encoder_key
     assert (a.evaluation.epochs, b.evaluation.epochs) == (80, 90)
     assert [spec.kind for spec in expansion.runs().values()] == ["pretrain", "linear", "linear"]
 
@@ -127,7 +127,7 @@ def test_a_cell_can_name_its_own_evaluation(table: Write) -> None:
     a, b = (replicate.evaluation for replicate in expand_table("5b", "imagenet", 1).replicates)
     assert isinstance(a, LinearSpec)
     assert isinstance(b, LinearSpec)
-    assert a.subject == b.subject
+    assert a.encoder == b.encoder
     assert (a.evaluation, a.data.dataset, a.epochs) == ("linear_imagenet", "imagenet", 80)
     assert (b.evaluation, b.data.dataset, b.epochs) == ("linear_places365", "places365", 90)
 
@@ -137,11 +137,11 @@ def test_a_cell_without_an_evaluation(table: Write) -> None:
     table("  - {id: byol}\n  - {id: supervised, recipe: supervised_r50, evaluation: none}\n")
     expansion = expand_table("5b", "imagenet", 1)
     byol, supervised = expansion.replicates
-    assert supervised.evaluation == supervised.subject
-    assert supervised.evaluation_key == supervised.subject_key
+    assert supervised.evaluation == supervised.encoder
+    assert supervised.evaluation_key == supervised.encoder_key
     assert supervised.at_paper_scale
     assert [spec.kind for spec in expansion.runs().values()] == ["pretrain", "pretrain", "linear"]
-    assert list(expansion.runs()) == [byol.subject_key, supervised.subject_key, byol.evaluation_key]
+    assert list(expansion.runs()) == [byol.encoder_key, supervised.encoder_key, byol.evaluation_key]
 
 
 @pytest.mark.parametrize(
@@ -194,7 +194,7 @@ def test_seeds_and_one_cell() -> None:
     assert few.seeds == (0, 1)
     assert few.cells == ("simclr",)
     assert [m for m in full.replicates if m.cell == "simclr" and m.seed < 2] == list(few.replicates)
-    assert all(replicate.evaluation.subject == replicate.subject_key for replicate in full.replicates)
+    assert all(replicate.evaluation.subject == replicate.encoder_key for replicate in full.replicates)
 
 
 def test_the_untrained_encoder() -> None:
@@ -203,8 +203,8 @@ def test_the_untrained_encoder() -> None:
     rows = [replicate for replicate in full.replicates if replicate.cell == UNTRAINED_CELL]
     assert full.cells[-1] == UNTRAINED_CELL
     assert [replicate.seed for replicate in rows] == [0, 1, 2]
-    assert all(isinstance(replicate.subject, UntrainedEncoderSpec) for replicate in rows)
-    assert not {replicate.subject_key for replicate in rows} & full.runs().keys()
+    assert all(isinstance(replicate.encoder, UntrainedEncoderSpec) for replicate in rows)
+    assert not {replicate.encoder_key for replicate in rows} & full.runs().keys()
     assert UNTRAINED_CELL not in expand_table("5b", "imagenet").cells
     assert UNTRAINED_CELL not in declared_cell_ids("5b")
 
@@ -216,7 +216,7 @@ def test_a_table_can_declare_untrained_encoders(table: Write) -> None:
         expansion = expand_table("5b", profile, 2)
         assert expansion.cells == ("rand", "small")
         assert [spec.kind for spec in expansion.runs().values()] == ["linear"] * len(expansion.runs())
-    encoders = [replicate.subject for replicate in expansion.replicates]
+    encoders = [replicate.encoder for replicate in expansion.replicates]
     assert encoders == [
         UntrainedEncoderSpec(kind="random", encoder=encoder, width=1, norm="batch", seed=seed)
         for encoder in ("resnet50", "resnet18")
@@ -252,9 +252,9 @@ def test_a_grid_can_change_the_evaluation(table: Callable[[str], None]) -> None:
     found = expand_table("5b", "imagenet", 1)
     assert found.cells == ("dtd_0.9", "dtd_0.99", "pets_0.9", "pets_0.99")
     for replicate in found.replicates:
-        assert isinstance(replicate.subject, PretrainSpec)
+        assert isinstance(replicate.encoder, PretrainSpec)
         assert isinstance(replicate.evaluation, LogisticSpec)
-        assert replicate.cell == f"{replicate.evaluation.data.dataset}_{replicate.subject.objective.tau_base}"
+        assert replicate.cell == f"{replicate.evaluation.data.dataset}_{replicate.encoder.objective.tau_base}"
 
 
 @pytest.mark.parametrize(

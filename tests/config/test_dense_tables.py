@@ -95,11 +95,11 @@ def test_the_depth_dataset_can_be_changed(edit: Edit) -> None:
 def test_the_five_seeds_share_one_pretraining() -> None:
     """Check that Table 4a repeats the segmentation with five seeds, always with the encoder pretrained for Table 3."""
     expansion = expand_table("4a", "imagenet")
-    of_three = {replicate.cell: replicate.subject_key for replicate in expand_table("3", "imagenet").replicates}
+    of_three = {replicate.cell: replicate.encoder_key for replicate in expand_table("3", "imagenet").replicates}
     for method in ("byol", "simclr_repro"):
         cells = {f"{method}_segmentation": 5, f"{method}_detection": 1}
         replicates = [replicate for replicate in expansion.replicates if replicate.cell in cells]
-        assert {replicate.subject_key for replicate in replicates} == {of_three[f"linear_{method}_pets"]}
+        assert {replicate.encoder_key for replicate in replicates} == {of_three[f"linear_{method}_pets"]}
         for cell, seeds in cells.items():
             assert len(set(evaluations(expansion, cell))) == seeds
             assert [replicate.seed for replicate in replicates if replicate.cell == cell] == list(range(seeds))
@@ -131,7 +131,7 @@ def test_every_profile_has_datasets_for_these_tables(profile: str) -> None:
             assert facts.record == RECORDS[replicate.evaluation.evaluation]
             assert facts.stand_in == (profile == "laptop")
             assert replicate.at_paper_scale == (profile in ("imagenet", "imagenet-cheap"))
-            assert isinstance(replicate.subject, PretrainSpec)
+            assert isinstance(replicate.encoder, PretrainSpec)
 
 
 def test_the_detection_table_has_different_runs() -> None:
@@ -220,7 +220,7 @@ def test_invalid_settings_are_reported(edit: Edit, name: str, old: str, new: str
             "id: byol_detection, evaluation: detection_voc, seeds: 6",
             "seeds: must be 1 to 5, as in the table, not 6",
         ),
-        ("seeds_of: evaluation", "seeds_of: evaluations", "seeds_of: must be one of subject, evaluation"),
+        ("seeds_of: evaluation", "seeds_of: evaluations", "seeds_of: must be one of encoder, evaluation"),
     ],
 )
 def test_seeds_of_an_evaluation_without_seeds_are_refused(edit: Edit, old: str, new: str, message: str) -> None:
@@ -236,5 +236,5 @@ def test_seeds_are_normally_those_of_the_pretraining(edit: Edit) -> None:
     replicates = [
         replicate for replicate in expand_table("4a", "imagenet").replicates if replicate.cell == "byol_segmentation"
     ]
-    assert len({replicate.subject_key for replicate in replicates}) == 5
+    assert len({replicate.encoder_key for replicate in replicates}) == 5
     assert {one.seed for replicate in replicates for one in replicate.candidates} == {0}

@@ -45,7 +45,7 @@ def test_runs_are_listed_after_those_on_which_they_depend() -> None:
     runs = expansion.runs()
     kinds = [spec.kind for spec in runs.values()]
     assert "pretrain" not in kinds[kinds.count("pretrain") :]
-    seen: set[str] = set(expansion.subjects()) - set(runs)  # keys of untrained encoders, which need no run
+    seen: set[str] = set(expansion.encoders()) - set(runs)  # keys of untrained encoders, which need no run
     for key, spec in runs.items():
         needed = spec.candidates if isinstance(spec, ChoiceSpec) else (getattr(spec, "subject", None),)
         assert {one for one in needed if one} <= seen
@@ -107,13 +107,13 @@ def test_random_init_follows_simclrs_protocol() -> None:
     random, byol = (
         expand_table("3", "imagenet", cell=f"finetune_{one}_pets").replicates[0] for one in ("random", "byol")
     )
-    assert random.subject == UntrainedEncoderSpec(kind="random", encoder="resnet50", width=1, norm="batch", seed=0)
+    assert random.encoder == UntrainedEncoderSpec(kind="random", encoder="resnet50", width=1, norm="batch", seed=0)
     pairs = itertools.product(np.logspace(-3, 0, 7), np.logspace(-5, -1.5, 8))
     tried = [(one.learning_rate, one.weight_decay) for one in random.candidates]
     np.testing.assert_allclose(tried, [(rate, decay / rate) for rate, decay in pairs], rtol=3e-5)
-    alike = replace(byol.candidates[0], subject=random.subject_key, steps=40_000, learning_rate=1.0, weight_decay=0.0)
+    alike = replace(byol.candidates[0], subject=random.encoder_key, steps=40_000, learning_rate=1.0, weight_decay=0.0)
     assert {replace(one, learning_rate=1.0, weight_decay=0.0) for one in random.candidates} == {alike}
-    assert replace(random.evaluation, subject=byol.subject_key, candidates=()) == replace(
+    assert replace(random.evaluation, subject=byol.encoder_key, candidates=()) == replace(
         byol.evaluation, candidates=()
     )
     assert random.at_paper_scale

@@ -77,7 +77,7 @@ def test_the_untrained_row_follows_the_recipe() -> None:
     Path("wide.py").write_text(source)
     declare(["sweep", "byol_r50_300ep", "--method", "wide.py", "--set", "model.projector=8,8", "--name", "wide"])
     trained, untrained = expand_table("wide", "laptop").replicates
-    assert trained.subject.architecture == untrained.subject.architecture == ("resnet_tiny", 2, "batch")
+    assert trained.encoder.architecture == untrained.encoder.architecture == ("resnet_tiny", 2, "batch")
 
 
 def probes(method: str, profile: str, **modifiers: Any) -> list[Any]:

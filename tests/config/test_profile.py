@@ -59,7 +59,7 @@ def test_the_short_profile_trains_byol_once(table: Write) -> None:
     """Check that the recipes for 300 and 1000 epochs become the same run, although 0.45 * 0.3 / 0.3 is not 0.45."""
     table("  - {id: short, recipe: byol_r50_300ep}\n  - {id: long, recipe: byol_r50_1000ep}\n")
     short, long = expand_table("5b", "imagenet-short", 1).replicates
-    assert short.subject_key == long.subject_key
+    assert short.encoder_key == long.encoder_key
 
 
 def test_a_profile_extends_another() -> None:
@@ -197,8 +197,8 @@ def test_one_variable_replaces_bfloat16(table_id: str, cell: str, monkeypatch: p
     usual, on_cpu = (expand_table(table_id, name, 1, cell).replicates[0] for name in ("gpu-day", "laptop"))
     monkeypatch.setenv("HARNESS_PRECISION", "float16")
     half = expand_table(table_id, "gpu-day", 1, cell).replicates[0]
-    assert {spec.precision for spec in (half.subject, *(half.candidates or [half.evaluation]))} == {"float16"}
-    assert half.subject_key != usual.subject_key
+    assert {spec.precision for spec in (half.encoder, *(half.candidates or [half.evaluation]))} == {"float16"}
+    assert half.encoder_key != usual.encoder_key
     assert expand_table(table_id, "laptop", 1, cell).replicates[0].evaluation_key == on_cpu.evaluation_key
     monkeypatch.setenv("HARNESS_PRECISION", "fp16")
     with pytest.raises(ConfigError, match="HARNESS_PRECISION=fp16: must be one of bfloat16, float16, float32"):

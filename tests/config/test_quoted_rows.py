@@ -52,7 +52,7 @@ def test_a_quoted_row_uses_an_encoder_that_is_trained_anyway(
     address: str, trained_for: str, first_number: float
 ) -> None:
     """Check that our run of a quoted row needs no new pretraining, and that a note says how the two differ."""
-    assert _replicate(address).subject_key == _replicate(trained_for).subject_key
+    assert _replicate(address).encoder_key == _replicate(trained_for).encoder_key
     table, _, cell = address.partition(":")
     layout = _layout(table)
     assert next(iter(layout.paper[cell].values())).mean == first_number
@@ -64,7 +64,7 @@ def test_a_quoted_row_uses_an_encoder_that_is_trained_anyway(
 def test_the_supervised_row_of_table_2a_sees_no_other_labels(part: str) -> None:
     """Check that this row starts from random weights: the supervised encoder of Table 9 has seen all labels."""
     supervised, byol = _replicate(f"2a:supervised_{part}"), _replicate(f"2a:byol_{part}")
-    assert isinstance(supervised.subject, UntrainedEncoderSpec)
+    assert isinstance(supervised.encoder, UntrainedEncoderSpec)
     assert {run.data for run in supervised.candidates} == {run.data for run in byol.candidates}
 
 

@@ -147,7 +147,7 @@ def _recorded_keys(table: str) -> dict[str, dict[str, dict[str, dict[str, str]]]
 
 
 def _keys(expansion: ExpandedTable) -> dict[str, str]:
-    return {replicate.cell: replicate.subject_key for replicate in expansion.replicates}
+    return {replicate.cell: replicate.encoder_key for replicate in expansion.replicates}
 
 
 def _measured(expansion: ExpandedTable) -> dict[str, str]:
@@ -255,15 +255,15 @@ def test_a_row_prints_the_setting_of_its_run(paper_scale: dict[str, ExpandedTabl
     """Check that the settings printed in a table's row are those with which the row's network is trained."""
     rows = _labels(table, column)
     for replicate in paper_scale[table].replicates:
-        if isinstance(replicate.subject, PretrainSpec):
-            assert SAID[table, column](replicate.subject) == rows[replicate.cell], replicate.cell
+        if isinstance(replicate.encoder, PretrainSpec):
+            assert SAID[table, column](replicate.encoder) == rows[replicate.cell], replicate.cell
 
 
 def test_a_row_of_table_7_prints_the_changes_of_its_evaluation(paper_scale: dict[str, ExpandedTable]) -> None:
     """Check that each row of Table 7 says whether its linear evaluation uses extra augmentations and regularisation."""
     views, logits = _labels("7", "augmentations"), _labels("7", "regularization")
     for replicate in paper_scale["7"].replicates:
-        evaluation, subject = replicate.evaluation, replicate.subject
+        evaluation, subject = replicate.evaluation, replicate.encoder
         assert isinstance(evaluation, LinearSpec)
         assert isinstance(subject, PretrainSpec)
         assert evaluation.data.view == (subject.data.views.first if views[replicate.cell] else None)
@@ -285,8 +285,8 @@ def test_the_title_of_a_group_describes_its_runs(paper_scale: dict[str, Expanded
     layout = _layout(table)
     titles = {cell: layout.groups[group].title for row in layout.rows for group, cell in cells_by_group(row).items()}
     for replicate in paper_scale[table].replicates:
-        assert isinstance(replicate.subject, PretrainSpec)
-        assert TITLED[table](replicate.subject) == titles[replicate.cell], replicate.cell
+        assert isinstance(replicate.encoder, PretrainSpec)
+        assert TITLED[table](replicate.encoder) == titles[replicate.cell], replicate.cell
 
 
 @pytest.mark.parametrize(("table", "column"), [(t, c) for t in table_ids() for c in _layout(t).settings])
@@ -325,7 +325,7 @@ def _difference(one: PretrainSpec, other: PretrainSpec) -> set[str]:
 
 def test_the_steps_of_simclr(paper_scale: dict[str, ExpandedTable]) -> None:
     """Check that each row of `simclr_steps` changes one setting, from the SimCLR of Table 16 to that of Table 5b."""
-    runs = [m.subject for m in paper_scale["simclr_steps"].replicates if isinstance(m.subject, PretrainSpec)]
+    runs = [m.encoder for m in paper_scale["simclr_steps"].replicates if isinstance(m.encoder, PretrainSpec)]
     steps = [_difference(one, other) for one, other in pairwise(runs)]
     assert steps == [{"objective.scaled"}, {"model.projector"}, {"model.projector"}, {"model.output_norm"}]
     keys = list(_keys(paper_scale["simclr_steps"]).values())
@@ -335,7 +335,7 @@ def test_the_steps_of_simclr(paper_scale: dict[str, ExpandedTable]) -> None:
 
 def test_an_ablation_changes_only_what_it_ablates(paper_scale: dict[str, ExpandedTable]) -> None:
     """Check that the cells of each ablation differ from the baseline only in the settings that the table studies."""
-    baseline = next(m.subject for m in paper_scale["5b"].replicates if m.cell == "byol")
+    baseline = next(m.encoder for m in paper_scale["5b"].replicates if m.cell == "byol")
     assert isinstance(baseline, PretrainSpec)
     for table, prefixes in {
         "5a": ("objective.target", "objective.tau_base"),
@@ -351,8 +351,8 @@ def test_an_ablation_changes_only_what_it_ablates(paper_scale: dict[str, Expande
         "22": ("objective.target", "objective.tau_base", "optimizer.pr"),
     }.items():
         for replicate in paper_scale[table].replicates:
-            if isinstance(replicate.subject, PretrainSpec) and not replicate.cell.startswith("simclr"):
-                assert all(key.startswith(prefixes) for key in _difference(baseline, replicate.subject)), replicate.cell
+            if isinstance(replicate.encoder, PretrainSpec) and not replicate.cell.startswith("simclr"):
+                assert all(key.startswith(prefixes) for key in _difference(baseline, replicate.encoder)), replicate.cell
 
 
 @pytest.mark.parametrize("profile", profile_names())
@@ -361,7 +361,7 @@ def test_the_values_of_a_sweep_keep_their_order(profile: str) -> None:
     for table, column in (("5a", "tau"), ("14b", "dim"), ("15a", "lr"), ("15b", "wd"), ("16", "batch")):
         rows = _labels(table, column)
         runs = {
-            m.cell: m.subject for m in expand_table(table, profile, 1).replicates if isinstance(m.subject, PretrainSpec)
+            m.cell: m.encoder for m in expand_table(table, profile, 1).replicates if isinstance(m.encoder, PretrainSpec)
         }
         cells = sorted((cell for cell in runs if "simclr" not in cell), key=lambda cell: float(str(rows[cell])))
         values = [float(str(SAID[table, column](runs[cell]))) for cell in cells]
@@ -391,7 +391,7 @@ def test_the_tables_of_raft_share_runs(paper_scale: dict[str, ExpandedTable]) ->
 def test_raft_computes_in_float32(profile: str) -> None:
     """Check that no profile runs RAFT in bfloat16, whose rounding errors exceed the paper's smallest alignments."""
     (replicate,) = expand_table("raft3", profile, 1, "byol_prime_np_1.0").replicates
-    assert [spec.precision for spec in (replicate.subject, replicate.evaluation)] == ["float32", "float32"]
+    assert [spec.precision for spec in (replicate.encoder, replicate.evaluation)] == ["float32", "float32"]
 
 
 @pytest.mark.parametrize("profile", profile_names())

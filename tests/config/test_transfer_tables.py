@@ -40,7 +40,7 @@ def test_the_rows_name_the_protocol_and_the_method() -> None:
     """Check that the rows of Table 3 name the protocol and the method of their runs."""
     rows = {cell: row for row in _layout("3").rows for cell in cells_by_group(row).values()}
     for replicate in expand_table("3", "imagenet").replicates:
-        logistic, subject = isinstance(replicate.evaluation, LogisticSpec), replicate.subject
+        logistic, subject = isinstance(replicate.evaluation, LogisticSpec), replicate.encoder
         assert rows[replicate.cell]["protocol"] == ("Linear evaluation" if logistic else "Fine-tuned")
         if isinstance(subject, UntrainedEncoderSpec):
             assert (rows[replicate.cell]["method"], subject.encoder) == ("Random init", "resnet50")

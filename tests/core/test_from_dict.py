@@ -138,7 +138,7 @@ def _redrawn(draw: st.DrawFn, value: Any) -> Any:
 
 
 BASES: list[Spec] = [
-    *expand_table("5b", "laptop", 1).subjects().values(),
+    *expand_table("5b", "laptop", 1).encoders().values(),
     expand_table("5b", "imagenet", 1, "byol").replicates[0].evaluation,
 ]
 

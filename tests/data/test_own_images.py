@@ -331,7 +331,7 @@ def test_tables_can_name_custom_datasets(
         assert (spec.data.dataset, spec.data.split_id) == ("mine", facts.split_id)  # type: ignore[attr-defined]
     assert [replicate.evaluation.kind for replicate in replicates] == ["linear", "logistic", "choice"]
     machine = find_machine("cpu", "here")
-    write(replicates[0].subject, "done", environment={"device": "cpu"}, cost={"worker_s": 1.0})
+    write(replicates[0].encoder, "done", environment={"device": "cpu"}, cost={"worker_s": 1.0})
     assert len(measured_speeds(runs, machine)) == 1
     del DATASETS["mine"]
     assert measured_speeds(runs, machine) == {}

@@ -226,11 +226,11 @@ def test_the_training_views(digits: Dataset, changed: bool) -> None:
     table, cell = ("7", "r50x1_aug") if changed else ("5b", "byol")
     replicate = expand_table(table, "laptop", 1, cell).replicates[0]
     assert isinstance(replicate.evaluation, LinearSpec)
-    assert isinstance(replicate.subject, PretrainSpec)
+    assert isinstance(replicate.encoder, PretrainSpec)
     task = begun(replicate.evaluation, digits)
     features, labels = next(task.feed(0))
     task.close()
-    spec, pretraining = replicate.evaluation, replicate.subject.data.views.first
+    spec, pretraining = replicate.evaluation, replicate.encoder.data.views.first
     view = replace(pretraining, crop_area=spec.data.crop_area, flip=spec.data.flip)
     if not changed:
         view = replace(view, jitter=0.0, grayscale=0.0, blur=0.0, solarize=0.0)

@@ -78,7 +78,7 @@ def test_a_toy_evaluation_from_its_cell_to_its_number(
     assert (planned["kind"], planned["key"]) == ("nearest_mean", replicate.evaluation_key)
 
     runs = RunsFolder(home / "runs")
-    write_spec(runs, replicate.subject)
+    write_spec(runs, replicate.encoder)
     key = write_spec(runs, replicate.evaluation)
     record = execute_run(key, RunContext(runs=str(runs.path), data=str(data), commit="test"))
     assert (record.state, key) == ("done", replicate.evaluation_key)

@@ -159,7 +159,7 @@ def test_a_rehearsed_choice_finds_the_network_of_its_candidate(runs: RunsFolder,
     """Check that short fine-tunings with few labels still save the network that their choice tests (Table 2a)."""
     (table,) = shorten_for_rehearsal([expand_table("2a", "laptop", seeds=1, cell="supervised_10pct")])
     replicate = table.replicates[0]
-    write_spec(runs, replicate.subject)
+    write_spec(runs, replicate.encoder)
     records = [execute_run(write_spec(runs, spec), place) for spec in (*replicate.candidates, replicate.evaluation)]
     assert [record.state for record in records] == ["done"] * 3
     assert records[0].cost["updates"] == REHEARSED_UPDATES

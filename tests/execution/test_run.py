@@ -93,7 +93,7 @@ def test_a_run_resumed_under_another_commit(runs: RunsFolder, place: RunContext,
 @pytest.mark.usefixtures("kept_checkpoints")
 def test_a_supervised_pretraining_and_its_evaluation(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     """Check that a supervised pretraining scores the test images with its own classifier and saves its encoder."""
-    subject = expand_table("extras", "laptop", seeds=1, cell="supervised").replicates[0].subject
+    subject = expand_table("extras", "laptop", seeds=1, cell="supervised").replicates[0].encoder
     assert isinstance(subject, PretrainSpec)
     subject = replace(subject, schedule=replace(subject.schedule, epochs=3))
     record = execute_run(write_spec(runs, subject), place)
@@ -127,7 +127,7 @@ def _top1(spec: PretrainSpec, state: dict[str, torch.Tensor], data: Path) -> flo
 def test_a_fine_tuning_and_its_choice(runs: RunsFolder, place: RunContext) -> None:
     """Check that the better of two fine-tunings is chosen on the validation split and tested without retraining."""
     replicate = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").replicates[0]
-    encoder = replace(replicate.subject, seed=3)
+    encoder = replace(replicate.encoder, seed=3)
     write_spec(runs, encoder)
     first, second = (replace(one, subject=run_key(encoder), epochs=10) for one in replicate.candidates[::2])
     assert isinstance(replicate.evaluation, ChoiceSpec)
@@ -157,7 +157,7 @@ def test_a_fine_tuning_and_its_choice(runs: RunsFolder, place: RunContext) -> No
 
 def _as_pretrained(spec: FinetuneSpec) -> PretrainSpec:
     """Return a supervised pretraining that has the same network as a fine-tuning, for use as argument of `_top1`."""
-    subject = expand_table("extras", "laptop", seeds=1, cell="supervised").replicates[0].subject
+    subject = expand_table("extras", "laptop", seeds=1, cell="supervised").replicates[0].encoder
     assert isinstance(subject, PretrainSpec)
     assert subject.data.image_size == spec.data.image_size
     return subject
@@ -166,7 +166,7 @@ def _as_pretrained(spec: FinetuneSpec) -> PretrainSpec:
 def test_a_diverged_candidate_is_never_chosen(runs: RunsFolder, place: RunContext, write: Any) -> None:
     """Check that a diverged fine-tuning is never selected as the best, and that nothing is tested if all diverged."""
     replicate = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").replicates[0]
-    write_spec(runs, replicate.subject)
+    write_spec(runs, replicate.encoder)
     good = replace(replicate.candidates[0], epochs=1)
     bad = replace(good, learning_rate=1e30)
     keys = tuple(write_spec(runs, one) for one in (bad, good))

@@ -132,9 +132,9 @@ def test_a_fine_tuning_and_its_choice(data: Path, tmp_path: Path, capsys: pytest
     replicate = expand_table("fractions", "laptop", seeds=1, cell="supervised_2").replicates[0]
     candidate = replace(replicate.candidates[0], epochs=3)
     choice = replace(replicate.evaluation, candidates=(run_key(candidate),))
-    with pytest.raises(ConfigError, match=f"evaluates {replicate.subject_key}, which has no encoder"):
+    with pytest.raises(ConfigError, match=f"evaluates {replicate.encoder_key}, which has no encoder"):
         train_spec_file(written(candidate, tmp_path), "cpu", 1, tmp_path, data)
-    write_spec(RunsFolder(tmp_path / "runs"), replicate.subject)
+    write_spec(RunsFolder(tmp_path / "runs"), replicate.encoder)
     with pytest.raises(ConfigError, match=f"needs candidate {run_key(candidate)}, which has not finished"):
         train_spec_file(written(choice, tmp_path), "cpu", 1, tmp_path, data)
     assert train_spec_file(written(candidate, tmp_path), "cpu", 1, tmp_path, data) == 0

@@ -167,7 +167,7 @@ def test_a_table_cell_names_an_import(
     torch.save(ResNet("resnet_tiny").state_dict(), tmp_path / "ours.pth")
     key, _ = imported(tmp_path / "ours.pth")
     expansion = expand_table("theirs", "laptop", cell="theirs")
-    assert [(m.subject_key, m.seed, m.evaluation.seed) for m in expansion.replicates] == [(key, 0, 0), (key, 1, 1)]
+    assert [(m.encoder_key, m.seed, m.evaluation.seed) for m in expansion.replicates] == [(key, 0, 0), (key, 1, 1)]
     assert list(expansion.runs()) == [m.evaluation_key for m in expansion.replicates], (
         "the imported encoder must not be trained"
     )

@@ -69,13 +69,13 @@ def test_without_a_terminal_each_end_is_printed_once(
 ) -> None:
     """Check that the end of each run is printed once, but not for runs that had ended before the sweep started."""
     monkeypatch.setattr(live_view, "POLL_INTERVAL_S", 0.02)
-    write(two_cells.replicates[0].subject, "done")
+    write(two_cells.replicates[0].encoder, "done")
     said: list[str] = []
     with LiveView(planned(two_cells), runs, said.append, console=Console(file=io.StringIO())):
-        folder = runs.attempt_folder(two_cells.replicates[1].subject_key)
+        folder = runs.attempt_folder(two_cells.replicates[1].encoder_key)
         folder.mkdir(parents=True)
         RunObserver(folder, lambda: None).progress(TrainingProgress(done=1, total=1, seconds=1.0, resumed_at=0))
-        write(two_cells.replicates[1].subject, "done")
+        write(two_cells.replicates[1].encoder, "done")
         while not said:
             time.sleep(0.01)
     assert said == ["done: pretrain table5b:simclr seed 0 in 0:00"]
@@ -99,7 +99,7 @@ def test_the_view_continues_after_a_storage_error(
     said = list[str]()
     with LiveView(planned(two_cells), runs, said.append, console=Console(file=io.StringIO())):
         monkeypatch.setattr(progress, "read_status", lambda *given: stumbling() or read_status(*given))
-        write(two_cells.replicates[0].subject, "done")
+        write(two_cells.replicates[0].encoder, "done")
         while not said:
             time.sleep(0.01)
     assert len(said) == 1

@@ -44,16 +44,16 @@ class Graph:
 
     def __init__(self, expansions: Collection[ExpandedTable], states: dict[str, str] | None = None) -> None:
         self.specs: dict[str, Spec] = {}
-        self.subjects: dict[str, EncoderSpec] = {}
+        self.encoders: dict[str, EncoderSpec] = {}
         self.tables: defaultdict[str, set[str]] = defaultdict(set)
         self.states = states or {}
         self.asked = 0
         for expansion in expansions:
             for replicate in expansion.replicates:
-                self.subjects[replicate.subject_key] = replicate.subject
+                self.encoders[replicate.encoder_key] = replicate.encoder
                 tried = {run_key(candidate): candidate for candidate in replicate.candidates}
                 own = {
-                    replicate.subject_key: replicate.subject,
+                    replicate.encoder_key: replicate.encoder,
                     **tried,
                     replicate.evaluation_key: replicate.evaluation,
                 }
@@ -76,11 +76,11 @@ class Graph:
         return left
 
     def hours(self, keys: Collection[str]) -> float:
-        known = {**self.subjects, **self.specs}
+        known = {**self.encoders, **self.specs}
         return sum(estimate_cost(self.specs[key], known, SCALE).device_hours for key in keys)
 
     def kept_bytes(self, keys: Collection[str]) -> int:
-        known = {**self.subjects, **self.specs}
+        known = {**self.encoders, **self.specs}
         kept = (self.specs[key] for key in keys if self.specs[key].kind not in ("finetune", "segmentation"))
         return sum(spec.workload(read_network_costs(), known).kept_bytes for spec in kept)
 

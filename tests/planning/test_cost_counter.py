@@ -92,7 +92,7 @@ def test_a_count_is_kept_in_the_home(runs: RunsFolder, monkeypatch: pytest.Monke
 def test_evaluations_are_planned_for_a_gpu(table: str, cell: str, runs: RunsFolder) -> None:
     """Check that time and memory are predicted for an encoder whose name says nothing about depth and width."""
     replicate = expand_table(table, "imagenet", 1, cell).replicates[0]
-    others = {**replicate.specs, replicate.subject_key: SPEC}
+    others = {**replicate.specs, replicate.encoder_key: SPEC}
     for spec in (*replicate.candidates[:1], replicate.evaluation):
         assert peak_gpu_bytes(spec, others, 1) > CUDA_OVERHEAD_BYTES
         ours, theirs = (
@@ -115,6 +115,6 @@ def test_an_encoder_that_cannot_be_trained(runs: RunsFolder, monkeypatch: pytest
         expand_table("3", "laptop", 1, f"{kind}_byol_pets").replicates[0] for kind in ("linear", "finetune")
     )
     costs = read_network_costs.__wrapped__()
-    assert frozen.evaluation.workload(costs, {frozen.subject_key: SPEC}).flops > 0
+    assert frozen.evaluation.workload(costs, {frozen.encoder_key: SPEC}).flops > 0
     with pytest.raises(ConfigError, match=r"vit_x9@\w+ cannot be trained, because its batch norm 'norm' keeps no"):
-        trained.candidates[0].workload(costs, {trained.subject_key: SPEC})
+        trained.candidates[0].workload(costs, {trained.encoder_key: SPEC})

@@ -69,7 +69,7 @@ def test_costs_file_has_every_encoder() -> None:
 
 def pretraining(cell: str) -> PretrainSpec:
     """Return the pretraining of a cell of Table 5b at the small scale `laptop`."""
-    subject = expand_table("5b", "laptop", seeds=1, cell=cell).replicates[0].subject
+    subject = expand_table("5b", "laptop", seeds=1, cell=cell).replicates[0].encoder
     assert isinstance(subject, PretrainSpec)
     return subject
 
@@ -91,7 +91,7 @@ def test_cost_of_a_pretraining(cell: str) -> None:
 
 def test_cost_of_a_supervised_pretraining() -> None:
     """Check the FLOPs of a supervised pretraining against torch's counter, and the disk space of its checkpoints."""
-    spec = expand_table("extras", "laptop", seeds=1, cell="supervised").replicates[0].subject
+    spec = expand_table("extras", "laptop", seeds=1, cell="supervised").replicates[0].encoder
     assert isinstance(spec, PretrainSpec)
     state = initial_state(spec)
     with FlopCounterMode(display=False) as counter:
@@ -112,7 +112,7 @@ def test_cost_of_a_linear_evaluation() -> None:
     forward = 2 * read_network_costs().encoders["resnet_tiny_x1"].multiply_adds[16]
     heads = 2 * 7 * 64 * 10
     expected = spec.epochs * 1097 * (forward + 3 * heads) + 700 * (forward + heads)
-    assert estimate_cost(spec, {spec.subject: replicate.subject}, SCALE).flops == pytest.approx(expected, rel=1e-12)
+    assert estimate_cost(spec, {spec.subject: replicate.encoder}, SCALE).flops == pytest.approx(expected, rel=1e-12)
     untrained = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
     assert estimate_cost(spec, {spec.subject: untrained}, SCALE).flops == pytest.approx(expected, rel=1e-12)
 
@@ -127,7 +127,7 @@ def test_cost_of_a_fine_tuning() -> None:
         network(torch.zeros(1, 3, 16, 16)).sum().backward()
     first = network.encoder.conv1.weight.numel() * 8 * 8
     once, trained = forward.get_total_flops(), both.get_total_flops() + 2 * first
-    candidate, subjects = replicate.candidates[0], {replicate.subject_key: replicate.subject}
+    candidate, subjects = replicate.candidates[0], {replicate.encoder_key: replicate.encoder}
     found = estimate_cost(candidate, subjects, SCALE)
     assert found.flops == pytest.approx(candidate.epochs * 110 * trained + 200 * once, rel=1e-12)
     weights = sum(parameter.numel() for parameter in network.parameters())
@@ -143,7 +143,7 @@ def test_cost_of_a_fine_tuning() -> None:
 def test_cost_of_a_logistic_evaluation() -> None:
     """Check that a logistic regression costs one forward pass per image and the matrix products of its fits."""
     replicate = expand_table("3", "laptop", cell="linear_byol_pets").replicates[0]
-    found = estimate_cost(replicate.evaluation, {replicate.subject_key: replicate.subject}, SCALE)
+    found = estimate_cost(replicate.evaluation, {replicate.encoder_key: replicate.encoder}, SCALE)
     passes = 200 * 2 * read_network_costs().encoders["resnet_tiny_x1"].multiply_adds[64]
     fits = PASSES_PER_FIT * (45 * 120 + 150) * (2 * 64 * 5) * 2
     assert found.flops == pytest.approx(passes + fits, rel=1e-12)

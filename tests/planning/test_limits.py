@@ -23,7 +23,7 @@ from harness.tracking.runs_folder import RunsFolder
 from tests.support import CHECKOUT
 
 TABLE = expand_table("5b", "imagenet", 1, "byol")
-BYOL = TABLE.replicates[0].subject
+BYOL = TABLE.replicates[0].encoder
 assert isinstance(BYOL, PretrainSpec)
 H100 = MachineSpeeds(find_machine("h100", "here"))
 

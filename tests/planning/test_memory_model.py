@@ -23,7 +23,7 @@ from harness.training.compilation import compile_networks
 from harness.training.step import train_step
 from tests.support.runs.small_pretrainings import initial_state
 
-BYOL = expand_table("5b", "imagenet", seeds=1, cell="byol").replicates[0].subject
+BYOL = expand_table("5b", "imagenet", seeds=1, cell="byol").replicates[0].encoder
 LARGE = pytest.mark.calibrate
 
 
@@ -114,7 +114,7 @@ def test_memory_of_a_frozen_encoder(encoder: str, width: int) -> None:
         tracker.track_external(network)
         with tracker:
             network(torch.empty(images, 3, 224, 224))
-    subject = {replicate.subject_key: declared(encoder, width, 224, images)}
+    subject = {replicate.encoder_key: declared(encoder, width, 224, images)}
     needed = peak_gpu_bytes(replace(replicate.evaluation, batch=images), subject, 1) - CUDA_OVERHEAD_BYTES
     found = float(tracker.get_tracker_snapshot("peak")[torch.device("cpu")]["Total"])
     assert found <= needed * 1.05, (found, needed)
@@ -132,7 +132,7 @@ def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.Monke
     replicate = next(
         one for one in expand_table("3", "imagenet", 1).replicates if one.evaluation.data.dataset == dataset
     )
-    needed = peak_gpu_bytes(replicate.evaluation, {replicate.subject_key: BYOL}, 1) - CUDA_OVERHEAD_BYTES
+    needed = peak_gpu_bytes(replicate.evaluation, {replicate.encoder_key: BYOL}, 1) - CUDA_OVERHEAD_BYTES
     images, width, classes = facts.train_images // 20, encoder.features // 20, facts.classes // 20
     monkeypatch.setattr(pca, "CHUNK_ROWS", pca.CHUNK_ROWS // 20)
     torch.manual_seed(0)

@@ -59,7 +59,7 @@ def test_evaluations_of_a_diverged_run_have_diverged(
     planned: Planning, write: Writing, two_cells: ExpandedTable
 ) -> None:
     """Check that evaluations of a diverged run count as diverged, because there is no encoder to evaluate."""
-    write(two_cells.replicates[0].subject, "diverged")
+    write(two_cells.replicates[0].encoder, "diverged")
     plan = planned(two_cells)
     assert statuses(plan, "byol") == ("diverged", "diverged")
     assert statuses(plan, "simclr") == ("missing", "missing")
@@ -69,7 +69,7 @@ def test_reading_the_status_writes_nothing(
     planned: Planning, two_cells: ExpandedTable, runs: RunsFolder, hold: Callable[[str], Attempt]
 ) -> None:
     """Check that reading the status of runs changes no file or folder, so that it works in a read-only HARNESS_HOME."""
-    lease = hold(two_cells.replicates[0].subject_key).folder / "lease.json"
+    lease = hold(two_cells.replicates[0].encoder_key).folder / "lease.json"
     lease.write_text(json.dumps({"host": "elsewhere", "pid": 1, "began": "1", "space": "elsewhere"}))
 
     def times() -> dict[Path, int]:
@@ -85,10 +85,10 @@ def test_a_choice_diverges_with_its_subject_only(planned: Planning, write: Writi
     cell = expand_table("8", "laptop", seeds=1, cell="byol")
     assert [run.kind for run in planned(cell).runs] == ["pretrain", "finetune", "finetune", "choice"]
     replicate = cell.replicates[0]
-    write(replicate.subject, "done")
+    write(replicate.encoder, "done")
     write(replicate.candidates[0], "diverged")
     assert [run.status for run in planned(cell).runs] == ["done", "diverged", "missing", "missing"]
-    write(replicate.subject, "diverged")
+    write(replicate.encoder, "diverged")
     assert [run.status for run in planned(cell).runs] == ["diverged"] * 4
 
 
@@ -106,7 +106,7 @@ def test_labels_name_the_tables_and_cells_of_a_run(planned: Planning, two_cells:
     """Check that a run's MLflow tags name each table and all of its cells that use the run, and its first cell."""
     again = replace(two_cells.replicates[0], cell="baseline")
     plan = planned(replace(two_cells, replicates=(*two_cells.replicates, again)))
-    assert plan.mlflow_tags()[again.subject_key] == {
+    assert plan.mlflow_tags()[again.encoder_key] == {
         "harness.profile": "laptop",
         "mlflow.runName": "table5b/byol/seed0/pretrain",
         "table.5b": "byol,baseline",

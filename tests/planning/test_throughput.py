@@ -42,18 +42,18 @@ def test_speed_is_all_operations_divided_by_all_device_time(
 ) -> None:
     """Check that the speed of similar runs is their total number of operations divided by their total device time."""
     first, second, _ = two_cells.replicates
-    flops = [replicate.subject.workload(read_network_costs(), {}).flops for replicate in (first, second)]
-    write(first.subject, "done", cost={"wall_s": 1.0, "worker_s": 8.0}, **ON_A100)
-    write(second.subject, "done", cost={"wall_s": 3.0, "worker_s": 24.0}, **ON_A100)
+    flops = [replicate.encoder.workload(read_network_costs(), {}).flops for replicate in (first, second)]
+    write(first.encoder, "done", cost={"wall_s": 1.0, "worker_s": 8.0}, **ON_A100)
+    write(second.encoder, "done", cost={"wall_s": 3.0, "worker_s": 24.0}, **ON_A100)
     found = measured_speeds(runs, a100)
     assert list(found) == [WorkloadShape("pretrain", "resnet_tiny_x1", 16)]
     assert found["pretrain", "resnet_tiny_x1", 16, "float32"].runs == 2
     assert found["pretrain", "resnet_tiny_x1", 16, "float32"].tflops == pytest.approx(sum(flops) / 32 / 1e12, rel=1e-12)
-    write_spec(runs, first.subject)
+    write_spec(runs, first.encoder)
     write(first.evaluation, "done", cost={"worker_s": 2.0}, **ON_A100)
     one = measured_speeds(runs, a100)["linear", "resnet_tiny_x1", 16, "float32"]
     assert one.tflops == pytest.approx(
-        first.evaluation.workload(read_network_costs(), two_cells.subjects()).flops / 2 / 1e12, rel=1e-12
+        first.evaluation.workload(read_network_costs(), two_cells.encoders()).flops / 2 / 1e12, rel=1e-12
     )
 
 
@@ -61,7 +61,7 @@ def test_the_time_for_compiling_is_not_extrapolated(
     runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
 ) -> None:
     """Check that a short pretraining, which mostly compiled code, does not make longer ones look expensive."""
-    subject = two_cells.replicates[0].subject
+    subject = two_cells.replicates[0].encoder
     assert isinstance(subject, PretrainSpec)
     write(subject, "done", cost={"wall_s": 22.0, "worker_s": 22.0, "first_update_s": 20.0}, **ON_A100)
     assert estimate_cost(subject, {}, MachineSpeeds(a100, measured_speeds(runs, a100))).device_hours == pytest.approx(
@@ -73,7 +73,7 @@ def test_other_seeds_are_planned_at_the_measured_time(
     runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
 ) -> None:
     """Check that if a run took 2 hours, the plan expects 2 hours for the same run with another seed."""
-    subject = two_cells.replicates[0].subject
+    subject = two_cells.replicates[0].encoder
     assert isinstance(subject, PretrainSpec)
     write(subject, "done", cost={"worker_s": 7200.0}, **ON_A100)
     scale = MachineSpeeds(a100, measured_speeds(runs, a100))
@@ -86,17 +86,17 @@ def test_only_completed_runs_count(
     runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine, state: str
 ) -> None:
     """Check that runs that ended early do not affect the speed, because they did not perform all their operations."""
-    write(two_cells.replicates[0].subject, state, cost={"worker_s": 8.0}, **ON_A100)
+    write(two_cells.replicates[0].encoder, state, cost={"worker_s": 8.0}, **ON_A100)
     assert measured_speeds(runs, a100) == {}
 
 
 def test_records_that_do_not_count(runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine) -> None:
     """Check that speeds ignore records that are damaged, from other GPUs, or without a known time, cost or encoder."""
     first, second, third = two_cells.replicates
-    subject = first.subject
+    subject = first.encoder
     assert isinstance(subject, PretrainSpec)
     write(subject, "done", cost={"worker_s": 8.0}, environment={"device": "NVIDIA H200"})
-    write(second.subject, "done", cost={}, **ON_A100)
+    write(second.encoder, "done", cost={}, **ON_A100)
     odd = replace(subject, model=replace(subject.model, encoder="removed"))
     write(odd, "done", cost={"worker_s": 8.0}, **ON_A100)
     write(third.evaluation, "done", cost={"worker_s": 8.0}, **ON_A100)
@@ -110,8 +110,8 @@ def test_records_that_do_not_count(runs: RunsFolder, write: Writing, two_cells: 
 def test_device_time_on_cpus_and_gpus(write: Writing, two_cells: ExpandedTable) -> None:
     """Check that device time is counted in core-seconds on a CPU and in GPU-seconds on a GPU."""
     spent: dict[str, Any] = {"cost": {"worker_s": 8.0}}
-    cpu = write(two_cells.replicates[0].subject, "done", environment={"device": "cpu", "threads": 3}, **spent)
-    gpu = write(two_cells.replicates[0].subject, "done", **ON_A100, **spent)
+    cpu = write(two_cells.replicates[0].encoder, "done", environment={"device": "cpu", "threads": 3}, **spent)
+    gpu = write(two_cells.replicates[0].encoder, "done", **ON_A100, **spent)
     assert device_seconds(cpu, find_machine("cpu", "here")) == 24
     assert device_seconds(gpu, find_machine("a100", "here")) == 8
     assert device_seconds(gpu, find_machine("cpu", "here")) == 0
@@ -162,7 +162,7 @@ def test_executed_runs_are_planned_at_the_time_they_took(
 def test_runs_that_share_a_gpu_share_its_time(write: Writing, two_cells: ExpandedTable, a100: Machine) -> None:
     """Check that four runs that share a GPU for an hour count as one GPU-hour."""
     environment = ON_A100["environment"] | {"world": 1, "gpu_share": 0.25}
-    record = write(two_cells.replicates[0].subject, "done", cost={"worker_s": 3600.0}, environment=environment)
+    record = write(two_cells.replicates[0].encoder, "done", cost={"worker_s": 3600.0}, environment=environment)
     assert device_seconds(record, a100) == 900
 
 
@@ -170,7 +170,7 @@ def test_all_rehearsed_runs_of_a_form_count(
     runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
 ) -> None:
     """Check that speeds measured in a rehearsal are averaged over all runs of the same kind, encoder and image size."""
-    subjects = [replicate.subject for replicate in two_cells.replicates[:2]]
+    subjects = [replicate.encoder for replicate in two_cells.replicates[:2]]
     rehearsal = RunsFolder(runs.path.parent / REHEARSAL_FOLDER / "runs")
     for spec, seconds in zip(subjects, (1.0, 3.0), strict=True):
         write_spec(rehearsal, spec)
@@ -188,7 +188,7 @@ def test_a_rehearsed_logistic_regression_has_no_speed(runs: RunsFolder, write: W
     """Check that a plan works after the rehearsal of a logistic regression, which has no updates to measure."""
     replicate = expand_table("3", "laptop", 1, "linear_byol_pets").replicates[0]
     rehearsal = RunsFolder(runs.path.parent / REHEARSAL_FOLDER / "runs")
-    for spec in (replicate.subject, replicate.evaluation):
+    for spec in (replicate.encoder, replicate.evaluation):
         write_spec(rehearsal, spec)
     rehearsal.write(write(replicate.evaluation, "done", cost={"update_s": 1.0}, **ON_A100))
     assert measured_speeds(runs, a100) == {}

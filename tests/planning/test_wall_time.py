@@ -35,7 +35,7 @@ CHOICE = expand_table("8", "imagenet", seeds=1, cell="byol").replicates[0].evalu
 def pretraining(key: str, hours: float) -> PlannedRun:
     """Return a run without dependencies."""
     cost = RunCost(WorkloadShape("pretrain", "resnet50_x1", 224), 0.0, hours, 0)
-    return PlannedRun(key, MEMBER.subject, "missing", (), 0, cost)
+    return PlannedRun(key, MEMBER.encoder, "missing", (), 0, cost)
 
 
 def evaluation(key: str, subject: str, hours: float) -> PlannedRun:

@@ -116,7 +116,7 @@ def test_a_run_stays_on_one_node_if_possible(planned: Planner) -> None:
 def test_the_choice_against_equal_shares(planned: Planner, table: str, gpus: int) -> None:
     """Check that a sweep would not end sooner if all its runs had the same number of GPUs."""
     plan = planned(expand_table(table, "imagenet", seeds=1))
-    specs = {**plan.subjects, **{run.key: run.spec for run in plan.runs}}
+    specs = {**plan.encoders, **{run.key: run.spec for run in plan.runs}}
     for memory_gb in (24, 40, 80, 141):
         try:
             chosen = choose_worker_counts(plan, plan.missing, ClusterGpus(gpus, memory_gb))

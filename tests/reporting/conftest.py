@@ -42,7 +42,7 @@ RESULTS = {
 def readable(expansion: ExpandedTable) -> ExpandedTable:
     """Replace the run keys by readable ones such as `byol.0`, so that expected outputs do not depend on hashes."""
     replicates = tuple(
-        replace(m, subject_key=f"{m.cell}.{m.seed}", evaluation_key=f"{m.cell}.{m.seed}.linear")
+        replace(m, encoder_key=f"{m.cell}.{m.seed}", evaluation_key=f"{m.cell}.{m.seed}.linear")
         for m in expansion.replicates
     )
     return replace(expansion, replicates=replicates)
@@ -108,7 +108,7 @@ def example() -> Callable[..., Table]:
         expansion, store = expanded(table, profile), MemoryStore()
         for replicate in expansion.replicates:
             fates = FATES[state][expansion.cells.index(replicate.cell) % len(FATES[state])]
-            told, of, to = fates[replicate.seed % len(fates)], replicate.subject_key, replicate.evaluation_key
+            told, of, to = fates[replicate.seed % len(fates)], replicate.encoder_key, replicate.evaluation_key
             results = {
                 metric: made_up(replicate.cell, metric, replicate.seed) if told == "done" else math.nan
                 for metric in METRICS

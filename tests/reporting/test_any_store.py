@@ -80,7 +80,7 @@ def _expansion(profile: str, cell: str | None = None) -> ExpandedTable:
 
 
 def _keys(expansion: ExpandedTable) -> list[str]:
-    return list(dict.fromkeys(key for m in expansion.replicates for key in (m.subject_key, m.evaluation_key)))
+    return list(dict.fromkeys(key for m in expansion.replicates for key in (m.encoder_key, m.evaluation_key)))
 
 
 def _record(key: str, told: Told, started: float) -> Record:
@@ -118,7 +118,7 @@ def _check(number: CellNumber, expansion: ExpandedTable, world: Mapping[str, Tol
     for replicate in expansion.replicates:
         if replicate.cell != number.cell:
             continue
-        evaluation, subject = world.get(replicate.evaluation_key), world.get(replicate.subject_key)
+        evaluation, subject = world.get(replicate.evaluation_key), world.get(replicate.encoder_key)
         fate = _fate([evaluation, subject])
         if fate == "diverged":
             values[replicate.seed] = CHANCE[expansion.profile]
@@ -226,7 +226,7 @@ def renamed() -> Callable[[], ExpandedTable]:
         own = next(number)
         expansion = _expansion("imagenet", "byol")
         replicates = (
-            replace(m, subject_key=f"{own:04}{m.subject_key[4:]}", evaluation_key=f"{own:04}{m.evaluation_key[4:]}")
+            replace(m, encoder_key=f"{own:04}{m.encoder_key[4:]}", evaluation_key=f"{own:04}{m.evaluation_key[4:]}")
             for m in expansion.replicates
         )
         return replace(expansion, replicates=tuple(replicates))

@@ -22,7 +22,7 @@ def test_a_partly_finished_cell(tmp_path: Path) -> None:
     expansion = expand_table("5b", "laptop", 2, "byol")
     done = expansion.replicates[0]
     for key, kind, results in (
-        (done.subject_key, "pretrain", {"pretrain.loss": 0.5}),
+        (done.encoder_key, "pretrain", {"pretrain.loss": 0.5}),
         (done.evaluation_key, "linear", {"linear_imagenet.top1": 90.0}),
     ):
         record = Record(
@@ -44,19 +44,19 @@ def test_a_partly_finished_cell(tmp_path: Path) -> None:
         "all values must have JSON types"
     )
     assert (facts["cell"], facts["profile"], facts["mlflow"]) == ("table5b:byol", "laptop", "sqlite:///x")
-    assert json.loads(json.dumps(facts["subject"])) == json.loads(json.dumps(asdict(done.subject)))
+    assert json.loads(json.dumps(facts["encoder"])) == json.loads(json.dumps(asdict(done.encoder)))
     first, second = facts["seeds"]
     assert (first["state"], second["state"]) == ("done", "pending")
     assert first["runs"]["evaluation"]["results"] == {"linear_imagenet.top1": 90.0}
-    assert first["runs"]["subject"]["commit"] == "c0ffee"
-    assert first["runs"]["subject"]["flags"] == {"collapsed": False}
-    assert first["runs"]["subject"]["mlflow_run"] == f"memory-{done.subject_key}"
-    unfinished = second["runs"]["subject"]
-    assert unfinished["key"] == expansion.replicates[1].subject_key
+    assert first["runs"]["encoder"]["commit"] == "c0ffee"
+    assert first["runs"]["encoder"]["flags"] == {"collapsed": False}
+    assert first["runs"]["encoder"]["mlflow_run"] == f"memory-{done.encoder_key}"
+    unfinished = second["runs"]["encoder"]
+    assert unfinished["key"] == expansion.replicates[1].encoder_key
     assert unfinished["mlflow_run"] is None
     assert "state" not in unfinished
     text = "\n".join(format_explanation(facts))
-    for part in ("table5b:byol at profile laptop", done.subject_key, "linear_imagenet.top1: 90", "tau_base: 0.9515"):
+    for part in ("table5b:byol at profile laptop", done.encoder_key, "linear_imagenet.top1: 90", "tau_base: 0.9515"):
         assert part in text
     assert "seed 1: pending" in text
     assert text.splitlines()[1:3] == [
@@ -82,12 +82,12 @@ def test_a_supervised_training_has_no_separate_evaluation(tmp_path: Path) -> Non
     """Check that a supervised training, which evaluates itself, has no separate evaluation."""
     expansion, store = expand_table("9", "laptop", 1, "supervised_50x1"), MemoryStore()
     (replicate,) = expansion.replicates
-    store.runs[replicate.subject_key] = TrackedRun(
-        replicate.subject_key, "run", "done", "", {"pretrain.top1": 99.0}, {}
+    store.runs[replicate.encoder_key] = TrackedRun(
+        replicate.encoder_key, "run", "done", "", {"pretrain.top1": 99.0}, {}
     )
     facts = explain_cell(expansion, "supervised_50x1", LiveResults(store, None))
     (seed,) = facts["seeds"]
     assert seed["state"] == "done"
-    assert list(seed["runs"]) == ["subject"]
-    assert seed["runs"]["subject"]["results"] == {"pretrain.top1": 99.0}
+    assert list(seed["runs"]) == ["encoder"]
+    assert seed["runs"]["encoder"]["results"] == {"pretrain.top1": 99.0}
     assert "evaluation" not in "\n".join(format_explanation(facts))

@@ -137,7 +137,7 @@ def test_the_loss_of_every_pretraining_is_stored(small: Page) -> None:
     curves = json.loads(read(small).one("script", id="data").text)["curves"]
     (expansion,) = small.expansions
     for cell in expansion.cells:
-        keys = {replicate.subject_key for replicate in expansion.replicates if replicate.cell == cell}
+        keys = {replicate.encoder_key for replicate in expansion.replicates if replicate.cell == cell}
         assert set(curves["cells"][f"5b:{cell}"]["keys"].values()) == set(small.results.find(keys))
     (epochs,) = ([float(epoch) for epoch in text.split()] for text in curves["epochs"])
     assert len(epochs) <= 61
@@ -258,7 +258,7 @@ def test_each_number_has_its_seeds_and_keys(report: Page, page: Element) -> None
             assert {int(seed): float(value) for seed, value in values.items()} == pytest.approx(
                 dict(number.values), 1e-5
             )
-            assert all(seed[role] in data["runs"] for seed in seeds for role in ("subject", "evaluation"))
+            assert all(seed[role] in data["runs"] for seed in seeds for role in ("encoder", "evaluation"))
 
 
 def test_facts_of_a_run(small: Page) -> None:
@@ -271,7 +271,7 @@ def test_facts_of_a_run(small: Page) -> None:
     assert run["hardware"] == "8 x NVIDIA A100-SXM4-80GB"
     assert run["cost"] == "24 GPU-hours"
     assert run["link"] == f"https://mlflow.example.org/lab/#/experiments/7/runs/run-{seed['evaluation']}"
-    assert data["specs"][data["runs"][seed["subject"]]["spec"]]["objective"]["target"] == "ema"
+    assert data["specs"][data["runs"][seed["encoder"]]["spec"]]["objective"]["target"] == "ema"
     assert "secret" not in html
 
 
@@ -279,7 +279,7 @@ def test_seeds_share_one_spec(small: Page) -> None:
     """Check that the page contains only one spec for all seeds of a cell."""
     data = json.loads(read(small).one("script", id="data").text)
     for seeds in data["cells"].values():
-        assert len({data["runs"][seed["subject"]]["spec"] for seed in seeds}) == 1
+        assert len({data["runs"][seed["encoder"]]["spec"] for seed in seeds}) == 1
     assert len(data["specs"]) == 8 + 1  # a spec for each of the eight pretrainings, and one for all evaluations
 
 

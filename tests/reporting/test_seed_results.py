@@ -25,7 +25,7 @@ def replicate() -> CellReplicate:
 
 def store(**states: str) -> MemoryStore:
     """Return a result store in which the named runs have the given states, and all other runs have not begun."""
-    keys = dict(zip(("subject", "first", "second", "choice"), replicate().keys, strict=True))
+    keys = dict(zip(("encoder", "first", "second", "choice"), replicate().keys, strict=True))
     made = MemoryStore()
     for name, state in states.items():
         made.runs[keys[name]] = TrackedRun(
@@ -38,13 +38,13 @@ def store(**states: str) -> MemoryStore:
     ("states", "state", "top1"),
     [
         ({}, "pending", None),
-        ({"subject": "done", "first": "done"}, "pending", None),
-        ({"subject": "done", "first": "failed", "second": "done"}, "failed", None),
-        ({"subject": "done", "first": "diverged", "second": "done"}, "pending", None),
-        ({"subject": "done", "first": "diverged", "second": "done", "choice": "done"}, "done", 70.0),
-        ({"subject": "done", "first": "failed", "second": "done", "choice": "done"}, "done", 70.0),
-        ({"subject": "diverged"}, "diverged", 10.0),
-        ({"subject": "done", "first": "diverged", "second": "diverged", "choice": "diverged"}, "diverged", 10.0),
+        ({"encoder": "done", "first": "done"}, "pending", None),
+        ({"encoder": "done", "first": "failed", "second": "done"}, "failed", None),
+        ({"encoder": "done", "first": "diverged", "second": "done"}, "pending", None),
+        ({"encoder": "done", "first": "diverged", "second": "done", "choice": "done"}, "done", 70.0),
+        ({"encoder": "done", "first": "failed", "second": "done", "choice": "done"}, "done", 70.0),
+        ({"encoder": "diverged"}, "diverged", 10.0),
+        ({"encoder": "done", "first": "diverged", "second": "diverged", "choice": "diverged"}, "diverged", 10.0),
     ],
 )
 def test_a_failed_candidate_fails_the_cell_until_the_choice_is_made(
@@ -61,7 +61,7 @@ def test_a_failed_candidate_fails_the_cell_until_the_choice_is_made(
 
 def test_the_page_lists_every_candidate(tmp_path: Path) -> None:
     """Check that the HTML page lists the runs of all hyperparameters that were tried, not only of the best ones."""
-    results = store(subject="done", first="done")
+    results = store(encoder="done", first="done")
     said = collect_provenance([], [EIGHT], LiveResults(results, None), {})
     assert set(said["runs"]) == set(replicate().keys) == set(EIGHT.runs())
     choice = said["runs"][replicate().evaluation_key]

@@ -21,7 +21,7 @@ from harness.config.expanded_table import ExpandedTable
 from harness.core.lease import read_lease
 from harness.planning.plan import Plan
 from harness.planning.site import Site
-from harness.specs.base import subject_key
+from harness.specs.base import find_encoder_key
 from harness.tracking.runs_folder import RunsFolder, last_attempt_folder
 
 pytest.importorskip("ray.tune")
@@ -107,7 +107,7 @@ def test_nothing_is_written_into_a_run_that_cannot_be_read(
     driven: Callable[..., DriverOutcome], runs: RunsFolder, two_cells: ExpandedTable
 ) -> None:
     """Check that nothing is written into the folder of a run whose record is unreadable."""
-    folder = runs.attempt_folder(two_cells.replicates[0].subject_key)
+    folder = runs.attempt_folder(two_cells.replicates[0].encoder_key)
     folder.mkdir(parents=True)
     (folder / "record.json").write_text("{")
     driven(finish)
@@ -150,7 +150,7 @@ def test_runs_that_always_fail(
     killer.over.set()
 
     assert {run.key for run in outcome.failed} == {poison.key, raising.key}
-    assert {subject_key(run.spec) for run in outcome.skipped} == {poison.key, raising.key}
+    assert {find_encoder_key(run.spec) for run in outcome.skipped} == {poison.key, raising.key}
     (untrained,) = (run for run in plan.runs if run not in (*outcome.failed, *outcome.skipped))
     states = {key: (record and record.state) for key in runs.keys() for record in [runs.read(key)]}  # noqa: SIM118
     assert states == {untrained.key: "done", poison.key: "failed", raising.key: "failed"}

@@ -59,7 +59,7 @@ class Driver:
         over = ["--over", "optimizer.base_lr=log:0.01:1", "--trials", str(TRIALS)]
         declare(["search", "byol_r50_300ep", *over, "--name", "mine", *options])
         self.keys = [
-            replicate.subject_key for replicate in expand_table("mine", "laptop").replicates if replicate.pretraining
+            replicate.encoder_key for replicate in expand_table("mine", "laptop").replicates if replicate.pretraining
         ]
 
     def start(self, places: int = 1, others: tuple[str, ...] = ()) -> None:
@@ -230,7 +230,7 @@ def test_a_search_is_judged_again_on_replaced_images(
     if trained_by_another_table:
         for replicate in expand_table("mine", "laptop").replicates:
             if spec := replicate.pretraining:
-                shutil.rmtree(driver.runs.run_folder(replicate.subject_key))
+                shutil.rmtree(driver.runs.run_folder(replicate.encoder_key))
                 driver.write(spec, "running", inputs=read_inputs(driver.runs, spec))
     driver.start()
     assert {run.key for run in driver.plan.missing} >= set(driver.keys)
@@ -298,7 +298,7 @@ def test_a_shared_training_does_not_begin_every_trial(driver: Driver) -> None:
     options = ["--over", "objective.tau_base=0.9,0.95,0.99", "--budget-hours", "1", "--scheduler", "none"]
     declare(["search", "simclr_r50_300ep", "--method", "byol_r50_300ep", "--shared", *options, "--name", "mine"])
     replicates = expand_table("mine", "laptop").replicates
-    driver.keys = list(dict.fromkeys(replicate.subject_key for replicate in replicates if replicate.pretraining))
+    driver.keys = list(dict.fromkeys(replicate.encoder_key for replicate in replicates if replicate.pretraining))
     driver.start()
     driver.work(attempts=1)
     driver.search.check_time_budget(time.monotonic() + 2 * 3600)

@@ -12,7 +12,7 @@ import pytest
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.planning.plan import Plan, PlannedRun, RunStatus
-from harness.specs.base import subject_key
+from harness.specs.base import find_encoder_key
 
 pytest.importorskip("ray.tune")
 from ray.tune.search import Searcher
@@ -86,7 +86,7 @@ class Tune:
 def tune(planned: Planning, two_cells: ExpandedTable) -> Tune:
     """Return a sweep of two pretrainings, their evaluations and the evaluation of the untrained encoder."""
     plan = planned(two_cells)
-    return Tune(plan, {key for key, subject in plan.subjects.items() if subject.kind == "random"})
+    return Tune(plan, {key for key, subject in plan.encoders.items() if subject.kind == "random"})
 
 
 def test_evaluations_wait_for_their_subjects(tune: Tune) -> None:
@@ -94,7 +94,7 @@ def test_evaluations_wait_for_their_subjects(tune: Tune) -> None:
     done = set(tune.scheduler._finished)
     while tune.ask() != Searcher.FINISHED:
         for run in tune.started:
-            subject = subject_key(run.spec)
+            subject = find_encoder_key(run.spec)
             assert subject is None or subject in done
         if tune.ask() is None:  # no run can start before another one ends, so the oldest is ended
             oldest = next(run for run in tune.started if run.key not in done)
@@ -113,7 +113,7 @@ def test_ready_evaluations_do_not_wait_for_other_pretrainings(tune: Tune) -> Non
     assert [first.kind, second.kind, untrained.kind] == ["pretrain", "pretrain", "linear"]
     assert tune.ask() is None
     tune.end(first, "done")
-    assert subject_key(tune.ask().spec) == first.key
+    assert find_encoder_key(tune.ask().spec) == first.key
 
 
 def test_evaluations_of_a_failed_run_are_skipped(tune: Tune) -> None:
@@ -122,12 +122,12 @@ def test_evaluations_of_a_failed_run_are_skipped(tune: Tune) -> None:
     tune.end(first, None)
     tune.end(second, "done")
     evaluation = tune.ask()
-    assert subject_key(evaluation.spec) == second.key
+    assert find_encoder_key(evaluation.spec) == second.key
     tune.end(evaluation, "done")
     tune.end(untrained, "done")
     assert tune.ask() == Searcher.FINISHED
     assert tune.scheduler.failed == [first]
-    assert [subject_key(run.spec) for run in tune.scheduler.skipped] == [first.key]
+    assert [find_encoder_key(run.spec) for run in tune.scheduler.skipped] == [first.key]
 
 
 def test_evaluations_of_a_diverged_run_are_dropped(tune: Tune) -> None:
@@ -188,9 +188,9 @@ def test_subjects_of_earlier_sweeps_count(
     planned: Planning, two_cells: ExpandedTable, write: Callable[..., Any]
 ) -> None:
     """Check that an evaluation starts immediately if its encoder was trained in an earlier sweep."""
-    write(two_cells.replicates[0].subject, "done")
+    write(two_cells.replicates[0].encoder, "done")
     plan = planned(two_cells)
-    tune = Tune(plan, {two_cells.replicates[0].subject_key})
+    tune = Tune(plan, {two_cells.replicates[0].encoder_key})
     asked = [tune.ask(), tune.ask()]
     assert [run.kind for run in asked] == ["pretrain", "linear"]
     assert asked[1].key == two_cells.replicates[0].evaluation_key
@@ -199,7 +199,7 @@ def test_subjects_of_earlier_sweeps_count(
 def test_candidates_that_diverged_in_an_earlier_sweep_count(planned: Planning, write: Callable[..., Any]) -> None:
     """Check that the best fine-tuning is selected even if another one diverged in an earlier sweep."""
     cell = expand_table("8", "laptop", seeds=1, cell="byol")
-    write(cell.replicates[0].subject, "done")
+    write(cell.replicates[0].encoder, "done")
     write(cell.replicates[0].candidates[0], "diverged")
     write(cell.replicates[0].candidates[1], "done")
     plan = planned(cell)
@@ -209,8 +209,8 @@ def test_candidates_that_diverged_in_an_earlier_sweep_count(planned: Planning, w
     tune.end(choice, "done")
     assert tune.ask() == Searcher.FINISHED
     assert tune.scheduler.skipped == []
-    write(cell.replicates[0].subject, "diverged")
-    assert cell.replicates[0].subject_key not in satisfied_dependencies(planned(cell))
+    write(cell.replicates[0].encoder, "diverged")
+    assert cell.replicates[0].encoder_key not in satisfied_dependencies(planned(cell))
 
 
 def test_a_run_of_another_sweep_is_waited_for(tune: Tune, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -220,12 +220,12 @@ def test_a_run_of_another_sweep_is_waited_for(tune: Tune, monkeypatch: pytest.Mo
     tune.end(theirs, scheduler.RUNNING_ELSEWHERE)
     tune.on_disk[theirs.key] = "running"
     while isinstance(ours := tune.ask(), PlannedRun):
-        assert subject_key(ours.spec) != theirs.key
+        assert find_encoder_key(ours.spec) != theirs.key
         tune.end(ours, "done")
     assert ours is None, "the other sweep still executes this run"
     tune.on_disk[theirs.key] = "done"
     evaluation = tune.ask()
-    assert subject_key(evaluation.spec) == theirs.key
+    assert find_encoder_key(evaluation.spec) == theirs.key
     tune.end(evaluation, "done")
     assert tune.ask() == Searcher.FINISHED
     assert tune.scheduler.failed == []
@@ -246,7 +246,7 @@ def paired(planned: Planning) -> Tune:
     """Return a sweep of Table 7's four evaluations of one encoder: two pairs that can each share a trial."""
     plan = planned(expand_table("7", "laptop", seeds=1))
     subject = next(run.key for run in plan.runs if run.kind == "pretrain")
-    return Tune(replace(plan, runs=tuple(run for run in plan.runs if subject_key(run.spec) == subject)), {subject})
+    return Tune(replace(plan, runs=tuple(run for run in plan.runs if find_encoder_key(run.spec) == subject)), {subject})
 
 
 def test_companions_form_one_trial(paired: Tune) -> None:
@@ -293,13 +293,13 @@ def test_the_run_of_a_dead_node_restarts_after_its_lease_expires(tune: Tune, mon
     for run in others:
         tune.end(run, "done")
     while isinstance(run := tune.ask(), PlannedRun):
-        assert subject_key(run.spec) != first.key
+        assert find_encoder_key(run.spec) != first.key
         tune.end(run, "done")
     assert run is None, "the lease has not expired yet"
     tune.on_disk[first.key] = "interrupted"
     assert tune.ask() == first
     tune.end_attempt(first, "done")
-    assert subject_key(tune.ask().spec) == first.key
+    assert find_encoder_key(tune.ask().spec) == first.key
     assert (tune.scheduler.failed, tune.retries.given_up) == ([], [])
 
 
@@ -346,7 +346,7 @@ def test_a_run_that_fits_on_no_node_waits_for_one(
     """Check that a run that fits on no node waits while others run, is reported once, and starts on a new node."""
     monkeypatch.setattr(scheduler, "NODE_POLL_INTERVAL_S", 0.0)
     plan = planned(two_cells)
-    tune = Tune(plan, {key for key, subject in plan.subjects.items() if subject.kind == "random"})
+    tune = Tune(plan, {key for key, subject in plan.encoders.items() if subject.kind == "random"})
     pair = ResourceDemand(workers=2, cpus=1, gpu=0.0)
     large = next(run for run in plan.missing if run.kind == "pretrain")
     tune.scheduler._demands[large.key] = pair

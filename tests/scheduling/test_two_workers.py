@@ -60,7 +60,7 @@ def test_two_workers_make_the_same_updates_as_one(
     """Check that two workers and one process reach the same losses, weights and batch-norm statistics."""
     key = run_key(photos)
     replicate = replace(
-        two_cells.replicates[0], subject=photos, subject_key=key, evaluation=photos, evaluation_key=key, candidates=()
+        two_cells.replicates[0], encoder=photos, encoder_key=key, evaluation=photos, evaluation_key=key, candidates=()
     )
     plan = planned(replace(two_cells, cells=(replicate.cell,), replicates=(replicate,)))
     said = list[str]()

@@ -134,7 +134,7 @@ def test_every_verb(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
             encode_jpeg(generate_picture(number % 3, number)),
         )
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
-    spec = expand_table("5b", "laptop", seeds=1).replicates[0].subject
+    spec = expand_table("5b", "laptop", seeds=1).replicates[0].encoder
     (folder / "spec.json").write_text(json.dumps(to_json_value(spec)))
 
     commands = [

@@ -26,9 +26,9 @@ def of_table_17(dataset: str, image_size: int) -> dict[str, PretrainSpec]:
     found = {}
     for replicate in expand_table("17", "laptop", 1).replicates:
         if replicate.cell.startswith("byol"):
-            assert isinstance(replicate.subject, PretrainSpec)
-            data = replace(replicate.subject.data, dataset=dataset, image_size=image_size)
-            found[replicate.cell] = replace(replicate.subject, data=data)
+            assert isinstance(replicate.encoder, PretrainSpec)
+            data = replace(replicate.encoder.data, dataset=dataset, image_size=image_size)
+            found[replicate.cell] = replace(replicate.encoder, data=data)
     return found
 
 

@@ -26,7 +26,7 @@ GOLDEN = GOLDEN_FOLDER / "keys"
 
 
 def _byol() -> PretrainSpec:
-    subject = expand_table("5b", "imagenet", 1, "byol").replicates[0].subject
+    subject = expand_table("5b", "imagenet", 1, "byol").replicates[0].encoder
     assert isinstance(subject, PretrainSpec)
     return subject
 
@@ -42,7 +42,7 @@ def _keys(table: str, profile: str) -> dict[str, dict[str, dict[str, str]]]:
     """Return the keys of a table's runs, by cell and seed."""
     keys: dict[str, dict[str, dict[str, str]]] = {}
     for replicate in expand_table(table, profile).replicates:
-        both = {"subject": replicate.subject_key, "evaluation": replicate.evaluation_key}
+        both = {"subject": replicate.encoder_key, "evaluation": replicate.evaluation_key}
         keys.setdefault(replicate.cell, {})[f"seed {replicate.seed}"] = both
     return keys
 
@@ -132,7 +132,7 @@ def _leaves(raw: Any, path: tuple[str | int, ...] = ()) -> list[tuple[str | int,
 @pytest.mark.parametrize("cell", ["byol", "pred_ema_beta1"])
 def test_every_field_affects_the_key(cell: str) -> None:
     """Check that every setting affects the run key: otherwise two different runs would count as one."""
-    spec = expand_table("5b", "imagenet", 1, cell).replicates[0].subject
+    spec = expand_table("5b", "imagenet", 1, cell).replicates[0].encoder
     raw = to_json_value(spec)
     seen = {run_key(spec)}
     for *parents, last in (leaf for leaf in _leaves(raw) if leaf[-1] not in ("kind", "name", "norm", "temperature")):
@@ -166,8 +166,8 @@ def test_the_order_of_keys_has_no_effect(random: Any) -> None:
 def test_the_canonical_form_does_not_change_again() -> None:
     """Check that converting a spec to its canonical form a second time does not change it."""
     for replicate in expand_table("5b", "laptop").replicates:
-        assert replicate.subject.canonical() == replicate.subject
-        assert run_key(replicate.subject) == replicate.subject_key
+        assert replicate.encoder.canonical() == replicate.encoder
+        assert run_key(replicate.encoder) == replicate.encoder_key
 
 
 def test_negative_zero_equals_zero() -> None:

@@ -19,7 +19,7 @@ from tests.support.sweeps import declare
 def test_how_a_run_can_be_named(runs: RunsFolder, write: Callable[..., Record]) -> None:
     """Check that a run can be named by its key, the beginning of its key, or its cell and seed."""
     replicates = expand_table("5b", "laptop", cell="byol").replicates
-    keys = [write(replicate.subject, "done").key for replicate in replicates]
+    keys = [write(replicate.encoder, "done").key for replicate in replicates]
     assert resolve_run_key("table5b:byol", "laptop", runs) == resolve_run_key("5b:byol:0", "laptop", runs) == keys[0]
     assert [resolve_run_key(f"5b:byol:{seed}", "laptop", runs) for seed in range(3)] == keys
     for seed in (4, 10**9):
@@ -45,7 +45,7 @@ def test_an_address_without_a_single_run_is_refused(
 ) -> None:
     """Check that a name that does not identify a single run, such as `5b:`, is refused with one sentence."""
     for replicate in expand_table("5b", "laptop", seeds=2, cell="byol").replicates:
-        write(replicate.subject, "done")
+        write(replicate.encoder, "done")
     with pytest.raises(ConfigError, match=re.escape(said)):
         resolve_run_key(address, "laptop", runs)
 

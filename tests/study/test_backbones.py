@@ -84,7 +84,7 @@ def test_a_continued_training_starts_with_the_weights_and_shows_them_as_a_row(di
     with closing(begin(after.pretraining, digits)) as task:
         for name in ("online.encoder", "target.network.encoder"):
             assert bitwise_equal(dict(task.state.method.get_submodule(name).state_dict()), tensors)
-    assert bitwise_equal(dict(load_encoder(read_site().runs, before.subject_key).state_dict()), tensors)
+    assert bitwise_equal(dict(load_encoder(read_site().runs, before.encoder_key).state_dict()), tensors)
     assert before.evaluation_config == after.evaluation_config
     assert expansion.row_names[before.cell] == "Before: start.pth"
 
@@ -120,7 +120,7 @@ def test_given_weights_show_their_test_result_beside_the_best_row(
     worse, best, *given = expansion.cells
     assert [expansion.row_names[cell] for cell in given] == before
     starts = {run_key(one.pretraining.model.weights) for one in expansion.replicates if one.pretraining}
-    assert {one.subject_key for one in expansion.replicates if one.cell in given} == starts
+    assert {one.encoder_key for one in expansion.replicates if one.cell in given} == starts
     finish(write, "mine", {best: 60.0, **dict.fromkeys(given, 70.0)})
     tested = "metric == 'linear_imagenet.top1'"
     assert list(Study("mine").results().query(tested)["cell"]) == given
@@ -137,7 +137,7 @@ def test_weights_are_identified_by_their_content() -> None:
     assert run_key(pretraining("model.weights=copy.pth", name="copied")) == first
     save_resnet("start.pth")
     assert run_key(pretraining("model.weights=start.pth", name="changed")) != first
-    assert expand_table("mine", "laptop").replicates[0].subject_key == first
+    assert expand_table("mine", "laptop").replicates[0].encoder_key == first
 
 
 def test_a_file_trains_from_scratch_even_under_the_name_of_a_resnet(digits: Dataset) -> None:
@@ -150,13 +150,13 @@ def test_a_file_trains_from_scratch_even_under_the_name_of_a_resnet(digits: Data
     with closing(begin(trained.pretraining, digits)) as task:
         first = dict(task.state.method.encoder.state_dict())
     assert first["network.0.weight"].std() > 0.01
-    assert bitwise_equal(first, dict(load_encoder(runs, write_spec(runs, untrained.subject)).state_dict()))
+    assert bitwise_equal(first, dict(load_encoder(runs, write_spec(runs, untrained.encoder)).state_dict()))
 
 
 def test_a_profile_keeps_a_named_backbone() -> None:
     """Check that values at the paper's scale do not turn a backbone into the profile's ResNet."""
     write_python_encoder(Path("net.py"))
-    spec = expand("model.encoder=net.py", options=("--paper-scale",)).replicates[0].subject
+    spec = expand("model.encoder=net.py", options=("--paper-scale",)).replicates[0].encoder
     assert spec.architecture[0] == "Sequential"
 
 
@@ -175,7 +175,7 @@ def test_a_trained_vit_is_evaluated_exported_and_continued(data: Path, digits: D
     ).replicates[0]
     runs = read_site().runs
     context = RunContext(runs=str(runs.path), data=str(data), commit="test", online_classifier=True, online_knn=False)
-    for spec in (replicate.subject, replicate.evaluation):
+    for spec in (replicate.encoder, replicate.evaluation):
         assert execute_run(write_spec(runs, spec), context).state == "done"
     assert main(["export", "mine", "--out", "vit.safetensors"]) == 0
     with safe_open("vit.safetensors", "pt") as file:
@@ -186,7 +186,7 @@ def test_a_trained_vit_is_evaluated_exported_and_continued(data: Path, digits: D
     theirs.load_state_dict(load_file("vit.safetensors"))
     assert theirs.pos_embed.shape == (1, 1 + (16 // 4) ** 2, 12)  # built for the run's 16 px, and not for 224
     images = torch.randn(2, 3, 16, 16)
-    torch.testing.assert_close(load_encoder(runs, replicate.subject_key).eval()(images), theirs.eval()(images))
+    torch.testing.assert_close(load_encoder(runs, replicate.encoder_key).eval()(images), theirs.eval()(images))
     assert importlib.import_module("harness").load_encoder("mine").features == 12
     with closing(begin(pretraining("model.weights=mine", name="further"), digits)) as task:
         torch.testing.assert_close(task.state.method.encoder.eval()(images), theirs(images))

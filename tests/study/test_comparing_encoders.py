@@ -40,7 +40,7 @@ def test_imported_encoders_are_compared(
     declare(["evaluate", "tiny", "small", "--grid", "evaluate.epochs=5,10", "--test", "all", "--name", "theirs"])
     expansion = expand_table("theirs", "laptop")
     assert expansion.cells == ("tiny-epochs5", "small-epochs5", "tiny-epochs10", "small-epochs10")
-    assert all(isinstance(replicate.subject, ImportedEncoderSpec) for replicate in expansion.replicates)
+    assert all(isinstance(replicate.encoder, ImportedEncoderSpec) for replicate in expansion.replicates)
     assert len(expansion.runs()) == 4
     runs = read_site().runs
     for score, replicate in enumerate(expansion.replicates):

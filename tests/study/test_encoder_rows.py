@@ -98,7 +98,7 @@ def test_a_custom_row_has_the_protocol_of_byols_row(table: str) -> None:
     assert not any(spec.is_pretraining for spec in chosen.runs().values())
     protocols = {(replicate.cell, replicate.seed): replicate.evaluation_config for replicate in whole.replicates}
     for replicate in chosen.replicates:
-        assert replicate.subject.is_imported
+        assert replicate.encoder.is_imported
         assert replicate.evaluation_config == protocols[whole.custom_cells[replicate.cell].repeats, replicate.seed]
     (layout,) = selection.layouts.values()
     shown = [cell for row in layout.rows for cell in cells_by_group(row).values()]

@@ -146,7 +146,7 @@ def test_two_files_with_one_name_get_a_row_each() -> None:
     declare(["evaluate", *files, "--label", f"{files[2]}=Mine", "--name", "three"])
     expansion = expand_table("three", "laptop")
     assert [expansion.row_names[cell] for cell in expansion.cells] == [*files[:2], "Mine"]
-    assert len({replicate.subject_key for replicate in expansion.replicates}) == 3
+    assert len({replicate.encoder_key for replicate in expansion.replicates}) == 3
     assert resolve_encoder(files[0], "laptop").image_size == 32, "the configuration beside the file was not read"
 
 
@@ -177,7 +177,7 @@ def test_a_plain_name_belongs_to_the_first_encoder_for_good(capsys: pytest.Captu
     assert main(["import", "model", "--as", "model"]) == 2
     assert "already names another encoder" in capsys.readouterr().err
     declare(["sweep", "saved"])
-    assert [replicate.subject_key for replicate in expand_table("saved", "laptop").replicates] == [old.key]
+    assert [replicate.encoder_key for replicate in expand_table("saved", "laptop").replicates] == [old.key]
 
 
 def test_the_key_of_an_import_brings_its_size() -> None:
@@ -191,9 +191,9 @@ def test_the_file_of_a_sweep_and_export_take_words() -> None:
     Path("study/experiment.yaml").write_text("name: study\nencoders: [model]\nlabels: {model: Tiny}\n")
     declare(["sweep", "study/experiment.yaml"])
     (replicate,) = expand_table("study", "laptop").replicates
-    assert replicate.subject_key == resolve_encoder("study/model", "laptop").key
+    assert replicate.encoder_key == resolve_encoder("study/model", "laptop").key
     assert expand_table("study", "laptop").row_names[replicate.cell] == "Tiny"
-    assert resolve_encoder("study:" + replicate.cell, "laptop").key == replicate.subject_key
+    assert resolve_encoder("study:" + replicate.cell, "laptop").key == replicate.encoder_key
     assert main(["export", "study/model", "--out", "out.safetensors"]) == 0
     assert torch.equal(load_file("out.safetensors")["conv1.weight"], model.state_dict()["conv1.weight"])
 
@@ -203,8 +203,8 @@ def test_a_cell_and_a_sweep_of_ours_are_words(norm: str) -> None:
     """Check that the copy has the weights and the image size of the pretraining."""
     declare(["sweep", "byol_r50_300ep", "--set", f"model.norm={norm}", "--set", "data.image_size=24", "--name", "own"])
     replicate, runs = expand_table("own", "laptop").replicates[0], read_site().runs
-    trained = ResNet(*replicate.subject.architecture).eval()
-    save_encoder(runs.attempt_folder(write_spec(runs, replicate.subject)) / "encoder.safetensors", trained)
+    trained = ResNet(*replicate.encoder.architecture).eval()
+    save_encoder(runs.attempt_folder(write_spec(runs, replicate.encoder)) / "encoder.safetensors", trained)
     named = resolve_encoder("own", "laptop")
     assert (named.key, named.image_size) == (resolve_encoder(f"own:{replicate.cell}", "laptop").key, 24)
     assert named.name in experiment_file_names("imported")

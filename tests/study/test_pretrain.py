@@ -257,7 +257,7 @@ def test_a_sweep_on_images_without_labels() -> None:
     declare([*sweep.split(), "--evaluate", "none", "--name", "alone"])
     other, (alone,) = expand_table("other", "laptop").replicates[0], expand_table("alone", "laptop").replicates
     assert (other.evaluation.data.dataset, alone.evaluation.data.dataset) == ("digits", "photos")
-    assert alone.keys == (other.subject_key,)
+    assert alone.keys == (other.encoder_key,)
 
 
 def test_other_encoders_than_resnets_get_adamw() -> None:

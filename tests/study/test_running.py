@@ -51,7 +51,7 @@ def test_selected_cells_do_not_limit_the_report(
     """Check that --cell limits which cells are run, while the written table still has all rows and all results."""
     for cell, top1 in (("byol", 90.0), ("simclr", 80.0)):
         (replicate,) = expand_table("5b", "laptop", seeds=1, cell=cell).replicates
-        write(replicate.subject, "done")
+        write(replicate.encoder, "done")
         write(replicate.evaluation, "done", results={"linear_imagenet.top1": top1})
     assert main(["run", "5b", "--seeds", "1", "--cell", "byol"]) == 0
     assert "2 of 2 runs are finished; nothing is left to run" in capsys.readouterr().out
@@ -69,7 +69,7 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
 ) -> None:
     """Check that commands name results that were computed by older code, and that --redo-changed repeats their runs."""
     (replicate,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
-    write(replicate.subject, "done", code=code_digest())
+    write(replicate.encoder, "done", code=code_digest())
     evaluation = write(replicate.evaluation, "done", results={"linear_imagenet.top1": 90.0}, code="0" * 16)
     asked = ["5b", "--seeds", "1", "--cell", "byol"]
     for verb in ("plan", "status", "run"):
@@ -83,7 +83,7 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
     assert "to be repeated: linear table5b:byol seed 0" in capsys.readouterr().out
     runs = RunsFolder(tmp_path / "runs")
     states = {key: record.state for key in runs.keys() if (record := runs.read(key))}  # noqa: SIM118  # not a mapping
-    assert states == {replicate.subject_key: "done", evaluation.key: "retired"}
+    assert states == {replicate.encoder_key: "done", evaluation.key: "retired"}
 
 
 def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
@@ -95,7 +95,7 @@ def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
 ) -> None:
     """Check that the table is still written, with a message, if a record cannot be read after the sweep."""
     byol, simclr = (expand_table("5b", "laptop", seeds=1, cell=cell).replicates[0] for cell in ("byol", "simclr"))
-    write(simclr.subject, "done")
+    write(simclr.encoder, "done")
     write(simclr.evaluation, "done", results={"linear_imagenet.top1": 80.0})
     read = Path.read_bytes
 
@@ -105,7 +105,7 @@ def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
         return read(path)
 
     def act() -> None:
-        write(byol.subject, "done")
+        write(byol.encoder, "done")
         write(byol.evaluation, "done", results={"linear_imagenet.top1": 90.0})
         monkeypatch.setattr(Path, "read_bytes", stale)
 

@@ -44,7 +44,7 @@ def executed(monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]) -> l
             assert replicate.pretraining is not None
             score = 50 + replicate.pretraining.optimizer.base_lr
             chosen = {"metric": "linear_imagenet.valid.top1", "candidates": ["a"], "chosen": "a", "scores": [score]}
-            write(replicate.subject, "done")
+            write(replicate.encoder, "done")
             write(replicate.evaluation, "done", results={"linear_imagenet.top1": score}, selection=chosen)
         return []
 
@@ -82,11 +82,11 @@ def scorers(
     def run(plan: Plan, *_: object, **_options: bool) -> list[str]:
         latest, missing = plan.expansions[-1], {run.key for run in plan.missing}
         for replicate in latest.replicates:
-            if (spec := replicate.pretraining) and replicate.subject_key in missing:
+            if (spec := replicate.pretraining) and replicate.encoder_key in missing:
                 score = found[latest.declared[replicate.cell].row](spec.optimizer.base_lr)
                 write(spec, "diverged" if score is None else "done")
                 if score is not None:
-                    log = MetricLog(read_site().runs.attempt_folder(replicate.subject_key) / "spool.jsonl")
+                    log = MetricLog(read_site().runs.attempt_folder(replicate.encoder_key) / "spool.jsonl")
                     log.append(int(spec.updates), {"pretrain.knn_valid": score})
                     chosen = {
                         "metric": replicate.validation_metric,
@@ -179,7 +179,7 @@ def test_a_method_that_always_diverges_keeps_its_row(scorers: dict[str, Any]) ->
 def test_the_caption_counts_the_trials_that_were_made() -> None:
     """Check a method that lacks the searched setting, a trial for which no time was left, and a method added later."""
     declare(["search", *BOTH, *OVER[2:], "--trials", "3"])
-    write_json(stopped_trainings_path("a", "laptop"), {expand_table("a", "laptop").replicates[2].subject_key: 0})
+    write_json(stopped_trainings_path("a", "laptop"), {expand_table("a", "laptop").replicates[2].encoder_key: 0})
     assert main(["search", "a"]) == 0
     declare(["run", "a-best", "--caption", "Mine", "--method", str(EXAMPLE_METHODS["moco"])])
     assert "2 trials for BYOL, 1 trial for SimCLR, 0 trials for moco" in read_caption("a-best")
@@ -305,7 +305,7 @@ def test_a_budget(executed: list[tuple[str, int]], capsys: pytest.CaptureFixture
     )
     assert third.pretraining
     half = int(third.pretraining.updates // 2)
-    write_json(stopped_trainings_path("mine", "laptop"), {third.subject_key: half, last.subject_key: half})
+    write_json(stopped_trainings_path("mine", "laptop"), {third.encoder_key: half, last.encoder_key: half})
     del executed[:]
     assert main(["search", "mine"]) == 0
     # the two stopped trainings leave half of their own cost and all of their evaluations' cost

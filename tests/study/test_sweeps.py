@@ -228,7 +228,7 @@ def test_runs_of_a_sweep_are_kept(
     declare(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.123", "--name", "mine"])
     finish(write, "mine", {"tau_base0.123": 50.0})
     assert main(["report", "mine"]) == 0
-    (key,) = (m.subject_key for m in expand_table("mine", "laptop", cell="tau_base0.123").replicates)
+    (key,) = (m.encoder_key for m in expand_table("mine", "laptop", cell="tau_base0.123").replicates)
     capsys.readouterr()
     assert main(["clean", "--runs", "--yes"]) == 0
     assert read_site().runs.read(key) is not None

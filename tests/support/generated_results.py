@@ -66,12 +66,12 @@ class GeneratedResults:
             for replicate in expansion.replicates:
                 run_state = state(replicate.cell, replicate.seed)
                 results = {metric: number(replicate.cell, metric, replicate.seed) for metric in metrics}
-                for key in (replicate.subject_key, replicate.evaluation_key):
+                for key in (replicate.encoder_key, replicate.evaluation_key):
                     if run_state != "pending":
                         self._stored[key] = TrackedRun(key, f"run-{key}", run_state, "", results)
-                if isinstance(replicate.subject, PretrainSpec):
-                    self._curves[replicate.subject_key] = list(
-                        _points(replicate.subject, replicate.cell, replicate.seed, run_state)
+                if isinstance(replicate.encoder, PretrainSpec):
+                    self._curves[replicate.encoder_key] = list(
+                        _points(replicate.encoder, replicate.cell, replicate.seed, run_state)
                     )
 
     def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:

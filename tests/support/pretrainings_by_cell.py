@@ -8,4 +8,4 @@ from harness.specs.pretraining import PretrainSpec
 
 def pretrainings_by_cell(expansion: ExpandedTable) -> dict[str, PretrainSpec]:
     """Return the pretraining with seed 0 of each cell that has one."""
-    return {m.cell: m.subject for m in expansion.replicates if m.seed == 0 and isinstance(m.subject, PretrainSpec)}
+    return {m.cell: m.encoder for m in expansion.replicates if m.seed == 0 and isinstance(m.encoder, PretrainSpec)}

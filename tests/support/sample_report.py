@@ -114,12 +114,12 @@ def _add_cell_records(results: InMemoryResults, replicate: CellReplicate, layout
     fate = "done" if place == 0 else rule.choice(RANDOM_STATES)
     if replicate.seed == 0 and 0 < place <= len(FIXED_STATES):
         fate = FIXED_STATES[place - 1]
-    untrained = isinstance(replicate.subject, UntrainedEncoderSpec)
-    if replicate.subject_key in results.records:
-        fate = results.records[replicate.subject_key].state
+    untrained = isinstance(replicate.encoder, UntrainedEncoderSpec)
+    if replicate.encoder_key in results.records:
+        fate = results.records[replicate.encoder_key].state
     elif fate is not None and not untrained:
         own = {"pretrain.align": 0.2, "pretrain.uniform": -3.1} if fate == "done" else {}
-        results.add(_record(replicate.subject_key, replicate.subject, fate, own, {"collapsed": mean < 1.0}))
+        results.add(_record(replicate.encoder_key, replicate.encoder, fate, own, {"collapsed": mean < 1.0}))
     if fate == "done" or untrained:
         top1 = max(0.1, rule.gauss(mean, 0.15))
         scores = {

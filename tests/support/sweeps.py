@@ -36,7 +36,7 @@ def finish(write: Callable[..., Record], sweep: str, validation: dict[str, float
             score = validation[replicate.cell] + replicate.seed
             chosen = {"metric": "linear_imagenet.valid.top1", "candidates": ["a", "b"], "chosen": "b"}
             if replicate.pretraining:
-                write(replicate.subject, "done")
+                write(replicate.encoder, "done")
             write(
                 replicate.evaluation,
                 "done",

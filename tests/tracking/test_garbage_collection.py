@@ -36,7 +36,7 @@ def test_unreadable_runs_of_other_users_are_left_alone(
     forbid: Callable[[Path], None],
 ) -> None:
     """Check that files that only another user may read are not offered for deletion, and cause no error."""
-    theirs, mine = (write(replicate.subject, "done").key for replicate in two_cells.replicates[:2])
+    theirs, mine = (write(replicate.encoder, "done").key for replicate in two_cells.replicates[:2])
     sweep = tmp_path / "ray" / "sweep-theirs"
     for folder in (sweep, *(runs.attempt_folder(key) / "checkpoints" for key in (theirs, mine))):
         folder.mkdir(parents=True)

@@ -71,10 +71,10 @@ def test_no_command_shows_the_evaluation_of_an_earlier_encoder(
     own_checkout: Path, finish: Finish, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Check report (from the home, MLflow and a results file), compare, explain, status and plan."""
-    finish(BYOL.subject, output="first")
+    finish(BYOL.encoder, output="first")
     finish(BYOL.evaluation, results={TOP1: 52.8})
     assert reported(own_checkout) == ("52.8", "complete")
-    finish(BYOL.subject, output="second")
+    finish(BYOL.encoder, output="second")
     capsys.readouterr()
 
     assert reported(own_checkout) == ("", "outdated")
@@ -107,11 +107,11 @@ def test_equal_weights_keep_the_evaluation_and_its_note(
     own_checkout: Path, runs: RunsFolder, finish: Finish, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Check that a result is hidden while its encoder is gone, and returns with the note on its earlier code."""
-    finish(BYOL.subject, output="first", code="earlier")
+    finish(BYOL.encoder, output="first", code="earlier")
     finish(BYOL.evaluation, results={TOP1: 52.8}, code="earlier")
-    shutil.rmtree(runs.run_folder(BYOL.subject_key))
+    shutil.rmtree(runs.run_folder(BYOL.encoder_key))
     assert reported(own_checkout) == ("", "outdated")
-    finish(BYOL.subject, output="first")
+    finish(BYOL.encoder, output="first")
     capsys.readouterr()
     assert reported(own_checkout) == ("52.8", "complete")
     assert "Δ computed by code that has since changed." in capsys.readouterr().out
@@ -121,9 +121,9 @@ def test_an_evaluation_on_other_data_follows_the_dataset_of_its_encoder(
     own_checkout: Path, runs: RunsFolder, finish: Finish
 ) -> None:
     """Check that a changed dataset reaches a result through the pretraining, whose weights are still the same."""
-    finish(BYOL.subject, output="first")
+    finish(BYOL.encoder, output="first")
     evaluation = finish(BYOL.evaluation, results={TOP1: 52.8})
-    runs.write(replace(evaluation, inputs={f"run:{BYOL.subject_key}": "first"}))
+    runs.write(replace(evaluation, inputs={f"run:{BYOL.encoder_key}": "first"}))
     path = own_checkout / "data" / "digits" / "manifest.json"
     manifest = json.loads(path.read_text())
     manifest["files"]["train.beton"]["content"] = 64 * "0"
@@ -136,7 +136,7 @@ def test_an_outdated_encoder_is_not_published(
     runs: RunsFolder, finish: Finish, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Check that no model card is written for weights that were trained on other images than the card would name."""
-    record = finish(BYOL.subject, output="first")
+    record = finish(BYOL.encoder, output="first")
     runs.write(replace(record, inputs=dict.fromkeys(record.inputs, "other images")))
     assert main(["export", "table5b:byol", "--publish", "--out", str(tmp_path / "published")]) == 2
     assert "table5b:byol is outdated" in capsys.readouterr().err
@@ -145,7 +145,7 @@ def test_an_outdated_encoder_is_not_published(
 
 def test_figures_leave_out_an_outdated_pretraining(runs: RunsFolder, finish: Finish) -> None:
     """Check the figures that read a run's log of metrics or its record, and not the results of its cell."""
-    record = finish(BYOL.subject, output="first")
+    record = finish(BYOL.encoder, output="first")
     point = {"time_unix_ms": 1, "step": 1, "metrics": {"pretrain.loss": 1.0}}
     (runs.attempt_folder(record.key) / "spool.jsonl").write_text(json.dumps(point) + "\n")
 
@@ -163,21 +163,21 @@ def test_figures_leave_out_an_outdated_pretraining(runs: RunsFolder, finish: Fin
 @pytest.mark.parametrize("state", ["done", "retired", "failed"])
 def test_an_encoder_that_diverges_the_second_time(runs: RunsFolder, finish: Finish, state: str) -> None:
     """Check that the earlier evaluation counts as diverged, and is not planned again and again without an encoder."""
-    finish(BYOL.subject, output="first")
+    finish(BYOL.encoder, output="first")
     finish(BYOL.evaluation, state, results={TOP1: 52.8})
-    finish(BYOL.subject, "diverged", output="none")
+    finish(BYOL.encoder, "diverged", output="none")
     assert read_status(runs, BYOL.evaluation_key, BYOL.evaluation) == "diverged"
 
 
 def test_other_test_images_outdate_only_the_evaluation(own_checkout: Path, runs: RunsFolder, finish: Finish) -> None:
     """Check that mending the labels of the test split does not cost a pretraining, which never reads them."""
-    finish(BYOL.subject, output="first")
+    finish(BYOL.encoder, output="first")
     finish(BYOL.evaluation, results={TOP1: 52.8})
     path = own_checkout / "data" / "digits" / "manifest.json"
     manifest = json.loads(path.read_text())
     manifest["files"]["test.beton"] |= {"content": 64 * "0", "sha256": 64 * "0"}
     path.write_text(json.dumps(manifest))
-    assert read_status(runs, BYOL.subject_key, BYOL.subject) == "done"
+    assert read_status(runs, BYOL.encoder_key, BYOL.encoder) == "done"
     assert read_status(runs, BYOL.evaluation_key, BYOL.evaluation) == "outdated"
 
 
@@ -206,7 +206,7 @@ def test_an_imported_encoder_needs_no_record(runs: RunsFolder, finish: Finish) -
 def test_the_inputs_of_a_large_choice_fit_into_mlflow(finish: Finish) -> None:
     """Check that 500 candidates survive the limit on the length of a tag, and that an edited digest is noticed."""
     inputs = {f"run:{number:016x}": f"{number + 1:016x}" for number in range(500)}
-    record = replace(finish(BYOL.subject, output="first"), inputs=inputs)
+    record = replace(finish(BYOL.encoder, output="first"), inputs=inputs)
     tags = run_tags(record, "stamp", 0)
     assert max(map(len, tags.values())) <= 5000
     stored = parse_mlflow_run(record.key, "run", "1", tags, {})
@@ -216,13 +216,13 @@ def test_the_inputs_of_a_large_choice_fit_into_mlflow(finish: Finish) -> None:
 
 def test_a_run_that_names_itself_is_outdated(finish: Finish) -> None:
     """Check that edited tags in somebody's MLflow cannot end a report in an endless recursion."""
-    record = replace(finish(BYOL.subject, output="first"), inputs={f"run:{BYOL.subject_key}": "first"})
+    record = replace(finish(BYOL.encoder, output="first"), inputs={f"run:{BYOL.encoder_key}": "first"})
     assert InputCheck(lambda _: record, None).is_outdated(record)
 
 
 def test_gc_keeps_an_outdated_attempt_unless_asked(runs: RunsFolder, finish: Finish, tmp_path: Path) -> None:
     """Check that only `harness clean --runs` offers a finished attempt that a later attempt has replaced."""
-    record = finish(BYOL.subject, output="first")
+    record = finish(BYOL.encoder, output="first")
     attempts = [runs.run_folder(record.key) / f"attempt-{number}" for number in (1, 2)]
     for attempt in attempts:
         attempt.mkdir()

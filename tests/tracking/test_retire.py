@@ -35,15 +35,15 @@ def test_retiring_an_encoder_retires_its_evaluations(
 ) -> None:
     """Check that retiring an encoder retires its evaluations too, but no other runs."""
     for replicate in two_cells.replicates[:2]:
-        write(replicate.subject, "done")
+        write(replicate.encoder, "done")
         write(replicate.evaluation, "done")
     mine, other = two_cells.replicates[:2]
-    retired = retire_run(runs, mine.subject_key, "wrong data")
-    assert {record.key for record in retired} == {mine.subject_key, mine.evaluation_key}
+    retired = retire_run(runs, mine.encoder_key, "wrong data")
+    assert {record.key for record in retired} == {mine.encoder_key, mine.evaluation_key}
     for replicate, expected in ((mine, "missing"), (other, "done")):
-        assert read_status(runs, replicate.subject_key, replicate.subject) == expected
+        assert read_status(runs, replicate.encoder_key, replicate.encoder) == expected
         assert read_status(runs, replicate.evaluation_key, replicate.evaluation) == expected
-    record = runs.read(mine.subject_key)
+    record = runs.read(mine.encoder_key)
     assert record is not None
     assert record.error == "wrong data"
 
@@ -66,7 +66,7 @@ def test_retiring_a_candidate_retires_the_choice(runs: RunsFolder, write: Callab
     first, second = (run_key(candidate) for candidate in replicate.candidates)
     assert {record.key for record in retire_run(runs, first, "wrong")} == {first, replicate.evaluation_key}
     assert read_status(runs, second, replicate.candidates[1]) == "done"
-    assert {record.key for record in retire_run(runs, replicate.subject_key, "wrong")} == set(replicate.keys)
+    assert {record.key for record in retire_run(runs, replicate.encoder_key, "wrong")} == set(replicate.keys)
 
 
 def test_a_retired_run_starts_from_scratch(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:

@@ -65,7 +65,7 @@ def test_pretrainings_with_and_without_labels_count(table: str, cell: str, digit
 def test_the_random_baseline_is_measured_without_training(digits: Dataset) -> None:
     """Check that Rand-Baseline's two losses come from the very weights of the untrained encoder in the row above."""
     task = _two_updates("raft1", "rand_baseline_lp", digits)
-    untrained = expand_table("raft1", "laptop", 1, "rand_baseline").replicates[0].subject
+    untrained = expand_table("raft1", "laptop", 1, "rand_baseline").replicates[0].encoder
     torch.manual_seed(untrained.initial_seed)
     pairs = zip(task.state.method.encoder.parameters(), ResNet(*untrained.architecture).parameters(), strict=True)
     assert all(torch.equal(*pair) for pair in pairs)

@@ -41,9 +41,9 @@ def cells() -> dict[tuple[str, str], PretrainSpec]:
     specs: dict[tuple[str, str], PretrainSpec] = {}
     for table in TABLES:
         for replicate in expand_table(table, "laptop", seeds=1).replicates:
-            if isinstance(replicate.subject, PretrainSpec) and replicate.subject_key not in found:
-                found[replicate.subject_key] = (table, replicate.cell)
-                specs[table, replicate.cell] = _halved(replicate.subject)
+            if isinstance(replicate.encoder, PretrainSpec) and replicate.encoder_key not in found:
+                found[replicate.encoder_key] = (table, replicate.cell)
+                specs[table, replicate.cell] = _halved(replicate.encoder)
     return specs
 
 

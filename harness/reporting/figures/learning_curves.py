@@ -131,7 +131,7 @@ class CurveReader:
         if table not in self._expansions:
             return {}
         return {
-            replicate.seed: (replicate.pretraining, replicate.subject_key)
+            replicate.seed: (replicate.pretraining, replicate.encoder_key)
             for replicate in self._expansions[table].replicates
             if replicate.cell == cell and replicate.pretraining
         }

@@ -34,12 +34,12 @@ def add_custom_rows(layout: TableLayout, expansion: ExpandedTable) -> TableLayou
         new_cells, method = _map_repeated_cells(custom_cells, name), methods[name]
         first = next(one for one in replicates if custom_cells[one.cell].row == name)
         notes += map(escape_controls, _describe_method(label, method, first)) if method else []
-        notes += [_describe_encoder(label)] if first.subject.is_imported else []
+        notes += [_describe_encoder(label)] if first.encoder.is_imported else []
         if layout.custom_row.as_column:
             groups[CUSTOM_PREFIX + name] = ColumnGroup(title=label)
             rows = [_add_cell(row, CUSTOM_PREFIX + name, new_cells) for row in rows]
             continue
-        has_byols_encoder = not (first.subject.is_imported or (method and method.encoder))
+        has_byols_encoder = not (first.encoder.is_imported or (method and method.encoder))
         for row in _repeat_rows(layout, new_cells, label, has_byols_encoder):
             alike = (n for n, other in enumerate(rows) if all(other.get(key) == row.get(key) for key in grouping))
             rows.insert(max(alike, default=len(rows)) + 1, row)

@@ -166,7 +166,7 @@ def _derive_layout(expansion: ExpandedTable) -> TableLayout:
     axes, rungs = (*experiment.grid, *list(experiment.paired)[:1]), _title_rungs(search)
     varies_several = len(expansion.group_cells("row")) > 1
     if search:
-        stopped = {one.cell: expansion.stopped_trainings.get(one.subject_key) for one in expansion.replicates}
+        stopped = {one.cell: expansion.stopped_trainings.get(one.encoder_key) for one in expansion.replicates}
         for row, cell in zip(rows, cells, strict=True):
             row.update({TRIAL_COLUMN: cell.trial or None, STOPPED_COLUMN: stopped[cell.name]})
             row[GROUP_KEY] = cell.row if varies_several and not search.shared else None
@@ -261,9 +261,9 @@ def add_rung_scores(layout: TableLayout, expansion: ExpandedTable, results: Resu
     if layout.search is None:
         return layout
     name, scores = RUNG_METRICS[layout.search.metric], {}
-    stored = results.find(expansion.subjects())
+    stored = results.find(expansion.encoders())
     for replicate in expansion.replicates:
-        key, stopped_at = replicate.subject_key, expansion.stopped_trainings.get(replicate.subject_key)
+        key, stopped_at = replicate.encoder_key, expansion.stopped_trainings.get(replicate.encoder_key)
         is_finished = key in stored and stored[key].state in FINISHED_STATES
         if replicate.pretraining is None or (stopped_at is None and not is_finished):
             continue

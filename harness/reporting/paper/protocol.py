@@ -106,7 +106,7 @@ def choose_baseline(expansions: Sequence[ExpandedTable], finished: Collection[st
         replicate
         for expansion in expansions
         for replicate in expansion.replicates
-        if expansion.experiment.has_protocol and replicate.pretraining and replicate.subject_key in finished
+        if expansion.experiment.has_protocol and replicate.pretraining and replicate.encoder_key in finished
     ]
     custom_cells = {cell for expansion in expansions for cell in expansion.custom_cells}
     return min(
@@ -125,7 +125,7 @@ def _compare_settings(replicate: CellReplicate, also: Iterable[str] = ()) -> Ite
             continue
         kind = (*replicate.candidates, replicate.evaluation)[0].kind
         stage = "Pretraining" if name == setting else f"Evaluation ({kind})"
-        default = _find_default(replicate.subject if name == setting else replicate.evaluation_config, name)
+        default = _find_default(replicate.encoder if name == setting else replicate.evaluation_config, name)
         paper, here = (_format_value(default if value is None else value) for value in pair)
         yield stage, _title_setting(name), paper, here
 

@@ -103,7 +103,7 @@ def build_table(
         untrained={metric: number for (cell, metric), number in numbers.items() if cell == apart},
         cells=tuple(dict.fromkeys(cell for cell, _ in numbers if cell != apart)),
         imported_cells=tuple(
-            dict.fromkeys(replicate.cell for replicate in replicates if replicate.subject.is_imported)
+            dict.fromkeys(replicate.cell for replicate in replicates if replicate.encoder.is_imported)
         ),
         used_values=_used_values(layout, replicates),
         scale_note=describe_scale(replicates) or (describe_evaluation_scale(replicates) if layout.has_paper else ""),
@@ -118,7 +118,7 @@ def build_table(
         in_float16=any(
             getattr(spec, "precision", None) == "float16"
             for replicate in replicates
-            for spec in (replicate.subject, *replicate.candidates, replicate.evaluation)
+            for spec in (replicate.encoder, *replicate.candidates, replicate.evaluation)
         ),
     )
     return _add_differences(table, expansion) if expansion and expansion.experiment.baseline else table

@@ -221,7 +221,7 @@ def compare_with_baseline(expansion: ExpandedTable, numbers: Mapping[Place, Cell
             pairs += [(number, one) for one in alike if one is not number and number.seeds_required]
     for pair in [pair for pair in pairs if is_test_metric(pair[0].metric)] or pairs:
         is_trained = not all(cells[one.cell].imported for one in pair)
-        yield Difference(*pair, repeats_training=is_trained and experiment.seeds_of == "subject")
+        yield Difference(*pair, repeats_training=is_trained and experiment.seeds_of == "encoder")
 
 
 def tabulate_differences(expansions: Iterable[ExpandedTable], frame: pd.DataFrame) -> pd.DataFrame:

@@ -164,15 +164,15 @@ function open(number) {
   const summary = [["ours", ours], ["paper", paper ? paper.textContent : "–"], ["metric", column], ["status", status]];
   if (verdict) summary.push(["verdict", verdict.textContent.trim()]);
   summary.push(["all details", command(`harness explain table${cell} --profile ${profile}`)]);
-  const runs = seeds.map(({ seed, subject, evaluation }) =>
+  const runs = seeds.map(({ seed, encoder, evaluation }) =>
     make("section", { class: "seed" },
       make("h3", {}, `Seed ${seed}: ${values[seed] ?? "no number"}`),
-      make("div", { class: "pair" }, runBlock("encoder", subject), runBlock("evaluation", evaluation))));
+      make("div", { class: "pair" }, runBlock("encoder", encoder), runBlock("evaluation", evaluation))));
   present(`Table ${cell.split(":")[0]}: ${number.closest("tr").dataset.name}`,
     definitions(summary),
     ...seedPlots(cell),
     ...runs,
-    ...specBlocks("Settings of the encoder", seeds.map((one) => one.subject)),
+    ...specBlocks("Settings of the encoder", seeds.map((one) => one.encoder)),
     ...specBlocks("Settings of the evaluation", seeds.map((one) => one.evaluation)));
 }
 
@@ -193,9 +193,9 @@ function facts(row) {
   }));
   const found = new Map();
   for (const cell of new Set(own.map((number) => number.dataset.cell))) {
-    for (const role of ["subject", "evaluation"]) {
+    for (const role of ["encoder", "evaluation"]) {
       const run = data.runs[data.cells[cell]?.[0][role]];
-      for (const [name, value] of run ? flat(data.specs[run.spec], role === "subject" ? "encoder" : role) : []) {
+      for (const [name, value] of run ? flat(data.specs[run.spec], role) : []) {
         found.set(name, (found.get(name) || new Set()).add(value));
       }
     }

@@ -39,10 +39,10 @@ def _table(own_checkout: Path) -> None:
 def test_the_cost_at_the_papers_scale() -> None:
     """Check that the evaluation costs less than 1 % of a pretraining with 300 epochs, and fits on a GPU with 16 GB."""
     (replicate,) = expand_table("neighbours", "imagenet", cell="byol").replicates
-    assert isinstance(replicate.subject, PretrainSpec)
+    assert isinstance(replicate.encoder, PretrainSpec)
     scale = MachineSpeeds(find_machine("a100", "here"))
     pretraining, evaluation = (
-        estimate_cost(spec, replicate.specs, scale) for spec in (replicate.subject, replicate.evaluation)
+        estimate_cost(spec, replicate.specs, scale) for spec in (replicate.encoder, replicate.evaluation)
     )
     assert 0 < evaluation.device_hours < 0.01 * pretraining.device_hours
     bank = 1_271_158 * 2048 * 2  # the features of the training images, in bfloat16
@@ -64,7 +64,7 @@ def test_the_record_of_an_untrained_encoder(runs: RunsFolder, data: Path) -> Non
     """Check the evaluation of an untrained encoder at the laptop profile, from its spec to its record."""
     (replicate,) = expand_table("neighbours", "laptop", cell="random").replicates
     assert isinstance(replicate.evaluation, KnnSpec)
-    write_spec(runs, replicate.subject)
+    write_spec(runs, replicate.encoder)
     key = write_spec(runs, replicate.evaluation)
     record = execute_run(key, RunContext(runs=str(runs.path), data=str(data), commit="test"))
     assert (record.state, record.kind, key) == ("done", "knn", replicate.evaluation_key)

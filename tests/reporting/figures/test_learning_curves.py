@@ -28,7 +28,7 @@ def _of(state=always_done) -> tuple[GeneratedResults, CurveReader]:  # type: ign
 def test_updates_are_drawn_at_their_epoch() -> None:
     """Check that update k is drawn at epoch k * batch / images."""
     _, curves = _of()
-    spec = next(m.subject for m in expand_table("20", "laptop").replicates if m.cell == "none")
+    spec = next(m.encoder for m in expand_table("20", "laptop").replicates if m.cell == "none")
     assert isinstance(spec, PretrainSpec)
     images = DATASETS["digits"].train_images + DATASETS["digits"].valid_images
     line = curves.curve("20", "none", LOSS).lines[2]

@@ -183,14 +183,14 @@ def test_a_search_shows_the_scores_that_decided(write: Callable[..., Record], dr
     trials, stops = expand_table("mine", "laptop").replicates[:3], {}
     for number, (trial, stopped_tenth) in enumerate(zip(trials, (2, None, 6), strict=True)):
         assert trial.pretraining is not None
-        folder, updates = read_site().runs.attempt_folder(trial.subject_key), int(trial.pretraining.updates)
+        folder, updates = read_site().runs.attempt_folder(trial.encoder_key), int(trial.pretraining.updates)
         folder.mkdir(parents=True, exist_ok=True)
         for tenth in range(1, 11):
             MetricLog(folder / "spool.jsonl").append(
                 updates * tenth // 10, {"pretrain.knn_valid": 10.0 * tenth + number}
             )
         if stopped_tenth:
-            stops[trial.subject_key] = updates * stopped_tenth // 10
+            stops[trial.encoder_key] = updates * stopped_tenth // 10
     write_json(stopped_trainings_path("mine", "laptop"), stops)
     assert [row[:4] for row in report_rows()[1][:4]] == [
         ["Trial", "Base learning rate", "kNN at 20 %", "kNN at 60 %"],

@@ -35,8 +35,8 @@ def test_table_10_shows_only_prepared_datasets() -> None:
 def test_table_6_shows_the_settings_of_the_baseline() -> None:
     """Check that Table 6 shows the augmentation settings with which the BYOL baseline is trained."""
     (replicate,) = expand_table("5b", "imagenet", 1, "byol").replicates
-    assert isinstance(replicate.subject, PretrainSpec)
-    first, second = replicate.subject.data.views.first, replicate.subject.data.views.second
+    assert isinstance(replicate.encoder, PretrainSpec)
+    first, second = replicate.encoder.data.views.first, replicate.encoder.data.views.second
     told = protocol_numbers("6", "imagenet", PreparedDatasets())
     assert (told["blur", "views.t"], told["blur", "views.t_prime"]) == (first.blur, second.blur) == (1.0, 0.1)
     assert (told["solarize", "views.t"], told["solarize", "views.t_prime"]) == (first.solarize, second.solarize)

@@ -47,8 +47,8 @@ def test_the_labels_of_a_row_match_its_objective() -> None:
     layout = read_table_layout("5b", declared_cell_ids("5b"))
     rows = {row["cell"]: row for row in layout.rows}
     for replicate in expand_table("5b", "imagenet", 1).replicates:
-        assert isinstance(replicate.subject, PretrainSpec)
-        objective, row = replicate.subject.objective, rows[replicate.cell]
+        assert isinstance(replicate.encoder, PretrainSpec)
+        objective, row = replicate.encoder.objective, rows[replicate.cell]
         assert (objective.predictor, objective.target == "ema", objective.beta) == (
             row["predictor"],
             row["target"],

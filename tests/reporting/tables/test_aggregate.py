@@ -162,7 +162,7 @@ def test_a_diverged_run_has_no_number_in_map() -> None:
         ("finetune_byol_pets", "transfer.mean_per_class", 100 / 37),
     ):
         expansion, store = expand_table("3", "imagenet", cell=cell), MemoryStore()
-        subject = expansion.replicates[0].subject_key
+        subject = expansion.replicates[0].encoder_key
         store.runs[subject] = TrackedRun(subject, "r", "diverged", "")
         made = build_table(layout, expansion, collect_results(expansion, store))
         number = made.numbers[cell, metric]

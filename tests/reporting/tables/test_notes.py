@@ -49,7 +49,7 @@ def test_seeds_with_different_packages_are_noted(table: Build, runs: RunsFolder,
     expansion = expand_table("5b", "laptop", seeds=2, cell="byol")
     for replicate in expansion.replicates:
         packages = [f"einops==0.{replicate.seed}", "numpy==2"]
-        record = write(replicate.subject, "done", environment={"packages": packages})
+        record = write(replicate.encoder, "done", environment={"packages": packages})
     collected = collect_results(expansion, read_results(runs, (), warn=pytest.fail))
     lines = note_lines(build_table(table().layout, expansion, collected))
     assert "Made with different versions of einops (0.0 and 0.1): BYOL." in lines
