@@ -38,7 +38,7 @@ class Verb(NamedTuple):
 RUN_ALIASES = {
     "sweep": Verb("compare values of settings", "byol_r50_300ep --grid objective.tau_base=0.9,0.99"),
     "search": Verb("look for the best values", "byol_r50_300ep --over optimizer.base_lr=log:0.02:2 --trials 12"),
-    "evaluate": Verb("compare trained encoders, which are its targets", "timm/resnet50.tv_in1k --profile imagenet"),
+    "evaluate": Verb("compare trained encoders by a linear probe", "timm/resnet50.tv_in1k --profile imagenet"),
 }
 VERB_GROUPS = {
     "Experiments: these verbs all take the same targets and modifiers": {
@@ -52,7 +52,7 @@ VERB_GROUPS = {
     "Aliases of run": RUN_ALIASES,
     "Data and encoders": {
         "prepare": Verb("prepare datasets; without a name, list all of them", "table3 --download"),
-        "pretrain": Verb("train an encoder on a folder of images", "photos --encoder timm/resnet18.a1_in1k"),
+        "pretrain": Verb("self-supervised pretraining on a folder of images", "photos --evaluate-on labelled"),
         "embed": Verb(
             "write the features of the images in a folder", "timm/resnet50.tv_in1k photos --out features.parquet"
         ),
@@ -105,7 +105,7 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     """
     parser = _Parser(
         prog="harness",
-        description="Reproduce the tables and figures of the BYOL paper.",
+        description="Self-supervised learning: reproduce the BYOL paper's tables, and add custom methods and encoders.",
         epilog=_describe_verbs(),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )

@@ -60,7 +60,7 @@ def export(
         raise ConfigError("--publish writes a folder", "name it with --out")
     elif address == "results":
         if custom := publish_results(profile, licence, out):
-            print_line(f"your own experiments are included, with the code of their methods: {', '.join(custom)}")
+            print_line(f"your custom experiments are included, with the code of their methods: {', '.join(custom)}")
         advice = "before you publish it, check the names of machines and the error messages in results.json.gz"
         print_line(f"{display_path(out)}: {advice}")
     else:

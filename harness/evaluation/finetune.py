@@ -96,7 +96,7 @@ class Finetuning(FinetuneTask[Classifier]):
 
     def update(self, step: int, batch: TrainingBatch) -> None:
         seed_random_layers(self.spec.seed, step, self.ranks.plan.rank)
-        self.train_on(step, batch.labelled_groups(), batch.images)
+        self.train_on(step, batch.labelled_microbatches(), batch.images)
         if self.spec.hopeless_points is not None and self.state.step == max(1, self.total // 2):
             self._end_if_hopeless(self.spec.hopeless_points)
 

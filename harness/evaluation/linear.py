@@ -1,4 +1,4 @@
-"""The paper's linear evaluation: train a linear classifier on frozen features for each learning rate.
+"""The paper's linear evaluation (linear probe): train a linear classifier on frozen features for each learning rate.
 
 All classifiers are trained at the same time. Table 7 also tests this evaluation with the augmentations of pretraining,
 with a loss that keeps the logits small, and with both. For logits x and labels y, the loss of Table 7 is
@@ -71,7 +71,7 @@ class LinearEvaluation:
     def feed(self, first: int) -> Iterator[tuple[Tensor, Tensor]]:
         """Yield features and labels; if several evaluations train together, the features are computed only once."""
         for batch in self._feed.batches(first, self.total):
-            ((view,),) = batch.groups
+            ((view,),) = batch.microbatches
             yield self.encoder(view), batch.labels
 
     @staticmethod

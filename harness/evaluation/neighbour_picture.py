@@ -88,7 +88,9 @@ def _load_first_views(spec: PretrainSpec, dataset: Dataset, ranks: Ranks) -> tup
     finally:
         feed.close()
     mean, std = (torch.tensor(values)[:, None, None] for values in (dataset.mean, dataset.std))
-    columns = [torch.cat(parts)[:SHOWN_IMAGES].cpu().float() * std + mean for parts in zip(*batch.groups, strict=True)]
+    columns = [
+        torch.cat(parts)[:SHOWN_IMAGES].cpu().float() * std + mean for parts in zip(*batch.microbatches, strict=True)
+    ]
     return batch.images[:SHOWN_IMAGES].cpu().numpy(), torch.stack([_make_tiles(255 * each) for each in columns], dim=1)
 
 

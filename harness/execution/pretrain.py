@@ -11,7 +11,7 @@ from harness.execution.active_run import ActiveRun
 from harness.execution.compile_check import compile_if_verified
 from harness.execution.method_check import check_at_first_use, check_shared_batch
 from harness.execution.watching import Watcher
-from harness.models.resnet import enable_recomputation
+from harness.models.resnet import enable_activation_checkpointing
 from harness.models.tensor_files import tensors_sha256
 from harness.specs.base import ENCODER_FILE
 from harness.specs.pretraining import PretrainSpec
@@ -31,7 +31,7 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     method = task.state.method
     watcher.observe_start(method)
     if run.context.recomputes:
-        enable_recomputation(task.state.networks)
+        enable_activation_checkpointing(task.state.networks)
     compiled = compile_if_verified(task, run.record.key, run.runs, run.ranks.device, run.compile_options)
     cost = run.train(task)
     if run.ranks.plan.rank == 0:

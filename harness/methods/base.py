@@ -93,7 +93,7 @@ class Method(nn.Module):
     def collect(self, name: str) -> Tensor:
         """Return the output `name` of `loss` for all images of the update, in their order; for use in `after_update`.
 
-        `loss` is called once for each group of images and process, and must therefore change nothing. A queue or a
+        `loss` is called once for each micro-batch, and must therefore change nothing. A queue or a
         centre that is changed from this tensor is the same in all processes, whatever their number.
         """
         return self.gather_all(self.outputs[name])

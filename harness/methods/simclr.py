@@ -1,4 +1,4 @@
-"""SimCLR (Chen et al. 2020), and the steps between it and BYOL in Section 5 of the BYOL paper.
+"""The contrastive method SimCLR (Chen et al. 2020), and the steps between it and BYOL in Section 5 of the BYOL paper.
 
 SimCLR itself has beta = 1, no predictor, and the online projections as its targets. The loss must be computed in
 float32 or higher precision, outside torch's autocast, because cosines are divided by a small temperature.

@@ -1,4 +1,4 @@
-"""Normalisation layers: group norm, and batch norm with statistics for each view, which processes can share.
+"""Normalisation layers: group norm, and batch norm with statistics for each view, which is also a SyncBatchNorm.
 
 The running statistics of batch norm change once per update, when `update_running_stats` is called. In networks without
 batch norm, `update_running_stats` and the functions whose names begin with `set_` do nothing.

@@ -51,7 +51,7 @@ def count_largest_map_bytes(module: nn.Module, image_shape: tuple[int, ...], dev
     return max(sizes)
 
 
-def count_recomputation_bytes(encoder: ResNet, image_shape: tuple[int, ...]) -> int:
+def count_checkpointed_bytes(encoder: ResNet, image_shape: tuple[int, ...]) -> int:
     """Return the peak memory for the activations of an image, in bytes, if the backward pass recomputes each block.
 
     The result is the size of the inputs of all blocks, plus the largest memory that is needed inside a block. Only the

@@ -184,10 +184,10 @@ class ResNet(Encoder):
         stem = (x, self.conv1, self.bn1, self.pool)
         if self.recomputes and torch.is_grad_enabled():
             views = self.bn1.views if isinstance(self.bn1, BatchNorm) else ViewsInBatch()
-            x = _run_with_recomputation(self.stem, views, *stem)
+            x = _run_checkpointed(self.stem, views, *stem)
             for name in stages:
                 for block in self.get_submodule(name).children():
-                    x = _run_with_recomputation(block, views, x)
+                    x = _run_checkpointed(block, views, x)
             return x
         x = self.stem(*stem)
         for name in stages:
@@ -195,7 +195,7 @@ class ResNet(Encoder):
         return x
 
 
-def _run_with_recomputation(part: nn.Module, views: ViewsInBatch, *inputs: Any) -> Tensor:
+def _run_checkpointed(part: nn.Module, views: ViewsInBatch, *inputs: Any) -> Tensor:
     """Execute a part of the network, and keep only its input; the backward pass executes the part again.
 
     If a layer is executed again in the backward pass, batch norm records the same statistics twice, which does not
@@ -207,7 +207,7 @@ def _run_with_recomputation(part: nn.Module, views: ViewsInBatch, *inputs: Any) 
     return y
 
 
-def enable_recomputation(networks: Sequence[nn.Module]) -> None:
+def enable_activation_checkpointing(networks: Sequence[nn.Module]) -> None:
     """Make the encoders in `networks` compute activations inside blocks again in the backward pass, to save memory."""
     for network in networks:
         for module in network.modules():

@@ -61,7 +61,7 @@ def _count_on_device(runs: RunsFolder, name: str, size: int, device: str) -> Enc
     with torch.device(device), torch.random.fork_rng(devices=[]):
         encoder, image_shape = _build_named_encoder(runs, name, size), (3, size, size)
         kept = pass_cost.count_activation_bytes(encoder, image_shape, device=device)
-        recomputed = pass_cost.count_recomputation_bytes(encoder, image_shape) if isinstance(encoder, ResNet) else kept
+        recomputed = pass_cost.count_checkpointed_bytes(encoder, image_shape) if isinstance(encoder, ResNet) else kept
         return EncoderCost(
             parameters=_count_parameters(encoder),
             features=encoder.features,

@@ -17,7 +17,7 @@ from harness.planning.plan import PlannedRun, total_device_hours
 SYNC_OVERHEAD_IMAGES = 20
 # An update takes as long as four forward passes: one for each of the two networks, and two for the backward pass.
 # With activation checkpointing, an update takes as long as five forward passes.
-RECOMPUTATION_SLOWDOWN = 5 / 4
+ACTIVATION_CHECKPOINTING_SLOWDOWN = 5 / 4
 
 
 @dataclass(frozen=True)
@@ -51,7 +51,7 @@ class GpuAllocation:
         """
         devices = self.device_count(run)
         images = (run.spec.update_batch or math.inf) / devices
-        slowdown = RECOMPUTATION_SLOWDOWN if run.key in self.recomputing_runs else 1.0
+        slowdown = ACTIVATION_CHECKPOINTING_SLOWDOWN if run.key in self.recomputing_runs else 1.0
         if devices == 1:
             return run.cost.device_hours * slowdown
         # a measured speed, or that of a CPU, is not split into its parts

@@ -34,8 +34,8 @@ def choose_worker_counts(
     set no number, each run gets enough GPUs for its memory, and more if this makes the last run end earlier; see
     `_minimize_wall_time`. A small run has one worker, because it would end before several workers had started. A
     pretraining that is too large for any number of GPUs may fit with activation checkpointing; see
-    `runs_needing_recomputation`. Raises ConfigError if a run does not fit into the memory of the GPUs, or uses bfloat16
-    although a GPU does not support it.
+    `find_activation_checkpointing_runs`. Raises ConfigError if a run does not fit into the memory of the GPUs, or
+    uses bfloat16 although a GPU does not support it.
     """
     if not gpus.bfloat16:
         check_no_bfloat16(todo)
@@ -56,7 +56,7 @@ def choose_worker_counts(
     fewest = {key: options[0] for key, options in counts.items()}
     if all(len(options) == 1 for options in counts.values()):
         return fewest
-    recomputing = runs_needing_recomputation(plan, fewest, gpus.memory_gb)
+    recomputing = find_activation_checkpointing_runs(plan, fewest, gpus.memory_gb)
     return _minimize_wall_time(todo, counts, GpuAllocation(gpus.count, recomputing_runs=recomputing))
 
 
@@ -134,7 +134,9 @@ def fewest_gpus(plan: Plan, run: PlannedRun, memory_gb: float) -> tuple[int, flo
     return workers, peak_gpu_bytes(run.spec, plan.specs, workers) / 1e9
 
 
-def runs_needing_recomputation(plan: Plan, workers: Mapping[str, int], memory_gb: float | None) -> frozenset[str]:
+def find_activation_checkpointing_runs(
+    plan: Plan, workers: Mapping[str, int], memory_gb: float | None
+) -> frozenset[str]:
     """Return the keys of the pretrainings that fit on their GPUs only with activation checkpointing."""
     if memory_gb is None:
         return frozenset()

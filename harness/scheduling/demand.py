@@ -11,7 +11,7 @@ from harness.planning.gpu_sharing import choose_gpu_share, is_small_run
 from harness.planning.gpus import ClusterGpus
 from harness.planning.plan import Plan
 from harness.planning.site import Site
-from harness.planning.workers import choose_worker_counts, runs_needing_recomputation
+from harness.planning.workers import choose_worker_counts, find_activation_checkpointing_runs
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -44,7 +44,7 @@ def resource_demands(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, Res
     crowded = len(plan.missing) > gpus.count
     demands, spare = {}, {} if gpus.count or site.threads else _share_spare_cores(plan, site, gpus.cores)
     worker_counts = choose_worker_counts(plan, plan.missing, gpus, site.workers)
-    recomputing = runs_needing_recomputation(plan, worker_counts, gpus.memory_gb) if gpus.count else ()
+    recomputing = find_activation_checkpointing_runs(plan, worker_counts, gpus.memory_gb) if gpus.count else ()
     for key, workers in worker_counts.items():
         if workers > 1 or not gpus.count:
             gpu = 1.0 if gpus.count else 0.0

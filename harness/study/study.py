@@ -30,7 +30,7 @@ from harness.planning.gpus import ClusterGpus
 from harness.planning.plan import Plan
 from harness.planning.site import Site, check_site_writable, check_tables_writable, read_site
 from harness.planning.wall_time import GpuAllocation
-from harness.planning.workers import check_no_bfloat16, choose_worker_counts, runs_needing_recomputation
+from harness.planning.workers import check_no_bfloat16, choose_worker_counts, find_activation_checkpointing_runs
 from harness.reporting.frame import tabulate_with_settings
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
 from harness.reporting.tables.difference import tabulate_differences
@@ -156,7 +156,7 @@ class Study:
             asked = gpus_per_run or self.site.workers
             workers = choose_worker_counts(plan, todo, ClusterGpus(gpus, machine.memory_gb), asked)
             cluster = GpuAllocation(
-                gpus, asked or 1, workers, runs_needing_recomputation(plan, workers, machine.memory_gb)
+                gpus, asked or 1, workers, find_activation_checkpointing_runs(plan, workers, machine.memory_gb)
             )
         warn_of_missing_datasets(plan, self.site)
         savings = estimate_shortcut_savings(plan, plan.expansions, self.site)

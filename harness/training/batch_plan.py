@@ -24,8 +24,8 @@ class BatchPlan:
     batch statistics are computed within each group. With U images in an update and S images in a group, group g of
     update k has the positions from k*U + g*S to k*U + (g+1)*S - 1 of the sequence. The groups do not depend on the
     number of processes. If there are fewer processes than groups of images, each process works on several whole groups,
-    one after the other, and adds up their gradients. If there are more processes than groups of images, several
-    processes work on each group, and share batch statistics and negatives.
+    as micro-batches with gradient accumulation. If there are more processes than groups of images, several
+    processes work on each group, and share batch statistics (SyncBatchNorm) and negatives.
     """
 
     update_batch: int

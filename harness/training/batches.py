@@ -95,20 +95,20 @@ class TrainingBatch:
     """The images that this process gets in one update.
 
     Attributes:
-        groups: The views of the images, as normalised tensors; images in the same group share batch statistics.
+        microbatches: The views of each micro-batch, as normalised tensors.
         images: The index of each image in the original dataset.
         labels: The class of each image, or a flag for each image and class.
 
     """
 
-    groups: list[tuple[Tensor, ...]]
+    microbatches: list[tuple[Tensor, ...]]
     images: Tensor
     labels: Tensor
 
-    def labelled_groups(self) -> list[tuple[Tensor, ...]]:
-        """Return each group's views, followed by its labels."""
-        labels = self.labels.chunk(len(self.groups))
-        return [(*views, group_labels) for views, group_labels in zip(self.groups, labels, strict=True)]
+    def labelled_microbatches(self) -> list[tuple[Tensor, ...]]:
+        """Return each micro-batch's views, followed by its labels."""
+        labels = self.labels.chunk(len(self.microbatches))
+        return [(*views, part) for views, part in zip(self.microbatches, labels, strict=True)]
 
 
 class ViewFeed(BatchFeed[TrainingBatch]):

@@ -1,4 +1,4 @@
-"""Compile networks for a GPU block by block, and pass both views through a network in one batch.
+"""Apply torch.compile to networks block by block, and pass both views through a network in one batch.
 
 The compiler combines the operations between two matrix products into one kernel, which reads and writes the memory only
 once. Fewer memory accesses help, because the speed of memory limits convolutional networks with normalisation. Blocks

@@ -1,4 +1,4 @@
-"""Describe the processes that train a network together, and exchange values between them."""
+"""Data-parallel training: describe the processes that train a network together, and exchange values between them."""
 
 from __future__ import annotations
 

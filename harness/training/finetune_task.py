@@ -62,9 +62,9 @@ class FinetuneTask(ABC, Generic[N]):
     def feed(self, first: int) -> Iterator[Any]:
         return self._feed.batches(first, self.total)
 
-    def train_on(self, step: int, groups: Sequence[tuple[Any, ...]], images: Tensor) -> None:
-        """Pass `groups` to `train_step`; `images` holds the index of each image in the dataset."""
-        self._last = train_step(self.state, groups)
+    def train_on(self, step: int, microbatches: Sequence[tuple[Any, ...]], images: Tensor) -> None:
+        """Pass `microbatches` to `train_step`; `images` holds the index of each image in the dataset."""
+        self._last = train_step(self.state, microbatches)
         self._first_updates.record(step, images, self._last[0])
 
     def stalled_ms(self) -> float | None:

@@ -28,7 +28,7 @@ def load_calibration_views(spec: PretrainSpec, dataset: Dataset, ranks: Ranks) -
     views, sizes = zip(*spec.sized_views()[:2], strict=True)
     with closing(ViewFeed(spec, views, dataset, alone, sizes)) as feed:
         (batch,) = feed.batches(0, 1)
-    return torch.cat(batch.groups[0])
+    return torch.cat(batch.microbatches[0])
 
 
 @torch.no_grad()

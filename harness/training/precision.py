@@ -1,4 +1,4 @@
-"""Define the precisions in which a run can compute, and apply the torch settings that each of them needs.
+"""Define the precisions of a run, mixed precision among them, and apply the torch settings that each of them needs.
 
 float32    everything is computed in single precision
 tf32       a GPU's tensor cores compute matrix products and convolutions, for which they read 10 bits of the mantissa

@@ -136,8 +136,8 @@ class Pretraining:
 
     def update(self, step: int, batch: TrainingBatch) -> None:
         self._seed_random_layers(step)
-        groups = batch.labelled_groups() if self.state.method.uses_labels else batch.groups
-        self._last = loss, outputs = train_step(self.state, groups)
+        microbatches = batch.labelled_microbatches() if self.state.method.uses_labels else batch.microbatches
+        self._last = loss, outputs = train_step(self.state, microbatches)
         if self._classifier is not None:
             self._classifier.update(step, outputs["representations"], batch.labels)
         if "representations" in outputs:
@@ -157,14 +157,14 @@ class Pretraining:
         plan, method, device = self.ranks.plan, state.method, self.ranks.device
         sizes, dtype = [size for _, size in self.spec.sized_views(image_size)], parameter_dtype(self.spec.precision)
         seeds = itertools.count(number * plan.groups_per_rank * len(sizes))
-        groups = [
+        microbatches = [
             [noise_images((plan.microbatch, 3, size, size), next(seeds), device, dtype) for size in sizes]
             for _ in range(plan.groups_per_rank)
         ]
         labels = [torch.arange(plan.microbatch, device=device) % 2] if method.uses_labels else []
         state.step = self.total // 2 + number
         self._seed_random_layers(state.step)
-        return train_step(state, [(*group, *labels) for group in groups])[0]
+        return train_step(state, [(*views, *labels) for views in microbatches])[0]
 
     def _seed_random_layers(self, step: int) -> None:
         # our own networks and methods draw no random numbers, and seeding takes the host's time

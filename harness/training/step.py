@@ -15,20 +15,20 @@ from harness.training.gradient_exchange import average_gradients
 from harness.training.state import TrainingState
 
 
-def train_step(state: TrainingState, groups: Sequence[tuple[Any, ...]]) -> tuple[Tensor, Outputs]:
+def train_step(state: TrainingState, microbatches: Sequence[tuple[Any, ...]]) -> tuple[Tensor, Outputs]:
     """Execute the next update; return the mean loss and the method's outputs for the images of this process.
 
-    A group holds the arguments of the method's `loss` for images that share batch statistics, such as their two views.
-    Most updates have a single group. As in the paper's Table 16, the gradient is the mean over all groups.
+    A micro-batch holds the arguments of the method's `loss`, such as two views. Most updates have a single one. With
+    several, as in the paper's Table 16, their gradients are accumulated, and each has its own batch statistics.
     """
     method, optimizer, ranks, scaler = state.method, state.optimizer, state.ranks, state.loss_scaler
 
     method.step, method.total = state.step, state.total
     state.clear_gradients()
     losses, outputs = [], []
-    for group in groups:
-        loss, output = method.loss(*group)
-        (loss / len(groups)).backward(scaler.scale if scaler else None)  # only float16 scales the gradients
+    for microbatch in microbatches:
+        loss, output = method.loss(*microbatch)
+        (loss / len(microbatches)).backward(scaler.scale if scaler else None)  # only float16 scales the gradients
         losses.append(loss.detach())
         outputs.append({name: tensor.detach() for name, tensor in output.items()})
     average_gradients(method.parameters(), ranks.world_group)
@@ -41,8 +41,8 @@ def train_step(state: TrainingState, groups: Sequence[tuple[Any, ...]]) -> tuple
             torch.nn.utils.clip_grad_norm_(state.trained_parameters(), state.clip_norm)
         optimizer.step()
 
-        # Batch norm's running statistics move once per update, by the mean over the groups of all processes.
-        # If the whole update is a single group, the processes have shared their statistics already.
+        # Batch norm's running statistics move once per update, by the mean over the micro-batches of all processes.
+        # If SyncBatchNorm spans the whole update, all processes have the same statistics already.
         update_running_stats(state.batch_norms, across=None if ranks.plan.groups == 1 else ranks.world_group)
     method.outputs = {name: torch.cat([output[name] for output in outputs]) for name in outputs[0]}
     with scaler.keep_buffers_on_overflow(state.own_buffers) if scaler else nullcontext():

@@ -78,7 +78,7 @@ def test_first_updates_equal_plain_torch(digits: Dataset, spec: FinetuneSpec) ->
     peak, total = spec.learning_rate * spec.batch / 256, 2 * 110 // spec.batch
     assert task.total == total
     for step, batch in zip(range(4), task.feed(0), strict=False):
-        ((view,),) = batch.groups
+        ((view,),) = batch.microbatches
         optimizer.zero_grad()
         loss = F.cross_entropy(network(view), batch.labels)
         loss.backward()
@@ -145,7 +145,7 @@ def test_each_class_of_voc_2007_is_a_binary_problem(spec: FinetuneSpec, voc: Dat
     flags = [decode_labels(file.target(int(np.searchsorted(stored, number)))) for number in batch.images.tolist()]
     assert np.array_equal(batch.labels.numpy(), np.stack(flags))
     assert {DIFFICULT, PRESENT, ABSENT} == set(batch.labels.unique().tolist())
-    ((view,),) = batch.groups
+    ((view,),) = batch.microbatches
     said = copy.deepcopy(task.network)(view).detach()
     task.update(0, batch)
     total = 0.0

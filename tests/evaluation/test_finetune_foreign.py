@@ -77,7 +77,7 @@ def test_an_update_equals_that_of_the_library(library: str, spec: FinetuneSpec, 
     task = begun(replace(spec, statistics_steps=0.1), digits, encoder)
     theirs.load_state_dict(task.network.state_dict())  # as the test of the chosen network does
     batch = next(task.feed(0))
-    ((view,),) = batch.groups
+    ((view,),) = batch.microbatches
     loss = F.cross_entropy(theirs(view), batch.labels)
     loss.backward()
     gradients = {}

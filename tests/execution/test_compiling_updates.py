@@ -19,7 +19,7 @@ from harness.execution import compile_check
 from harness.execution.compile_check import CompileCheck, compile_if_verified
 from harness.execution.context import requested_compilation
 from harness.models.norm import find_batch_norms, set_process_group
-from harness.models.resnet import Stem, enable_recomputation
+from harness.models.resnet import Stem, enable_activation_checkpointing
 from harness.tracking.runs_folder import UPDATE_CHECKS_FOLDER, RunsFolder
 from harness.training import compilation, loss_scaling
 from harness.training.compilation import CompileOptions, all_ranks_can_compile
@@ -195,7 +195,7 @@ def test_runs_that_recompute_activations_have_their_own_trial(
             task, "key", RunsFolder(tmp_path / "runs"), CPU, CompileOptions(pytest.fail, tmp_path / "failure")
         )
     assert len(tried) == 1
-    enable_recomputation(task.state.networks)
+    enable_activation_checkpointing(task.state.networks)
     compile_if_verified(
         task, "key", RunsFolder(tmp_path / "runs"), CPU, CompileOptions(pytest.fail, tmp_path / "failure")
     )

@@ -14,7 +14,7 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 from harness.config.expand import expand_table
 from harness.evaluation.logistic_regression import pca
 from harness.evaluation.logistic_regression.solver import fit_regularisation_path
-from harness.models.resnet import Convolution, ResNet, enable_recomputation
+from harness.models.resnet import Convolution, ResNet, enable_activation_checkpointing
 from harness.planning.cost_model import CUDA_OVERHEAD_BYTES, peak_gpu_bytes, read_network_costs
 from harness.specs.datasets import DATASETS
 from harness.specs.linear import LinearSpec
@@ -58,7 +58,7 @@ def counted(spec: PretrainSpec, recomputes: bool = False) -> float:
     shapes_alone = FakeTensorMode(allow_non_fake_inputs=True)
     state = fake_state(spec, shapes_alone)
     if recomputes:  # both views in one batch, as in compiled updates on a GPU
-        enable_recomputation(state.networks)
+        enable_activation_checkpointing(state.networks)
         state.join_views()
     # the tensors are on the CPU, but the count is for a GPU, which never trains a convolution as a matrix product
     with shapes_alone, patch.object(Convolution, "_is_faster_as_product", lambda *_: False):

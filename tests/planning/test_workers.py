@@ -17,7 +17,7 @@ from harness.planning.gpu_sharing import is_small_run
 from harness.planning.gpus import ClusterGpus
 from harness.planning.plan import Plan
 from harness.planning.wall_time import GpuAllocation, wall_hours
-from harness.planning.workers import choose_worker_counts, runs_needing_recomputation
+from harness.planning.workers import choose_worker_counts, find_activation_checkpointing_runs
 
 Planner = Callable[..., Plan]
 
@@ -73,7 +73,7 @@ def test_the_choice_against_exhaustive_search(
             choose_worker_counts(plan, plan.missing, ClusterGpus(gpus, memory_gb))
         return
     chosen = choose_worker_counts(plan, plan.missing, ClusterGpus(gpus, memory_gb))
-    saving = runs_needing_recomputation(plan, chosen, memory_gb)
+    saving = find_activation_checkpointing_runs(plan, chosen, memory_gb)
 
     def ends(widths: Iterable[int]) -> float:
         workers = {key: width for keys, width in zip(forms.values(), widths, strict=True) for key in keys}
@@ -123,7 +123,7 @@ def test_the_choice_against_equal_shares(planned: Planner, table: str, gpus: int
         except ConfigError:
             assert any(peak_gpu_bytes(run.spec, specs, gpus, recomputes=True) > memory_gb * 1e9 for run in plan.missing)
             continue
-        saving = runs_needing_recomputation(plan, chosen, memory_gb)
+        saving = find_activation_checkpointing_runs(plan, chosen, memory_gb)
         for run in plan.missing:
             assert peak_gpu_bytes(run.spec, specs, chosen[run.key], run.key in saving) <= memory_gb * 1e9
         ends = wall_hours(plan.missing, GpuAllocation(gpus, workers=chosen, recomputing_runs=saving))
@@ -146,7 +146,7 @@ def test_activations_are_recomputed_only_if_gpus_are_missing(planned: Callable[.
     for gpus, saves in ((8, True), (16, False)):
         workers = choose_worker_counts(plan, plan.missing, ClusterGpus(gpus, 40))
         assert workers[pretraining] == gpus
-        assert runs_needing_recomputation(plan, workers, 40) == ({pretraining} if saves else set())
+        assert find_activation_checkpointing_runs(plan, workers, 40) == ({pretraining} if saves else set())
     with pytest.raises(ConfigError, match=r"needs 2\d GB on each of 8 GPUs, but each has 16 GB"):
         choose_worker_counts(plan, plan.missing, ClusterGpus(8, 16))
 

@@ -38,8 +38,8 @@ def fed(digits: Dataset, precision: str, views: int, first: int = 0) -> Training
 def test_views_have_the_declared_precision(digits: Dataset) -> None:
     """Check that views for float64 are computed in float64, not converted from float32."""
     single, double = (fed(digits, precision, 2) for precision in ("float32", "float64"))
-    assert len(single.groups) == len(double.groups) == 2
-    for ours, theirs in zip(single.groups, double.groups, strict=True):
+    assert len(single.microbatches) == len(double.microbatches) == 2
+    for ours, theirs in zip(single.microbatches, double.microbatches, strict=True):
         for a, b in zip(ours, theirs, strict=True):
             assert (a.dtype, b.dtype) == (torch.float32, torch.float64)
             assert float((a - b).abs().median()) < 1e-5
@@ -52,7 +52,7 @@ def test_supervised_runs_get_the_first_view(digits: Dataset, first: int) -> None
     one, two = (fed(digits, "float32", views, first) for views in (1, 2))
     assert torch.equal(one.images, two.images)
     assert torch.equal(one.labels, two.labels)
-    for (view,), (same, other) in zip(one.groups, two.groups, strict=True):
+    for (view,), (same, other) in zip(one.microbatches, two.microbatches, strict=True):
         assert torch.equal(view, same)
         assert not torch.equal(view, other)
 

@@ -12,7 +12,7 @@ from harness.core.from_dict import StructureError
 from harness.data.storage.prepared_dataset import Dataset
 from harness.methods.base import Method, Outputs
 from harness.models.heads import MLP
-from harness.models.resnet import ResNet, enable_recomputation
+from harness.models.resnet import ResNet, enable_activation_checkpointing
 from harness.planning.cost_model import read_network_costs
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.pretraining_checks import check_pretrain
@@ -59,7 +59,7 @@ def test_joined_views_keep_their_own_statistics(way: str) -> None:
         if joins:
             state.join_views()
         if way == "recomputed":
-            enable_recomputation(state.networks)
+            enable_activation_checkpointing(state.networks)
         if joins and way == "traced":
             compile_networks(state, "eager")
         train_step(state, noise_groups([16, 16, 8, 8, 8], 1, 4, 0, CPU, torch.float64))

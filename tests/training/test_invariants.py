@@ -165,7 +165,7 @@ def test_a_run_stops_if_it_reads_the_wrong_images(digits: Dataset) -> None:
     feed = task.feed(0)
     first = next(feed)
     task.update(0, first)
-    task.update(1, TrainingBatch(first.groups, first.images, first.labels))
+    task.update(1, TrainingBatch(first.microbatches, first.images, first.labels))
     with pytest.raises(InvariantError, match=r"update 2: .* not the ones that this update must use"):
         task.last_metrics()
     task.close()

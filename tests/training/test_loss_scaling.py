@@ -145,7 +145,7 @@ def test_an_overflow_in_a_reported_forward_pass_is_no_divergence(digits: Dataset
     with closing(Pretraining(LARS, digits, Ranks.join(8, 8), online_classifier=True)) as task:
         task.total, task._sum_from = 3, 0
         for step, batch in enumerate(task.feed(0)):
-            batch.groups[0][0].mul_(1 if step == 1 else 1e6)
+            batch.microbatches[0][0].mul_(1 if step == 1 else 1e6)
             task.update(step, batch)
             reports.append(task.last_metrics())
     assert ["loss" in report for report in reports] == [False, True, False]

@@ -15,7 +15,7 @@ from torch import Tensor, nn
 from torch.nn import functional as F
 
 from harness.models.norm import BatchNorm
-from harness.models.resnet import enable_recomputation
+from harness.models.resnet import enable_activation_checkpointing
 from harness.specs.base import Precision
 from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks
@@ -207,7 +207,7 @@ class Ours:
         spec, self.ranks = declared(statistics, precision, batch), Ranks.join(batch, statistics)
         state = self._state = initial_state(spec)
         if "recomputed" in way:
-            enable_recomputation(state.networks)
+            enable_activation_checkpointing(state.networks)
         if "compiled" in way:  # the compiler traces the networks as for a GPU, but generates no kernels
             compile_networks(state, backend="eager")
         elif way == "together":

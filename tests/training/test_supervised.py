@@ -42,7 +42,7 @@ def test_first_updates_equal_plain_torch(task: Pretraining, digits: Dataset) -> 
     for step, batch in zip(range(4), task.feed(0), strict=False):
         optimizer.zero_grad()
         losses = []
-        for (view,), labels in zip(batch.groups, batch.labels.split(32), strict=True):
+        for (view,), labels in zip(batch.microbatches, batch.labels.split(32), strict=True):
             losses.append(F.cross_entropy(network(view), labels, label_smoothing=0.1))
         (sum(losses) / 2).backward()
         for group in optimizer.param_groups:
@@ -80,7 +80,7 @@ def test_diagnostics(task: Pretraining) -> None:
     """Check that `train_top1` is the accuracy on the images of an update, and that results average five reports."""
     reports = []
     for step, batch in zip(range(7), task.feed(0), strict=False):
-        before = [task.state.method.network(view).argmax(1) for (view,) in batch.groups]
+        before = [task.state.method.network(view).argmax(1) for (view,) in batch.microbatches]
         for norm in find_batch_norms(task.state.method.network):
             for name in BATCH_STATISTICS:
                 getattr(norm, name).zero_()
