@@ -35,7 +35,7 @@ from harness.data.storage.beton import Beton
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.views import ViewPair
-from harness.training.batches import noise_groups
+from harness.training.batches import draw_noise_views
 from harness.training.precision import autocast_networks
 from harness.training.step import train_step
 from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
@@ -142,7 +142,7 @@ def main() -> None:
     chosen = parser.parse_args()
     spec = dino_spec(chosen.model, chosen.size, chosen.batch, chosen.precision)
     sizes = [size for _, size in spec.sized_views()]
-    (views,) = noise_groups(sizes, 1, chosen.batch, 0, device, torch.float32)
+    views = draw_noise_views(sizes, chosen.batch, 0, device, torch.float32)
     title = f"update: {chosen.model}, {chosen.batch} images, views {sizes}, {chosen.precision}, {device_name(device)}"
     updates = {"this harness": our_update(spec, views), "lightly": lightly_update(spec, views)}
     compare(title, updates, chosen.batch, chosen.rounds)

@@ -29,7 +29,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
 from harness.tracking.runs_folder import METHOD_CHECKS_FOLDER, RunsFolder
 from harness.training.batch_plan import BatchPlan
-from harness.training.batches import noise_groups
+from harness.training.batches import draw_noise_views
 from harness.training.distributed import CPU, Ranks, broadcast_from_rank0
 from harness.training.precision import parameter_dtype
 from harness.training.pretraining import build_pretraining_state
@@ -223,7 +223,7 @@ def _deterministic_algorithms() -> Iterator[None]:
 def _draw_views(state: TrainingState, spec: PretrainSpec) -> tuple[Tensor, ...]:
     """Return noise in place of the views of the next update."""
     sizes = [size for _, size in spec.sized_views()]
-    return noise_groups(sizes, 1, CHECKED_IMAGES, state.step, CPU, parameter_dtype(spec.precision))[0]
+    return draw_noise_views(sizes, CHECKED_IMAGES, state.step, CPU, parameter_dtype(spec.precision))
 
 
 def _update(state: TrainingState, spec: PretrainSpec) -> Tensor:

@@ -176,15 +176,14 @@ def noise_images(shape: tuple[int, ...], seed: int, device: torch.device, dtype:
     return noise.contiguous(memory_format=torch.channels_last)
 
 
-def noise_groups(
-    sizes: list[int], groups: int, images: int, seed: int, device: torch.device, dtype: torch.dtype
-) -> list[tuple[Tensor, ...]]:
-    """Return noise in place of `TrainingBatch.groups`, for views of these sizes; it is equal in all processes."""
-    lengths = [groups * images * 3 * size * size for size in sizes]
+def draw_noise_views(
+    sizes: list[int], images: int, seed: int, device: torch.device, dtype: torch.dtype
+) -> tuple[Tensor, ...]:
+    """Return noise in place of a micro-batch with views of these sizes; it is equal in all processes."""
+    lengths = [images * 3 * size * size for size in sizes]
     generator = torch.Generator(device).manual_seed(seed)
     parts = torch.randn(sum(lengths), generator=generator, device=device, dtype=dtype).split(lengths)
-    views = [part.view(groups, images, 3, size, size) for part, size in zip(parts, sizes, strict=True)]
-    return list(zip(*views, strict=True))
+    return tuple(part.view(images, 3, size, size) for part, size in zip(parts, sizes, strict=True))
 
 
 # A function that prepares an image. Its arguments are the epoch, the index of the image in the original dataset, the

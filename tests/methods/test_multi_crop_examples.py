@@ -14,7 +14,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from harness.specs.views import FurtherViews
-from harness.training.batches import noise_groups
+from harness.training.batches import draw_noise_views
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
@@ -29,7 +29,7 @@ def start(name: str) -> tuple[TrainingState, tuple[Tensor, ...]]:
     spec = custom_method_spec(EXAMPLE_METHODS[name], update=IMAGES, statistics=IMAGES)
     views = replace(spec.data.views, further={"local": FurtherViews(**asdict(VIEW), count=3, size=0.5)})
     spec = replace(spec, data=replace(spec.data, views=views))
-    (noise,) = noise_groups([size for _, size in spec.sized_views()], 1, IMAGES, 0, CPU, torch.float64)
+    noise = draw_noise_views([size for _, size in spec.sized_views()], IMAGES, 0, CPU, torch.float64)
     return initial_state(spec, images=1000, method_file=EXAMPLE_METHODS[name]), noise
 
 

@@ -29,7 +29,7 @@ from harness.specs.run_key import run_key
 from harness.study.study import Study
 from harness.tracking.record import Record
 from harness.tracking.spec_file import write_spec
-from harness.training.batches import noise_groups
+from harness.training.batches import draw_noise_views
 from harness.training.distributed import CPU, Ranks
 from harness.training.norm_calibration import load_calibration_views
 from harness.training.pretraining import Pretraining, build_pretraining_state
@@ -272,7 +272,7 @@ def test_dino_continues_a_foreign_model_on_the_accelerator(
     settings += ("data.views.further.local.size=0.75",)
     spec = expand(*settings, options=("--method", str(EXAMPLE_METHODS["dino"]))).replicates[0].pretraining
     assert spec is not None
-    (views,), losses = noise_groups([48, 48, 36], 1, 4, 0, CPU, torch.float32), []
+    views, losses = draw_noise_views([48, 48, 36], 4, 0, CPU, torch.float32), []
     for device, precision in ((CPU, "float32"), (accelerator.DEVICE, "float16")):
         rounded, ranks = replace(spec, precision=precision), Ranks.join(4, 4, device)
         state = build_pretraining_state(rounded, spec.images, 10, ranks, EXAMPLE_METHODS["dino"], read_site().runs)

@@ -18,7 +18,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.pretraining_checks import check_pretrain
 from harness.specs.run_key import run_key
 from harness.specs.views import FurtherViews
-from harness.training.batches import ViewFeed, noise_groups
+from harness.training.batches import ViewFeed, draw_noise_views
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks
 from harness.training.state import TrainingState
@@ -62,7 +62,7 @@ def test_joined_views_keep_their_own_statistics(way: str) -> None:
             enable_activation_checkpointing(state.networks)
         if joins and way == "traced":
             compile_networks(state, "eager")
-        train_step(state, noise_groups([16, 16, 8, 8, 8], 1, 4, 0, CPU, torch.float64))
+        train_step(state, [draw_noise_views([16, 16, 8, 8, 8], 4, 0, CPU, torch.float64)])
         results.append(state.method.state_dict())
     torch.testing.assert_close(results[1], results[0], rtol=1e-10, atol=1e-12)
 

@@ -15,7 +15,7 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.execution import compile_check
 from harness.specs.pretraining import PretrainSpec
 from harness.training import compilation, invariants
-from harness.training.batches import noise_groups
+from harness.training.batches import draw_noise_views
 from harness.training.distributed import CPU, Ranks
 from harness.training.pretraining import Pretraining
 from harness.training.state import TrainingState
@@ -44,7 +44,7 @@ def update(state: TrainingState, spec: PretrainSpec, brightness: float = 1.0) ->
     """Execute the next update on this process's part of noise that is the same for any number of processes."""
     plan, sizes = state.ranks.plan, [size for _, size in spec.sized_views()]
     dtype = torch.float64 if spec.precision == "float64" else torch.float32
-    (views,) = noise_groups(sizes, 1, plan.update_batch, state.step, CPU, dtype)
+    views = draw_noise_views(sizes, plan.update_batch, state.step, CPU, dtype)
     parts = torch.from_numpy(plan.positions(0, 1)).split(plan.microbatch)
     groups = [tuple((brightness * view[own]).to(state.ranks.device) for view in views) for own in parts]
     return train_step(state, groups)[0]
@@ -117,7 +117,7 @@ def test_collect_holds_all_groups_in_order(tmp_path: Path) -> None:
     spec = custom_method_spec(path, statistics=4)
     state = initial_state(spec, method_file=path)
     update(state, spec)
-    pixels = noise_groups([spec.data.image_size] * 2, 1, 8, 0, CPU, torch.float32)[0][0][:, 0, 0, 0]
+    pixels = draw_noise_views([spec.data.image_size] * 2, 8, 0, CPU, torch.float32)[0][:, 0, 0, 0]
     torch.testing.assert_close(state.method.collect("z")[:, 0], pixels)
 
 
