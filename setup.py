@@ -1,4 +1,4 @@
-"""Add to the package what a checkout has beside it: experiments, tables, sites, the job script and the commit.
+"""Add to the package what a checkout has beside it: experiments, tables, examples, cluster files and the commit.
 
 All other settings are in pyproject.toml. An editable installation uses the files of its checkout instead.
 """
@@ -11,7 +11,7 @@ from setuptools import setup
 from setuptools.command.build_py import build_py
 from setuptools.command.sdist import sdist
 
-FOLDERS = ("experiments", "tables", "cluster/sites", "cluster/slurm")
+FOLDERS = ("experiments", "tables", "examples", "cluster/sites", "cluster/slurm")
 # --git-dir keeps git from naming the commit of another repository, in which this folder may be
 COMMIT = "git --git-dir=.git describe --always --abbrev=40 --exclude=* --dirty=+changes"
 COMMIT_FILE = "commit.txt"
@@ -47,7 +47,7 @@ class BuildPackage(build_py):
         super().run()
         package = Path(self.build_lib, "harness")
         for folder in FOLDERS:
-            shutil.copytree(folder, package / folder, ignore=shutil.ignore_patterns("built", "imported"))
+            shutil.copytree(folder, package / folder, ignore=shutil.ignore_patterns("built", "imported", "__pycache__"))
         (package / COMMIT_FILE).write_text(read_commit())
 
 

@@ -40,7 +40,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a copy of this checkout in a repository of its own, with the remains of an earlier build."""
     root = tmp_path_factory.mktemp("source")
     copy_declarations(root)
-    for folder in ("harness", "cluster/sites", "cluster/slurm"):
+    for folder in ("harness", "examples", "cluster/sites", "cluster/slurm"):
         shutil.copytree(CHECKOUT / folder, root / folder, ignore=shutil.ignore_patterns("__pycache__"))
     for file in ("pyproject.toml", "setup.py", "MANIFEST.in", "README.md", "LICENSE"):
         shutil.copy(CHECKOUT / file, root)
@@ -72,7 +72,8 @@ def test_the_wheel_contains_the_current_files(source: Path, installed: Path, mon
         assert files(package / folder) == files(source / folder, "*.yaml") | files(source / folder, "*.bib") != set()
     assert (package / "cluster/slurm/job.sbatch").is_file()
     assert files(package / "reporting" / "templates") == files(source / "harness" / "reporting" / "templates")
-    assert files(package, "*.py") == files(source / "harness", "*.py")
+    assert files(package / "examples") == files(source / "examples") > {Path("methods", "moco.py")}
+    assert files(package, "*.py") == files(source / "harness", "*.py") | files(source, "examples/**/*.py")
     head = subprocess.run([*GIT, "rev-parse", "HEAD"], cwd=source, capture_output=True, text=True, check=True).stdout
     monkeypatch.setattr(git_commit, "PACKAGE_FOLDER", package)
     assert current_commit() == head.strip()

@@ -45,6 +45,7 @@ RUN uv pip install --python .venv/bin/python --no-deps --no-build-isolation --ed
 COPY Makefile ./
 COPY tools/setup.sh tools/setup.sh
 COPY cluster/docker/stop_jobs.py cluster/docker/stop_jobs.py
+COPY examples examples
 COPY experiments experiments
 COPY tables tables
 # Runs write only to the volumes /harness and /data, and to tables/built; root owns the code.
