@@ -5,7 +5,10 @@ from harness.core.version import VERSION
 project = html_title = "BYOL table harness"
 release = VERSION
 
-extensions = ["myst_parser"]
+extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.napoleon"]
+autodoc_member_order, autodoc_inherit_docstrings = "bysource", False
+napoleon_use_ivar = True
+default_role = "literal"  # docstrings mark code as Markdown does
 myst_enable_extensions = ["deflist"]  # for the generated reference
 myst_heading_anchors = 6  # links name a heading by the anchor that GitHub gives it
 highlight_language = "none"

@@ -62,6 +62,7 @@ class Estimate:
 
     @property
     def device_hours(self) -> float:
+        """Return the hours of all devices together that the missing runs take."""
         return total_device_hours(self.todo)
 
     @property

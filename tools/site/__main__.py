@@ -8,7 +8,7 @@ from pathlib import Path
 
 from harness.core.paths import project_root
 from tools.site.pages import SiteSources
-from tools.site.reference import describe_commands, describe_make_targets, describe_settings
+from tools.site.reference import describe_commands, describe_make_targets, describe_python, describe_settings
 
 
 def write_sources(folder: Path) -> list[str]:
@@ -17,8 +17,9 @@ def write_sources(folder: Path) -> list[str]:
         shutil.rmtree(folder)
     sources = SiteSources(project_root(), folder)
     sources.add_documentation()
-    sources.write_page("generated/make.md", "\n".join(describe_make_targets(project_root() / "Makefile")))
-    sources.write_page("generated/commands.md", "\n".join(describe_commands()))
+    commands = (*describe_commands(), *describe_make_targets(project_root() / "Makefile"))
+    sources.write_page("generated/commands.md", "\n".join(commands))
+    sources.write_page("generated/python.md", "\n".join(describe_python()))
     sources.write_page("generated/settings.md", "\n".join(describe_settings()))
     return sources.problems
 

@@ -1,4 +1,4 @@
-"""Generate the pages of the reference from the Makefile, the command line's parsers and the specs' docstrings."""
+"""Generate the pages of the reference from the Makefile, the command line's parsers and the docstrings."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from pathlib import Path
 
 import yaml
 
+import harness.methods
 from harness.cli import VERB_GROUPS, add_verb_arguments
 from harness.commands.config import read_settings
 from harness.config.experiment import EVALUATION_PREFIX, Experiment
@@ -18,22 +19,27 @@ from harness.config.experiment_files import PAPER_PROFILE
 from harness.core.paths import project_root
 
 EXAMPLE_RECIPE = "byol_r50_300ep"
+# the classes that public functions return, and those of their members that are meant for users
+RETURNED_CLASSES = {
+    "harness.study.plans.Estimate": "device_hours, wall_hours, first_table_hours, notes",
+    "harness.evaluation.embedding.Embedder": "embed, preprocess, forward",
+}
 
 
 def describe_make_targets(makefile: Path) -> Iterator[str]:
-    """Yield the lines of a page with the targets that `make help` lists."""
-    yield "# Targets of make\n"
+    """Yield the lines of a section with the targets that `make help` lists."""
+    yield "## Targets of make\n"
     yield "Each target installs what it needs on first use. `make help` prints this list."
     yield "In a name, `%` stands for a table or figure, as in `make table5b` and `make plan-figure3a`."
     yield "Set [variables](../reference.md#variables) after the target, as in `make table5b PROFILE=cifar10 SEEDS=1`.\n"
     entries = re.findall(r"^##@ (.+)|^([a-z% -]+):.*## (.+)", makefile.read_text(encoding="utf-8"), re.MULTILINE)
     for group, targets, meaning in entries:
-        yield f"## {group}\n" if group else _define(", ".join(f"`make {name}`" for name in targets.split()), meaning)
+        yield f"### {group}\n" if group else _define(", ".join(f"`make {name}`" for name in targets.split()), meaning)
 
 
 def describe_commands() -> Iterator[str]:
     """Yield the lines of a page with every verb of `harness` and its arguments."""
-    yield "# Commands of harness\n"
+    yield "# Commands\n"
     yield "In a checkout, the program is `.venv/bin/harness`. `harness VERB --help` prints the same about one verb.\n"
     of_run: list[str] = []
     for title, group in VERB_GROUPS.items():
@@ -70,6 +76,26 @@ def _format_argument(action: argparse.Action) -> str:
     value = action.metavar or choices or action.dest.upper()
     forms: dict[int | str | None, str] = {0: "", "?": f"[{value}]", "*": f"[{value} ...]", "+": f"{value} ..."}
     return f"{', '.join(action.option_strings)} {forms.get(action.nargs, value)}".strip()
+
+
+def describe_python() -> Iterator[str]:
+    """Yield the lines of a page on which Sphinx's autodoc shows the public names with their docstrings."""
+
+    def show(directive: str, name: str, *options: str) -> str:
+        return "\n".join(["```{eval-rst}", f".. {directive}:: {name}", *(f"   {one}" for one in options), "```\n"])
+
+    yield "# Python\n"
+    yield "[In notebooks and scripts](../python.md) and [Custom methods](../methods.md) have examples.\n"
+    for module in (harness, harness.methods):
+        yield f"## {module.__name__}\n"
+        for name in module.__all__:
+            directive = "autoclass" if isinstance(getattr(module, name), type) else "autofunction"
+            options = [":members:"] if name in ("Study", "Method", "MovingAverage") else []
+            yield show(directive, f"{module.__name__}.{name}", *options)
+    yield "## Returned values\n"
+    yield show("autoclass", "harness.study.report.Report()")
+    for name, members in RETURNED_CLASSES.items():
+        yield show("autoclass", f"{name}()", f":members: {members}")
 
 
 def describe_settings() -> Iterator[str]:
