@@ -11,8 +11,7 @@ STATISTICS = $(if $(BASELINE),--baseline '$(BASELINE)') $(if $(filter-out 0,$(DI
   $(if $(PLUS_MINUS),--plus-minus $(PLUS_MINUS))
 SCALE = --profile $(PROFILE) $(if $(SEEDS),--seeds $(SEEDS)) $(foreach value,$(SET),--set '$(value)') $(ROWS) $(STATISTICS)
 OPTIONS = $(SCALE) $(if $(CELL),--cell '$(CELL)')
-PLANNING = $(if $(GPU),--gpu $(GPU)) $(if $(GPUS),--gpus $(GPUS)) $(if $(GPUS_PER_RUN),--gpus-per-run $(GPUS_PER_RUN)) \
-  $(if $(BUDGET),--budget $(BUDGET))
+PLANNING = $(if $(GPU),--gpu $(GPU)) $(if $(GPUS),--gpus $(GPUS)) $(if $(BUDGET),--budget $(BUDGET))
 # Only the command line counts for a job, because a name such as TIME means something else in the environment.
 typed = $(if $(filter command,$(origin $(1))),$($(1)))
 job_option = $(if $(call typed,$(1)),--$(2)='$($(1))')

@@ -78,8 +78,6 @@ def _python(code: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         ("", "required: VERB"),
         ("run", "name what to run"),
         ("plan 5b --gpu h10", "--gpu: experiments/machines.yaml has no machine 'h10'; known: cpu, v100, a10, a100,"),
-        ("plan 5b --gpus 4 --gpus-per-run 8", "--gpus 4: each run uses 8, set by --gpus-per-run or HARNESS_WORKERS"),
-        ("plan 5b --gpus-per-run 8", "give both"),
         ("plan 5b --budget lots", "must be a number of hours, 0 or more, not 'lots'"),
         ("plan 5b --budget nan", "must be a number of hours, 0 or more, not 'nan'"),
         ("plan 5b --jsno", "unrecognized arguments: --jsno; did you mean --json? (see harness plan --help)"),

@@ -33,9 +33,6 @@ def add_arguments(parser: ArgumentParser) -> None:
     )
     parser.add_argument("--gpus", type=positive_int, metavar="N", help="estimate the time on a cluster of N devices")
     parser.add_argument(
-        "--gpus-per-run", type=positive_int, metavar="N", help="devices for each run (default: as `run` would choose)"
-    )
-    parser.add_argument(
         "--budget", type=non_negative_hours, metavar="H", help="show which tables fit into H device-hours"
     )
     parser.add_argument("--runs", action="store_true", help="list every run, even with several tables")
@@ -46,7 +43,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 @postpone_home()
 def plan(json: bool, yaml: bool, runs: bool, **arguments: Any) -> int:
     """Print the state and cost of each run, the cost of each table, the effect of a budget, and the time needed."""
-    options = {name: arguments.pop(name) for name in ("gpu", "gpus", "gpus_per_run", "budget")}
+    options = {name: arguments.pop(name) for name in ("gpu", "gpus", "budget")}
     study = make_study(arguments)
     if yaml:
         files = ({"extends": one.name} if one.is_packaged else one.to_dict() for one in study.experiments)

@@ -36,8 +36,8 @@ class GpuAllocation:
 
     def __post_init__(self) -> None:
         if self.gpus < self.gpus_per_run:
-            by = "--gpus-per-run or HARNESS_WORKERS"
-            raise ConfigError(f"--gpus {self.gpus}: each run uses {self.gpus_per_run}, set by {by}; give more GPUs")
+            problem = f"--gpus {self.gpus}: each run uses {self.gpus_per_run}, set by HARNESS_WORKERS"
+            raise ConfigError(problem, "give more GPUs")
 
     def device_count(self, run: PlannedRun) -> int:
         """Return the number of devices that work on a run."""

@@ -123,41 +123,27 @@ class Study:
         """Return the experiments with their modifiers; after a search, also the one that tests its winner."""
         return list(self.selection.experiments.values())
 
-    def plan(
-        self,
-        *,
-        gpus: int | None = None,
-        gpu: str | None = None,
-        gpus_per_run: int | None = None,
-        budget: float | None = None,
-    ) -> Estimate:
+    def plan(self, *, gpus: int | None = None, gpu: str | None = None, budget: float | None = None) -> Estimate:
         """Return the state and the cost of each run.
 
         Args:
             gpus: the number of devices of a cluster, for which the wall time is predicted.
             gpu: their type, such as `h100`; by default, the profile's.
-            gpus_per_run: the devices of each run; by default, as many as `run` would choose.
             budget: a number of device-hours, for which the tables are chosen that fit into it.
 
         """
-        if gpus is None and gpus_per_run is not None:
-            raise ConfigError("--gpus-per-run has no effect without --gpus; give both")
         self._require_runs("plan")
-        plan, names = (
-            self._plan_and_warn(self.selection.requested, gpu),
-            [expansion.table for expansion in self.selection.requested],
-        )
+        plan = self._plan_and_warn(self.selection.requested, gpu)
+        names = [expansion.table for expansion in self.selection.requested]
         purchase = None if budget is None else select_within_budget(plan, names, budget)
         bought = {run.key for run in (plan.missing if purchase is None else purchase.runs)}
         todo, machine, cluster = tuple(run for run in plan.missing if run.key in bought), plan.speeds.machine, None
         if not machine.bfloat16:
             check_no_bfloat16(todo)
         if gpus is not None:
-            asked = gpus_per_run or self.site.workers
-            workers = choose_worker_counts(plan, todo, ClusterGpus(gpus, machine.memory_gb), asked)
-            cluster = GpuAllocation(
-                gpus, asked or 1, workers, find_activation_checkpointing_runs(plan, workers, machine.memory_gb)
-            )
+            workers = choose_worker_counts(plan, todo, ClusterGpus(gpus, machine.memory_gb), self.site.workers)
+            recomputing = find_activation_checkpointing_runs(plan, workers, machine.memory_gb)
+            cluster = GpuAllocation(gpus, self.site.workers or 1, workers, recomputing)
         warn_of_missing_datasets(plan, self.site)
         savings = estimate_shortcut_savings(plan, plan.expansions, self.site)
         return Estimate(plan, plan.expansions, runs_by_table(plan, names), purchase, cluster, todo, savings)

@@ -85,10 +85,11 @@ def test_without_a_name_all_tables_are_planned(capsys: pytest.CaptureFixture[str
     assert [line.split()[0] for line in everything[1 : len(table_ids()) + 1]] == table_ids()
 
 
-def test_the_json_has_every_printed_number(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_json_has_every_printed_number(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that `--json` gives every number that `harness plan` prints without it."""
+    monkeypatch.setenv("HARNESS_WORKERS", "8")
     arguments = ("5a", "5b", "14a", *IMAGENET, "--gpu", "h100")
-    arguments += ("--gpus", "64", "--gpus-per-run", "8", "--budget", "2000")
+    arguments += ("--gpus", "64", "--budget", "2000")
     data, lines = told(capsys, *arguments), printed(capsys, *arguments)
     assert lines[0].startswith("2000 H100 hours complete "), "the answer must come first"
     tables = next(number for number, line in enumerate(lines) if "hours not counted above" in line) + 1
@@ -125,9 +126,10 @@ def test_the_json_has_every_printed_number(capsys: pytest.CaptureFixture[str]) -
     assert [" ".join(line.split()) for line in lines[first : first + len(stored)]] == stored != []
 
 
-def test_the_numbers_of_the_json_add_up(capsys: pytest.CaptureFixture[str]) -> None:
+def test_the_numbers_of_the_json_add_up(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the costs of the tables add up to the total, both for all tables and for those within the budget."""
-    data = told(capsys, *IMAGENET, "--budget", "30000", "--gpus", "64", "--gpus-per-run", "8")
+    monkeypatch.setenv("HARNESS_WORKERS", "8")
+    data = told(capsys, *IMAGENET, "--budget", "30000", "--gpus", "64")
     for unit in ("gpu_hours", "to_run"):
         assert sum(one[f"beyond_{unit}"] for one in data["tables"]) == pytest.approx(data[unit])
     bought = {one["table"] for one in data["budget"]["bought"]}
@@ -160,9 +162,9 @@ def test_the_plan_gives_runs_as_many_gpus_as_a_sweep(
     assert {data["cluster"]["gpus_of_runs"][run["key"]] for run in pretrainings} == {8}
     assert any(line.split() == ["24", "pretrain", "8", "8", "memory"] for line in lines)
     assert any(line.endswith(f"8 x {pretrainings[0]['gpu_memory_gb']:.0f} GB") for line in lines)
-    asked = told(capsys, *request, "--gpus-per-run", "16")["cluster"]
     monkeypatch.setenv("HARNESS_WORKERS", "16")
-    assert told(capsys, *request)["cluster"] == asked
+    asked = told(capsys, *request)["cluster"]["gpus_of_runs"]
+    assert {asked[run["key"]] for run in pretrainings} == {16}
     monkeypatch.setenv("HARNESS_WORKERS", "1")
     assert main(["plan", *request]) == 2
     assert "on one GPU, but each has 80 GB" in capsys.readouterr().err

@@ -135,7 +135,7 @@ def test_a_run_gets_all_its_devices_at_once() -> None:
     assert wall_hours(todo, GpuAllocation(11, 2, workers={"b": 11})) == sum(alone), (
         "b needs all GPUs, so a, b and c run one after another"
     )
-    with pytest.raises(ConfigError, match=r"--gpus 3: each run uses 4, set by --gpus-per-run or HARNESS_WORKERS"):
+    with pytest.raises(ConfigError, match=r"--gpus 3: each run uses 4, set by HARNESS_WORKERS"):
         GpuAllocation(3, 4)
 
 
