@@ -1,7 +1,7 @@
 """Evaluate a published encoder on Caltech-101 with other people's code alone, to check the harness's numbers.
 
 The model's own library builds the network and preprocesses the images, and scikit-learn fits the classifiers of
-`transfer_linear` and `transfer_knn`. Only the split comes from the harness. docs/results/caltech101.md has the results.
+`transfer_linear` and `transfer_knn`. Only the split comes from the harness. docs/results/published.md has the results.
 """
 
 from __future__ import annotations

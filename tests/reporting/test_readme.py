@@ -11,6 +11,7 @@ import pytest
 
 from harness.cli import main
 from harness.study.study import Study
+from harness.tracking.results_file import ResultsFile
 from tests.support import CHECKOUT
 
 # a command that rebuilds tables from docs/results/, in a block of code or between backticks
@@ -135,3 +136,15 @@ def test_the_rank_on_photographs() -> None:
     assert len(ranks) == 5
     assert ranks.is_monotonic_increasing
     assert re.search(".*".join(f"{rank:.1f}" for rank in ranks), (kept / "README.md").read_text())
+
+
+def test_the_published_encoders() -> None:
+    """Check that the page has every recorded linear probe, and that each is within a point of its published number."""
+    kept = CHECKOUT / "docs" / "results"
+    recorded = []
+    for file in (ResultsFile(kept / "transfer.json.gz"), ResultsFile(kept / "caltech101.json.gz")):
+        records = filter(None, map(file.record, file.find(file.keys())))
+        recorded += [f"{one.results['transfer.mean_per_class']:.2f}" for one in records if one.kind == "logistic"]
+    rows = re.findall(r"` \| [A-Z]\S+ \| ([\d.]+) \| ([\d.]*)", (kept / "published.md").read_text())
+    assert sorted(ours for ours, _ in rows) == sorted(recorded)
+    assert [abs(float(ours) - float(published)) < 1 for ours, published in rows if published] == [True] * 3
