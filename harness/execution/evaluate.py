@@ -208,9 +208,9 @@ def _read_candidates(spec: ChoiceSpec, runs: RunsFolder) -> list[ScoredCandidate
     specs = [as_candidate(read_spec(runs, key)) for key in spec.candidates]
     return [
         ScoredCandidate(
-            name, record.key, record.results[selection_metric(own_spec)] if record.state == "done" else None
+            name, record.key, record.results[selection_metric(candidate)] if record.state == "done" else None
         )
-        for name, own_spec, record in zip(candidate_names(specs), specs, filter(None, records), strict=True)
+        for name, candidate, record in zip(candidate_names(specs), specs, filter(None, records), strict=True)
     ]
 
 

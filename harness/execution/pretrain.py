@@ -1,4 +1,4 @@
-"""Execute a pretraining: train an encoder with its method, watch it, and save it."""
+"""Execute a pretraining: train an encoder with its method, and save it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from harness.evaluation.trivial_baseline import flag_trivial_scores
 from harness.execution.active_run import ActiveRun
 from harness.execution.compile_check import compile_if_verified
 from harness.execution.method_check import check_at_first_use, check_shared_batch
-from harness.execution.watching import Watcher
+from harness.execution.online_evaluation import OnlineEvaluation
 from harness.models.resnet import enable_activation_checkpointing
 from harness.models.tensor_files import tensors_sha256
 from harness.specs.base import ENCODER_FILE
@@ -21,22 +21,22 @@ from harness.training.pretraining import Pretraining
 
 def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     """Pretrain an encoder and save it; return the final record."""
-    watcher = Watcher(run, spec)
+    online = OnlineEvaluation(run, spec)
     method_file = run.runs.run_folder(run.record.key) / METHOD_COPY_NAME
     if spec.objective.method is not None:
         check_at_first_use(spec, method_file, run.runs)
         if spec.objective.method.is_class and run.ranks.group is not None:  # a function always gets the whole batch
             check_shared_batch(spec, method_file, run.runs)
-    task = Pretraining(spec, run.dataset, run.ranks, run.context.online_classifier, watcher.knn, method_file, run.runs)
+    task = Pretraining(spec, run.dataset, run.ranks, run.context.online_classifier, online.knn, method_file, run.runs)
     method = task.state.method
-    watcher.observe_start(method)
+    online.observe_start(method)
     if run.context.recomputes:
         enable_activation_checkpointing(task.state.networks)
     compiled = compile_if_verified(task, run.record.key, run.runs, run.ranks.device, run.compile_options)
     cost = run.train(task)
     if run.ranks.plan.rank == 0:
         task.save_encoder(run.folder / ENCODER_FILE)
-    watcher.save_picture(method.encoder)
+    online.save_picture(method.encoder)
     output = tensors_sha256(method.encoder.state_dict())
     results, flags = task.results(), task.collapse_flags()
     if spec.is_scored:

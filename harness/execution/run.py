@@ -107,7 +107,7 @@ def _execute_group(group: Sequence[ActiveRun], context: RunContext) -> Record:
     ended: dict[str, Record] = {}
     try:
         with _blame_custom_code(group[0].runs), _explain_out_of_memory(group[0]):
-            for run, record in _final_records(group, context):
+            for run, record in _pretrain_or_evaluate(group, context):
                 ended[run.record.key] = run.end(record)
     # the run continues later, and the process that finishes it will write the final record
     except (TakenOverError, Stopped):
@@ -119,6 +119,26 @@ def _execute_group(group: Sequence[ActiveRun], context: RunContext) -> Record:
                 _record_failure(run.attempt, _disk_full_error(run.runs) if full else error)
         raise
     return ended[group[0].record.key]
+
+
+def _pretrain_or_evaluate(group: Sequence[ActiveRun], context: RunContext) -> Iterator[tuple[ActiveRun, Record]]:
+    """Yield each run with its final record as soon as the run has ended."""
+    first = group[0]
+    prepare_device(run_precision(first.spec), torch.device(context.device))
+    if is_accelerator(torch.device(context.device)):  # an accelerator also compiles the colour operations
+        torch.compiler.set_stance("force_eager" if context.compiles is False else "default")
+    if context.scratch and world_and_rank()[0] > 1:
+        copy_on_every_node(first.dataset, first.training_spec.training_split)
+        if first.spec.is_scored:
+            copy_on_every_node(first.dataset, "test")
+    if len(group) > 1:
+        yield from run_linear_group(group)
+        return
+    spec = first.spec
+    try:
+        yield first, pretrain(first, spec) if isinstance(spec, PretrainSpec) else RUNNERS[spec.kind](first, spec)
+    except Diverged as divergence:
+        yield first, first.diverged_record(divergence)
 
 
 @contextmanager
@@ -150,26 +170,6 @@ def _blame_custom_code(runs: RunsFolder) -> Iterator[None]:
 
 def _disk_full_error(runs: RunsFolder) -> DiskFullError:
     return DiskFullError(f"no space is left for {runs.path}; free some, and the same command resumes the run")
-
-
-def _final_records(group: Sequence[ActiveRun], context: RunContext) -> Iterator[tuple[ActiveRun, Record]]:
-    """Yield each run with its final record as soon as the run has ended."""
-    first = group[0]
-    prepare_device(run_precision(first.spec), torch.device(context.device))
-    if is_accelerator(torch.device(context.device)):  # an accelerator also compiles the colour operations
-        torch.compiler.set_stance("force_eager" if context.compiles is False else "default")
-    if context.scratch and world_and_rank()[0] > 1:
-        copy_on_every_node(first.dataset, first.training_spec.training_split)
-        if first.spec.is_scored:
-            copy_on_every_node(first.dataset, "test")
-    if len(group) > 1:
-        yield from run_linear_group(group)
-        return
-    spec = first.spec
-    try:
-        yield first, pretrain(first, spec) if isinstance(spec, PretrainSpec) else RUNNERS[spec.kind](first, spec)
-    except Diverged as divergence:
-        yield first, first.diverged_record(divergence)
 
 
 def _record_failure(attempt: Attempt, error: Exception) -> None:

@@ -45,69 +45,6 @@ from harness.tracking.retire import retire_run
 from harness.tracking.sync import BackgroundSync
 
 
-def plan_execution(selection: Selection, site: Site, say: Say) -> Plan:
-    """Plan the requested runs. Without a GPU, custom rows get only their cheapest cells, unless cells are named."""
-    chosen = list(selection.requested)
-    plan = plan_runs(chosen, selection.profile, site)
-    local = _find_other_machine(plan, site)
-    for number, expansion in enumerate(chosen if local and not local.memory_gb and not selection.patterns else ()):
-        if dear := {name for name, cell in expansion.custom_cells.items() if not cell.is_cheapest}:
-            problem = f"no GPU here, so {len(dear)} cells that train the whole encoder are left out"
-            say(f"{expansion.name}: {problem}; --cell '*' (CELL='*') includes them")
-            chosen[number] = expansion.with_cells(set(expansion.cells) - dear)
-    return plan if chosen == selection.requested else plan_runs(chosen, selection.profile, site)
-
-
-def _find_other_machine(plan: Plan, site: Site) -> Machine | None:
-    # the networks of a profile for CPUs are so small that the speed of a GPU would say nothing about their time
-    return find_local_machine() if site.is_local and plan.speeds.machine.memory_gb else None
-
-
-def check_custom_methods(plan: Plan, site: Site, say: Say) -> None:
-    """Raise ConfigError if a method that still has to be trained fails the method check, before Ray starts.
-
-    Only the first pretraining of each file is checked here, because a grid may have hundreds. The workers check
-    the others, and also a method whose packages are installed only on the cluster.
-    """
-    first: dict[str, PretrainSpec] = {}
-    waiting = set()
-    for run in plan.runs:
-        if isinstance(run.spec, PretrainSpec) and run.spec.objective.method is not None:
-            sha256 = run.spec.objective.method.sha256
-            first.setdefault(sha256, run.spec)
-            if not run.finished:
-                waiting.add(sha256)
-    for sha256, spec in first.items():
-        if sha256 in waiting and (site.is_local or _has_packages(sha256)):
-            from harness.execution.method_check import check_at_first_use  # noqa: PLC0415  # imports torch
-
-            file = Path(display_path(METHOD_PATHS[sha256]))
-            announce = partial(say, f"checking {file.name} with a few updates on noise")
-            check_at_first_use(spec, file, site.runs, announce)
-
-
-def _has_packages(sha256: str) -> bool:
-    try:
-        check_required_packages(METHOD_SOURCES[sha256], METHOD_PATHS[sha256])
-    except ConfigError:
-        return False
-    return has_packages(METHOD_SOURCES[sha256])
-
-
-def retire_changed_runs(plan: Plan, site: Site, say: Say, confirm: Callable[[], bool]) -> None:
-    """Say what it costs to repeat the runs whose code has changed, and retire them if the user agrees."""
-    changed = {run.key for run in plan.runs if run.other_code}
-    if not (again := [run for run in plan.runs if run.finished and changed & {run.key, *run.spec.needs}]):
-        return
-    hours = f"{format_hours(total_device_hours(again))} {plan.speeds.machine.device} hours"
-    say(f"to be repeated: {name_runs(again)}, for about {hours}; other tables lose their evaluations of these runs too")
-    if not confirm():
-        raise ConfigError("nothing was retired or repeated", "--yes does it without asking")
-    for key in sorted(changed):  # this also retires its evaluations
-        retire_run(site.runs, key, "its code has changed since then")
-    say(f"`harness clean --restore {' '.join(one.name for one in plan.expansions)}` undoes this")
-
-
 def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, debug: bool) -> list[str]:
     """Prepare the datasets and execute the missing runs; return a sentence for each run that has not finished."""
     started, profile = time.monotonic(), selection.profile
@@ -245,3 +182,66 @@ def _describe_times(records: Sequence[Record], outcome: DriverOutcome, data_s: f
         f"Worker time: {pretraining_s:.0f} s pretraining and {all_s - pretraining_s:.0f} s evaluation, "
         f"of which {first_s:.0f} s until the first updates (compiling)"
     )
+
+
+def plan_execution(selection: Selection, site: Site, say: Say) -> Plan:
+    """Plan the requested runs. Without a GPU, custom rows get only their cheapest cells, unless cells are named."""
+    chosen = list(selection.requested)
+    plan = plan_runs(chosen, selection.profile, site)
+    local = _find_other_machine(plan, site)
+    for number, expansion in enumerate(chosen if local and not local.memory_gb and not selection.patterns else ()):
+        if dear := {name for name, cell in expansion.custom_cells.items() if not cell.is_cheapest}:
+            problem = f"no GPU here, so {len(dear)} cells that train the whole encoder are left out"
+            say(f"{expansion.name}: {problem}; --cell '*' (CELL='*') includes them")
+            chosen[number] = expansion.with_cells(set(expansion.cells) - dear)
+    return plan if chosen == selection.requested else plan_runs(chosen, selection.profile, site)
+
+
+def _find_other_machine(plan: Plan, site: Site) -> Machine | None:
+    # the networks of a profile for CPUs are so small that the speed of a GPU would say nothing about their time
+    return find_local_machine() if site.is_local and plan.speeds.machine.memory_gb else None
+
+
+def check_custom_methods(plan: Plan, site: Site, say: Say) -> None:
+    """Raise ConfigError if a method that still has to be trained fails the method check, before Ray starts.
+
+    Only the first pretraining of each file is checked here, because a grid may have hundreds. The workers check
+    the others, and also a method whose packages are installed only on the cluster.
+    """
+    first: dict[str, PretrainSpec] = {}
+    waiting = set()
+    for run in plan.runs:
+        if isinstance(run.spec, PretrainSpec) and run.spec.objective.method is not None:
+            sha256 = run.spec.objective.method.sha256
+            first.setdefault(sha256, run.spec)
+            if not run.finished:
+                waiting.add(sha256)
+    for sha256, spec in first.items():
+        if sha256 in waiting and (site.is_local or _has_packages(sha256)):
+            from harness.execution.method_check import check_at_first_use  # noqa: PLC0415  # imports torch
+
+            file = Path(display_path(METHOD_PATHS[sha256]))
+            announce = partial(say, f"checking {file.name} with a few updates on noise")
+            check_at_first_use(spec, file, site.runs, announce)
+
+
+def _has_packages(sha256: str) -> bool:
+    try:
+        check_required_packages(METHOD_SOURCES[sha256], METHOD_PATHS[sha256])
+    except ConfigError:
+        return False
+    return has_packages(METHOD_SOURCES[sha256])
+
+
+def retire_changed_runs(plan: Plan, site: Site, say: Say, confirm: Callable[[], bool]) -> None:
+    """Say what it costs to repeat the runs whose code has changed, and retire them if the user agrees."""
+    changed = {run.key for run in plan.runs if run.other_code}
+    if not (again := [run for run in plan.runs if run.finished and changed & {run.key, *run.spec.needs}]):
+        return
+    hours = f"{format_hours(total_device_hours(again))} {plan.speeds.machine.device} hours"
+    say(f"to be repeated: {name_runs(again)}, for about {hours}; other tables lose their evaluations of these runs too")
+    if not confirm():
+        raise ConfigError("nothing was retired or repeated", "--yes does it without asking")
+    for key in sorted(changed):  # this also retires its evaluations
+        retire_run(site.runs, key, "its code has changed since then")
+    say(f"`harness clean --restore {' '.join(one.name for one in plan.expansions)}` undoes this")

@@ -1,4 +1,4 @@
-"""Watch a pretraining with custom images, method or backbone: measure its kNN accuracy, and draw its picture."""
+"""Online evaluation of a custom pretraining: its kNN accuracy while it trains, and a picture of nearest neighbours."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ EPOCHS_PER_KNN = 4
 OTHER_IMAGES = 2000
 
 
-class Watcher:
-    """Observes a pretraining without changing it; those of the papers' tables pay for nothing that is not requested.
+class OnlineEvaluation:
+    """Evaluates a pretraining without changing it; in the papers' tables, only on request.
 
     Attributes:
         knn: how the pretraining measures its accuracy; None if it does not.
@@ -38,15 +38,15 @@ class Watcher:
     def __init__(self, run: ActiveRun, spec: PretrainSpec) -> None:
         self._run, self._spec = run, spec
         is_custom = run.dataset.facts.is_custom or spec.objective.name == "own" or spec.describe_backbone() is not None
-        is_watched = is_custom and not run.context.rehearsal
-        self._draws = is_watched and run.ranks.plan.rank == 0
+        is_by_default = is_custom and not run.context.rehearsal
+        self._draws = is_by_default and run.ranks.plan.rank == 0
         self._initial_weights: dict[str, Tensor] = {}
         self.knn: OnlineKnn | None = None
-        self._measures_start = is_watched
+        self._measures_start = is_by_default
         labelled = run.dataset
-        if is_watched and not can_measure_knn(labelled):
+        if is_by_default and not can_measure_knn(labelled):
             labelled = self._open_evaluated_dataset() or labelled
-        if run.context.online_knn or (is_watched and can_measure_knn(labelled)):
+        if run.context.online_knn or (is_by_default and can_measure_knn(labelled)):
             unasked = min(KNN_MEASUREMENTS, max(2, spec.schedule.epochs // EPOCHS_PER_KNN))
             if measure := build_online_knn(spec, labelled, run.ranks, run.observer.note):
                 self.knn = OnlineKnn(measure, KNN_MEASUREMENTS if run.context.online_knn else unasked)
