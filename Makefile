@@ -22,7 +22,7 @@ JOB = $(if $(filter-out 0,$(call typed,SUBMIT)),--submit) $(call job_option,ACCO
 HARNESS = exec .venv/bin/harness
 
 .DEFAULT_GOAL := help
-.PHONY: help setup tables figures sweep plan report status doctor ui sync test test-all test-cluster soak calibrate check bench-loader bench-memory bench-report
+.PHONY: help setup tables figures plan report status doctor ui sync test test-all test-cluster soak calibrate check bench-loader bench-memory bench-report
 .PHONY: bench-frozen bench-multi-crop accept paper docs format lock try-fresh
 .DELETE_ON_ERROR:
 
@@ -50,9 +50,6 @@ tables: .venv/ready ## make all tables and figures, and the HTML page; select wi
 
 figures: .venv/ready ## make all figures
 	@$(HARNESS) run figures $(OPTIONS) $(JOB)
-
-sweep: .venv/ready ## compare your own values, e.g. SWEEP="byol_r50_300ep --grid objective.tau_base=0.9,0.99"
-	@$(HARNESS) sweep $(SWEEP) --profile $(PROFILE) $(JOB)
 
 ##@ Plan and try before a long sweep
 plan-table% plan-figure%: .venv/ready ## list the runs of one table or figure, with state and cost; starts nothing
