@@ -15,8 +15,8 @@ from harness.data.raw_files.synthetic import write_file
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.specs.datasets import DATASETS, register_custom_datasets
+from tests.data.test_custom_images import FILES, shard
 from tests.data.test_every_dataset import silent
-from tests.data.test_own_images import FILES, shard
 
 pytestmark = pytest.mark.usefixtures("only_public_datasets")
 RENAMING = ImageChoices(may_rename=True)

@@ -18,7 +18,7 @@ from harness.study.study import Study
 from harness.tracking.local_store import open_tracking_store
 from harness.tracking.results import LiveResults
 from harness.tracking.results_file import ResultsFile, write_results_file
-from tests.data.test_own_images import FILES, by_hash
+from tests.data.test_custom_images import FILES, by_hash
 from tests.support.table_notes import note_lines
 
 pytestmark = [

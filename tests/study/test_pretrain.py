@@ -30,7 +30,7 @@ from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
-from tests.data.test_own_images import FILES, by_hash
+from tests.data.test_custom_images import FILES, by_hash
 from tests.support import CHECKOUT
 from tests.support.sweeps import declare
 

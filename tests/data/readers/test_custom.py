@@ -14,7 +14,7 @@ from harness.core.errors import DataError
 from harness.data.raw_files.synthetic import encode_png, write_file
 from harness.data.readers.custom import read_custom_images
 from harness.data.storage.source import SourceDataset
-from tests.data.test_own_images import CLASSES, FILES, by_hash, shard
+from tests.data.test_custom_images import CLASSES, FILES, by_hash, shard
 
 TRUE_CLASSES = {content: name.partition("/")[0] for name, content in FILES.items()}
 
