@@ -73,7 +73,8 @@ def test_the_wheel_contains_the_current_files(source: Path, installed: Path, mon
     assert (package / "cluster/slurm/job.sbatch").is_file()
     assert files(package / "reporting" / "templates") == files(source / "harness" / "reporting" / "templates")
     assert files(package / "examples") == files(source / "examples") > {Path("methods", "moco.py")}
-    assert files(package, "*.py") == files(source / "harness", "*.py") | files(source, "examples/**/*.py")
+    examples = {"examples" / file for file in files(source / "examples", "*.py")}
+    assert files(package, "*.py") == files(source / "harness", "*.py") | examples
     head = subprocess.run([*GIT, "rev-parse", "HEAD"], cwd=source, capture_output=True, text=True, check=True).stdout
     monkeypatch.setattr(git_commit, "PACKAGE_FOLDER", package)
     assert current_commit() == head.strip()

@@ -127,7 +127,7 @@ def test_a_cell_can_name_its_own_evaluation(table: Write) -> None:
     a, b = (replicate.evaluation for replicate in expand_table("5b", "imagenet", 1).replicates)
     assert isinstance(a, LinearSpec)
     assert isinstance(b, LinearSpec)
-    assert a.encoder == b.encoder
+    assert a.subject == b.subject
     assert (a.evaluation, a.data.dataset, a.epochs) == ("linear_imagenet", "imagenet", 80)
     assert (b.evaluation, b.data.dataset, b.epochs) == ("linear_places365", "places365", 90)
 

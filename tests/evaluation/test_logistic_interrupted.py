@@ -31,7 +31,7 @@ def killed_at(place: str, monkeypatch: pytest.MonkeyPatch) -> None:
         "record": (Seal, "record"),
         "recorded": (LogisticEvaluation, "_fits"),
         "test features": (LogisticEvaluation, "_score_test_split"),
-        "test": (LogisticEvaluation, "_score_fit"),
+        "test": (LogisticEvaluation, "_score_fits"),
     }[place]
     made, calls = getattr(owner, name), 0
     deadly = {"third fit": 3, "recorded": 2, "test": 5}.get(place, 1)

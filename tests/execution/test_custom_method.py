@@ -20,7 +20,7 @@ from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spe
 
 
 @pytest.mark.parametrize("name", ["vicreg", "moco"])
-def test_an_custom_method_trains(name: str, tiny: tuple[PretrainSpec, LinearSpec], data: Path, tmp_path: Path) -> None:
+def test_a_custom_method_trains(name: str, tiny: tuple[PretrainSpec, LinearSpec], data: Path, tmp_path: Path) -> None:
     """Check that `harness worker` needs only a spec and the method beside it, and refuses a method that was edited."""
     spec = replace(tiny[0], objective=custom_method_spec(EXAMPLE_METHODS[name]).objective).canonical()
     spec = replace(spec, schedule=replace(spec.schedule, epochs=1, update_batch=256, statistics_batch=256))

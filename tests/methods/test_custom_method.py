@@ -73,7 +73,7 @@ def test_vicreg_equals_its_formula() -> None:
     assert loss_of(EXAMPLE_METHODS["vicreg"], first, second).item() == pytest.approx(expected, rel=1e-12)
 
 
-def test_byol_as_an_custom_method_makes_the_same_updates(tmp_path: Path) -> None:
+def test_byol_as_a_custom_method_makes_the_same_updates(tmp_path: Path) -> None:
     """Check that BYOL's loss in a file gives the same losses and weights as the built-in loss."""
     path = tmp_path / "byol.py"
     path.write_text(

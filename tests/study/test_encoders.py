@@ -199,7 +199,7 @@ def test_the_file_of_a_sweep_and_export_take_words() -> None:
 
 
 @pytest.mark.parametrize("norm", ["batch", "group"])
-def test_a_cell_and_a_sweep_of_ours_are_words(norm: str) -> None:
+def test_a_cell_and_a_sweep_of_ours_are_references(norm: str) -> None:
     """Check that the copy has the weights and the image size of the pretraining."""
     declare(["sweep", "byol_r50_300ep", "--set", f"model.norm={norm}", "--set", "data.image_size=24", "--name", "own"])
     replicate, runs = expand_table("own", "laptop").replicates[0], read_site().runs

@@ -73,7 +73,7 @@ def test_further_views_leave_the_first_two_alone(digits: Dataset) -> None:
     for spec in (pretrain_spec(BYOL), with_local_views()):
         views, sizes = zip(*spec.sized_views(), strict=True)
         feed = ViewFeed(spec, views, digits, Ranks.join(8, 8), sizes)
-        groups += next(feed.batches(0, 1)).groups
+        groups += next(feed.batches(0, 1)).microbatches
         feed.close()
     two, five = groups
     torch.testing.assert_close(five[:2], two, rtol=0, atol=0)

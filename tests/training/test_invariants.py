@@ -171,7 +171,7 @@ def test_a_run_stops_if_it_reads_the_wrong_images(digits: Dataset) -> None:
     task.close()
 
 
-def test_the_loss_range_of_an_custom_method() -> None:
+def test_the_loss_range_of_a_custom_method() -> None:
     """Check that the loss of a custom method must lie in the range that its file declares, and not in BYOL's."""
     first = FirstUpdatesCheck(
         lambda _step: np.arange(8),
