@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import csv
 import re
+import shlex
 import shutil
 from pathlib import Path
 
 import pytest
 
-from harness.cli import main
+from harness.cli import main, parse_arguments
 from harness.study.study import Study
 from harness.tracking.results_file import ResultsFile
 from tests.support import CHECKOUT
 
+GUIDE = CHECKOUT / "docs" / "reproduce.md"
 # a command that rebuilds tables from docs/results/, in a block of code or between backticks
 COMMAND = re.compile(
     r"harness\s+(report(?:\s+(?!harness\b)[\w-]+)*?\s+--from\s+docs/results/[\w.-]+\.json\.gz[^`#\n]*)"
@@ -22,14 +24,13 @@ COMMAND = re.compile(
 TABLE = re.compile(r"^\*\*Table .+\n\n(?:\|.+\n)+\n(?:(?!```).+\n)+", re.MULTILINE)
 
 
-@pytest.mark.parametrize("page", ["README.md", "docs/reproduce.md"])
-def test_the_table_of_a_page_is_what_its_command_prints(
-    page: str, own_checkout: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+def test_the_table_of_the_first_guide_is_what_its_command_prints(
+    own_checkout: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """Check that the page shows every line of the table that its command prints, and no other line."""
-    text = (CHECKOUT / page).read_text()
+    text = GUIDE.read_text()
     commands = {tuple(command.split()) for command in COMMAND.findall(text)}
-    assert len(commands) == 1, f"{page} must give one command `harness report ... --from docs/results/...`"
+    assert len(commands) == 1, "the page must give one command `harness report ... --from docs/results/...`"
     shutil.copytree(CHECKOUT / "docs" / "results", own_checkout / "docs" / "results")
     monkeypatch.chdir(own_checkout)
     assert main(list(commands.pop())) == 0
@@ -56,7 +57,7 @@ def test_what_the_documents_say_about_the_laptop_profile(own_checkout: Path) -> 
     collapsed = {"pred_online_beta0", "nopred_ema_beta0", "nopred_online_beta0"}
     learned = min(number for cell, number in numbers.items() if cell not in collapsed)
     assert max(numbers[cell] for cell in collapsed) < learned == numbers["byol"], "BYOL is last of the other rows"
-    assert f"an untrained one ({untrained:.1f})" in (CHECKOUT / "README.md").read_text()
+    assert f"the untrained one scores {untrained:.1f}" in GUIDE.read_text()
     assert sum(numbers[cell] > untrained for cell in collapsed) == 1
     assert learned > 90
     assert sum("†" in line for line in table if line.startswith("|")) == len(collapsed)
@@ -148,3 +149,12 @@ def test_the_published_encoders() -> None:
     rows = re.findall(r"` \| [A-Z]\S+ \| ([\d.]+) \| ([\d.]*)", (kept / "published.md").read_text())
     assert sorted(ours for ours, _ in rows) == sorted(recorded)
     assert [abs(float(ours) - float(published)) < 1 for ours, published in rows if published] == [True] * 3
+    quoted = re.findall(r"the published ([\d.]+) \| \[([\d.]+)\]", (CHECKOUT / "README.md").read_text())
+    assert [(ours, published) for published, ours in quoted] == rows[:2]
+
+
+def test_the_commands_of_the_readme_are_valid() -> None:
+    commands = re.findall(r"(?m)^harness (.+)", (CHECKOUT / "README.md").read_text().replace("\\\n", " "))
+    assert commands
+    for command in commands:
+        parse_arguments(shlex.split(command, comments=True))
