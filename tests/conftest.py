@@ -64,6 +64,12 @@ settings.load_profile("repeatable")
 providers.is_local_module_file = lambda _: False
 
 
+def pytest_itemcollected(item: pytest.Function) -> None:
+    """Leave all but the first case of a test with the marker `variants` to `make test-all`."""
+    if item.get_closest_marker("variants") and any(item.callspec.indices.values()):
+        item.add_marker(pytest.mark.slow)
+
+
 @pytest.hookimpl(trylast=True)  # after `-m` has selected the tests
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Skip tests whose requirement (FFCV or a GPU) is missing, and start with the files that take longest.

@@ -191,6 +191,7 @@ def test_a_sweep_from_python() -> None:
     assert list(trained["value"]) == list(trained["objective.tau_base"])
 
 
+@pytest.mark.variants
 @pytest.mark.usefixtures("finishing")
 @pytest.mark.parametrize(("test", "tested"), [("chosen", {"tau_base0.75"}), ("all", {"tau_base0.5", "tau_base0.75"})])
 def test_a_sweep_hides_test_results(test: str, tested: set[str]) -> None:
@@ -202,6 +203,7 @@ def test_a_sweep_hides_test_results(test: str, tested: set[str]) -> None:
     assert found[VALIDATION].count() == 3
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("finishing")
 def test_a_sweep_with_other_values() -> None:
     """Check that a notebook's cell can be edited and run again, and always returns the results of its own values."""
@@ -221,6 +223,7 @@ def test_a_failed_sweep_raises(home: Path, monkeypatch: pytest.MonkeyPatch) -> N
     assert list(raised.value.report.tables) == ["mine"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("finishing")
 def test_the_examples_work(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the examples in docs/python.md and examples/ run as they are written."""

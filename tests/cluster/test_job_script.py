@@ -112,6 +112,7 @@ def test_a_missing_command(user: Submitter, words: tuple[str, ...], problem: str
     assert (code, problem in log, (user.root / "node0").exists()) == (2, True, False)
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize(
     ("state", "variables", "code", "is_requeued"),
     [
@@ -129,6 +130,7 @@ def test_sigterm(user: Submitter, state: str, variables: dict[str, str], code: i
     assert not processes_with(str(user.slurm.folder))
 
 
+@pytest.mark.slow
 def test_sigterm_passes_through_make(user: Submitter) -> None:
     make = ("make", f"--file={CHECKOUT}/Makefile", "--old-file=.venv/ready", "table5b", "CELL=a*", 'LABEL="x"')
     _, log = user.finish(*make, stop_after="command")

@@ -56,6 +56,7 @@ def test_the_ray_objects_are_valid() -> None:
         assert [error.message for error in _kuberay().iter_errors(document)] == []
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize(
     ("path", "key", "value"),
     [

@@ -226,6 +226,7 @@ def test_links_and_strange_names(checkout: Checkout) -> None:
     assert (names, list(description["unreadable"])) == (NAMES, ["caf\\xe9.png"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("stop", "code"), [(signal.SIGKILL, -signal.SIGKILL), pytest.param(signal.SIGINT, 130, marks=pytest.mark.slow)]
 )

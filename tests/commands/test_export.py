@@ -56,6 +56,7 @@ def loaded(folder: Path, library: str, monkeypatch: pytest.MonkeyPatch) -> nn.Mo
     return model.eval()
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("library", ["torchvision", "timm"])
 def test_a_published_encoder_needs_no_harness(
     library: str,
@@ -148,6 +149,7 @@ def publish_until_killed(arguments: list[str], step: int) -> None:
     sys.exit(main(arguments))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_clone", [False, pytest.param(True, id="with a subfolder")])
 def test_a_killed_publication(
     is_clone: bool,

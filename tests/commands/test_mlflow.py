@@ -124,6 +124,7 @@ def test_the_web_interface(
     assert not accounts.exists()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("home_with_garbage")
 def test_sync_plans_the_tables_only_to_name_new_runs(
     runs: RunsFolder, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]

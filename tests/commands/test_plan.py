@@ -78,6 +78,7 @@ def test_what_is_listed_for_one_table_and_for_several(capsys: pytest.CaptureFixt
     assert both[-2:] == two[-2:]
 
 
+@pytest.mark.slow
 def test_without_a_name_all_tables_are_planned(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that `harness plan` prints the same as `harness plan tables`, with the tables in the paper's order."""
     everything = printed(capsys, *IMAGENET)

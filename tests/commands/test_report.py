@@ -232,6 +232,7 @@ def test_the_report_holds_what_was_run(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "5b:" not in text, "claims name rows as the tables do"
 
 
+@pytest.mark.slow
 @needs_pdflatex
 @pytest.mark.parametrize("columns", [1, 2])
 @pytest.mark.usefixtures("installation")
@@ -254,6 +255,7 @@ def test_the_sources_compile_elsewhere(tmp_path: Path, monkeypatch: pytest.Monke
     assert compile_latex(moved / source.name, passes=2).overfull == []
 
 
+@pytest.mark.slow
 @needs_pdflatex
 @pytest.mark.usefixtures("installation")
 def test_the_pdf_of_a_custom_experiment(write: Callable[..., Record]) -> None:

@@ -64,6 +64,7 @@ def test_each_cell_has_its_own_size() -> None:
     assert evaluated_sizes("imagenet") == [64, 128, 96]
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize(
     ("evaluation", "settings", "size"),
     [
@@ -111,6 +112,7 @@ def describe_import(name: str, size: int, library: str = "harness") -> None:
     (folder / f"{name}.yaml").write_text(yaml.safe_dump({**settings, "library": library, "pretraining_size": size}))
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("values", ["paper", "profile"])
 @pytest.mark.parametrize("profile", ["laptop", "gpu-day", "imagenet"])
 @pytest.mark.parametrize("evaluation", ["knn_imagenet", "finetune_semi", "transfer_linear", "transfer_finetune"])

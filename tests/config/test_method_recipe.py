@@ -143,6 +143,7 @@ def test_a_function_refuses_further_views(capsys: pytest.CaptureFixture[str]) ->
     assert "this loss takes no further views; use a method that is a class" in capsys.readouterr().err
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("name", EXAMPLE_METHODS)
 def test_every_profile_can_convert_the_examples(name: str) -> None:
     """Check that no profile lacks a rule for a value in the recipe of an example."""

@@ -168,6 +168,7 @@ def test_no_profile_is_tuned_for_single_rows(profile: str) -> None:
     assert not [key for maps in (parsed.section("pretrain"), *parsed.own.values()) for key in maps if maps[key].when]
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("profile", profile_names())
 @pytest.mark.parametrize("recipe", RECIPES)
 def test_every_profile_can_convert_every_recipe(table: Write, recipe: str, profile: str) -> None:

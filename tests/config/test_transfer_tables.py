@@ -19,6 +19,7 @@ def _layout(table: str) -> TableLayout:
     return read_table_layout(table, declared_cell_ids(table))
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("profile", profile_names())
 @pytest.mark.parametrize("table", ["3", "13"])
 def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> None:

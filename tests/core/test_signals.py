@@ -64,6 +64,7 @@ def test_the_second_signal_ends_the_process_at_once() -> None:
     assert "resumes from the last checkpoint" in said
 
 
+@pytest.mark.slow
 def test_a_signal_that_is_repeated_at_once_counts_once() -> None:
     """Check that a signal sent several times in a row, as by the command `timeout`, does not prevent a checkpoint."""
     with begun(f"{LOOKING}; input()", echo_seconds=5.0) as process:

@@ -70,6 +70,7 @@ def test_the_resources_of_a_local_ray() -> None:
     assert found.resources[0]["CPU"] >= 1
 
 
+@pytest.mark.slow
 @pytest.mark.ray
 def test_an_address_without_ray(here: Site) -> None:
     """Check the reported problem and remedy if no Ray listens at RAY_ADDRESS."""
@@ -83,6 +84,7 @@ def test_an_address_without_ray(here: Site) -> None:
     assert "unset RAY_ADDRESS" in found.remedy
 
 
+@pytest.mark.slow
 @pytest.mark.ray
 def test_an_address_that_never_answers(here: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a connection that is accepted but never answered ends after the timeout.

@@ -89,6 +89,7 @@ def test_the_most_demanding_run_sets_the_required_speed(planned: Callable[..., P
     assert known["NVIDIA H100 80GB HBM3"] / known["NVIDIA L4"] == pytest.approx(135.6 / 12.95, rel=0.01)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kinds", [("pretrain", "linear"), ("linear",)])
 def test_evaluations_need_more_cores(
     runs: RunsFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, kinds: tuple[str, ...]

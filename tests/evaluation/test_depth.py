@@ -130,6 +130,7 @@ def declared(profile: str) -> DepthSpec:
     return evaluation
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("profile", profile_names())
 def test_every_profile_warms_up_and_decays(profile: str, task: DepthTraining) -> None:
     """Check that the learning rate rises from 0 for a twentieth of the updates, and then follows torch's cosine."""
@@ -238,6 +239,7 @@ def test_training_uses_only_its_split(nyu: Dataset, spec: DepthSpec) -> None:
         task.close()
 
 
+@pytest.mark.slow
 def test_a_resumed_training_gives_the_same_results(spec: DepthSpec, nyu: Dataset, tmp_path: Path) -> None:
     """Check that a training resumed after any update ends bitwise equal to an undisturbed training."""
     assert_resumes_exactly(lambda: begun(spec, nyu), on_the_test, tmp_path, (1, 4))

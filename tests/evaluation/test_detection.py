@@ -92,6 +92,7 @@ def normalised(pixels: Tensor, scenes: Dataset) -> Tensor:
     return colour.permute(2, 0, 1)
 
 
+@pytest.mark.variants
 @pytest.mark.usefixtures("float64")
 @pytest.mark.parametrize("limit", [None, 0.1])
 def test_updates_equal_plain_torch(spec: DetectionSpec, scenes: Dataset, limit: float | None) -> None:
@@ -131,6 +132,7 @@ def test_updates_equal_plain_torch(spec: DetectionSpec, scenes: Dataset, limit: 
         torch.testing.assert_close(ours[name], value, rtol=1e-6, atol=1e-8, msg=lambda text, name=name: name + text)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_the_laptop_profile_survives_large_activations(scenes: Dataset, seed: int) -> None:
     """Check that the loss falls although the encoder's stored statistics are too small for the images.
@@ -205,6 +207,7 @@ def test_the_draws_do_not_depend_on_the_batch_size(spec: DetectionSpec, scenes: 
     assert all(reseeded[number][1] != pair[1] for number, pair in drawn.items())
 
 
+@pytest.mark.slow
 def test_a_resumed_training_gives_the_same_results(spec: DetectionSpec, scenes: Dataset, tmp_path: Path) -> None:
     """Check that a training resumed after any update ends bitwise equal to an undisturbed training."""
     assert_resumes_exactly(lambda: begun(spec, scenes), lambda *_: None, tmp_path, (1, 3))

@@ -130,6 +130,7 @@ def changed_list(digits: Dataset) -> Dataset:
     return replace(digits, manifest=replace(digits.manifest, lists=lists))
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("what", ["encoder", "statistics", "images", "list", "size", "split", "preprocessing"])
 def test_changed_input_gives_new_features(
     what: str, digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -212,6 +213,7 @@ def without_notes(path: Path) -> None:
     save_file(load_file(path), path)
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("damage", [cut_off, emptied, one_bit, without_notes])
 def test_damaged_features_are_computed_again(damage: Callable[[Path], None], digits: Dataset, tmp_path: Path) -> None:
     """Check that a damaged file of cached features is reported, and that the features are computed again."""
@@ -261,6 +263,7 @@ def test_features_that_are_not_finite_are_a_divergence(digits: Dataset, tmp_path
             store(tmp_path, counted, digits).prepare("valid")
 
 
+@pytest.mark.slow
 def test_images_that_are_not_square(data: Path, tmp_path: Path) -> None:
     """Check that images that are not square are cropped to the largest central square."""
     prepare_dataset("flowers-stand-in", data, lambda _: None)

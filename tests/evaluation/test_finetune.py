@@ -182,6 +182,7 @@ def test_validation_mean_accuracy_per_class(spec: FinetuneSpec, pets: Dataset, t
     task.close()
 
 
+@pytest.mark.slow
 def test_validation_average_precision(spec: FinetuneSpec, voc: Dataset, tmp_path: Path) -> None:
     """Check the validation 11-point average precision of VOC 2007 against scikit-learn's precisions."""
     task = begun(transfer(spec, "voc2007-stand-in", steps=20), voc)
@@ -209,6 +210,7 @@ def test_training_uses_only_the_images_in_its_list(task: Finetuning, digits: Dat
     assert len(seen) > 0.8 * len(listed)
 
 
+@pytest.mark.slow
 def test_a_resumed_fine_tuning_gives_the_same_results(spec: FinetuneSpec, digits: Dataset, tmp_path: Path) -> None:
     """Check that a fine-tuning resumed after any update ends bitwise equal to an undisturbed training."""
     assert_resumes_exactly(lambda: begun(spec, digits), lambda task, _: task.results(), tmp_path, (1, 4))

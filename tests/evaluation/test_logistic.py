@@ -47,6 +47,7 @@ def features_of(dataset: Dataset, folder: Path) -> dict[str, LabelledFeatures]:
     return {split: store.read(split) for split in ("train", "valid", "test")}
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("solver", [fit_regularisation_path, fit_path_sklearn], ids=["torch", "scikit-learn"])
 def test_the_protocol_of_table_3(solver: Solver, digits: Dataset, tmp_path: Path) -> None:
     """Check Table 3's protocol: choose the regularisation on validation images, refit on train+valid, and test once.
@@ -272,6 +273,7 @@ def test_two_ranks_give_the_same_result_as_one(digits: Dataset, tmp_path: Path) 
     assert (first["whole reports"], second["whole reports"]) == ([1, 2, 3, 4, 5], [])
 
 
+@pytest.mark.slow
 def test_cross_validation_is_that_of_scikit_learn(digits: Dataset, tmp_path: Path) -> None:
     """Check the accuracy of each strength out of five stratified folds of the training and validation images."""
     seen = features_of(digits, tmp_path / "mine")

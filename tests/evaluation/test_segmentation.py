@@ -152,6 +152,7 @@ def test_it_learns(voc2012: Dataset) -> None:
     assert learning.scores("test")["miou"] > constant + 15
 
 
+@pytest.mark.slow
 def test_a_resumed_training_gives_the_same_results(voc2012: Dataset, tmp_path: Path) -> None:
     """Check that a training resumed after any update ends bitwise equal to an undisturbed training."""
     assert_resumes_exactly(lambda: begun(voc2012), lambda task, _: task.results(), tmp_path, (1, 6))

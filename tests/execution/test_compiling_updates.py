@@ -94,6 +94,7 @@ def _without_compiler_on_rank_1(rank: int, runs: RunsFolder) -> tuple[list[str],
     return notes, tried.called
 
 
+@pytest.mark.slow
 def test_ranks_agree_whether_to_compile(tmp_path: Path) -> None:
     """Check that if one rank has no compiler, no rank compiles, and every rank notes the reason."""
     assert (
@@ -253,6 +254,7 @@ def test_a_compiler_that_negates_the_gradient_of_every_norm_is_rejected(
     assert ["worst tensor 2," in note for note in notes] == [True] * (sign == -1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("factor", [1.0, 2.0**10, math.nan], ids=["well", "too large", "no number"])
 def test_an_overflow_in_the_trial_is_no_fault_of_the_compiler(
     digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, factor: float

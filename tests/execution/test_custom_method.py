@@ -19,6 +19,7 @@ from harness.tracking.runs_folder import RunsFolder
 from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("name", ["vicreg", "moco"])
 def test_a_custom_method_trains(name: str, tiny: tuple[PretrainSpec, LinearSpec], data: Path, tmp_path: Path) -> None:
     """Check that `harness worker` needs only a spec and the method beside it, and refuses a method that was edited."""

@@ -158,6 +158,7 @@ def test_a_process_that_is_overtaken_uses_the_folder_of_the_other(
     assert copies(scratch) == ["train.beton"]
 
 
+@pytest.mark.slow
 def test_two_processes_share_one_copy(shared: Path, scratch: Path, tmp_path: Path) -> None:
     """Check that if two trials start together on a node, one copies the dataset and the other waits for the copy."""
     program = f"""
@@ -315,6 +316,7 @@ def test_an_interrupted_copy_is_continued(
     assert copies(scratch) == ["train.beton"]
 
 
+@pytest.mark.slow
 def test_no_rank_is_silent_while_nodes_copy(
     runs: RunsFolder,
     scratch: Path,
@@ -346,6 +348,7 @@ def test_no_rank_is_silent_while_nodes_copy(
     assert (answers[:3], answers.count(True)) == ([False] * 3, 3)
 
 
+@pytest.mark.slow
 def test_no_rank_is_silent_while_nodes_copy_the_test_images(
     runs: RunsFolder,
     scratch: Path,

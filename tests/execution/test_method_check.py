@@ -106,6 +106,7 @@ def test_harmless_habits_pass(tmp_path: Path) -> None:
     assert len(list((tmp_path / METHOD_CHECKS_FOLDER).glob("*.json"))) == 1
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("name", EXAMPLE_METHODS)
 def test_the_examples_pass(name: str, tmp_path: Path) -> None:
     """Check that no example is refused, and that the home notes its pass."""
@@ -212,6 +213,7 @@ def test_a_loss_that_gathers_may_share_its_batch(loss: str, tmp_path: Path) -> N
     method_check.check_shared_batch(custom_method_spec(path), path)
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("name", EXAMPLE_METHODS)
 def test_the_examples_may_share_their_batch(name: str) -> None:
     for spec in (example_spec(name), with_tiny_vit(example_spec(name), drop_path_rate=0.5)):

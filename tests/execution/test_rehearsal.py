@@ -86,6 +86,7 @@ class SlowLoader:
         return 1000 * sum(waits) / len(waits) if waits else None
 
 
+@pytest.mark.slow
 def test_a_slow_loader_sets_the_reported_pace(
     runs: RunsFolder, rehearsal: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:

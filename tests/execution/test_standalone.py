@@ -83,6 +83,7 @@ def test_a_gpu_that_torch_cannot_use_is_refused(
     assert not (tmp_path / "home").exists()
 
 
+@pytest.mark.slow
 def test_uncompiled_colours_are_a_note_of_the_run(
     tiny: Tiny, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -148,6 +148,7 @@ LAYOUTS: dict[str, tuple[str, Callable[[nn.Module, nn.Module], Any], str]] = {
 }
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("project", list(LAYOUTS))
 def test_the_resnet_of_each_project(project: str, check: Check, tmp_path: Path) -> None:
     """Check checkpoints built to each project's layout; MoCo's has the format before torch 1.6, like its release."""
@@ -156,6 +157,7 @@ def test_the_resnet_of_each_project(project: str, check: Check, tmp_path: Path) 
     assert re.search(rf"took the encoder {part}(;|$)", check(path, resnet(0)), re.MULTILINE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("block", [BasicBlock, Bottleneck])
 def test_the_stem_for_cifar(block: Any, check: Check, tmp_path: Path) -> None:
     """Check solo-learn's stem with padding 2 and the usual one with padding 1, whose shapes are the same (built)."""

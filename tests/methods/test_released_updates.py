@@ -153,6 +153,7 @@ def test_byol_follows_the_released_code() -> None:
     assert np.max(list(errors.values())) < TOLERANCE
 
 
+@pytest.mark.slow
 def test_a_moving_average_before_the_step_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the comparison can fail: the target follows the online network as it was before the step."""
     state = start_training()

@@ -127,6 +127,7 @@ def shared(net: Net, views: list[Tensor]) -> list[dict[str, Found]]:
     return run_on_two_ranks(_work, net, views)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_two_processes_equal_one(net: Net, views: list[Tensor], shared: list[dict[str, Found]], way: str) -> None:
     """Check that two processes that share batch statistics get the results of one process with all images."""

@@ -129,6 +129,7 @@ def check(names: Collection[str], plan: Plan, graph: Graph) -> None:
     assert before == todo
 
 
+@pytest.mark.slow
 def test_all_tables_at_the_paper_s_scale() -> None:
     """Check the plan of all tables against a simple count of their runs."""
     plan, graph = planned(tables())
@@ -148,6 +149,7 @@ def situations(draw: st.DrawFn) -> tuple[list[str], dict[str, str]]:
     return names, states
 
 
+@pytest.mark.slow
 @settings(max_examples=15, deadline=None)
 @given(situation=situations())
 def test_any_tables_with_any_finished_runs(situation: tuple[list[str], dict[str, str]]) -> None:

@@ -221,6 +221,7 @@ def test_unlisted_encoders_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
         assert incomplete.encoders["resnet_tiny_x1"].kept_bytes == {16: known.kept_bytes[16]}
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize(("kind", "name"), [(kind, name) for kind, known in LISTED.scenes.items() for name in known])
 def test_costs_file_matches_the_dense_networks(kind: str, name: str) -> None:
     """Check the costs of the segmentation, detection and depth networks in costs.yaml against the models."""

@@ -25,6 +25,7 @@ def on_disk(todo: Sequence[PlannedRun], times: dict[str, tuple[float, float]], n
     return size
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("gpus", [1, 7, 64])
 def test_the_largest_disk_space(planned: Callable[..., Plan], gpus: int) -> None:
     """Check the peak for fine-tunings, whose networks are deleted after the choice, for segmentations and features."""

@@ -45,6 +45,7 @@ def test_requested_workers_are_checked_against_the_memory(planned: Planner) -> N
     )
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize(
     ("table", "slack"),
     [
@@ -111,6 +112,7 @@ def test_a_run_stays_on_one_node_if_possible(planned: Planner) -> None:
     assert choose_worker_counts(plan, plan.missing, ClusterGpus(24, 80, per_node=6))[pretraining] == 8
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("table", ["5b", "16", "1b", "9"])
 @pytest.mark.parametrize("gpus", [1, 4, 8, 16, 64])
 def test_the_choice_against_equal_shares(planned: Planner, table: str, gpus: int) -> None:

@@ -170,6 +170,7 @@ def _check_all(expansion: ExpandedTable, results: Results, world: Mapping[str, T
     return table
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(data=st.data(), profile=st.sampled_from(["imagenet", "laptop"]))
 def test_any_store(data: st.DataObject, profile: str) -> None:
@@ -257,6 +258,7 @@ def _double(uri: str, key: str) -> None:
         client.log_metric(second.info.run_id, f"result.{metric}", -1.0)
 
 
+@pytest.mark.slow
 @settings(max_examples=5, deadline=None, phases=[Phase.generate], suppress_health_check=list(HealthCheck))
 @given(data=st.data())
 def test_any_mlflow(mlflow_uri: str, renamed: Callable[[], ExpandedTable], data: st.DataObject) -> None:

@@ -363,6 +363,7 @@ def test_equal_results_give_identical_pages(small: Page, tmp_path: Path) -> None
     assert str(tmp_path) not in first.read_text()
 
 
+@pytest.mark.slow
 def test_the_size_of_the_page(report: Page) -> None:
     """Check that the page with all tables at three seeds is not too large."""
     assert len(render_page(report).encode()) < 3_000_000

@@ -42,6 +42,7 @@ def test_the_table_of_the_first_guide_is_what_its_command_prints(
     assert printed == "".join(f"\n{table}\n" for table in TABLE.findall(text))
 
 
+@pytest.mark.slow
 def test_what_the_documents_say_about_the_laptop_profile(own_checkout: Path) -> None:
     """Check that the documents' statements about Tables 5a and 5b are true for the runs in laptop.json.gz."""
     assert main(["report", "5a", "5b", "--from", str(CHECKOUT / "docs" / "results" / "laptop.json.gz")]) == 0
@@ -68,6 +69,7 @@ def test_what_the_documents_say_about_the_laptop_profile(own_checkout: Path) -> 
     assert measured["spearman_rho"] < 0
 
 
+@pytest.mark.slow
 def test_the_results_on_photographs(own_checkout: Path) -> None:
     """Check that the table and curves in docs/results/ are those of cpu-evening.json.gz; `make docs` updates them."""
     kept = CHECKOUT / "docs" / "results"
@@ -81,6 +83,7 @@ def test_the_results_on_photographs(own_checkout: Path) -> None:
     assert "\n".join(rows) in (kept / "README.md").read_text()
 
 
+@pytest.mark.slow
 def test_the_findings_on_photographs(own_checkout: Path) -> None:
     """Check that the page's findings, lengths and search have the numbers of cpu-evening.json.gz, and of the paper."""
     kept = CHECKOUT / "docs" / "results"

@@ -192,6 +192,7 @@ def test_evaluations_of_a_frozen_encoder_share_a_gpu(planned: Callable[..., Plan
     }
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize(("memory_gb", "share"), [(8, 1.0), (16, 0.5), (24, 0.25), (None, 0.25)])
 def test_runs_that_share_a_gpu_fit_into_it_together(
     planned: Callable[..., Plan], memory_gb: float | None, share: float

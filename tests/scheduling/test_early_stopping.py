@@ -144,6 +144,7 @@ def asha(scores: np.ndarray) -> list[int]:
     return [end(own) for own in scores]
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize(("places", "crashes"), [(1, 0), (TRIALS, 0), (5, 4)])
 def test_only_the_best_quarter_continues(driver: Driver, places: int, crashes: int) -> None:
     """Check the decisions against ASHA's rule, whatever the order in which trainings arrive, and despite crashes."""
@@ -191,6 +192,7 @@ def test_nothing_waits_for_trainings_that_have_ended(driver: Driver) -> None:
     assert driver.tenths() == [0, 0, 0, *asha(SCORES[3:])]
 
 
+@pytest.mark.slow
 def test_stopped_trainings_are_written_down(driver: Driver, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that stopped trainings and their evaluations leave the plan, and that the table says at which update."""
     driver.declare()
@@ -210,6 +212,7 @@ def test_stopped_trainings_are_written_down(driver: Driver, capsys: pytest.Captu
     assert capsys.readouterr().out.count("| 82 ") == asha(SCORES).count(2)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("trained_by_another_table", [False, True])
 def test_a_search_is_judged_again_on_replaced_images(
     driver: Driver, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, trained_by_another_table: bool
@@ -244,6 +247,7 @@ def test_a_search_is_judged_again_on_replaced_images(
     assert Study("mine").selection.expansions[0].stopped_trainings == stopped
 
 
+@pytest.mark.slow
 def test_trainings_of_other_tables_go_on(driver: Driver) -> None:
     """Check that a training is not stopped if another table of the same plan needs it."""
     driver.declare()
@@ -252,6 +256,7 @@ def test_trainings_of_other_tables_go_on(driver: Driver) -> None:
     assert driver.tenths() == [10] * TRIALS
 
 
+@pytest.mark.slow
 def test_a_budget_of_wall_time(driver: Driver) -> None:
     """Check that time adds up over crashes, that begun trainings end, and that more time lets the others begin."""
     driver.declare("--budget-hours", "3")
@@ -268,6 +273,7 @@ def test_a_budget_of_wall_time(driver: Driver) -> None:
     assert driver.tenths() == asha(SCORES)
 
 
+@pytest.mark.slow
 def test_a_budget_of_wall_time_leaves_no_half_trial(driver: Driver) -> None:
     """Check that the second recipe of a trial is still trained if the time ends after the first has begun."""
     driver.scores = np.repeat(SCORES, 2, axis=0)
@@ -279,6 +285,7 @@ def test_a_budget_of_wall_time_leaves_no_half_trial(driver: Driver) -> None:
     assert driver.tenths() == [10] * 4 + [0] * (2 * TRIALS - 4)
 
 
+@pytest.mark.slow
 def test_a_trial_that_was_stopped_early_has_begun(driver: Driver) -> None:
     """Check that the second method gets a trial if the time ends just after the first was stopped in it."""
     driver.scores = np.repeat(np.sort(SCORES, axis=0)[::-1], 2, axis=0)
@@ -306,6 +313,7 @@ def test_a_shared_training_does_not_begin_every_trial(driver: Driver) -> None:
     assert driver.tenths() == [10, 10, 0, 0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("scheduler", ["median", "none"])
 def test_other_schedulers(scheduler: str, driver: Driver) -> None:
     """Check that the median rule stops a training that is worse than most of at least three, and `none` stops none."""

@@ -68,6 +68,7 @@ def plan_cell(
     return plan
 
 
+@pytest.mark.slow
 def test_ctrl_c_changes_no_number(plan_cell: Planning, site: Site, place: RunContext) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(RunObserver, "resumed", lambda *_: signal.raise_signal(signal.SIGINT))
@@ -94,6 +95,7 @@ def test_a_mistake_is_executed_once(plan_cell: Planning, site: Site, capsys: pyt
     assert "rows: 4\nTraceback" in log_path(site.runs, training.key).read_text()
 
 
+@pytest.mark.slow
 def test_a_busy_run_is_continued_once_it_is_free(
     plan_cell: Planning, site: Site, hold: Callable[[str], Attempt], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -124,6 +124,7 @@ def test_a_copy_replaces_a_dead_owner_but_no_mirror(server: DatasetServer, publi
     assert DATASETS["pets"].is_copy
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize(
     ("dataset", "fault", "words"),
     [
@@ -210,6 +211,7 @@ def test_a_submitted_job_needs_no_network(
     assert not server.asked
 
 
+@pytest.mark.slow
 def test_hf_endpoint_names_a_mirror(server: DatasetServer, tmp_path: Path) -> None:
     """Check the command with nothing patched, and with its child process, on a copy with all 196 classes of Cars."""
     rows = iter(range(1000))

@@ -261,6 +261,7 @@ def expanding_columns(way: str) -> dict[str, Any]:
     return {"image": image, "label": label}
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize(
     ("way", "words"),
     [

@@ -168,6 +168,7 @@ def test_an_invalid_definition_is_refused(fault: str, folder: Path) -> None:
     assert not (folder / "executed").exists()
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("value", [None, -1, CLEARS, [CLEARS], [[]], {CLEARS: CLEARS}, {1: 1}], ids=ascii)
 def test_any_key_may_have_any_type(value: object) -> None:
     """Check that an odd value is either refused, or gives a table without control characters."""

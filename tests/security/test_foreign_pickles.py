@@ -136,6 +136,7 @@ BOMBS = {
 }
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("bomb", list(BOMBS))
 def test_small_pickles_take_little_memory(bomb: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that small pickles are refused if Python's own reader would allocate gigabytes or crash."""

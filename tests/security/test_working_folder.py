@@ -175,6 +175,7 @@ def test_the_functions_for_notebooks(tmp_path: Path, monkeypatch: pytest.MonkeyP
     assert evidence.read_text() in (f"multiprocessing {child}\n", f"linecache {child}\n")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("earlier", ["", "import numba"], ids=["command", "notebook"])
 def test_the_settings_of_numba(earlier: str, tmp_path: Path) -> None:
     """Check that a file cannot choose numba's cache, whose files are pickles, even if a notebook has imported numba."""
@@ -190,6 +191,7 @@ def test_ffcv_does_not_read_the_settings_of_numba(tmp_path: Path) -> None:
     assert run_python("import harness.data.loading.ffcv_reader; print('imported')", tmp_path) == "imported\n"
 
 
+@pytest.mark.slow
 @pytest.mark.ffcv
 def test_ffcv_leaves_the_library_path(tmp_path: Path) -> None:
     """Check that programs which start after FFCV's import do not look for libraries in the working folder."""

@@ -46,6 +46,7 @@ def views_of(spec: PretrainSpec, pixels: torch.Tensor) -> torch.Tensor:
     return torch.stack(made)
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize(
     ("dataset", "size", "conditions"), [("digits", 16, 5), ("digits", 32, 10), ("cifar10", 16, 7), ("cifar10", 32, 12)]
 )

@@ -103,6 +103,7 @@ def test_both_networks_start_with_calibrated_norms(digits: Dataset, accelerator:
     assert run_key(pretraining("model.calibrate_norms=true", name="random")) == run_key(pretraining(name="plain"))
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize(
     ("options", "before"),
     [
@@ -168,6 +169,7 @@ def test_a_grid_of_backbones_has_no_row_of_an_untrained_resnet() -> None:
     assert [expansion.row_names[cell] for cell in expansion.cells] == ["encoder one", "encoder two"]
 
 
+@pytest.mark.slow
 def test_a_trained_vit_is_evaluated_exported_and_continued(data: Path, digits: Dataset) -> None:
     """Check the result of a pretraining against timm's own model with the exported tensors."""
     replicate = expand(

@@ -53,6 +53,7 @@ def test_imported_encoders_are_compared(
     assert [f"5{score}.0" in said for score in range(4)] == [True] * 4
 
 
+@pytest.mark.slow
 def test_released_encoders_stand_beside_their_published_results(
     own_checkout: Path, data: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -87,6 +87,7 @@ def test_a_sweep_without_its_pretraining_dataset(capsys: pytest.CaptureFixture[s
     assert told.err.count("\n") == 1
 
 
+@pytest.mark.slow
 def test_a_report_names_all_datasets_that_a_cell_waits_for(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that a report names all datasets that a cell waits for: those of its evaluation and of its pretraining."""
     assert main(["report", "table3", "--profile", "imagenet"]) == 0
@@ -185,6 +186,7 @@ def prepare_all_but(absent: str, data: Path, monkeypatch: pytest.MonkeyPatch) ->
         manifest_of(name, data / name)
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize(
     ("absent", "other_table", "lost_files"),
     [("birdsnap", "5b", False), ("birdsnap", "5b", True), ("cifar10", "raft1", False), ("places365", "13", False)],

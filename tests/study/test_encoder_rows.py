@@ -89,6 +89,7 @@ def _copy_import(*names: str) -> None:
         assert main(["import", str(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl"), "--as", name]) == 0
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("table", CUSTOM_CELLS)
 def test_a_custom_row_has_the_protocol_of_byols_row(table: str) -> None:
     """Check that only evaluations of the encoder are executed, each with BYOL's settings and a place in the table."""
@@ -143,6 +144,7 @@ def test_the_row_stands_beside_the_papers_in_files_of_its_own(
     assert frame["value"]["linear_imagenet.top1", "custom.mine"] == 74.3
 
 
+@pytest.mark.slow
 def test_with_one_dataset_its_cells_run_cheapest_first(
     finish: Finish, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:

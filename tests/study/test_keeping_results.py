@@ -121,6 +121,7 @@ def test_redoing_says_its_cost_and_asks(
     assert runs.read_all(runs.keys()) == pulled
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["table1a", "table1a:byol"])
 def test_retiring_can_be_undone_after_the_repetition_has_begun(
     name: str, pulled: dict[str, Record], runs: RunsFolder, hold: Callable[[str], Attempt]

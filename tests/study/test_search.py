@@ -151,6 +151,7 @@ def test_winners_are_compared_with_the_winner_of_the_baseline(baseline: str) -> 
     assert list(tested["difference"]) == [30 - 35] * 3
 
 
+@pytest.mark.slow
 def test_optuna_learns_from_each_method_alone(scorers: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a method gets the same proposals alone, beside one with the opposite optimum, and if added later."""
     pytest.importorskip("optuna")
@@ -192,6 +193,7 @@ def test_a_budget_pays_for_equally_many_trials() -> None:
     assert [len(list_trainings("a", row)) for row in (BYOL, SIMCLR)] == [2, 2]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("scorers")
 def test_one_combination_for_two_recipes(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that with --shared the best mean wins, which is the best of neither recipe, and on the requested seeds."""
@@ -266,6 +268,7 @@ def test_a_repeated_search_with_other_values(
     assert endings == [("", 2), ("-best", 1), ("", 3), ("-best", 1), ("-2", 2), ("-2-best", 1)]
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("search", [["mine"], ["byol_r50_300ep", *OVER, "--name", "mine"]], ids=["name", "recipe"])
 def test_a_repeated_search_keeps_its_seeds(
     search: list[str], executed: list[tuple[str, int]], capsys: pytest.CaptureFixture[str]
@@ -279,6 +282,7 @@ def test_a_repeated_search_keeps_its_seeds(
     assert [seeds for name, seeds in executed if name == "mine-best"] == [2, 2, 2, 3]
 
 
+@pytest.mark.slow
 def test_a_search_keeps_a_sweep_with_the_name_of_its_best(
     executed: list[tuple[str, int]], monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -68,6 +68,7 @@ def pretrainings(study: Study) -> dict[str, PretrainSpec]:
     return {one.cell: one.pretraining for one in study.selection.requested[0].replicates if one.pretraining}
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("target", TARGETS)
 @pytest.mark.parametrize("verb", ["run", "plan", "rehearse", "doctor", "status", "report"])
 def test_every_verb_takes_every_target(verb: str, target: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -87,6 +88,7 @@ def test_every_verb_takes_every_target(verb: str, target: str, monkeypatch: pyte
     assert set(saved_names()) - {"saved"} == ({TARGETS[target]} if verb == "run" else set())
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("target", [target for target in TARGETS if target != "figure3a"])
 @pytest.mark.parametrize(
     "modifiers",
@@ -148,6 +150,7 @@ def test_plan_and_notes_tell_what_the_profile_has_replaced() -> None:
     assert "base_lr" not in Study("copy.yaml", set={"optimizer.base_lr": 0.05}, name="typed").plan().notes[0]
 
 
+@pytest.mark.slow
 def test_a_users_files_run_and_outlive_their_folder(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check a real run, and that the home, a results file and MLflow each rebuild its table alone."""
     short = {"schedule.epochs": 1, "evaluate.epochs": 1}

@@ -114,6 +114,7 @@ def test_all_test_results_on_request(
     assert used == [tmp_path / "experiments" / "open" / "laptop"]
 
 
+@pytest.mark.slow
 def test_three_settings_get_a_panel_each(write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that each panel shows all validation scores, and their means over the other two settings."""
     drawn = []

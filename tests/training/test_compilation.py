@@ -69,6 +69,7 @@ def compiled(network: nn.Module) -> bool:
     return any(part._compiled_call_impl is not None for part in network.modules())
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("make", [Classifier, FCN, lambda encoder, _: DepthNetwork(encoder, (16, 8))])
 def test_a_compiled_network_gets_the_same_gradients(make: Callable[[ResNet, int], nn.Module]) -> None:
     """Check that compiling a network changes neither its gradients nor its buffers."""

@@ -121,6 +121,7 @@ def test_collect_holds_all_groups_in_order(tmp_path: Path) -> None:
     torch.testing.assert_close(state.method.collect("z")[:, 0], pixels)
 
 
+@pytest.mark.variants
 @examples
 def test_whole_updates_on_the_accelerator(name: str, accelerator: ModuleType, digits: Dataset) -> None:
     """Check that an example gives the CPU's loss from the loader on, and that the host does not wait for the device."""

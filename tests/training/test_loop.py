@@ -291,6 +291,7 @@ def undisturbed(digits: Dataset, tmp_path_factory: pytest.TempPathFactory) -> Ca
     return functools.cache(lambda spec: train(spec, digits, tmp_path_factory.mktemp("undisturbed")))
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize(
     ("spec", "stops"),
     [(PLAIN, range(UPDATES)), (pretrain_spec(SIMCLR, **SHAPE), [3]), (supervised_spec(**SHAPE), [1, 4])],

@@ -110,6 +110,7 @@ def test_small_gradients_are_not_rounded_to_zero(monkeypatch: pytest.MonkeyPatch
     assert (gradients[0] - gradients[1]).norm() < CHANGE * gradients[1].norm()
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("name", SPECS)
 def test_an_overflow_changes_nothing_but_the_scale(device: torch.device, name: str) -> None:
     """Check that overflows are undone: in the first backward pass, which creates the moments, and in a forward pass."""
@@ -179,6 +180,7 @@ def test_float16_resumes_exactly(device: torch.device, tmp_path: Path, monkeypat
     assert bitwise_equal(learned(resumed), learned(whole))
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("name", SPECS)
 def test_the_host_does_not_wait_for_the_decision(accelerator: Any, name: str) -> None:
     """Check that the CPU does not wait for the device to learn whether an update has overflowed."""

@@ -96,6 +96,7 @@ def as_compiled(state: TrainingState) -> Iterator[None]:
         yield
 
 
+@pytest.mark.variants
 @mechanisms
 def test_the_host_does_not_wait_for_an_update(accelerator: ModuleType, name: str, tmp_path: Path) -> None:
     """Check that the CPU never waits for the accelerator, not even after resuming from a checkpoint."""

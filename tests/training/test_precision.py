@@ -47,6 +47,7 @@ def loss_and_gradient(state: TrainingState) -> tuple[Tensor, Tensor]:
     return loss.detach(), torch.cat([gradient.flatten() for gradient in found if gradient is not None])
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("name", SPECS)
 def test_bfloat16_stays_near_float32(name: str) -> None:
     """Check that bfloat16 gives nearly the same loss and gradient as float32, for every kind of loss and network."""

@@ -129,6 +129,7 @@ def test_every_variant_trains(predictor: bool, target: str, beta: float) -> None
         assert all(torch.equal(weight, state.method.get_parameter(name)) for name, weight in frozen.items())
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("name", MECHANISMS)
 def test_every_mechanism_trains(name: str) -> None:
     """Check for the variants in Tables 14 to 22 and RAFT that losses are in range and only trainable weights change."""

@@ -301,6 +301,7 @@ def test_generated_kernels() -> None:
     torch.testing.assert_close(after_all("kernels", BATCH), reference(BATCH)[0], rtol=TOLERANCE, atol=TOLERANCE)
 
 
+@pytest.mark.slow
 @variants(["together", *ENDS], quick="together")
 @pytest.mark.parametrize("precision", ["float32", "bfloat16"])
 def test_variants_in_lower_precision(way: str, precision: Precision, statistics: int) -> None:

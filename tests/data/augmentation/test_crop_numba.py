@@ -84,6 +84,7 @@ def test_a_crop_uses_only_its_own_memory() -> None:
     assert (memory[1000 + out.size :] == 77).all()
 
 
+@pytest.mark.slow
 def test_images_in_a_read_only_memory_map(tmp_path: Path, noise: np.ndarray) -> None:
     """Check that images can be cropped directly from a file that is mapped into memory as read-only."""
     file = tmp_path / "pixels"

@@ -287,6 +287,7 @@ KILLED = """
 """
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("at", "saved_every", "kept"), [(1200, 10_000, 0), (700, 100, 600), (1500, 100, 1397)], ids=["few", "train", "test"]
 )

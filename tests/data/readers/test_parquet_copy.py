@@ -40,6 +40,7 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
     return read_site()
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("name", [name for name in REAL_DATASETS if name in ORIGINALS])
 def test_every_classification_dataset_accepts_parquet(
     name: str, here: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

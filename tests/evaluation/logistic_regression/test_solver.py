@@ -54,6 +54,7 @@ def gradients(features: Tensor, labels: Tensor, fit: LogisticFit) -> list[Tensor
     return list(torch.autograd.grad(objective(features, labels, fit.strength, *parameters), parameters))
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("kind", ["two classes", "classes", "flags", "few images"])
 def test_equals_scikit_learn(kind: str) -> None:
     """Check that objective, weights and probabilities agree with scikit-learn, for 200 images and for 20 images."""
@@ -108,6 +109,7 @@ def test_derivatives_equal_autograd(flags: bool) -> None:
     torch.testing.assert_close(loss.mean_hessian_diagonal(point), hessian.diag().view(40, 5).mean(0))
 
 
+@pytest.mark.slow
 @settings(max_examples=25, deadline=None)
 @example(images=20, width=3, classes=6, exponent=-5.0, flags=False, seed=0)
 @given(
@@ -169,6 +171,7 @@ def test_two_scaled_copies_of_a_column_equal_the_column() -> None:
         assert float(doubled.weight[:, 10].abs().max()) < 1e-6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("decades", [2, 6])
 def test_features_of_very_different_scales(decades: int) -> None:
     """Check that for features of very different scales, the objective is correct and as low as scikit-learn's.

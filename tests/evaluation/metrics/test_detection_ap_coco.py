@@ -133,6 +133,7 @@ def crowded(box: Box, hard: Box) -> bool:
     return 2 * max(width, 0) * max(height, 0) >= area(box)
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(pages([0, 1]))
 def test_difficult_objects_equal_crowds(images: list[Image]) -> None:
@@ -150,6 +151,7 @@ def test_difficult_objects_equal_crowds(images: list[Image]) -> None:
     assert coco(images, crowds=True) == pytest.approx(scored(images, CLASSES), rel=1e-9, abs=1e-9)
 
 
+@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(pages([0, 1]))
 def test_difficult_objects_equal_ignored_ones(images: list[Image]) -> None:

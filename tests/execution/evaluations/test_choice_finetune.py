@@ -135,6 +135,7 @@ def cell(ready: dict[str, Cell], tmp_path: Path) -> Callable[[str], Cell]:
     return copy
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("dataset", [*CLASSES, FLAGS])
 def test_the_best_candidate_is_retrained_and_tested(cell: Callable[[str], Cell], several: Path, dataset: str) -> None:
     """Check that the best candidate is trained again, on train and validation data together, and then tested.
@@ -228,6 +229,7 @@ def whole(ready: dict[str, Cell], several: Path, tmp_path_factory: pytest.TempPa
     return made
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", [0, 1, 5, STEPS - 1, "test"])
 def test_a_killed_choice_gives_the_same_results(
     cell: Callable[[], Cell], whole: Cell, several: Path, where: int | str, monkeypatch: pytest.MonkeyPatch
@@ -280,6 +282,7 @@ def test_a_choice_on_two_ranks(cell: Callable[[], Cell], several: Path) -> None:
         assert (step, ours) == (same, pytest.approx(theirs, rel=1e-8))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("retrain", [None, "train+valid"])
 def test_a_choice_tells_of_skipped_updates(
     retrain: Any, several: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch

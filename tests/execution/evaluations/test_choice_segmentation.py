@@ -99,6 +99,7 @@ def plainly(runs: RunsFolder, masks: Path, key: str) -> dict[str, float]:
     return task.scores("test")
 
 
+@pytest.mark.slow
 def test_the_best_candidate_is_retrained_and_tested(ready: tuple[Path, str], runs: RunsFolder, masks: Path) -> None:
     """Check that the candidate with the best validation mean IoU is retrained on train+valid and tested (Table 4a)."""
     record = execute_run(ready[1], place(runs, masks))
@@ -120,6 +121,7 @@ def test_the_best_candidate_is_retrained_and_tested(ready: tuple[Path, str], run
         assert not (runs.attempt_folder(key) / NETWORK_FILE).exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("where", [2, "test"])
 def test_a_killed_choice_gives_the_same_results(
     ready: tuple[Path, str], runs: RunsFolder, masks: Path, where: int | str, monkeypatch: pytest.MonkeyPatch

@@ -266,6 +266,7 @@ def interrupted(
     return keys
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leader", [0, 1])
 def test_evaluations_that_were_killed_together_resume_together(
     runs: RunsFolder,
@@ -286,6 +287,7 @@ def test_evaluations_that_were_killed_together_resume_together(
         check(runs, spec, alone)
 
 
+@pytest.mark.slow
 def test_each_interrupted_evaluation_can_resume_alone(
     runs: RunsFolder,
     place: RunContext,
@@ -383,6 +385,7 @@ def damaged(runs: RunsFolder, key: str, place: RunContext) -> None:
     (runs.attempt_folder(key) / "record.json").write_text("{")
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("state", [in_other_hands, done, further, damaged])
 def test_which_companions_are_left_alone(
     runs: RunsFolder,
@@ -408,6 +411,7 @@ def test_an_evaluation_with_other_views_is_left_alone(runs: RunsFolder, place: R
     assert runs.read(keys[1]) is None
 
 
+@pytest.mark.slow
 def test_a_retired_companion_starts_from_scratch(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, alone: Callable[[LinearSpec], Record]
 ) -> None:

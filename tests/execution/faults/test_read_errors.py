@@ -47,6 +47,7 @@ def read_checkpoints(runs: RunsFolder, key: str) -> dict[str, bytes]:
     return {path.name: path.read_bytes() for path in (runs.attempt_folder(key) / "checkpoints").iterdir()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("files", ["*.pt", "*/runs/*", "*/digits/*.[jn]*"])
 def test_passing_errors_cost_no_update(files: str, key: str, runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     """Check that a pretraining resumes, and is evaluated, although the first two reads of each file fail."""

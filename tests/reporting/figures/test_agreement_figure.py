@@ -58,6 +58,7 @@ def test_tables_are_ranked_by_their_rank_correlation(tables: list[Table]) -> Non
     assert not plan_agreement_figure([table for table in tables if table.layout.table in ("6", "10")])
 
 
+@pytest.mark.slow
 def test_tables_used_for_tuning_are_marked_and_ranked_apart(tables: list[Table]) -> None:
     """Check that the best table moves to the end and gets a note if the profile was tuned on it."""
     best, *others = (table.layout.table for table in rank_tables(tables))

@@ -219,6 +219,7 @@ def test_footnotes_name_replaced_settings_and_equal_points() -> None:
     assert not [note for note in _picture("3b").footnotes if "this profile" in note.lower()]
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("figure", figure_ids())
 def test_the_csv_has_a_row_for_each_mark(figure: str) -> None:
     """Check that the CSV file has a row for each drawn point, with the keys of its runs."""

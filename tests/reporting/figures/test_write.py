@@ -20,6 +20,7 @@ def test_all_figures_of_the_papers_can_be_requested() -> None:
     assert figure_ids() == ["1", "3a", "3b", "4", "5", "6", "7", "collapse", "raft3", "raft4", "raft5"]
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("figure", ["3b", "raft4"])
 def test_the_files_are_valid(figure: str, tmp_path: Path) -> None:
     """Check a figure's files: their width, a PNG at 300 dpi and a vector PDF, identical if rewritten."""
@@ -66,6 +67,7 @@ def test_a_figure_without_our_numbers_is_not_drawn(tmp_path: Path) -> None:
         assert not list(tmp_path.glob("figure*"))
 
 
+@pytest.mark.slow
 @needs_pdflatex
 def test_floats_fit_a_paper_in_two_columns(tmp_path: Path) -> None:
     """Check that unedited floats find their pictures in another folder, and take one column or both as they need."""

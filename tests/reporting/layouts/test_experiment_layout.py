@@ -88,6 +88,7 @@ def test_baselines_are_lines_with_a_legend_outside(write: Callable[..., Record],
     assert not legend.get_window_extent().overlaps(panel.get_window_extent())
 
 
+@pytest.mark.variants
 @pytest.mark.usefixtures("drawn")
 @pytest.mark.parametrize("test", ["chosen", "all"])
 def test_the_best_row_has_macros_once_it_is_decided(write: Callable[..., Record], test: str) -> None:

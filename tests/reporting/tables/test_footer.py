@@ -28,6 +28,7 @@ PATTERNS = {
 }
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize(("state", "profile"), [("none", "imagenet"), ("partial", "imagenet"), ("partial", "laptop")])
 def test_every_table_is_short_and_explains_its_marks(example: Build, state: str, profile: str) -> None:
     """Check that a caption has two sentences at most, and that the legend has exactly the marks that the rows show."""

@@ -46,6 +46,7 @@ def with_rows(table: Table, name: str, columns: dict[str, str], labels: list[Row
     return replace(table, layout=layout, cells=("byol",), numbers={("byol", TOP1): table.numbers["byol", TOP1]})
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("name", table_layout_ids())
 def test_blocks_lose_no_number(example: Build, name: str) -> None:
     """Check that a table has each of its numbers once, in however many blocks, and that its rows are complete."""

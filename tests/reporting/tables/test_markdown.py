@@ -43,6 +43,7 @@ def test_golden_files(example: Build, table: str, state: str) -> None:
     assert text == path.read_text(encoding="utf-8"), "the text has changed; see the docstring of this test"
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("state", ["none", "partial", "complete"])
 def test_every_row_has_as_many_cells_as_the_header(example: Build, state: str) -> None:
     """Check that all rows of a table have as many cells as its header."""

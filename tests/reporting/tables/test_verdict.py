@@ -36,6 +36,7 @@ def test_the_half_range_estimates_the_spread_without_bias() -> None:
     assert np.mean([estimate_paper_spread(paper) for paper in papers]) == pytest.approx(2, rel=0.03)
 
 
+@pytest.mark.variants
 @pytest.mark.parametrize("seeds", [1, 3])
 @pytest.mark.parametrize(("spread", "most"), [(0.15, 1.0), (0.4, 1.0), (1.0, 0.98), (3.0, 0.975)])
 def test_the_interval_covers_the_true_difference(spread: float, most: float, seeds: int) -> None:

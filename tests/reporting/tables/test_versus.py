@@ -36,6 +36,7 @@ def test_without_results() -> None:
     assert "no results yet" in render_markdown(gather([]))
 
 
+@pytest.mark.slow
 @needs_pdflatex
 def test_many_rows_fit_a_paper(tmp_path: Path) -> None:
     table = gather(["1a", "2a", "3", "4a", "4b", "5b", "8", "13", "16", "17", "fractions"])
