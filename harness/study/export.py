@@ -12,6 +12,7 @@ from pathlib import Path
 
 from harness.config.cells import is_before_training
 from harness.config.experiment import saved_names
+from harness.config.experiment_files import profile_names
 from harness.core.atomic_write import fsync_folder, stale_temporary_files, temporary_path, write_atomically
 from harness.core.errors import ConfigError
 from harness.core.notice import print_notice
@@ -21,9 +22,10 @@ from harness.reporting.seed_results import collect_results
 from harness.study.addresses import is_run_outdated, resolve_cell
 from harness.study.datasets import inspect_datasets
 from harness.study.encoders import address_only_cell
-from harness.study.plans import collect_tags_and_definitions, plan_all_tables, plan_runs, read_planned_results
+from harness.study.plans import plan_runs, read_planned_results
 from harness.study.report import build_tables, write_report
 from harness.study.saving import list_started, pack_definitions
+from harness.study.search import expand_here
 from harness.study.selection import list_requested_cells, select_experiments
 from harness.tracking.git_commit import current_commit
 from harness.tracking.local_store import open_tracking_store
@@ -40,9 +42,9 @@ def export_results(file: Path) -> int:
     site = read_site()
     if not (keys := site.runs.keys()):
         raise ConfigError(f"{site.home} has no runs to export", "set HARNESS_HOME to the home that has them")
-    tags, definitions = collect_tags_and_definitions(plan_all_tables(site))
-    store = open_tracking_store(site.tracking_uri)
-    results = read_results(site.runs, keys, store, tags=tags, definitions=definitions, warn=print_notice)
+    started = (expand_here(one, profile) for profile in profile_names() for one in list_started(profile))
+    definitions = pack_definitions(started)
+    results = read_results(site.runs, keys, open_tracking_store(site.tracking_uri), warn=print_notice)
     for key in (key for key in keys if results.record(key) is None):
         with suppress(RecordError):  # damage has been warned of, and would never pass
             if site.runs.read(key):

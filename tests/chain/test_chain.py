@@ -27,9 +27,6 @@ def checkout(tmp_path_factory: pytest.TempPathFactory) -> Checkout:
         table["cells"].append({"id": WILD, "set": {"optimizer.base_lr": 1.0e30}})
     with edit_yaml(made.root / "tables" / "table5b.yaml") as layout:
         layout["rows"].append({"cell": WILD})
-    for profile in (made.root / "experiments" / "profiles").iterdir():
-        if profile.stem != "laptop":  # `export results` would plan all tables for each of them
-            profile.unlink()
     return made
 
 

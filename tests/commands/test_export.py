@@ -209,7 +209,6 @@ def test_results_to_an_unwritable_folder(
     elsewhere: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Check that a results file that cannot be written gives one line and exit code 2."""
-    monkeypatch.setattr("harness.study.export.plan_all_tables", lambda _site: [])  # planning takes seconds
     assert main(["export", "results"]) == 2
     assert "no runs" in capsys.readouterr().err
     monkeypatch.setattr(RunsFolder, "keys", lambda _: ["0" * 16])

@@ -88,8 +88,7 @@ def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     monkeypatch.chdir(tmp_path)
-    for module in ("commands.mlflow", "study.export"):  # planning every table takes seconds
-        monkeypatch.setattr(f"harness.{module}.plan_all_tables", lambda _site: [])
+    monkeypatch.setattr("harness.commands.mlflow.plan_all_tables", lambda _site: [])  # planning takes seconds
     facts = {"commit": "c", "environment": {}, "started_unix_s": time.time()}
     record = Record(key=KEY, kind="pretrain", state="running", spec={}, **facts)
     RunsFolder(tmp_path / "home" / "runs").write(record.with_end("done", time.time(), results={"pretrain.loss": 1.0}))

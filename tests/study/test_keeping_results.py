@@ -139,7 +139,6 @@ def test_retiring_can_be_undone_after_the_repetition_has_begun(
 
 def test_an_export_fails_if_the_storage_hides_a_run(pulled: dict[str, Record], monkeypatch: pytest.MonkeyPatch) -> None:
     read = RunsFolder.read
-    monkeypatch.setattr("harness.study.export.plan_all_tables", lambda _: [])
     failing = Mock(side_effect=OSError(errno.EIO, "Input/output error"))
     monkeypatch.setattr(RunsFolder, "read", lambda runs, key: failing() if key == min(pulled) else read(runs, key))
     assert main(["export", "results"]) == 2
