@@ -10,6 +10,7 @@ import hashlib
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cache
 from pathlib import Path
 from typing import Any, get_args
 
@@ -118,6 +119,7 @@ def render_page(report: Page) -> str:
     )
 
 
+@cache
 def template_environment() -> Environment:
     """Return the templates, with the functions that they use; only HTML is escaped."""
     templates = Environment(
