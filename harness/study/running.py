@@ -180,7 +180,7 @@ def _describe_times(records: Sequence[Record], outcome: DriverOutcome, data_s: f
     return (
         f"{data_s:.0f} s data, {outcome.start_s:.0f} s start, {outcome.execution_s:.0f} s runs. "
         f"Worker time: {pretraining_s:.0f} s pretraining and {all_s - pretraining_s:.0f} s evaluation, "
-        f"of which {first_s:.0f} s until the first updates (compiling)"
+        f"of which {first_s:.0f} s until the first updates (compiling, features)"
     )
 
 
