@@ -139,6 +139,8 @@ echo "$torch" >.venv/torch
 .venv/bin/uv pip install --quiet --python .venv/bin/python --no-deps --editable .
 rm -rf .venv/cache # before the byte code adds its files
 # Compile the byte code now, in parallel, instead of module by module when a process first imports it.
-.venv/bin/python -m compileall -q -j 0 -x '/site-packages/.*/tests/' .venv/lib >/dev/null || say "some package could not be byte-compiled (harmless)"
+# A quarter of all source is in folders from which little or nothing is ever imported.
+.venv/bin/python -m compileall -q -j 0 -x '/site-packages/(.*/tests|transformers/models|ray/rllib|torch/testing/_internal)/' \
+  .venv/lib >/dev/null || say "some package could not be byte-compiled (harmless)"
 touch .venv/ready
 say "done in $((SECONDS - started)) s"
