@@ -26,7 +26,7 @@ services:
     stop_grace_period: 60s
 
   mlflow:
-    image: registry.example/byol-mlflow:0.1.0
+    image: registry.example/byol-mlflow:0.2.0
     build:
       context: ../..
       dockerfile: cluster/docker/Dockerfile

@@ -23,7 +23,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: prepare
-          image: registry.example/byol-harness:0.1.0-cpu
+          image: registry.example/byol-harness:0.2.0-cpu
           args: [harness, prepare, imagenet, --source, /data/raw/imagenet]
           envFrom:
             - configMapRef: {name: site}
