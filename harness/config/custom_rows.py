@@ -16,7 +16,7 @@ from harness.config.cells import DeclaredCell, SettingChange
 from harness.config.encoder_descriptions import read_description
 from harness.config.experiment import BUILT_IN_METHODS, Experiment, find_recipe, is_method_file
 from harness.config.experiment_files import short_name
-from harness.config.labels import METHOD_TITLES
+from harness.config.labels import FILE_TITLES, METHOD_TITLES
 from harness.config.method_file import read_method_settings
 from harness.config.views import read_views
 from harness.core.errors import ConfigError
@@ -93,7 +93,9 @@ def repeat_cells(experiment: Experiment, cells: Sequence[DeclaredCell]) -> Itera
     methods = [method for method in experiment.methods if not list_cells_of(method, cells)]
     files = {one: _read_row_method(Path(one), experiment) for one in methods if is_method_file(one)}
     rows = [(one, read_description(one, experiment.where("encoders")).title, True) for one in experiment.encoders]
-    rows += [(one, METHOD_TITLES.get(one, short_name(one)), False) for one in methods]
+    rows += [
+        (one, METHOD_TITLES.get(one) or FILE_TITLES.get(short_name(one), short_name(one)), False) for one in methods
+    ]
     names = set()
     for rank, (pattern, new_id) in enumerate(experiment.custom_cells.items()):
         for (reference, title, is_imported), cell in itertools.product(rows, cells):

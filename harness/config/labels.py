@@ -20,6 +20,10 @@ MAX_DISTINGUISHING_SETTINGS = 2  # how many settings a name lists to tell two re
 _MAIN_SETTINGS = ("data.dataset", "model.encoder", "schedule.epochs", "schedule.update_batch")
 # the methods of the recipes, by the first word of a recipe's name
 METHOD_TITLES = {"byol": "BYOL", "simclr": "SimCLR", "raft": "BYOL in RAFT's setup", "supervised": "Supervised"}
+# how a paper spells the methods whose files have these names
+FILE_TITLES = {
+    title.lower().replace(" ", "_"): title for title in ("Barlow Twins", "DINO", "LeJEPA", "MoCo", "SimSiam", "VICReg")
+}
 _SCALE_WORD = re.compile(r"r\d+|\d+ep")  # in the name of a recipe, its network or its epochs
 # the settings whose names do not read well as words
 _SETTING_TITLES = {
@@ -47,7 +51,7 @@ def title_settings(experiment: Experiment, settings: Iterable[str]) -> dict[str,
 def title_row(experiment: Experiment, cell: DeclaredCell) -> str:
     """Return what a cell is called without its varied settings; a variant of a recipe is `BYOL, optimal predictor`."""
     method, *words = cell.row.split("_")
-    derived = cell.row.replace("_", " ")
+    derived = FILE_TITLES.get(cell.row, cell.row.replace("_", " "))
     if cell.imported and cell.row == short_name(cell.imported):
         derived = read_description(cell.imported).title
     elif method in METHOD_TITLES and (cell.row == cell.recipe or not words):

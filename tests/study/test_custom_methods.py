@@ -116,7 +116,7 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
     assert main(["report", "all"]) == 0
     lines = (tmp_path / "home" / "experiments" / "all" / "laptop" / "all.md").read_text().splitlines()
     rows = [line.split("|")[1].strip() for line in lines if line.startswith("| ")]
-    assert [rows[0], *rows[2:]] == ["Method", "mine", "BYOL", "vicreg", "Untrained encoder"]
+    assert [rows[0], *rows[2:]] == ["Method", "mine", "BYOL", "VICReg", "Untrained encoder"]
 
 
 @pytest.mark.parametrize("profile", ["laptop", "imagenet"])
