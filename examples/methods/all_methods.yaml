@@ -3,5 +3,5 @@
 name: all-methods
 recipe: byol_r50_300ep
 methods: [byol, simclr, barlow_twins.py, vicreg.py, simsiam.py, moco.py, dino.py, lejepa.py]
-labels: {barlow_twins: Barlow Twins, vicreg: VICReg, simsiam: SimSiam, moco: MoCo v2, dino: DINO, lejepa: LeJEPA}
+labels: {moco: MoCo v2}
 seeds: 3
