@@ -130,9 +130,9 @@ def _parse_values(declared: object, experiment: Experiment, key: str) -> Sequenc
     if match is not None:
         low, high, count = float(match[2]), float(match[3]), int(match[4])
         shares = [step / (count - 1) for step in range(count)] if count > 1 else []
-        if shares and match[1] == "linear":
+        if shares and match[1] == "linear" and math.isfinite(high - low):
             return [round_to_three_digits(low + (high - low) * share) for share in shares]
-        if shares and min(low, high) > 0:
+        if shares and min(low, high) > 0 and 0 < high / low < math.inf:
             return [round_to_three_digits(low * (high / low) ** share) for share in shares]
     raise experiment.error(
         key, f"must list values, or be a range such as log:0.01:1:5 or linear:10:50:5, not {declared!r}"

@@ -78,6 +78,8 @@ def test_a_written_sweep_is_read_as_the_same(
         ({"seeds": 0}, r"^SEEDS=0: must be 1 to 1000"),
         ({"grid": {"a": []}}, r"^--grid: a: must list values, or be a range such as log:0.01:1:5"),
         ({"grid": {"a": "log:0:1:5"}}, r"^--grid: a: must list values"),
+        ({"grid": {"a": "log:1e999:1:2"}}, r"^--grid: a: must list values"),
+        ({"grid": {"a": "linear:1:1e999:2"}}, r"^--grid: a: must list values"),
         ({"grid": {"a": "log:1:2:1"}}, r"^--grid: a: must list values"),
         ({"paired": {"a": [1, 2], "b": [1]}}, r"^--paired: needs the same number .* not 2 of a, 1 of b"),
         ({"grid": {"a": [1]}, "paired": {"a": [1]}}, r"^--paired: a: is also in grid"),

@@ -219,6 +219,7 @@ KNOWN_DAMAGE = {
         (b"bytes", b"\x9fytes"),
         (b"\x16\x04", b"\x16\x06"),  # a file of two rows that declares three
     ],
+    ".yaml": [(b"0.1:1:2", b"0.1:1e999:2")],  # a range without an end
     ".mat": [
         (struct.pack("<II", 5, 8), struct.pack("<II", 5, 1)),  # an array without dimensions
         (b"labels\0\0", b"labels\0\0" + struct.pack("<II", 14, 0)),  # an array in the place of the numbers
