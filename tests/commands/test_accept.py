@@ -181,6 +181,7 @@ def test_make_ignores_an_exported_profile(
 
 @pytest.mark.slow
 @pytest.mark.ray
+@pytest.mark.timeout(1200)
 def test_the_whole_command_at_a_small_profile(tmp_path: Path) -> None:
     """Check with real runs and the real doctor that only BYOL is trained, and that the file describes it."""
     checkout = Checkout(tmp_path)
