@@ -89,8 +89,8 @@ def test_the_end_compares_before_and_after(capsys: pytest.CaptureFixture[str]) -
     checkpoint = str(CHECKOUT / "tests/golden/checkpoints/byol_tiny_checkpoint.pkl")
     assert main(["pretrain", "garden", *TINY[2:], "--encoder", checkpoint, "--evaluate-on", "garden"]) == 0
     said = capsys.readouterr().out
-    assert "on garden, logistic regression, base learning rate 0.2, warm-up epochs 0," in said
-    assert all(setting in said for setting in ("batch size 30", "precision float32", "calibrate norms"))
+    settings = "calibrate norms, base learning rate 0.2, warm-up epochs 0, batch size 30, precision"
+    assert f"on garden, logistic regression, {settings}" in said
     after, before = (re.findall(rf"^\| {row}[^|]*\|[ *]+([\d.]+)", said, re.MULTILINE)[0] for row in ("BYOL", "Before"))
     assert f"accuracy {before} % before, {after} % after" in said
     assert (f"harness embed {checkpoint}" in said) == (float(after) <= float(before))

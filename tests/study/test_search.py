@@ -183,7 +183,7 @@ def test_the_caption_counts_the_trials_that_were_made() -> None:
     write_json(stopped_trainings_path("a", "laptop"), {expand_table("a", "laptop").replicates[2].encoder_key: 0})
     assert main(["search", "a"]) == 0
     declare(["run", "a-best", "--caption", "Mine", "--method", str(EXAMPLE_METHODS["moco"])])
-    assert "2 trials for BYOL, 1 trial for SimCLR, 0 trials for moco" in read_caption("a-best")
+    assert "2 trials for BYOL, 1 trial for SimCLR, 0 trials for MoCo" in read_caption("a-best")
 
 
 @pytest.mark.usefixtures("executed")
