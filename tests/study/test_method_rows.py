@@ -114,7 +114,7 @@ def test_caption_and_notes_name_the_code_and_the_values_that_ran(mine: str) -> N
     moco = EXAMPLES / "moco.py"
     selection = _select("1a", str(moco), mine, profile="laptop")
     (layout,) = selection.layouts.values()
-    assert layout.caption.endswith("the same for moco with its own recipe and mine")
+    assert layout.caption.endswith("the same for MoCo with its own recipe and mine")
     digest = hashlib.sha256(moco.read_bytes()).hexdigest()[:16]
     assert f"MoCo in moco.py (SHA-256 {digest}), with temperature 0.2, queue 65536" in layout.notes[0]
     for words in ("moco (here with other crop_area and flip)", "update_batch 256 (here 128)", "base_lr 0.03, "):
@@ -150,7 +150,7 @@ def test_note_and_probe_stand_under_the_table(target: str, profile: str, has_pro
     text = render_markdown(build_table(layout, expansion, {}))
     assert text.count("shuffled batch norm") == 1
     assert ("learning rates 10 to 100" in text) == has_probe
-    assert any("moco is evaluated like BYOL" in note for note in layout.notes) != has_probe
+    assert any("MoCo is evaluated like BYOL" in note for note in layout.notes) != has_probe
 
 
 def test_the_advice_to_train_byol_ends_when_byol_has_a_number(mine: str, write: Callable[..., Record]) -> None:
