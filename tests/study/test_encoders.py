@@ -213,7 +213,6 @@ def test_a_cell_and_a_sweep_of_ours_are_references(norm: str) -> None:
 
 
 @pytest.mark.soak
-@pytest.mark.download
 def test_real_weights() -> None:
     """Check that two libraries' copies of one ResNet-50 are one encoder, and DINOv2 against its own loader."""
     keys = {resolve_encoder(word, "laptop").key for word in ("microsoft/resnet-50", "timm/resnet50.a1_in1k")}
