@@ -23,7 +23,7 @@ HARNESS = exec .venv/bin/harness
 
 .DEFAULT_GOAL := help
 .PHONY: help setup tables figures plan report status doctor ui sync test test-all test-cluster soak calibrate check bench-loader bench-memory bench-report
-.PHONY: bench-frozen bench-multi-crop accept paper docs format lock try-fresh
+.PHONY: bench-step bench-frozen bench-multi-crop accept paper docs format lock try-fresh
 .DELETE_ON_ERROR:
 
 ##@ Begin
@@ -139,7 +139,7 @@ bench-loader: .venv/bench/ready ## compare the data loader's speed with others: 
 	@.venv/bin/python bench/loader.py $(if $(SAMPLE),$(SAMPLE),$(error name a parquet of JPEGs: SAMPLE=FILE)) \
 	  $(if $(JSON),--json $(JSON))
 
-bench-step: .venv/dev .venv/bench/ready ## compare the speed of an update with lightly's and plain torch's, on CPU or GPU [JSON=FILE]
+bench-step: .venv/dev ## compare the speed of an update with lightly's and plain torch's, on CPU or GPU [JSON=FILE]
 	@.venv/bin/python -W ignore -m bench.step --feed $(if $(JSON),--json $(JSON))
 	@.venv/bin/python -W ignore -m bench.step_host $(if $(JSON),--json $(basename $(JSON))-host.json)
 

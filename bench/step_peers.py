@@ -5,7 +5,6 @@ from __future__ import annotations
 import copy
 import sys
 from collections.abc import Callable
-from pathlib import Path
 
 import torch
 import torchvision
@@ -17,7 +16,6 @@ from bench.timing import Step
 from harness.specs.pretraining import PretrainSpec
 from harness.training.precision import autocast_networks
 
-ROOT = Path(__file__).resolve().parents[1]
 TAU, RATE = 0.99, 0.1
 
 
@@ -83,7 +81,6 @@ def lightly(spec: PretrainSpec, views: tuple[Tensor, Tensor], device: torch.devi
     Return None if lightly is not installed.
     """
     views = views[0].contiguous(), views[1].contiguous()
-    sys.path.append(str(ROOT / ".venv" / "bench"))
     try:
         from lightly.loss import NegativeCosineSimilarity  # noqa: PLC0415
         from lightly.models.modules import BYOLPredictionHead, BYOLProjectionHead  # noqa: PLC0415
