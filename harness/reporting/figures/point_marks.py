@@ -14,7 +14,7 @@ def draw_marks(axes: Axes, x: float, number: CellNumber) -> None:
     """Write the symbols of a number's marks beside its point."""
     if number.ours is not None and number.marks:
         axes.annotate(
-            format_marks(number.marks, number.seeds_required),
+            format_marks(number.marks, number.seeds_known),
             (x, number.ours),
             (1, 2),
             textcoords="offset points",

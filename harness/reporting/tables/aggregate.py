@@ -41,6 +41,12 @@ class CellNumber:
     verdict: Verdict | None = None
     commands: tuple[str, ...] = ()  # the commands that prepare missing datasets
     shows_std: bool = False  # whether ± is the standard deviation, and not `half_range`
+    seeds_unknown: int = 0  # beside a mean, the seeds with neither a value nor a mark, such as unfinished ones
+
+    @property
+    def seeds_known(self) -> int:
+        """Return the seeds among which marks are counted: one that has not run is no seed without a collapse."""
+        return self.seeds_required - self.seeds_unknown
 
     @property
     def std(self) -> float | None:
@@ -72,6 +78,7 @@ def aggregate_seeds(rows: Sequence[Any], paper: PaperNumber | None) -> CellNumbe
     """Combine the rows that the frame of results has for one cell and metric, as `itertuples` yields them."""
     values = {row.seed: row.value for row in rows if math.isfinite(row.value)}
     marks = {name: sum(getattr(row, name) for row in rows) for name in MARK_COLUMNS}
+    unknown = [row for row in rows if row.seed not in values and not any(getattr(row, name) for name in marks)]
     return CellNumber(
         cell=rows[0].cell,
         metric=rows[0].metric,
@@ -84,6 +91,7 @@ def aggregate_seeds(rows: Sequence[Any], paper: PaperNumber | None) -> CellNumbe
         run_keys=tuple(row.evaluation_key for row in rows),
         values=values,
         marks={name: seeds for name, seeds in marks.items() if seeds},
+        seeds_unknown=len(unknown) if values else 0,
     )
 
 

@@ -73,7 +73,7 @@ def _mark_lines(ours: list[CellNumber]) -> Iterator[str]:
     for mark in used_marks(number.marks for number in ours):
         printed = [one for one in ours if mark.name in one.marks and (one.ours is not None or mark.explains_absence)]
         if printed:
-            in_some_seeds |= any(number.marks[mark.name] < number.seeds_required for number in printed)
+            in_some_seeds |= any(number.marks[mark.name] < number.seeds_known for number in printed)
             yield f"{mark.symbol} {mark.legend}."
     if in_some_seeds:
         yield "k/n after a mark: in k of n seeds."

@@ -67,7 +67,7 @@ def split_our_number(number: CellNumber) -> NumberText:
     half_range = number.plus_minus or 0.0
     marks = (
         f"({number.seeds}/{number.seeds_required})" if lacks_seeds(number) else "",
-        format_marks(number.marks, number.seeds_required, has_value=number.ours is not None).strip(),
+        format_marks(number.marks, number.seeds_known, has_value=number.ours is not None).strip(),
         DIFFERENT_MARK if number.differs else "",
     )
     return NumberText(
@@ -94,7 +94,7 @@ def format_our_number(number: CellNumber) -> str:
 
 def format_marked_mean(number: CellNumber) -> str:
     """Return our mean with its marks alone, for places that have no legend for ranges, seeds and verdicts."""
-    marks = format_marks(number.marks, number.seeds_required, has_value=number.ours is not None)
+    marks = format_marks(number.marks, number.seeds_known, has_value=number.ours is not None)
     return (MISSING_TEXT if number.ours is None else METRICS[number.metric].format_value(number.ours)) + marks
 
 

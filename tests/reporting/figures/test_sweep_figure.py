@@ -45,7 +45,7 @@ def test_marks_and_labels(table: Callable[..., Table], form: str) -> None:
     figure = drawing.draw()
     figure.draw_without_rendering()
     texts = [text.get_text() for text in figure.findobj(Text)]
-    assert any(text.endswith(" ‡ 1/3") for text in texts)
+    assert all(any(text.endswith(mark) for text in texts) for mark in (" † 1/3", " ‡"))
     assert any("‡ diverged in every seed" in note for note in drawing.notes)
     assert not figure.texts
     assert not any(axes.get_title() or axes.get_title("left") for axes in figure.axes)

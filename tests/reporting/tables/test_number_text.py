@@ -37,7 +37,8 @@ def _number(ours: float | None, half: float | None = None, metric: str = TOP1, *
         (_number(None, marks={"collapsed": 1}), "--"),
         (_number(None, marks={"diverged": 3}, metric="transfer.map11"), "-- ‡"),
         (_number(None, status="quoted"), ""),
-        (_number(70.8, 0.5, seeds=2, marks={"collapsed": 1}), "70.8 ± 0.5 (2/3) † 1/3"),
+        (_number(70.8, 0.5, seeds=2, seeds_unknown=1, marks={"collapsed": 1}), "70.8 ± 0.5 (2/3) † 1/2"),
+        (_number(66.0, seeds=1, seeds_unknown=2, marks={"collapsed": 1}), "66.0 (1/3) †"),
     ],
 )
 def test_the_text_of_our_numbers(number: CellNumber, text: str) -> None:
