@@ -65,6 +65,7 @@ class _Scaled(NamedTuple, Generic[S]):
         here: the spec at the profile's scale.
         tuned, by_length: the results of `apply_profile`.
         stated: the values that the profile has replaced, by their keys.
+        own_prefixes: how the keys begin that the cell or a user's file has set.
 
     """
 
@@ -73,6 +74,7 @@ class _Scaled(NamedTuple, Generic[S]):
     tuned: set[str]
     by_length: dict[str, SettingConversion]
     stated: dict[str, Any]
+    own_prefixes: tuple[str, ...]
 
     def list_converted(self, prefix: str = "") -> tuple[ReplacedSetting, ...]:
         """Return the replaced values with those that the spec has; settings without effect are left out."""
@@ -80,7 +82,10 @@ class _Scaled(NamedTuple, Generic[S]):
         # float32 is neutral, so a spec does not state it
         used["precision"] = getattr(self.here, "precision", None)
         changed = (key for key, value in self.stated.items() if used.get(key) not in (None, value))
-        return tuple(ReplacedSetting(prefix + key, self.stated[key], used[key]) for key in changed)
+        return tuple(
+            ReplacedSetting(prefix + key, self.stated[key], used[key], is_own=f"{key}.".startswith(self.own_prefixes))
+            for key in changed
+        )
 
 
 class ImageSizes(NamedTuple):
@@ -294,7 +299,8 @@ def _apply_changes_and_profile(
         for key, value in stated.items()
         if (key in by_length or converted.get(key) != value) and not f"{key}.".startswith(within_typed)
     }
-    return _Scaled(paper, build(apply_changes(config, typed), False), tuned, by_length, stated)
+    own_prefixes = ("",) if is_file_name(section[1]) else tuple(f"{key}." for key in changes)
+    return _Scaled(paper, build(apply_changes(config, typed), False), tuned, by_length, stated, own_prefixes)
 
 
 def build_evaluation(cell: DeclaredCell, sizes: ImageSizes, context: ExpansionContext) -> _ScaledEvaluation:

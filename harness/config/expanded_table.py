@@ -12,7 +12,7 @@ from harness.config.custom_rows import CustomCell
 from harness.config.experiment import EVALUATION_PREFIX, Experiment
 from harness.config.labels import SettingLabel, name_cells, read_row_values, title_row, value_to_label
 from harness.core.redaction import escape_controls
-from harness.core.wording import join_words
+from harness.core.wording import join_words, pluralize
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
 from harness.specs.custom_method import METHOD_RECIPE_KEY
 from harness.specs.datasets import DATASETS, describe_copy_difference
@@ -24,19 +24,22 @@ from harness.specs.untrained import UntrainedEncoderSpec
 # by kind of evaluation; that of other kinds depends on the dataset
 _MAIN_SCORES = {"knn": "top1", "segmentation": "miou", "detection": "ap50", "depth": "pct_1.25"}
 _MOST_CONVERSIONS = 4  # of one setting in a note
+_SCALE_SETTINGS = ("data.dataset", "data.image_size", "model.encoder", "schedule.epochs", "schedule.update_batch")
 
 
 @dataclass(frozen=True)
 class ReplacedSetting:
     """A setting that a profile has changed: its dotted name, the paper's value, and the profile's value.
 
-    `tuned` means that the profile sets this value only for certain cells.
+    `tuned` means that the profile sets this value only for certain cells. `is_own` means that the replaced
+    value was that of a cell or of a user's file, and not of a packaged recipe or evaluation.
     """
 
     setting: str
     paper: Any
     here: Any
     tuned: bool = False
+    is_own: bool = False
 
 
 @dataclass(frozen=True)
@@ -259,15 +262,24 @@ def describe_training(pretrainings: Sequence[PretrainSpec], replicates: Sequence
     )
 
 
-def describe_conversions(expansion: ExpandedTable) -> list[str]:
-    """Return a sentence on the values in the files of a custom experiment that the profile has replaced, if any."""
+def describe_conversions(expansion: ExpandedTable, *, brief: bool = False) -> list[str]:
+    """Return a sentence on the values in the files of a custom experiment that the profile has replaced, if any.
+
+    A brief one names only the settings that tell the scale, and those that a cell or a file of the user's states.
+    """
     by_setting: dict[str, dict[str, None]] = {}
+    named = set(_SCALE_SETTINGS)
     for one in (one for replicate in expansion.replicates for one in replicate.converted):
         by_setting.setdefault(one.setting, {})[f"{value_to_label(one.paper)} by {value_to_label(one.here)}"] = None
+        if one.is_own or not brief:
+            named.add(one.setting)
     parts = [
         f"{setting} {', '.join(list(pairs)[:_MOST_CONVERSIONS])}{' and so on' * (len(pairs) > _MOST_CONVERSIONS)}"
         for setting, pairs in by_setting.items()
+        if setting in named
     ]
+    if rest := len(by_setting) - len(parts):
+        parts.append(f"{pluralize(rest, 'more setting' if parts else 'setting')}, as the table's notes will say")
     return [f"The profile {expansion.profile} replaces {'; '.join(parts)}."] if parts else []
 
 

@@ -81,7 +81,11 @@ class Estimate:
         return [
             f"{one.name}: {note}"
             for one in self.expansions
-            for note in (*describe_conversions(one), *describe_size_differences(one), *_describe_later_runs(one))
+            for note in (
+                *describe_conversions(one, brief=True),
+                *describe_size_differences(one),
+                *_describe_later_runs(one),
+            )
         ]
 
     def __repr__(self) -> str:

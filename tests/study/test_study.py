@@ -150,6 +150,13 @@ def test_plan_and_notes_tell_what_the_profile_has_replaced() -> None:
     assert "base_lr" not in Study("copy.yaml", set={"optimizer.base_lr": 0.05}, name="typed").plan().notes[0]
 
 
+def test_a_plan_leaves_the_details_of_a_packaged_recipe_to_the_notes() -> None:
+    study = Study("byol_r50_300ep", set={"optimizer.base_lr": 0.05}, values="paper", name="slow")
+    planned, noted = study.plan().notes[0], " ".join(study.report().tables["slow"].layout.notes)
+    assert all(words in planned for words in ("base_lr 0.05 by", "imagenet by digits"))
+    assert ("crop_area" in planned, "crop_area" in noted) == (False, True)
+
+
 @pytest.mark.slow
 def test_a_users_files_run_and_outlive_their_folder(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check a real run, and that the home, a results file and MLflow each rebuild its table alone."""
