@@ -22,7 +22,7 @@ CONVERGENCE_RATIO = 0.99  # the search for the best numbers of GPUs stops when a
 MAX_SIMULATED_RUNS = 100_000  # limit for trying all combinations: simulating so many runs takes 0.3 s
 RESTART_BUDGET_RUNS = 1_000  # a search has RESTART_BUDGET_RUNS / (number of runs) starting points, but at least one
 MIN_GROUP_FRACTION = 0.01  # the search skips groups of similar runs that make up less than this part of the total work
-MAX_GPUS = 512  # the largest number of GPUs for which docs/notes/speed.md has a prediction
+MAX_GPUS = 512  # the most that `fewest_gpus` tries for one run
 
 
 def choose_worker_counts(
