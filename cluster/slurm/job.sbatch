@@ -75,6 +75,8 @@ supervise() {
 }
 
 read -ra launcher <<<"env ${HARNESS_LAUNCHER:-}"
+# The image names folders inside itself, which would take precedence over the job's variables and its site file.
+launcher+=(/usr/bin/env HARNESS_ROOT="${HARNESS_ROOT:-}" HARNESS_HOME="${HARNESS_HOME:-}" HARNESS_DATA="${HARNESS_DATA:-}")
 command -v harness >/dev/null || PATH=$PWD/.venv/bin:$PATH
 [ $# -gt 0 ] || fail "name a command after the script, such as: make table5b PROFILE=imagenet"
 if [ -z "${HARNESS_LAUNCHER:-}" ]; then

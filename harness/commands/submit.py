@@ -16,8 +16,8 @@ from typing import Any
 
 from harness.config.site_settings import SITE_VARIABLES
 from harness.core.errors import ConfigError
-from harness.core.notice import print_line
-from harness.core.paths import project_root
+from harness.core.notice import print_line, print_notice
+from harness.core.paths import output_root, project_root
 from harness.planning.machines import read_machines
 from harness.planning.site import read_site
 
@@ -32,8 +32,9 @@ JOB_OPTIONS = {
     "sbatch": ("OPTIONS", "any others, as in --sbatch='--qos=long --exclusive'"),
 }
 GPU_OPTIONS = ("gpus", "gpus-per-node", "gres")
+CORE_OPTIONS = ("cpus-per-task", "cpus-per-gpu")
 # sbatch refuses two options of one group, so a typed one replaces that of the site
-ALTERNATIVES = (GPU_OPTIONS, ("mem", "mem-per-gpu", "mem-per-cpu"), ("cpus-per-task", "cpus-per-gpu"))
+ALTERNATIVES = (GPU_OPTIONS, ("mem", "mem-per-gpu", "mem-per-cpu"), CORE_OPTIONS)
 WITHOUT_GPUS = {"cpus-per-gpu": "cpus-per-task", "mem-per-gpu": "mem"}
 
 
@@ -69,11 +70,15 @@ class Submission:
         options = choose_options(of_site, _parse_options(typed.pop("sbatch", ""), "--sbatch") | typed, self.most_gpus)
         environment = {**os.environ, "PATH": f"{sysconfig.get_path('scripts')}{os.pathsep}{os.environ['PATH']}"}
         environment[SITE_VARIABLES["launcher"]] = site.launcher or ""
+        if site.launcher and output_root() == project_root():  # a container has its own code, and trusts no checkout
+            environment["HARNESS_ROOT"] = str(project_root())
 
         os.environ[SITE_VARIABLES["ray_address"]] = "auto"  # as in the job, so that nothing is planned for this host
         if not self.check(count_gpus(options), **arguments):
             print_line("nothing is left to do, so no job was submitted")
             return 0
+        if not options.keys() & {*CORE_OPTIONS, "exclusive"}:
+            print_notice("the job asks for no cores, so it may get one per node; see the site file in docs/slurm.md")
         flags = [f"--{name}={value}" if value else f"--{name}" for name, value in options.items()]
         sbatch = ["sbatch", "--parsable", "--export=ALL", *flags, str(project_root() / JOB_SCRIPT), "harness", *command]
         answer = subprocess.run(sbatch, env=environment, capture_output=True, text=True, check=False)

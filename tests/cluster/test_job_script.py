@@ -106,6 +106,16 @@ def test_a_launcher_stands_before_every_program(user: Submitter) -> None:
     assert "has no .venv" in user.finish("harness", "run")[1]
 
 
+def test_the_folders_of_an_image_give_way_to_the_jobs(user: Submitter) -> None:
+    """Apptainer prefers an image's variables to the job's, and the image's home cannot be written."""
+    image = "env HARNESS_ROOT=/opt/harness HARNESS_HOME=/harness HARNESS_DATA=/data"
+    folders = {"HARNESS_ROOT": "/shared/clone", "HARNESS_HOME": "/shared/my runs", "HARNESS_DATA": ""}
+    code, log = user.finish("harness", "run", CODE="0", HARNESS_LAUNCHER=image, **folders)
+    assert code == 0, log
+    for program in ("command", "node1"):
+        assert folders.items() <= user.recorded(program)[1].items()
+
+
 @pytest.mark.parametrize(("words", "problem"), [((), "name a command"), (("table5b",), "table5b is no program")])
 def test_a_missing_command(user: Submitter, words: tuple[str, ...], problem: str) -> None:
     code, log = user.finish(*words)

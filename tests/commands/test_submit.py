@@ -85,6 +85,22 @@ def test_a_mistake_is_not_queued(queued: Path, command: str, problem: str, capsy
     assert not queued.exists()
 
 
+@pytest.mark.parametrize(("cores", "warns"), [("", True), ("--cpus-per-gpu=12", False), ("--exclusive", False)])
+def test_a_job_without_cores_is_pointed_out(
+    queued: Path, cores: str, warns: bool, capsys: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["prepare", "digits", "--submit", f"--sbatch={cores}"]) == 0
+    assert ("no cores" in capsys.readouterr().err, queued.exists()) == (warns, True)
+
+
+def test_a_container_is_told_the_checkout(queued: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HARNESS_SITE", str(Path("site.yaml").resolve()))
+    monkeypatch.delenv("HARNESS_ROOT", raising=False)
+    monkeypatch.chdir(CHECKOUT / "docs")
+    assert main(["prepare", "digits", "--submit"]) == 0
+    assert json.loads(queued.read_text())[1]["HARNESS_ROOT"] == str(CHECKOUT)
+
+
 def test_a_job_submits_no_job(queued: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SLURM_JOB_ID", "3")
     assert (main(["run", "5b", "--submit"]), queued.exists()) == (2, False)
