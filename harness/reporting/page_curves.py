@@ -52,8 +52,8 @@ def collect_curves(tables: Sequence[Table], expansions: Sequence[ExpandedTable],
                     epochs, values = _format_line(line)
                     lines.setdefault(key, {})[title] = (epoch_lists.setdefault(epochs, len(epoch_lists)), values)
             if keys:
-                results = reader.seed_results(table_id, cell)
-                known = sum(one.seed in keys or one.state in ("done", "diverged") for one in results)
+                seeds = reader.seed_results(table_id, cell)
+                known = sum(one.seed in keys or one.state in ("done", "diverged") for one in seeds)
                 marks = format_marks(reader.marks(table_id, cell), known)
                 cells[f"{table_id}:{cell}"] = {"name": names[cell] + marks, "keys": keys}
                 cells_by_table.setdefault(table_id, []).append(f"{table_id}:{cell}")
