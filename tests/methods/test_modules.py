@@ -106,6 +106,20 @@ def test_mistakes_of_a_module(setup: str, result: str, problem: str, tmp_path: P
         train_step(start(write(tmp_path, setup, result)), [noise_views(8)])
 
 
+@pytest.mark.parametrize(
+    ("signature", "problem"),
+    [
+        ("def loss(self, first)", r"mine.py: TypeError: Mine.loss"),
+        ("def los(self, first, second)", r"mine.py: NotImplementedError: Mine"),
+    ],
+)
+def test_a_loss_that_cannot_be_called_is_a_mistake_of_the_file(signature: str, problem: str, tmp_path: Path) -> None:
+    path = write(tmp_path)
+    path.write_text(path.read_text().replace("def loss(self, first, second)", signature))
+    with pytest.raises(ConfigError, match=problem):
+        train_step(start(path), [noise_views(8)])
+
+
 def test_the_documented_module_trains(tmp_path: Path) -> None:
     """Check that the class in docs/methods.md is a valid method, whose centre moves and whose term is reported."""
     text = (CHECKOUT / "docs" / "methods.md").read_text().partition("# centred.py\n")[2].partition("```")[0]
