@@ -21,6 +21,7 @@ from harness.specs.views import FurtherViews
 from harness.training.batches import ViewFeed, draw_noise_views
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks
+from harness.training.norm_calibration import load_calibration_views
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support.runs.small_pretrainings import BYOL, CPU, SIZE, VIEW, pretrain_spec
@@ -79,6 +80,13 @@ def test_further_views_leave_the_first_two_alone(digits: Dataset) -> None:
     torch.testing.assert_close(five[:2], two, rtol=0, atol=0)
     assert [view.shape for view in five[2:]] == 3 * [(8, 3, SIZE // 2, SIZE // 2)]
     assert not torch.equal(five[2], five[3])
+
+
+def test_batch_norms_are_calibrated_on_the_two_large_views_only(digits: Dataset) -> None:
+    ranks = Ranks.join(8, 8)
+    views = load_calibration_views(with_local_views(), digits, ranks)
+    assert views.shape == (2 * 128, 3, SIZE, SIZE)
+    assert torch.equal(views, load_calibration_views(pretrain_spec(BYOL), digits, ranks))
 
 
 @pytest.mark.parametrize(("image_size", "patch", "pixels"), [(224, 16, 96), (224, 14, 98), (16, 4, 8), (16, 16, 16)])
