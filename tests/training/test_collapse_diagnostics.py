@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from contextlib import closing
+
 import numpy as np
 import pytest
 import torch
 
+from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.diagnosis import COLLAPSED_BELOW_RANK, COLLAPSED_BELOW_SPREAD, LAST_REPORTS, is_collapsed
 from harness.training.collapse_diagnostics import (
     alignment,
@@ -14,6 +17,9 @@ from harness.training.collapse_diagnostics import (
     projection_spread,
     uniformity,
 )
+from harness.training.distributed import Ranks
+from harness.training.pretraining import Pretraining
+from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
 
 
 def test_evenly_distributed_directions_have_spread_1() -> None:
@@ -46,6 +52,18 @@ def test_effective_rank_of_a_known_spectrum(counts: tuple[int, ...]) -> None:
 def test_mean_norm() -> None:
     """Check the mean norm of vectors, also for norms as large as in the paper's Figure 7 (3e6)."""
     assert mean_norm(torch.tensor([[3.0, 4.0], [0.0, 0.0], [6e6, 8e6]])) == pytest.approx((5 + 0 + 1e7) / 3)
+
+
+def test_a_pretraining_reports_the_lengths_of_representations_and_projections(digits: Dataset) -> None:
+    with closing(Pretraining(pretrain_spec(BYOL), digits, Ranks.join(8, 8))) as task:
+        batch = next(task.feed(0))
+        first_view, _ = batch.microbatches[0]
+        with torch.no_grad():
+            representations, projections = task.state.method.online(first_view)
+        task.update(0, batch)
+        reported = task.last_metrics()
+    assert reported["representation_norm"] == pytest.approx(np.linalg.norm(representations, axis=1).mean(), rel=1e-5)
+    assert reported["projection_norm"] == pytest.approx(np.linalg.norm(projections, axis=1).mean(), rel=1e-5)
 
 
 def test_alignment_of_independent_views() -> None:
