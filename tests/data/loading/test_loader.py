@@ -6,9 +6,11 @@ import subprocess
 import sys
 import threading
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -155,6 +157,14 @@ def test_views_of_different_sizes(reader: str, photos: Path, digits: Dataset, dr
         (alone,) = chosen.batches(order, BATCH, size, draw_params)
         assert torch.equal(mixed.crops[number], alone.crops[number % 2])
     chosen.close()
+
+
+def test_plain_torch_begins_two_more_batches_before_it_returns_one(photos: Path, draw_params: DrawViewParams) -> None:
+    draw = Mock(side_effect=draw_params)
+    with closing(TorchReader(Beton(photos), 2)) as reader:
+        first = next(reader.batches(np.arange(IMAGES), BATCH, SIZE, draw))
+    assert first.offset == range(BATCH)
+    assert draw.call_count == 3
 
 
 def test_a_batch_that_is_kept_does_not_change(loader: Loader, photos: Path, draw_params: DrawViewParams) -> None:
