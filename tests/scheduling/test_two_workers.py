@@ -46,6 +46,7 @@ def photos(tiny: tuple[PretrainSpec, LinearSpec], data: Path) -> PretrainSpec:
     )
 
 
+@pytest.mark.slow
 @pytest.mark.ray
 @pytest.mark.ffcv
 @pytest.mark.timeout(600)

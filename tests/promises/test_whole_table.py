@@ -1,0 +1,162 @@
+"""Make a small Table 5b with the command line, through Tune, Train, FFCV on JPEG files and MLflow.
+
+A single test has all steps, because pytest's workers would each repeat a fixture that several tests share.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+from pathlib import Path
+
+import pandas as pd
+import pytest
+
+from tests.support import CHECKOUT, STARTUP_FOLDER, copy_declarations, python_path
+from tests.support.checkout import Checkout
+from tests.support.public_commands import write_jpeg_digits
+from tests.support.yaml_files import edit_yaml
+
+TABLE = ("table5b", "--seeds", "1")
+TOP1 = "linear_imagenet.top1"
+COLLAPSING = "nopred_online_beta0"
+DIVERGING = "wild"
+# In points of accuracy. Rounding differs between processors, and moves BYOL's result by several points: it was 9 to 16
+# above the untrained encoder. A pretraining whose weights do not move stays below that encoder.
+MARGIN = 3.0
+# Every process notes its rank when FFCV's own code opens a dataset. Ray Train sets these variables in its workers.
+FFCV_WITNESS = """
+import os
+import sys
+
+
+def note_ffcv(event, arguments):
+    if event == "open" and str(arguments[0]).endswith(".beton"):
+        frame = sys._getframe()
+        while frame and not frame.f_globals.get("__name__", "").startswith("ffcv."):
+            frame = frame.f_back
+        if frame:
+            with open(os.environ["FFCV_READERS"], "a") as file:
+                print(os.environ.get("RANK"), "of", os.environ.get("WORLD_SIZE"), file=file)
+
+
+sys.addaudithook(note_ffcv)
+"""
+
+
+@pytest.fixture
+def checkout(tmp_path: Path) -> Checkout:
+    """Return a checkout whose Table 5b has four trained rows, on the digits as JPEG files."""
+    checkout = Checkout(tmp_path)
+    shutil.rmtree(checkout.root)  # its profile learns next to nothing
+    copy_declarations(checkout.root)
+    kept = ("byol", "simclr", COLLAPSING)
+    with edit_yaml(checkout.root / "experiments/tables/table5b.yaml") as table:
+        table["cells"] = [cell for cell in table["cells"] if cell["id"] in kept]
+        table["cells"].append({"id": DIVERGING, "set": {"optimizer.base_lr": 1.0e30}})
+        for cell in table["cells"]:
+            # The profile makes 20 and 10 epochs of these. BYOL learns more slowly than SimCLR.
+            cell["set"]["schedule.epochs"] = 150 if cell["id"] == "byol" else 75
+    with edit_yaml(checkout.root / "tables/table5b.yaml") as layout:
+        layout["rows"] = [{"cell": cell} for cell in (*kept, DIVERGING)]
+        layout["paper"] = {cell: layout["paper"][cell] for cell in kept}
+    with edit_yaml(checkout.root / "experiments/profiles/laptop.yaml") as profile:
+        # The linear probe keeps its length: a shorter one cannot fit the small features of the untrained encoder,
+        # which a pretraining that learns nothing would then beat.
+        for kind in ("pretrain", "linear"):
+            profile[kind]["data.dataset"] = {"value": "jpeg-digits"}
+    write_jpeg_digits(tmp_path / "images")
+    run_command(checkout, "prepare", "jpeg-digits", "--imagefolder", str(tmp_path / "images"))
+    return checkout
+
+
+def run_command(checkout: Checkout, *words: str, **variables: str) -> str:
+    ended = checkout.harness(*words, **variables)
+    assert ended.returncode == 0, ended.stdout + ended.stderr[-4000:]
+    return ended.stdout
+
+
+def list_ffcv_readers(checkout: Checkout, *words: str, **variables: str) -> set[str]:
+    """Execute a command, and return the ranks of the processes in which FFCV has read."""
+    folder = checkout.root / "witness"
+    folder.mkdir(exist_ok=True)
+    (folder / "sitecustomize.py").write_text((STARTUP_FOLDER / "sitecustomize.py").read_text() + FFCV_WITNESS)
+    readers = folder / "readers"
+    readers.write_text("")
+    run_command(checkout, *words, FFCV_READERS=str(readers), **python_path(folder, CHECKOUT), **variables)
+    return set(readers.read_text().splitlines())
+
+
+def read_files(folder: Path, pattern: str = "*") -> dict[str, bytes]:
+    return {str(path.relative_to(folder)): path.read_bytes() for path in folder.glob(pattern)}
+
+
+@pytest.mark.ray
+@pytest.mark.ffcv
+@pytest.mark.timeout(1200)
+def test_byol_and_simclr_learn_and_a_variant_collapses(checkout: Checkout) -> None:
+    assert list_ffcv_readers(checkout, "run", *TABLE, "--cell", "byol", HARNESS_WORKERS="2") >= {"0 of 2", "1 of 2"}
+    assert list_ffcv_readers(checkout, "run", *TABLE) == {"None of None"}, "the other runs need no second worker"
+
+    built = checkout.root / "tables/built/laptop"
+    table = pd.read_csv(built / "table5b.csv").query("metric == @TOP1").set_index("cell")
+    top1 = table["ours"]
+    assert top1["byol"] > top1["untrained"] + MARGIN
+    assert top1["simclr"] > top1["untrained"] + MARGIN
+    assert top1[COLLAPSING] < top1["untrained"] - MARGIN
+    assert table.query("collapsed == 1").index.tolist() == [COLLAPSING]
+    assert table.query("status != 'complete'")["status"].to_dict() == {DIVERGING: "diverged"}
+    assert top1[DIVERGING] == 10.0, "a diverged run counts as guessing one of ten digits"
+    assert f"{top1['byol']:.1f}" in (built / "table5b.md").read_text()
+    assert not list((checkout.home / "ray").iterdir()), "Ray's temporary files must be deleted"
+    assert not list(checkout.elsewhere.iterdir()), "nothing may be written into the working directory"
+
+    check_mlflow_has_the_runs(checkout, table.drop(DIVERGING))
+    check_a_repetition_runs_nothing(checkout)
+    check_a_results_file_gives_the_same_table(checkout, built)
+
+
+def check_mlflow_has_the_runs(checkout: Checkout, table: pd.DataFrame) -> None:
+    from mlflow.tracking import MlflowClient  # noqa: PLC0415  # importing MLflow takes seconds
+
+    client = MlflowClient(f"sqlite:///{checkout.home / 'mlflow.db'}")
+    runs = client.search_runs([experiment.experiment_id for experiment in client.search_experiments()])
+    assert [run.info.status for run in runs] == ["FINISHED"] * 8, "the diverged pretraining has no evaluation"
+    by_key = {run.data.tags["harness.key"]: run for run in runs}
+    for cell, row in table.iterrows():
+        run = by_key[row["run_keys"]]
+        assert run.data.tags["table.5b"] == cell
+        assert run.data.metrics[f"result.{TOP1}"] == pytest.approx(row["ours"])
+
+    plan = json.loads(run_command(checkout, "plan", *TABLE, "--cell", "byol", "--json"))
+    (key,) = (run["key"] for run in plan["runs"] if run["kind"] == "pretrain")
+    curve = client.get_metric_history(by_key[key].info.run_id, "pretrain.loss")
+    losses = {point.step: point.value for point in curve}
+    assert max(losses) == 20 * 1297 // 128
+    assert losses[max(losses)] < losses[min(losses)]
+
+
+def check_a_repetition_runs_nothing(checkout: Checkout) -> None:
+    records = read_files(checkout.home / "runs", "**/record.json")
+    assert len(records) == 8
+    repeated = checkout.harness("run", *TABLE, PYTHONPROFILEIMPORTTIME="1")
+    assert repeated.returncode == 0, repeated.stdout + repeated.stderr[-2000:]
+    assert read_files(checkout.home / "runs", "**/record.json") == records
+    imported = {line.rpartition("|")[2].strip() for line in repeated.stderr.splitlines()}
+    assert "harness.cli" in imported, "the list of imports was not read"
+    assert not {"ray", "torch", "ffcv", "mlflow"} & imported, "a finished table must not wait for slow imports"
+
+
+def check_a_results_file_gives_the_same_table(checkout: Checkout, built: Path) -> None:
+    before = read_files(built)
+    results = str(checkout.home / "results.json.gz")
+    run_command(checkout, "export", "results", "--out", results)
+    nowhere = checkout.home / "nowhere"
+    variables = {"HARNESS_HOME": str(nowhere), "MLFLOW_TRACKING_URI": "nonsense://"}
+    run_command(checkout, "report", *TABLE, "--from", results, **variables, HARNESS_DATA=str(checkout.home / "data"))
+    assert read_files(built) == before, "a report from a file must not replace the tables of this home"
+    rebuilt = read_files(built.with_name("laptop-from-results"))
+    for files in (before, rebuilt):
+        del files["table5b.notes.md"]  # the notes name the source
+    assert rebuilt == before
+    assert not nowhere.exists()
