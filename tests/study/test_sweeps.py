@@ -12,10 +12,8 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.site_settings import experiments_folder
-from harness.planning.site import read_site
 from harness.study.study import Study
 from harness.tracking.record import Record
-from tests.support import copy_declarations
 from tests.support.sweeps import declare, finish
 
 pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray")
@@ -48,56 +46,6 @@ def test_a_sweep_shares_runs_with_tables() -> None:
     keys = [set(expand_table(name, "laptop", seeds=1).runs()) for name in ("5b", "byol_r50_300ep-tau_base")]
     # the pretraining and the linear evaluation of BYOL, and the evaluation of the untrained encoder
     assert len(keys[0] & keys[1]) == 3
-
-
-def test_only_the_best_cell_shows_its_test_result(
-    write: Callable[..., Record], tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Check that rows are sorted by validation score, and that the best cell's test result is shown at the end."""
-    declare(["sweep", "byol_r50_300ep", *GRID, "--seeds", "2", "--name", "mine"])
-    low, high = "tau_base0.9-base_lr0.2", "tau_base0.99-base_lr0.4"
-    finish(write, "mine", {low: 50.0, high: 80.0})
-    assert main(["report", "mine"]) == 0
-    assert table(tmp_path, "mine") == [(high, "valid.top1", 80.5), (low, "valid.top1", 50.5)]
-    finish(write, "mine", {"tau_base0.9-base_lr0.4": 70.0, "tau_base0.99-base_lr0.2": 60.0})
-    capsys.readouterr()
-    assert main(["report", "mine"]) == 0
-    found = table(tmp_path, "mine")
-    assert [value for _, metric, value in found if metric == "valid.top1"] == [80.5, 70.5, 60.5, 50.5]
-    assert [one for one in found if one[1] == "top1"] == [(high, "top1", 81.5)]
-    said = capsys.readouterr().out
-    assert "Blank: only a method's best validation score shows its test result." in said
-    assert "paper" not in said
-    folder = tmp_path / "experiments" / "mine" / "laptop"
-    assert {path.name for path in folder.iterdir()} == {
-        "index.html",
-        *(
-            f"mine.{x}"
-            for x in ("csv", "md", "notes.md", "tex", "tabular.tex", "numbers.tex", "svg", "png", "pdf", "figure.tex")
-        ),
-    }
-
-
-def test_no_file_contains_hidden_test_results(write: Callable[..., Record], tmp_path: Path) -> None:
-    """Check that the files of a sweep, including the data inside its page, have only the best cell's test result."""
-    declare(["sweep", "byol_r50_300ep", *GRID[:2], "--name", "mine"])
-    finish(write, "mine", {"tau_base0.9": 56.7, "tau_base0.99": 86.7, "untrained": 90.0})
-    assert main(["report", "mine"]) == 0
-    for name in (
-        "index.html",
-        "mine.csv",
-        "mine.md",
-        "mine.notes.md",
-        "mine.tex",
-        "mine.tabular.tex",
-        "mine.numbers.tex",
-    ):
-        text = (tmp_path / "experiments" / "mine" / "laptop" / name).read_text()
-        text = text.replace("}&\\textbf{.", ".").replace("&.", ".")  # LaTeX splits a number at its point
-        assert ("87.7" in text) == (name != "mine.notes.md")
-        assert "57.7" not in text
-    header = (tmp_path / "experiments" / "mine" / "laptop" / "index.html").read_text().partition("</header>")[0]
-    assert "Best on validation images</dt><dd><strong>86.7</strong>" in header
 
 
 def test_all_test_results_on_request(
@@ -164,41 +112,6 @@ def test_a_sweep_from_a_file(capsys: pytest.CaptureFixture[str]) -> None:
     assert line.split() == ["mine", "byol_r50_300ep", "objective.tau_base,", "optimizer.base_lr", "1"]
 
 
-@pytest.mark.parametrize(
-    ("arguments", "problem"),
-    [
-        (["byol_r50_30ep"], "unknown target 'byol_r50_30ep'; did you mean 'byol_r50_300ep'?"),
-        (
-            ["byol_r50_300ep", "--grid", "objective.tau=1"],
-            "--grid: objective.tau: unknown key 'tau'; did you mean 'objective.tau_base'?",
-        ),
-        (["byol_r50_300ep", "--grid", "objective.tau_base=2"], "--grid: objective.tau_base: must lie between 0 and 1"),
-        (["byol_r50_300ep", "--evaluate", "linear"], "--evaluate: unknown evaluation 'linear'; did you mean"),
-        (
-            ["byol_r50_300ep", "--data", "digit"],
-            "--data: data.dataset: unknown dataset 'digit'; did you mean 'digits'?",
-        ),
-        (
-            ["byol_r50_300ep", *GRID, "--evaluate", "detection_voc"],
-            "--evaluate: detection.ap50 has no score on a validation split",
-        ),
-        (["byol_r50_300ep", "--grid", "a=1", "--grid", "a=2"], "--grid a: is given twice"),
-        (["byol_r50_300ep", "--name", "byol_r50_300ep"], "--name: 'byol_r50_300ep' is the name of a table, figure or"),
-        (["simclr_r50_300ep", "--name", "known"], "--name: the experiment 'known' differs in recipe"),
-        (GRID, "name what to sweep"),
-        (["none.yaml"], "none.yaml does not exist"),
-    ],
-)
-def test_mistakes(arguments: list[str], problem: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that each mistake gives one line and exit code 2, and leaves no sweep behind."""
-    declare(["sweep", "byol_r50_300ep", "--name", "known"])
-    capsys.readouterr()
-    assert main(["sweep", *arguments]) == 2
-    (line,) = capsys.readouterr().err.splitlines()
-    assert line.startswith(f"harness: {problem}")
-    assert [path.name for path in (tmp_path / "experiments").iterdir()] == ["known"]
-
-
 def test_an_unwritable_folder(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that a folder that cannot be written gives one line and exit code 2."""
     Path("experiments").touch()  # even root cannot write below a file
@@ -212,27 +125,6 @@ def test_fewer_epochs_than_the_warm_up() -> None:
     """Check that the warm-up follows, because the file that sets it may be part of the installed package."""
     schedule = Study("byol_r50_300ep", set={"schedule.epochs": 1}).plan().todo[0].spec.schedule
     assert schedule.warmup_epochs <= schedule.epochs / 4 == 0.25
-
-
-def test_runs_of_a_sweep_are_kept(
-    write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Check that `harness clean --runs` keeps the runs of a sweep that was started.
-
-    The checkout has only one profile, because the command derives the runs of all tables at every profile.
-    """
-    copy_declarations(tmp_path / "checkout")
-    for profile in (tmp_path / "checkout" / "experiments" / "profiles").iterdir():
-        if profile.stem != "laptop":
-            profile.unlink()
-    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path / "checkout"))
-    declare(["sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.123", "--name", "mine"])
-    finish(write, "mine", {"tau_base0.123": 50.0})
-    assert main(["report", "mine"]) == 0
-    (key,) = (m.encoder_key for m in expand_table("mine", "laptop", cell="tau_base0.123").replicates)
-    capsys.readouterr()
-    assert main(["clean", "--runs", "--yes"]) == 0
-    assert read_site().runs.read(key) is not None
 
 
 def test_a_batch_below_the_statistics_batch(capsys: pytest.CaptureFixture[str]) -> None:

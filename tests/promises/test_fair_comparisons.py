@@ -1,0 +1,114 @@
+"""The test split chooses nothing, and methods that are compared get equal tuning and paired intervals.
+
+How a search picks and repeats each method's winner is held in study/test_search.py.
+"""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from scipy import stats
+
+import harness
+from harness.cli import main
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import RunsFolder
+from tests.support import CHECKOUT
+from tests.support.public_commands import read_table, run_here, write_jpeg_digits
+from tests.support.sweeps import declare, finish
+
+pytestmark = pytest.mark.usefixtures("project")
+TOP1 = "linear_imagenet.top1"
+VALID_TOP1 = "linear_imagenet.valid.top1"
+TAUS = ["--grid", "objective.tau_base=0.9,0.99"]
+RATES = ["--grid", "optimizer.base_lr=0.2,0.4"]
+
+
+@pytest.fixture
+def runs(project: Path) -> RunsFolder:
+    """Let `write` put its records into the project's home."""
+    return RunsFolder(project / "home" / "runs")
+
+
+def list_numbers(name: str) -> list[tuple[str, str, float]]:
+    table = read_table(name)
+    return list(zip(table["cell"], table["metric"], table["ours"], strict=True))
+
+
+@pytest.mark.slow
+def test_wrong_test_labels_change_only_the_test_result() -> None:
+    write_jpeg_digits(Path("right"), most_per_split=150)
+    shutil.copytree("right", "wrong", ignore=shutil.ignore_patterns("test"))
+    for digit in range(10):
+        shutil.copytree(f"right/test/{digit}", f"wrong/test/{(digit + 1) % 10}")
+    short = ["--set", "schedule.epochs=2", "--evaluate", "linear_imagenet"]
+    for name in ("right", "wrong"):
+        run_here("byol_r50_300ep", *RATES, *short, "--data", f"./{name}", "--name", name)
+    right, wrong = (read_table(name).set_index(["metric", "cell"])["ours"] for name in ("right", "wrong"))
+    assert right.index.equals(wrong.index), "the rows must have the same order, and the same one must have won"
+    assert right[VALID_TOP1].equals(wrong[VALID_TOP1])
+    assert (wrong[TOP1] < right[TOP1]).all()
+
+
+def test_only_the_best_cell_shows_its_test_result(write: Callable[..., Record]) -> None:
+    declare(["sweep", "byol_r50_300ep", *TAUS, *RATES, "--seeds", "2", "--name", "mine"])
+    low, high = "tau_base0.9-base_lr0.2", "tau_base0.99-base_lr0.4"
+    finish(write, "mine", {low: 50.0, high: 80.0})
+    assert main(["report", "mine"]) == 0
+    assert list_numbers("mine") == [(high, VALID_TOP1, 80.5), (low, VALID_TOP1, 50.5)], "nothing has won yet"
+    finish(write, "mine", {"tau_base0.9-base_lr0.4": 70.0, "tau_base0.99-base_lr0.2": 60.0})
+    assert main(["report", "mine"]) == 0
+    numbers = list_numbers("mine")
+    assert [value for _, metric, value in numbers if metric == VALID_TOP1] == [80.5, 70.5, 60.5, 50.5]
+    assert [number for number in numbers if number[1] == TOP1] == [(high, TOP1, 81.5)]
+
+
+def test_no_file_contains_hidden_test_results(write: Callable[..., Record]) -> None:
+    declare(["sweep", "byol_r50_300ep", *TAUS, "--name", "mine"])
+    finish(write, "mine", {"tau_base0.9": 56.7, "tau_base0.99": 86.7, "untrained": 90.0})
+    assert main(["report", "mine"]) == 0
+    folder = Path("home/experiments/mine/laptop")
+    for name in ("index.html", "mine.csv", "mine.md", "mine.tex", "mine.tabular.tex", "mine.numbers.tex"):
+        text = (folder / name).read_text()
+        text = text.replace("}&\\textbf{.", ".").replace("&.", ".")  # LaTeX splits a number at its point
+        assert "87.7" in text
+        assert "57.7" not in text
+    assert "57.7" not in (folder / "mine.notes.md").read_text()
+    header = (folder / "index.html").read_text().partition("</header>")[0]
+    assert "86.7" in header
+
+
+def test_a_search_tries_the_same_values_for_each_method() -> None:
+    study = harness.Study(method=["byol", "simclr"], over={"optimizer.base_lr": "log:0.02:2"}, trials=5)
+    trials = study.results().query("cell != 'untrained'").drop_duplicates("cell")
+    byol, simclr = trials.groupby("objective.predictor")["optimizer.base_lr"].agg(set)
+    assert byol == simclr
+    assert len(byol) == 5
+
+
+def test_each_winner_meets_the_winner_of_the_baseline(write: Callable[..., Record]) -> None:
+    declare(["sweep", "--method", "byol", "--method", "simclr", *RATES, "--baseline", "simclr", "--name", "mine"])
+    rows = harness.results("mine").query("cell != 'untrained'").drop_duplicates("cell")
+    rows = rows.sort_values(["objective.predictor", "optimizer.base_lr"])
+    simclr_low, simclr_high, byol_low, byol_high = rows["cell"]
+    finish(write, "mine", {byol_low: 60, byol_high: 70, simclr_low: 65, simclr_high: 50})
+
+    def list_pairs(**modifiers: str) -> set[tuple[str, str, float]]:
+        results = harness.results("mine", **modifiers).dropna(subset="difference")
+        return set(zip(results["cell"], results["baseline"], results["difference"], strict=True))
+
+    assert list_pairs() == {(byol_high, simclr_low, 5)}, "another difference would give away a hidden test result"
+    assert list_pairs(test="all") == {(byol_low, simclr_low, -5), (byol_high, simclr_high, 20)}
+
+
+def test_the_interval_of_the_published_runs_is_that_of_the_paired_t_test() -> None:
+    results = harness.results("table5b", source=CHECKOUT / "docs/results/laptop.json.gz").query("metric == @TOP1")
+    byol, simclr = (results[results["cell"] == cell] for cell in ("byol", "simclr"))
+    interval = stats.ttest_rel(byol["value"], simclr["value"]).confidence_interval()
+    assert byol["seed_difference"].tolist() == pytest.approx(byol["value"].to_numpy() - simclr["value"].to_numpy())
+    assert (byol["difference_low"].iloc[0], byol["difference_high"].iloc[0]) == pytest.approx(tuple(interval))
+    assert set(byol["baseline"]) == {"simclr"}
+    assert simclr["difference"].isna().all()

@@ -1,0 +1,73 @@
+"""A mistake gets one sentence with file and line, and exit code 2, before any cost.
+
+More mistakes meet the command line in test_cli.py and study/test_study.py, and `--submit` in commands/test_submit.py.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from harness.cli import main
+
+GRID = "--grid objective.tau_base=0.9,0.99"
+METHOD = """from harness.methods import method
+
+
+@method(predictor=False, target="online")
+def mine(first, second):
+    return (first - secnod).square().mean()
+"""
+
+
+@pytest.fixture
+def refuse(project: Path, capsys: pytest.CaptureFixture[str]) -> Callable[[str], str]:
+    """Return a function that checks that a command is refused before it saves or runs anything; it returns the line."""
+
+    def check(command: str) -> str:
+        assert main(command.split()) == 2
+        (line,) = capsys.readouterr().err.splitlines()
+        assert not list(project.glob("home/runs/*"))
+        assert not list(project.glob("home/experiments/*"))
+        return line
+
+    return check
+
+
+@pytest.mark.parametrize(
+    ("options", "named"),
+    [
+        ("byol_r50_30ep", ["byol_r50_30ep", "byol_r50_300ep"]),
+        ("byol_r50_300ep --grid objective.tau=1", ["--grid", "objective.tau", "objective.tau_base"]),
+        ("byol_r50_300ep --grid objective.tau_base=2", ["--grid", "objective.tau_base"]),
+        ("byol_r50_300ep --evaluate linear", ["--evaluate", "linear"]),
+        ("byol_r50_300ep --data digit", ["--data", "digit", "digits"]),
+        (f"byol_r50_300ep {GRID} --evaluate detection_voc", ["--evaluate", "detection.ap50"]),
+        (f"byol_r50_300ep {GRID} {GRID}", ["--grid", "objective.tau_base"]),
+        ("byol_r50_300ep --name byol_r50_300ep", ["--name", "byol_r50_300ep"]),
+        (GRID, ["sweep"]),
+        ("none.yaml", ["none.yaml"]),
+    ],
+)
+def test_a_wrong_option_is_named(options: str, named: list[str], refuse: Callable[[str], str]) -> None:
+    words = re.findall(r"[\w.-]+", refuse(f"sweep {options}"))
+    assert set(named) <= set(words)
+
+
+def test_a_mistake_in_a_recipe_is_located_from_the_table_that_uses_it(refuse: Callable[[str], str]) -> None:
+    recipe = Path("experiments/recipes/byol_r50_300ep.yaml")
+    before, _, after = recipe.read_text().partition("trust:")
+    recipe.write_text(f"{before}turst:{after}")
+    line = refuse("run table5b")
+    assert f"{recipe.name}:{len(before.splitlines())}" in line
+    assert "turst" in line
+
+
+def test_a_mistake_in_a_method_is_located_before_the_other_rows_run(refuse: Callable[[str], str]) -> None:
+    Path("mine.py").write_text(METHOD)
+    line = refuse("run --method byol --method mine.py")
+    assert re.search(r"mine\.py\D+6\b", line)
+    assert "secnod" in line

@@ -1,0 +1,80 @@
+"""A stale number is never shown in silence: after an edit, it is either not used, or the command names the edit."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from harness.cli import main
+from tests.support import CHECKOUT
+from tests.support.checkout import Checkout
+from tests.support.foreign_encoders import PYTHON_ENCODER
+from tests.support.public_commands import SHORT, read_plan, run_here, write_jpeg_digits
+
+pytestmark = pytest.mark.usefixtures("project")
+
+
+def edit_file(path: Path, old: str, new: str) -> None:
+    text = path.read_text()
+    assert text.count(old) == 1
+    path.write_text(text.replace(old, new))
+
+
+def list_missing_runs(*command: str) -> list[tuple[str, str]]:
+    """Return the kind and the cell of each run that the command would execute."""
+    missing = [run for run in read_plan(*command)["runs"] if run["state"] != "done"]
+    return sorted((run["kind"], run["cells"][0].rpartition(":")[2]) for run in missing)
+
+
+def test_an_edited_method_is_trained_again_and_no_other() -> None:
+    shutil.copy(CHECKOUT / "examples/methods/barlow_twins.py", "mine.py")
+    command = ["--method", "mine.py", "--method", "simclr", *SHORT]
+    run_here(*command)
+    assert list_missing_runs(*command) == []
+    edit_file(Path("mine.py"), "diagonal + weight * others", "diagonal - weight * others")
+    assert list_missing_runs(*command) == [("knn", "mine"), ("pretrain", "mine")]
+
+
+def test_an_edited_encoder_is_evaluated_again() -> None:
+    Path("net.py").write_text(PYTHON_ENCODER)
+    command = ["--encoder", "net.py", "--evaluate", "knn_imagenet"]
+    run_here(*command)
+    assert list_missing_runs(*command) == []
+    edit_file(Path("net.py"), "nn.ReLU()", "nn.Tanh()")
+    ((kind, cell),) = list_missing_runs(*command)
+    assert kind == "knn"
+    assert cell.startswith("net")
+
+
+def test_a_relabelled_image_makes_all_runs_on_its_folder_new() -> None:
+    write_jpeg_digits(Path("photos"), most_per_split=150)
+    command = ["byol_r50_300ep", *SHORT, "--data", "./photos"]
+    run_here(*command)
+    assert read_plan(*command)["to_run"] == 0
+    image = min(Path("photos/train/3").iterdir())
+    image.rename(Path("photos/train/8", image.name))
+    plan = read_plan(*command)
+    assert (plan["done"], plan["to_run"]) == (0, 3)
+
+
+def test_an_edit_to_our_arithmetic_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    checkout = Checkout(tmp_path / "checkout")
+    monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
+    monkeypatch.setenv("HARNESS_HOME", str(checkout.home))
+    run_here("table5b", "--seeds", "1", "--cell", "byol")
+    checkout.change("training/lars.py", 'alpha=-group["lr"]', 'alpha=-2 * group["lr"]')
+    reported = checkout.harness("report", "table5b", "--seeds", "1")
+    assert reported.returncode == 0, reported.stderr
+    assert "lars.py" in reported.stdout + reported.stderr
+    assert "table5b:byol" in reported.stdout + reported.stderr
+    assert "schedules.py" not in reported.stdout + reported.stderr
+
+
+def test_results_with_other_settings_are_pointed_out(capsys: pytest.CaptureFixture[str]) -> None:
+    run_here("byol_r50_300ep", *SHORT, "--name", "mine")
+    assert "optimizer.momentum" not in "".join(capsys.readouterr())
+    edit_file(Path("experiments/recipes/byol_r50_300ep.yaml"), "momentum: 0.9", "momentum: 0.8")
+    assert main(["report", "mine"]) == 0
+    assert "optimizer.momentum" in "".join(capsys.readouterr())

@@ -1,0 +1,48 @@
+"""The same spec has the same key and the same number.
+
+The recorded keys of all tables are held in specs/test_run_key.py, the recorded trajectories in
+training/test_trajectories.py, whole updates in methods/test_released_updates.py, and the results folder of an earlier
+version in chain/test_golden_home.py.
+"""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+import harness
+from tests.support import CHECKOUT, GOLDEN_FOLDER
+from tests.support.public_commands import SHORT, read_plan, read_scores, read_weights, run_here
+
+pytestmark = pytest.mark.usefixtures("project")
+
+
+@pytest.mark.parametrize("profile", ["laptop", "imagenet"])
+def test_a_plan_has_the_recorded_keys(profile: str) -> None:
+    recorded = set()
+    for seeds in json.loads((GOLDEN_FOLDER / "keys" / "table5b.json").read_text())[profile].values():
+        for keys in seeds.values():
+            recorded.add(keys["evaluation"])
+    runs = read_plan("table5b", "--profile", profile)["runs"]
+    assert {run["key"] for run in runs if run["kind"] == "linear"} == recorded
+
+
+def test_the_published_runs_are_still_found() -> None:
+    results = harness.results("table5b", source=CHECKOUT / "docs/results/laptop.json.gz")
+    assert set(results["state"]) == {"done"}
+    means = results.query("metric == 'linear_imagenet.top1'").groupby("cell")["value"].mean()
+    assert means[["byol", "simclr", "untrained"]].round(1).tolist() == [96.3, 97.4, 80.4]  # as in docs/reproduce.md
+
+
+def test_a_run_has_the_same_bits_whatever_ran_before_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    command = ["byol_r50_300ep", *SHORT, "--name", "mine"]
+    run_here(*command, "--seeds", "2")
+    scores = read_scores("mine")
+    first, second = (read_weights("mine:byol_r50_300ep", seed) for seed in (0, 1))
+    assert first != second
+
+    monkeypatch.setenv("HARNESS_HOME", "another home")
+    run_here(*command, "--first-seed", "1", "--seeds", "1")
+    assert read_weights("mine:byol_r50_300ep", seed=1) == second
+    assert read_scores("mine") == {place: score for place, score in scores.items() if place[1] == 1}
