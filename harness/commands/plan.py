@@ -82,7 +82,6 @@ def describe_estimate(estimate: Estimate) -> dict[str, Any]:
         "gpu_hours": total_device_hours(plan.missing),
         "first_table_hours": estimate.first_table_hours,
         "notes": estimate.notes,
-        "shortcuts": [{"name": name, "saved_gpu_hours": hours} for name, hours in estimate.shortcut_savings.items()],
         "disk": {
             "kept_bytes": kept_disk_bytes(estimate.todo),
             "peak_bytes": peak_disk_bytes(estimate.todo, estimate.cluster or SINGLE_DEVICE),

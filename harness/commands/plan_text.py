@@ -44,8 +44,6 @@ def print_cost(estimate: Estimate) -> None:
             format_hours_range(end, estimate.todo, estimate.plan.speeds) for end in (first, estimate.wall_hours)
         )
         print_line(f"a whole first seed after {one} hours, all after {every}{where}")
-    for name, hours in estimate.shortcut_savings.items():
-        print_line(f"shortcut: {name} saves {format_hours(hours)} {estimate.plan.speeds.machine.device} hours")
     print_line(_disk_line(estimate))
     print_line(_declared_line(estimate.expansions))
     print_line(str(estimate))

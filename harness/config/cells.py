@@ -64,7 +64,6 @@ class DeclaredCell:
     untrained: bool = False
     imported: str | None = None
     seeds: int | None = None
-    shortcut: str = ""  # the name of the profile's shortcut that has changed the cell, if any
     row: str = ""  # the id that the cell has without the experiment's grid
     varied: bool = True
     trial: int = 0  # the number of the cell's combination, from 1; 0 for a cell that no grid varies

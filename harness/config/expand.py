@@ -10,12 +10,11 @@ from harness.config.backbone_settings import WEIGHTS, list_varied_weights, varie
 from harness.config.cell_specs import ExpansionContext, build_encoder, build_evaluation
 from harness.config.cells import UNTRAINED_CELL, DeclaredCell, SettingChange, list_rows
 from harness.config.custom_rows import repeat_cells
-from harness.config.expanded_table import CellReplicate, ExpandedTable, list_shortcuts
+from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.config.experiment import NO_EVALUATION, Experiment, find_experiment, read_table
 from harness.config.grid import apply_fixed_values, vary_rows
 from harness.config.profile import read_profile_chain
 from harness.config.search_state import read_stopped_trainings
-from harness.config.shortcuts import apply_shortcuts
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.specs.base import EncoderSpec, RunSpec
@@ -28,7 +27,7 @@ def expand_experiment(
 ) -> ExpandedTable:
     """Return the runs of an experiment, or of one `cell`, at the scale of a profile; `also` are further seeds."""
     context = ExpansionContext(experiment, read_profile_chain(profile))
-    profile_file, profile_document = context.profiles[0]
+    profile_file, _ = context.profiles[0]
     seeds = tuple(dict.fromkeys((*experiment.select_seeds(experiment.seed_count), *sorted(also))))
     rows = list(list_rows(experiment))
     repeated = list(repeat_cells(experiment, rows)) if experiment.custom_cells else []
@@ -40,13 +39,9 @@ def expand_experiment(
             raise ConfigError(f"table {experiment.id}: {unknown_name_message(cell, names, 'cell')}")
         cells = [cells[names.index(cell)]]
 
-    replicates, forgone = list[CellReplicate](), list[CellReplicate]()
-    for whole in cells:
-        row, has_count = custom[whole.row].repeats if whole.row in custom else whole.row, bool(experiment.seed_count)
-        shortened = apply_shortcuts(whole, row, experiment, profile_file.shortcuts, profile_document, has_count)
-        replicates += _expand_cell(shortened, seeds, context)
-        if shortened.shortcut:
-            forgone += _expand_cell(whole, seeds, context)
+    replicates: list[CellReplicate] = []
+    for one in cells:
+        replicates += _expand_cell(one, seeds, context)
     seeds_declared = max(one.seeds or len(experiment.seeds) for one in cells)
     if cell is None and experiment.evaluate != NO_EVALUATION:
         for before in list(_list_starting_points(cells, context)):
@@ -56,9 +51,6 @@ def expand_experiment(
     note = profile_file.notes.get(experiment.table, "")
     if experiment.values == "recipe":
         note = "The profile changes no setting of these runs."
-    if shortcuts := list_shortcuts(replicates):
-        note = f"{note} Shortcuts: {'; '.join(shortcuts)}.".lstrip()
-        seeds = tuple(dict.fromkeys(replicate.seed for replicate in replicates))
     return ExpandedTable(
         experiment,
         profile,
@@ -70,7 +62,6 @@ def expand_experiment(
         profile_file.tuned_on,
         note,
         read_stopped_trainings(experiment.name, profile) if experiment.search else {},
-        tuple(forgone),
         {one.name: custom[one.row] for one in cells if one.row in custom},
     )
 
@@ -167,7 +158,6 @@ def _expand_cell(cell: DeclaredCell, seeds: Sequence[int], context: ExpansionCon
             replaced=(*encoder.replaced, *replaced_in_evaluation),
             candidates=candidates,
             pretraining_size=encoder.pretraining_size,
-            shortcut=cell.shortcut,
             protocol_size=protocol_size,
             converted=(*encoder.converted, *converted),
             custom_probe=custom_probe,

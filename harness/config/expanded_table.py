@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import Any, Literal
@@ -56,7 +56,6 @@ class CellReplicate:
         converted: in a custom experiment, the values in its files that the profile has replaced.
         candidates: the evaluations from which the best is selected; empty if there is only one evaluation.
         pretraining_size: the height and width of the images on which the encoder was trained, if they are known.
-        shortcut: the name of the profile's shortcut that has changed the cell; empty if there is none.
         protocol_size: the image size of the evaluation in the paper, if the encoder is imported and brings its own.
         custom_probe: the settings in which the method's linear probe differs from BYOL's at this profile.
 
@@ -73,7 +72,6 @@ class CellReplicate:
     replaced: tuple[ReplacedSetting, ...]
     candidates: tuple[RunSpec, ...] = ()
     pretraining_size: int | None = None
-    shortcut: str = ""
     protocol_size: int | None = None
     converted: tuple[ReplacedSetting, ...] = ()
     custom_probe: tuple[ReplacedSetting, ...] = ()
@@ -142,7 +140,6 @@ class ExpandedTable:
         tuned_on: the tables on which the profile was tuned, as in `ProfileFile`.
         note: what the profile says about this table; usually nothing.
         stopped_trainings: the keys of trainings that a search has stopped early, with their numbers of updates.
-        forgone: the runs that the cells with a shortcut would have without it.
         custom_cells: the cells that repeat BYOL's with the user's methods and encoders.
 
     """
@@ -157,7 +154,6 @@ class ExpandedTable:
     tuned_on: tuple[str, ...] | None = None
     note: str = ""
     stopped_trainings: Mapping[str, int] = field(default_factory=dict)
-    forgone: tuple[CellReplicate, ...] = ()
     custom_cells: Mapping[str, CustomCell] = field(default_factory=dict)
 
     @property
@@ -229,19 +225,8 @@ class ExpandedTable:
         replicates = tuple(replicate for replicate in self.replicates if replicate.cell in cells)
         return replace(self, cells=tuple(cell for cell in self.cells if cell in cells), replicates=replicates)
 
-    def without_shortcut(self, name: str) -> ExpandedTable:
-        """Return the table in which the cells with this shortcut have the runs of the paper's protocol."""
-        cells = {replicate.cell for replicate in self.replicates if replicate.shortcut == name}
-        kept = (replicate for replicate in self.replicates if replicate.cell not in cells)
-        return replace(self, replicates=(*kept, *(replicate for replicate in self.forgone if replicate.cell in cells)))
-
     def encoders(self) -> dict[str, EncoderSpec]:
         return {replicate.encoder_key: replicate.encoder for replicate in self.replicates}
-
-
-def list_shortcuts(replicates: Iterable[CellReplicate]) -> list[str]:
-    """Return the names of the shortcuts that have changed these cells, without repetitions."""
-    return list(dict.fromkeys(replicate.shortcut for replicate in replicates if replicate.shortcut))
 
 
 def describe_training(pretrainings: Sequence[PretrainSpec], replicates: Sequence[CellReplicate]) -> str:

@@ -85,7 +85,7 @@ class Experiment:
 
     Attributes:
         name: what commands and files call it; by default, the name of its file.
-        table: the id of the paper's table whose layout, numbers and shortcuts apply.
+        table: the id of the paper's table whose layout and numbers apply.
         recipe, evaluate: a name in experiments/recipes and experiments/evaluations, or a path; `evaluate` may be
             `none`.
         seeds: a list, or in a file their number.

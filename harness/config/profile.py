@@ -10,7 +10,6 @@ from typing import Any
 
 from harness.config.experiment_files import experiment_file_names, read_experiment_file, read_with_bases
 from harness.config.layered_config import LayeredConfig
-from harness.config.shortcuts import Shortcut, check_shortcuts
 from harness.config.yaml_document import YamlDocument, document_to_dataclass
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
@@ -82,7 +81,6 @@ class ProfileFile:
         tuned_on: the tables by whose results the settings were chosen; empty if they are untuned, None if they
             are those of the paper or were chosen on validation images.
         notes: for some tables, a sentence that is added to the table's notes at this profile only.
-        shortcuts: which cells get fewer seeds or candidates than in the paper.
         published: the result with which `harness accept` compares the row BYOL of Table 5b.
 
     """
@@ -96,7 +94,6 @@ class ProfileFile:
     stand_ins: bool = False
     tuned_on: tuple[str, ...] | None = None
     notes: dict[str, str] = field(default_factory=dict)
-    shortcuts: tuple[Shortcut, ...] = ()
     published: PublishedResult | None = None
 
     def section(self, kind: str) -> dict[str, SettingConversion]:
@@ -119,7 +116,6 @@ def read_profile_chain(name: str) -> tuple[tuple[ProfileFile, YamlDocument], ...
 def _parse_profile(document: YamlDocument) -> ProfileFile:
     kinds = ("pretrain", *EVALUATION_CONFIGS)
     profile = document_to_dataclass(_profile_class(kinds), document)
-    check_shortcuts(profile.shortcuts, document)
     sections = {kind: profile.section(kind) for kind in kinds}
     for file_name, conversions in profile.own.items():
         if file_name not in (known := [*experiment_file_names("recipes"), *experiment_file_names("evaluations")]):

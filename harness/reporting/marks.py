@@ -142,14 +142,6 @@ MARKS = (
         "computed, at least in part, by code that has changed since then",
         _has_changed_code,
     ),
-    Mark(
-        "shortcut",
-        "♭",
-        r"$\flat$",
-        "fewer seeds or candidates than published",
-        "made with a shortcut: fewer seeds or candidates than in the paper",
-        lambda result, _: result.has_shortcut,
-    ),
 )
 MARK_COLUMNS = tuple(mark.name for mark in MARKS)
 

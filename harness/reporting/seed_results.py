@@ -29,7 +29,6 @@ class SeedResult:
     classes: int
     # the evaluations from which the best is selected; empty if there is only one evaluation
     candidates: tuple[TrackedRun | None, ...] = ()
-    has_shortcut: bool = False
 
     @property
     def runs(self) -> list[TrackedRun]:
@@ -95,5 +94,4 @@ def _seed_result(replicate: CellReplicate, stored: Mapping[str, TrackedRun]) -> 
         stored.get(replicate.evaluation_key),
         DATASETS[replicate.evaluation.data.dataset].classes,
         tuple(stored.get(key) for key in replicate.keys[1:-1]),
-        bool(replicate.shortcut),
     )

@@ -10,7 +10,7 @@ from decimal import Decimal
 from importlib.util import find_spec
 
 from harness.config.expand import expand_experiment
-from harness.config.expanded_table import ExpandedTable, describe_conversions, describe_size_differences, list_shortcuts
+from harness.config.expanded_table import ExpandedTable, describe_conversions, describe_size_differences
 from harness.config.experiment import read_table, table_ids
 from harness.config.experiment_files import PAPER_PROFILE, profile_names
 from harness.config.profile import PRECISION_VARIABLE, read_chosen_precision, read_profile
@@ -58,7 +58,6 @@ class Estimate:
     purchase: BudgetSelection | None
     cluster: GpuAllocation | None
     todo: tuple[PlannedRun, ...]
-    shortcut_savings: dict[str, float]  # the device-hours that each shortcut saves, by its name
 
     @property
     def device_hours(self) -> float:
@@ -142,16 +141,6 @@ def price_on_machine(plan: Plan, machine: Machine, site: Site) -> Plan:
     speeds = replace(plan.speeds, machine=machine, measured=measured_speeds(site.runs, machine))
     runs = tuple(replace(run, cost=estimate_cost(run.spec, plan.specs, speeds)) for run in plan.runs)
     return with_gpu_sharing(replace(plan, runs=runs, speeds=speeds), site.gpu_share)
-
-
-def estimate_shortcut_savings(plan: Plan, expansions: Sequence[ExpandedTable], site: Site) -> dict[str, float]:
-    """Return for each shortcut of the planned tables how many more device-hours they would need without it."""
-    savings = {}
-    for name in list_shortcuts(replicate for expansion in expansions for replicate in expansion.replicates):
-        dearer = make_plan([expansion.without_shortcut(name) for expansion in expansions], site.runs, plan.speeds)
-        dearer_hours = total_device_hours(with_gpu_sharing(dearer, site.gpu_share).missing)
-        savings[name] = dearer_hours - total_device_hours(plan.missing)
-    return savings
 
 
 def warn_of_changed_code(plan: Plan, site: Site) -> None:

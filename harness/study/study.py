@@ -41,7 +41,6 @@ from harness.study.plans import (
     Estimate,
     advise_on_stand_ins,
     describe_other_results,
-    estimate_shortcut_savings,
     plan_runs,
     read_planned_results,
     warn_of_changed_code,
@@ -145,8 +144,7 @@ class Study:
             recomputing = find_activation_checkpointing_runs(plan, workers, machine.memory_gb)
             cluster = GpuAllocation(gpus, self.site.workers or 1, workers, recomputing)
         warn_of_missing_datasets(plan, self.site)
-        savings = estimate_shortcut_savings(plan, plan.expansions, self.site)
-        return Estimate(plan, plan.expansions, runs_by_table(plan, names), purchase, cluster, todo, savings)
+        return Estimate(plan, plan.expansions, runs_by_table(plan, names), purchase, cluster, todo)
 
     def status(self) -> list[RunSnapshot]:
         """Return the progress of every run, no matter which process executes it."""

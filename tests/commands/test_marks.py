@@ -39,7 +39,7 @@ CAUSES: dict[str, dict[str, Any]] = {
 
 def test_every_mark_is_tested() -> None:
     """Check that a new mark gets a cause above, and a row in the documentation."""
-    assert {mark.name for mark in MARKS} == {*CAUSES, "unrecorded", "shortcut"}  # see tests/config/test_shortcuts.py
+    assert {mark.name for mark in MARKS} == {*CAUSES, "unrecorded"}
     page = (CHECKOUT / "docs" / "verdicts.md").read_text()
     assert all(f"| {mark.symbol} | `{mark.name}` |" in page for mark in MARKS)
 

@@ -130,7 +130,7 @@ def test_every_profile_has_datasets_for_these_tables(profile: str) -> None:
             facts = DATASETS[replicate.evaluation.data.dataset]
             assert facts.record == RECORDS[replicate.evaluation.evaluation]
             assert facts.stand_in == (profile == "laptop")
-            assert replicate.at_paper_scale == (profile in ("imagenet", "imagenet-cheap"))
+            assert replicate.at_paper_scale == (profile == "imagenet")
             assert isinstance(replicate.encoder, PretrainSpec)
 
 

@@ -400,4 +400,4 @@ def test_raft_s_runs_are_the_same_at_full_scale(profile: str) -> None:
     expansion = expand_table("raft1", profile, 1)
     assert UNTRAINED_CELL not in expansion.cells, "the table declares the untrained encoder itself"
     same = _keys(expansion) == _keys(expand_table("raft1", "imagenet", 1))
-    assert same == (profile in ("imagenet", "imagenet-cheap", "imagenet-node", "imagenet-short", "cifar10"))
+    assert same == (profile in ("imagenet", "imagenet-node", "imagenet-short", "cifar10"))

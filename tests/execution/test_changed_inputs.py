@@ -159,7 +159,7 @@ def test_a_choice_follows_its_candidates(
 
 
 def test_a_deleted_network_is_trained_again(runs: RunsFolder, short: Tiny, execute: Execute) -> None:
-    """Check that a shortcut's single candidate can be tested after the whole grid has chosen another one."""
+    """Check that a grid of one candidate can be tested after the whole grid has chosen another one."""
     subject = execute(short[0]).key
     first = replace(candidates("digits", subject)[1], epochs=1, steps=None, batch=512, precision="float32")
     first = replace(first, data=replace(first.data, image_size=8))

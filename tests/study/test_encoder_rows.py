@@ -108,11 +108,6 @@ def test_a_custom_row_has_the_protocol_of_byols_row(table: str) -> None:
     assert not layout.paper.keys() & set(chosen.cells)
 
 
-def test_a_custom_row_takes_the_shortcuts_of_byols_row() -> None:
-    (replicate,) = expand_table(_add_row("3"), "imagenet-cheap", cell="finetune_custom.mine_dtd").replicates
-    assert (replicate.shortcut, len(replicate.candidates)) == ("smaller transfer grids", 8)
-
-
 def test_the_row_stands_beside_the_papers_in_files_of_its_own(
     finish: Finish, capfd: pytest.CaptureFixture[str]
 ) -> None:

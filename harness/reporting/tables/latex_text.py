@@ -116,7 +116,7 @@ _WIDTHS = {
         ("w_BCEFLPRTZ", 6.3),
         ("mM%#", 7.8),
         ('W—…→∞"', 8.8),
-        ("†‡§♭◁", 4.3),
+        ("†‡§◁", 4.3),
     )
     for letter in letters
 }

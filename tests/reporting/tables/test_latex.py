@@ -23,7 +23,7 @@ from tests.reporting.conftest import TOP1, layout_of
 from tests.support.latex import CompiledDocument, compile_latex, needs_pdflatex
 
 Build = Callable[..., Table]
-SPECIAL = 'a&b %c $d #e _f {g} ~h ^i \\j <k> |l "m" !` β Ω é ß ą 中 🙂 \x1b ± \u00d7 † ‡ § ¶ ▽ ◁ Δ ♭ ≈ ≠ ² ✓ 1e-06'
+SPECIAL = 'a&b %c $d #e _f {g} ~h ^i \\j <k> |l "m" !` β Ω é ß ą 中 🙂 \x1b ± \u00d7 † ‡ § ¶ ▽ ◁ Δ ≈ ≠ ² ✓ 1e-06'
 EXPONENT = "\\raisebox{0.8ex}{\\fontsize{8}{8}\\selectfont $-$6}"
 
 
