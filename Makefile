@@ -11,7 +11,7 @@ STATISTICS = $(if $(BASELINE),--baseline '$(BASELINE)') $(if $(filter-out 0,$(DI
   $(if $(PLUS_MINUS),--plus-minus $(PLUS_MINUS))
 SCALE = --profile $(PROFILE) $(if $(SEEDS),--seeds $(SEEDS)) $(foreach value,$(SET),--set '$(value)') $(ROWS) $(STATISTICS)
 OPTIONS = $(SCALE) $(if $(CELL),--cell '$(CELL)')
-PLANNING = $(if $(GPU),--gpu $(GPU)) $(if $(GPUS),--gpus $(GPUS)) $(if $(BUDGET),--budget $(BUDGET))
+PLANNING = $(if $(GPU),--gpu $(GPU)) $(if $(GPUS),--gpus $(GPUS))
 # Only the command line counts for a job, because a name such as TIME means something else in the environment.
 typed = $(if $(filter command,$(origin $(1))),$($(1)))
 job_option = $(if $(call typed,$(1)),--$(2)='$($(1))')
@@ -62,7 +62,7 @@ rehearse-table% rehearse-figure%: .venv/ready ## execute a few updates of each f
 accept: .venv/ready ## train BYOL on ImageNet for 40 epochs, and compare it with the published result
 	@$(HARNESS) accept $(if $(call typed,PROFILE),--profile $(PROFILE)) $(if $(SEEDS),--seeds $(SEEDS)) $(JOB)
 
-plan: .venv/ready ## list what tables cost, and which fit into BUDGET=hours [GPU=h100] [GPUS=64]; starts nothing
+plan: .venv/ready ## list what tables cost [GPU=h100] [GPUS=64]; starts nothing
 	@$(HARNESS) plan $(or $(TABLES),tables) $(OPTIONS) $(PLANNING)
 
 ##@ Write from finished runs

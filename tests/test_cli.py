@@ -78,8 +78,6 @@ def _python(code: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         ("", "required: VERB"),
         ("run", "name what to run"),
         ("plan 5b --gpu h10", "--gpu: experiments/machines.yaml has no machine 'h10'; known: cpu, v100, a10, a100,"),
-        ("plan 5b --budget lots", "must be a number of hours, 0 or more, not 'lots'"),
-        ("plan 5b --budget nan", "must be a number of hours, 0 or more, not 'nan'"),
         ("plan 5b --jsno", "unrecognized arguments: --jsno; did you mean --json? (see harness plan --help)"),
         ("explain table5b byol", "unrecognized arguments: byol (see harness explain --help)"),
         ("plan 5b --seeds 0", "--seeds: must be a whole number of at least 1, not '0'"),

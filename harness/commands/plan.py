@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import asdict
 from typing import Any
 
-from harness.commands.arguments import add_json, non_negative_hours, positive_int
+from harness.commands.arguments import add_json, positive_int
 from harness.commands.grammar import add_study_arguments, make_study
 from harness.commands.output import print_json, print_lines
 from harness.commands.plan_text import print_estimate
@@ -15,9 +15,9 @@ from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import format_yaml
 from harness.core.notice import print_line
 from harness.core.paths import postpone_home
-from harness.planning.budget import BudgetSelection, TableRuns
 from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
 from harness.planning.plan import Plan, PlannedRun, total_device_hours
+from harness.planning.table_runs import TableRuns, list_runs_by_table
 from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, utilisation, wall_hours
 from harness.planning.workers import fewest_gpus
 from harness.study.plans import Estimate, advise_on_stand_ins, count_finished, count_kinds, expected_speeds
@@ -32,9 +32,6 @@ def add_arguments(parser: ArgumentParser) -> None:
         help="estimate costs for a GPU in experiments/machines.yaml, such as h100, or one that runs have used",
     )
     parser.add_argument("--gpus", type=positive_int, metavar="N", help="estimate the time on a cluster of N devices")
-    parser.add_argument(
-        "--budget", type=non_negative_hours, metavar="H", help="show which tables fit into H device-hours"
-    )
     parser.add_argument("--runs", action="store_true", help="list every run, even with several tables")
     parser.add_argument("--yaml", action="store_true", help="print the experiment as a file that you can edit and run")
     parser.set_defaults(command=plan)
@@ -42,8 +39,8 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 @postpone_home()
 def plan(json: bool, yaml: bool, runs: bool, **arguments: Any) -> int:
-    """Print the state and cost of each run, the cost of each table, the effect of a budget, and the time needed."""
-    options = {name: arguments.pop(name) for name in ("gpu", "gpus", "budget")}
+    """Print the state and cost of each run, the cost of each table, and the time needed."""
+    options = {name: arguments.pop(name) for name in ("gpu", "gpus")}
     study = make_study(arguments)
     if yaml:
         files = ({"extends": one.name} if one.is_packaged else one.to_dict() for one in study.experiments)
@@ -52,9 +49,9 @@ def plan(json: bool, yaml: bool, runs: bool, **arguments: Any) -> int:
     estimate = study.plan(**options)
     if json:
         return print_json(describe_estimate(estimate))
-    print_estimate(estimate, every_run=runs or len(estimate.expansions) == 1)
+    print_estimate(estimate, every_run=runs or len(estimate.plan.expansions) == 1)
     print_lines(f"with `run`, {opening}" for opening in study.selection.openings)
-    advise_on_stand_ins(estimate.expansions, print_line)
+    advise_on_stand_ins(estimate.plan.expansions, print_line)
     return 0
 
 
@@ -86,8 +83,7 @@ def describe_estimate(estimate: Estimate) -> dict[str, Any]:
             "kept_bytes": kept_disk_bytes(estimate.todo),
             "peak_bytes": peak_disk_bytes(estimate.todo, estimate.cluster or SINGLE_DEVICE),
         },
-        "tables": [_table_json(*table) for table in zip(estimate.expansions, estimate.tables, strict=True)],
-        "budget": None if estimate.purchase is None else _budget_json(estimate.purchase),
+        "tables": [_table_json(*table) for table in zip(plan.expansions, list_runs_by_table(plan), strict=True)],
         "cluster": None if estimate.cluster is None else _cluster_json(estimate.todo, estimate.cluster),
         "photographs": [asdict(dataset) for dataset in plan.dataset_footprints()],
         "runs": [_run_json(run, plan) for run in plan.runs],
@@ -107,30 +103,6 @@ def _table_json(expansion: ExpandedTable, completion: TableRuns) -> dict[str, An
         "beyond_to_run": len(completion.additional),
         "beyond_gpu_hours": total_device_hours(completion.additional),
         "beyond_kept_bytes": kept_disk_bytes(completion.additional),
-    }
-
-
-def _budget_json(purchase: BudgetSelection) -> dict[str, Any]:
-    return {
-        "gpu_hours": purchase.budget_hours,
-        "spent_gpu_hours": total_device_hours(purchase.runs),
-        "bought": [
-            {
-                "table": completion.table,
-                "to_run": len(completion.additional),
-                "gpu_hours": total_device_hours(completion.additional),
-            }
-            for completion in purchase.affordable
-        ],
-        "left_out": [
-            {
-                "table": completion.table,
-                "to_run": len(completion.additional),
-                "gpu_hours": total_device_hours(completion.additional),
-                "short_gpu_hours": total_device_hours(completion.additional) - purchase.remaining_hours,
-            }
-            for completion in purchase.unaffordable
-        ],
     }
 
 

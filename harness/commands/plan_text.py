@@ -10,9 +10,9 @@ from harness.config.expanded_table import ExpandedTable
 from harness.core.notice import print_line
 from harness.core.wording import pluralize
 from harness.monitoring.progress import run_title
-from harness.planning.budget import BudgetSelection
 from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
-from harness.planning.plan import Plan, PlannedRun, total_device_hours
+from harness.planning.plan import Plan, total_device_hours
+from harness.planning.table_runs import list_runs_by_table
 from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, utilisation, wall_hours
 from harness.planning.workers import fewest_gpus
 from harness.study.plans import Estimate, count_finished, expected_speeds, format_hours, format_hours_range
@@ -20,12 +20,9 @@ from harness.study.plans import Estimate, count_finished, expected_speeds, forma
 
 def print_estimate(estimate: Estimate, every_run: bool) -> None:
     plan = estimate.plan
-    # the effect of the budget is what the user asked about, so print it before the long lists
-    if estimate.purchase is not None:
-        _print_budget(estimate.purchase, plan.speeds.machine.device)
     if every_run:
         _print_runs(plan)
-    if len(estimate.expansions) > 1:
+    if len(estimate.plan.expansions) > 1:
         _print_tables(estimate)
     _print_dataset_sizes(plan)
     print_cost(estimate)
@@ -45,7 +42,7 @@ def print_cost(estimate: Estimate) -> None:
         )
         print_line(f"a whole first seed after {one} hours, all after {every}{where}")
     print_line(_disk_line(estimate))
-    print_line(_declared_line(estimate.expansions))
+    print_line(_declared_line(estimate.plan.expansions))
     print_line(str(estimate))
 
 
@@ -72,7 +69,7 @@ def _print_tables(estimate: Estimate) -> None:
     device = estimate.plan.speeds.machine.device
     numbers = ["cells", "runs", "done", "to run", f"{device} hours", "hours not counted above", "GB kept"]
     table = text_table(["table"], numbers)
-    for expansion, completion in zip(estimate.expansions, estimate.tables, strict=True):
+    for expansion, completion in zip(estimate.plan.expansions, list_runs_by_table(estimate.plan), strict=True):
         counts = (len(expansion.cells), len(completion.runs), count_finished(completion.runs), len(completion.missing))
         costs = (
             format_hours(total_device_hours(completion.missing)),
@@ -145,38 +142,6 @@ def _speed_lines(plan: Plan) -> list[str]:
     return lines
 
 
-def _print_budget(purchase: BudgetSelection, device: str) -> None:
-    affordable = len(purchase.affordable)
-    ending = ", cheapest first:" if affordable else ""
-    print_line(f"{purchase.budget_hours:g} {device} hours complete {pluralize(affordable, 'table')}{ending}")
-    if affordable:
-        table = text_table(["table"], ["to run", f"{device} hours", "total so far"])
-        so_far: list[PlannedRun] = []
-        for completion in purchase.affordable:
-            so_far += completion.additional
-            table.add_row(
-                completion.table,
-                str(len(completion.additional)),
-                format_hours(total_device_hours(completion.additional)),
-                format_hours(total_device_hours(so_far)),
-            )
-        print_table(table)
-    used = format_hours(total_device_hours(purchase.runs))
-    print_line(f"{used} {device} hours used, {format_hours(purchase.remaining_hours)} left")
-    if purchase.unaffordable:
-        print_line("tables beyond the budget, with the additional hours that each needs:")
-        table = text_table(["table"], ["to run", f"{device} hours", "hours short"])
-        for completion in purchase.unaffordable:
-            more = total_device_hours(completion.additional)
-            table.add_row(
-                completion.table,
-                str(len(completion.additional)),
-                format_hours(more),
-                format_hours(more - purchase.remaining_hours),
-            )
-        print_table(table)
-
-
 def _wall_line(estimate: Estimate, cluster: GpuAllocation) -> str:
     todo, wall = estimate.todo, wall_hours(estimate.todo, cluster)
     hours = format_hours_range(wall, todo, estimate.plan.speeds)
@@ -194,11 +159,13 @@ def _wall_line(estimate: Estimate, cluster: GpuAllocation) -> str:
 
 
 def _disk_line(estimate: Estimate) -> str:
-    """Describe the disk space of the runs in `todo`; without `--gpus`, assume that one run is executed at a time."""
+    """Describe the disk space of the missing runs; without `--gpus`, assume that one run is executed at a time."""
     cluster = estimate.cluster
     where = f"on {cluster.gpus} x {estimate.plan.speeds.machine.device}" if cluster else "with one run at a time"
-    kept, peak = kept_disk_bytes(estimate.todo) / 1e9, peak_disk_bytes(estimate.todo, cluster or SINGLE_DEVICE) / 1e9
-    return f"disk for {pluralize(len(estimate.todo), 'run')}: {kept:.2f} GB kept, at most {peak:.2f} GB at once {where}"
+    todo = estimate.todo
+    kept = kept_disk_bytes(todo) / 1e9
+    peak = peak_disk_bytes(todo, cluster or SINGLE_DEVICE) / 1e9
+    return f"disk for {pluralize(len(todo), 'run')}: {kept:.2f} GB kept, at most {peak:.2f} GB at once {where}"
 
 
 def _declared_line(expansions: Sequence[ExpandedTable]) -> str:

@@ -19,7 +19,6 @@ from harness.core.units import format_bytes, format_rough_duration
 from harness.core.wording import pluralize
 from harness.monitoring.progress import name_runs
 from harness.monitoring.requests import read_requests
-from harness.planning.budget import BudgetSelection, TableRuns
 from harness.planning.cost_model import (
     DEFAULT_CORES_A_GPU,
     SPEED_WITHOUT_FFCV,
@@ -50,14 +49,15 @@ NOTABLE_DISK_BYTES = 1e9  # a sweep that needs less does not mention the disk
 
 @dataclass(frozen=True)
 class Estimate:
-    """The cost of a study. `todo` has the missing runs in order; with a budget, only those that it pays for."""
+    """The cost of a study's missing runs, on a cluster or else on one device."""
 
     plan: Plan
-    expansions: Sequence[ExpandedTable]
-    tables: tuple[TableRuns, ...]
-    purchase: BudgetSelection | None
     cluster: GpuAllocation | None
-    todo: tuple[PlannedRun, ...]
+
+    @property
+    def todo(self) -> tuple[PlannedRun, ...]:
+        """Return the missing runs, in the order in which they start."""
+        return self.plan.missing
 
     @property
     def device_hours(self) -> float:
@@ -79,7 +79,7 @@ class Estimate:
         """Return what the profile has replaced in custom experiments, where image sizes differ, and what follows."""
         return [
             f"{one.name}: {note}"
-            for one in self.expansions
+            for one in self.plan.expansions
             for note in (
                 *describe_conversions(one, brief=True),
                 *describe_size_differences(one),

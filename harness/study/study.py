@@ -25,7 +25,6 @@ from harness.doctor.runner import CHECK_TIMEOUT_S, Check, run_checks, run_in_thr
 from harness.doctor.storage import STORAGE_REMEDY
 from harness.monitoring.progress import RunSnapshot, read_snapshots
 from harness.monitoring.requests import Request, announce_command, save_request
-from harness.planning.budget import runs_by_table, select_within_budget
 from harness.planning.gpus import ClusterGpus
 from harness.planning.plan import Plan
 from harness.planning.site import Site, check_site_writable, check_tables_writable, read_site
@@ -122,29 +121,26 @@ class Study:
         """Return the experiments with their modifiers; after a search, also the one that tests its winner."""
         return list(self.selection.experiments.values())
 
-    def plan(self, *, gpus: int | None = None, gpu: str | None = None, budget: float | None = None) -> Estimate:
+    def plan(self, *, gpus: int | None = None, gpu: str | None = None) -> Estimate:
         """Return the state and the cost of each run.
 
         Args:
             gpus: the number of devices of a cluster, for which the wall time is predicted.
             gpu: their type, such as `h100`; by default, the profile's.
-            budget: a number of device-hours, for which the tables are chosen that fit into it.
 
         """
         self._require_runs("plan")
         plan = self._plan_and_warn(self.selection.requested, gpu)
-        names = [expansion.table for expansion in self.selection.requested]
-        purchase = None if budget is None else select_within_budget(plan, names, budget)
-        bought = {run.key for run in (plan.missing if purchase is None else purchase.runs)}
-        todo, machine, cluster = tuple(run for run in plan.missing if run.key in bought), plan.speeds.machine, None
+        machine = plan.speeds.machine
         if not machine.bfloat16:
-            check_no_bfloat16(todo)
+            check_no_bfloat16(plan.missing)
+        cluster = None
         if gpus is not None:
-            workers = choose_worker_counts(plan, todo, ClusterGpus(gpus, machine.memory_gb), self.site.workers)
+            workers = choose_worker_counts(plan, plan.missing, ClusterGpus(gpus, machine.memory_gb), self.site.workers)
             recomputing = find_activation_checkpointing_runs(plan, workers, machine.memory_gb)
             cluster = GpuAllocation(gpus, self.site.workers or 1, workers, recomputing)
         warn_of_missing_datasets(plan, self.site)
-        return Estimate(plan, plan.expansions, runs_by_table(plan, names), purchase, cluster, todo)
+        return Estimate(plan, cluster)
 
     def status(self) -> list[RunSnapshot]:
         """Return the progress of every run, no matter which process executes it."""

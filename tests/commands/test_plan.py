@@ -90,9 +90,8 @@ def test_the_json_has_every_printed_number(capsys: pytest.CaptureFixture[str], m
     """Check that `--json` gives every number that `harness plan` prints without it."""
     monkeypatch.setenv("HARNESS_WORKERS", "8")
     arguments = ("5a", "5b", "14a", *IMAGENET, "--gpu", "h100")
-    arguments += ("--gpus", "64", "--budget", "2000")
+    arguments += ("--gpus", "64")
     data, lines = told(capsys, *arguments), printed(capsys, *arguments)
-    assert lines[0].startswith("2000 H100 hours complete "), "the answer must come first"
     tables = next(number for number, line in enumerate(lines) if "hours not counted above" in line) + 1
     for one, line in zip(data["tables"], lines[tables : tables + 3], strict=True):
         counts = [one[name] for name in ("table", "cells", "runs", "done", "to_run")]
@@ -100,20 +99,10 @@ def test_the_json_has_every_printed_number(capsys: pytest.CaptureFixture[str], m
             f"{format_hours(one['gpu_hours'])} {format_hours(one['beyond_gpu_hours'])} {one['kept_bytes'] / 1e9:.2f}"
         )
         assert line.split() == [*map(str, counts), *costs.split()]
-    bought = [[one["table"], str(one["to_run"]), format_hours(one["gpu_hours"])] for one in data["budget"]["bought"]]
-    left = [
-        [one["table"], str(one["to_run"]), format_hours(one["gpu_hours"]), format_hours(one["short_gpu_hours"])]
-        for one in data["budget"]["left_out"]
-    ]
-    assert bought
-    assert left
-    first = next(number for number, line in enumerate(lines) if line.endswith("cheapest first:")) + 2
-    assert [line.split()[:3] for line in lines[first : first + len(bought)]] == bought
-    last = next(number for number, line in enumerate(lines) if line.startswith("tables beyond the budget")) + 2
-    assert [line.split() for line in lines[last : last + len(left)]] == left
     wall = next(line for line in lines if line.startswith("64 x H100, 8 per run: "))
     hours = data["cluster"]["wall_hours"]
-    assert f"{hours:.0f} to {2 * hours:.0f} hours for {data['cluster']['runs']} runs; device utilisation" in wall
+    low, high = (float(f"{factor * hours:.2g}") for factor in (1, 2))
+    assert f"{low:.0f} to {high:.0f} hours for {data['cluster']['runs']} runs; device utilisation" in wall
     low, high = (round(factor * data["gpu_hours"], -2) for factor in (1, 2))
     assert f"{data['to_run']} to run: {low:,.0f} to {high:,.0f} H100 hours (assumed speed)" in lines[-1]
     assert f"({data['shared']} saved by sharing)" in lines[-1]
@@ -128,27 +117,18 @@ def test_the_json_has_every_printed_number(capsys: pytest.CaptureFixture[str], m
 
 
 def test_the_numbers_of_the_json_add_up(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that the costs of the tables add up to the total, both for all tables and for those within the budget."""
+    """Check that the costs of the tables add up to the total."""
     monkeypatch.setenv("HARNESS_WORKERS", "8")
-    data = told(capsys, *IMAGENET, "--budget", "30000", "--gpus", "64")
+    data = told(capsys, "5a", "5b", "8", "14a", *IMAGENET, "--gpus", "64")
     for unit in ("gpu_hours", "to_run"):
         assert sum(one[f"beyond_{unit}"] for one in data["tables"]) == pytest.approx(data[unit])
-    bought = {one["table"] for one in data["budget"]["bought"]}
-    kept = {one["table"]: one["kept_bytes"] for one in data["tables"] if one["table"] in bought}
-    assert max(kept.values()) <= data["disk"]["kept_bytes"] <= sum(kept.values()), "the disk space is for these tables"
+    assert sum(one["beyond_kept_bytes"] for one in data["tables"]) == data["disk"]["kept_bytes"]
     assert data["disk"]["kept_bytes"] < data["disk"]["peak_bytes"]
     assert sum(run["gpu_hours"] for run in data["runs"]) == pytest.approx(data["gpu_hours"])
     assert data["pretrainings"] + data["evaluations"] == len(data["runs"]) == data["done"] + data["to_run"]
-    budget, cluster = data["budget"], data["cluster"]
-    assert sum(one["gpu_hours"] for one in budget["bought"]) == pytest.approx(budget["spent_gpu_hours"])
-    assert budget["spent_gpu_hours"] <= budget["gpu_hours"] == 30000
-    assert budget["left_out"]
-    rest = budget["gpu_hours"] - budget["spent_gpu_hours"]
-    for one in budget["left_out"]:
-        assert one["short_gpu_hours"] > 0
-        assert one["short_gpu_hours"] == pytest.approx(one["gpu_hours"] - rest)
-    assert cluster["runs"] == sum(one["to_run"] for one in budget["bought"])
-    assert cluster["busy_fraction"] == pytest.approx(budget["spent_gpu_hours"] / 64 / cluster["wall_hours"])
+    cluster = data["cluster"]
+    assert cluster["runs"] == data["to_run"]
+    assert cluster["busy_fraction"] == pytest.approx(data["gpu_hours"] / 64 / cluster["wall_hours"])
 
 
 def test_the_plan_gives_runs_as_many_gpus_as_a_sweep(
@@ -223,13 +203,12 @@ def test_measured_hours_apply_to_the_same_machine_only(capsys: pytest.CaptureFix
 
 
 def test_a_finished_table_costs_nothing(capsys: pytest.CaptureFixture[str], home: Path) -> None:
-    """Check that a finished table costs nothing, fits into any budget, and is not marked as having an assumed cost."""
+    """Check that a finished table costs nothing and is not marked as having an assumed cost."""
     expansion = expand_table("5b", "imagenet", 1, "byol")
     for key, spec in expansion.runs().items():
         facts: Any = {"key": key, "kind": spec.kind, "spec": to_json_value(spec), "commit": "", "environment": {}}
         RunsFolder(home / "runs").write(Record(**facts, state="done", started_unix_s=1.0))
-    request = ("5b", *IMAGENET, "--seeds", "1", "--cell", "byol", "--budget", "0", "--gpus", "1")
+    request = ("5b", *IMAGENET, "--seeds", "1", "--cell", "byol", "--gpus", "1")
     data = told(capsys, *request)
-    assert [one["table"] for one in data["budget"]["bought"]] == ["5b"]
     assert (data["to_run"], data["gpu_hours"], data["cluster"]["wall_hours"]) == (0, 0, 0)
     assert printed(capsys, *request)[-1].endswith("2 finished, 0 to run: 0.00 A100 hours")

@@ -1,8 +1,7 @@
-"""Check plans of many tables against a simple count of runs, and which tables fit into a budget of device hours."""
+"""Check plans of many tables against a simple count of runs."""
 
 from __future__ import annotations
 
-import itertools
 from collections import defaultdict
 from collections.abc import Collection
 from functools import cache
@@ -16,13 +15,12 @@ from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import table_ids
 from harness.core.from_dict import from_dict
-from harness.planning.budget import runs_by_table, select_within_budget
-from harness.planning.cost_model import MachineSpeeds, RunCost, estimate_cost, read_network_costs
+from harness.planning.cost_model import MachineSpeeds, estimate_cost, read_network_costs
 from harness.planning.disk_space import kept_disk_bytes
 from harness.planning.machines import find_machine
-from harness.planning.plan import Plan, PlannedRun, make_plan, total_device_hours
+from harness.planning.plan import Plan, make_plan, total_device_hours
+from harness.planning.table_runs import list_runs_by_table
 from harness.specs.base import EncoderSpec, Spec
-from harness.specs.costs import WorkloadShape
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.run_key import run_key, to_json_value
 from harness.specs.untrained import UntrainedEncoderSpec
@@ -117,7 +115,7 @@ def check(names: Collection[str], plan: Plan, graph: Graph) -> None:
     assert total_device_hours(plan.missing) == pytest.approx(graph.hours(todo), rel=1e-9)
     assert kept_disk_bytes(plan.missing) == graph.kept_bytes(todo)
     before: set[str] = set()
-    for name, one in zip(names, runs_by_table(plan, list(names)), strict=True):
+    for name, one in zip(names, list_runs_by_table(plan), strict=True):
         own = graph.to_run(graph.tables[name])
         assert one.table == name
         assert {run.key for run in one.runs} == graph.tables[name]
@@ -156,70 +154,3 @@ def test_any_tables_with_any_finished_runs(situation: tuple[list[str], dict[str,
     """Check plans of any tables, with any finished runs, against a simple count of the runs."""
     names, states = situation
     check(names, *planned(names, states))
-
-
-@settings(max_examples=15, deadline=None)
-@given(situation=situations(), share=st.floats(0, 1.2))
-def test_a_budget_buys_the_cheapest_table_first(situation: tuple[list[str], dict[str, str]], share: float) -> None:
-    """Check that a budget of hours buys the cheapest tables first, with shared runs paid once, until no table fits."""
-    names, states = situation
-    plan, graph = planned(names, states)
-    budget = share * total_device_hours(plan.missing)
-    purchase = select_within_budget(plan, names, budget)
-    paid: set[str] = set()
-    left = list(names)
-    for one in purchase.affordable:
-        prices = {name: graph.hours(graph.to_run(graph.tables[name]) - paid) for name in left}
-        assert total_device_hours(one.additional) == pytest.approx(prices[one.table], rel=1e-9)
-        assert prices[one.table] == pytest.approx(min(prices.values()), rel=1e-9)
-        paid |= graph.to_run(graph.tables[one.table])
-        left.remove(one.table)
-    assert {run.key for run in purchase.runs} == paid
-    assert total_device_hours(purchase.runs) <= budget
-    assert purchase.remaining_hours == pytest.approx(budget - graph.hours(paid), rel=1e-6, abs=1e-6)
-    assert sorted(one.table for one in purchase.unaffordable) == sorted(left)
-    for one in purchase.unaffordable:
-        assert total_device_hours(one.additional) == pytest.approx(
-            graph.hours(graph.to_run(graph.tables[one.table]) - paid), rel=1e-9
-        )
-        assert total_device_hours(one.additional) + total_device_hours(purchase.runs) > budget
-
-
-def made_up(wants: dict[str, set[int]], costs: list[int]) -> Plan:
-    """Return a plan in which every run costs a whole number of hours."""
-    spec = next(replicate.evaluation for replicate in tables()["5b"].replicates)
-    runs = []
-    for number, one in enumerate(costs):
-        cells = tuple(f"table{name}:cell" for name, numbers in wants.items() if number in numbers)
-        cost = RunCost(WorkloadShape("linear", "resnet50_x1", 224), 0.0, float(one), 0)
-        runs.append(PlannedRun(str(number), spec, "missing", cells, 0, cost))
-    return Plan("imagenet", tuple(runs), {}, 0, SCALE)
-
-
-@given(
-    costs=st.lists(st.integers(1, 9), min_size=6, max_size=6),
-    wants=st.lists(st.sets(st.integers(0, 5)), min_size=1, max_size=5),
-    budget=st.integers(0, 40),
-)
-def test_a_budget_against_exhaustive_search(costs: list[int], wants: list[set[int]], budget: int) -> None:
-    """Check that no further table fits into the budget, and that the most tables are found if they share no runs."""
-    named = {"abcde"[number]: keys for number, keys in enumerate(wants)}
-    price = {
-        chosen: sum(costs[key] for key in set().union(*(named[name] for name in chosen)))
-        for size in range(len(named) + 1)
-        for chosen in itertools.combinations(named, size)
-    }
-    affordable = {chosen for chosen, one in price.items() if one <= budget}
-    purchase = select_within_budget(made_up(named, costs), list(named), budget)
-    bought = tuple(name for name in named if name in {one.table for one in purchase.affordable})
-    assert bought in affordable
-    assert not [chosen for chosen in affordable if set(bought) < set(chosen)]
-    if sum(map(len, wants)) == len(set().union(*wants)):
-        assert len(bought) == max(len(chosen) for chosen in affordable)
-
-
-def test_equally_cheap_tables_are_bought_in_order() -> None:
-    """Check that equally cheap tables are selected in the requested order, so that plans are reproducible."""
-    plan = made_up({"a": {0}, "b": {1}, "c": {2}, "d": {0, 3}}, [2, 2, 1, 1])
-    assert [one.table for one in select_within_budget(plan, ["a", "b", "c", "d"], 4).affordable] == ["c", "a", "d"]
-    assert [one.table for one in select_within_budget(plan, ["b", "a", "c", "d"], 5).affordable] == ["c", "b", "a"]
