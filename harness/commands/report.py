@@ -1,4 +1,4 @@
-"""`harness report`: write tables and figures, a PDF report or a comparison from finished runs."""
+"""`harness report`: write tables and figures, or a PDF report, from finished runs."""
 
 from __future__ import annotations
 
@@ -19,9 +19,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         metavar="FILE|ADDRESS",
         help="read results from a file of `harness export results` or from an MLflow store, not from HARNESS_HOME",
     )
-    form = parser.add_mutually_exclusive_group()
-    form.add_argument("--pdf", action="store_true", help="write a reproducibility report as a PDF file")
-    form.add_argument("--compare", metavar="FILE|ADDRESS", help="show how much these other results differ")
+    parser.add_argument("--pdf", action="store_true", help="write a reproducibility report as a PDF file")
     parser.add_argument("--columns", type=int, choices=(1, 2), default=1, help="of the PDF report (default: 1)")
     parser.add_argument(
         "--accept-changed",
@@ -33,7 +31,7 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 def report(**arguments: Any) -> int:
     """Write and print a report; anybody may have made a results file, so it is read with limited memory."""
-    files = [one for one in (arguments["source"], arguments["compare"]) if one and "://" not in one]
+    files = [one for one in (arguments["source"],) if one and "://" not in one]
     if not files:
         return _print_report(arguments)
     limit = sum(memory_limit_for(Path(file)) for file in files)
@@ -41,7 +39,7 @@ def report(**arguments: Any) -> int:
 
 
 def _print_report(arguments: dict[str, Any]) -> int:
-    options = {name: arguments.pop(name) for name in ("pdf", "columns", "compare")}
+    options = {name: arguments.pop(name) for name in ("pdf", "columns")}
     reason, study = arguments.pop("accept_changed"), make_study(arguments)
     if reason is not None:
         study.accept_changed(reason)

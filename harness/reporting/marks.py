@@ -1,6 +1,6 @@
 """List the marks of a number: all reasons not to take it at face value.
 
-Every output takes its marks from `MARKS`: tables in all formats, figures, `harness compare`, `harness explain`,
+Every output takes its marks from `MARKS`: tables in all formats, figures, `harness explain`,
 `harness.results` and model cards. A mark that is added to this list appears in all of them.
 """
 

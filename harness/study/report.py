@@ -7,10 +7,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from harness.config.expanded_table import ExpandedTable
-from harness.core.atomic_write import write_user_file
-from harness.core.errors import ConfigError, UserError
+from harness.core.errors import UserError
 from harness.core.paths import output_root
-from harness.core.wording import pluralize
 from harness.planning.site import check_tables_writable
 from harness.reporting.claims.claims_yaml import read_claims
 from harness.reporting.claims.judge import collect_evidence, count_table_judgements, judge_claim
@@ -20,21 +18,16 @@ from harness.reporting.layouts.experiment_layout import add_rung_scores
 from harness.reporting.layouts.figure_layout import FigureLayout
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.layouts.table_layout import cells_by_group
-from harness.reporting.marks import explain_marks, used_marks
 from harness.reporting.page import Page, write_page
 from harness.reporting.paper.runs import summarize_runs
 from harness.reporting.seed_results import collect_results
-from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.agreement import measure_rank_agreement
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.difference import welch_interval
-from harness.reporting.tables.markdown import escape_markdown, render_markdown
-from harness.reporting.tables.number_text import format_marked_mean, format_our_number, format_paper_number
+from harness.reporting.tables.markdown import render_markdown
+from harness.reporting.tables.number_text import format_our_number, format_paper_number
 from harness.reporting.tables.table import Table
-from harness.reporting.tables.verdict import INTERVAL_NAME
 from harness.reporting.tables.versus import VERSUS_LAYOUT, build_versus_table
 from harness.reporting.tables.write import NOTES_SUFFIX, write_table
-from harness.specs.metrics import METRICS
 from harness.study.datasets import join_commands
 from harness.study.saving import experiment_folder
 from harness.study.selection import Selection, list_requested_cells
@@ -265,46 +258,3 @@ def write_paper(
     else:
         report.add_files("paper", [pdflatex.compile_pdf(source)])
     return report
-
-
-def write_comparison(first: Mapping[str, Table], second: Mapping[str, Table], title: str, file: Path) -> Report:
-    """Write the means of two sets of results for each cell and metric, and their difference with its interval."""
-    before, after = (
-        {
-            (f"{table.layout.name}:{cell}", metric): number
-            for table in tables.values()
-            for (cell, metric), number in table.numbers.items()
-            if number.seeds_required
-            and not table.layout.is_diagnostic(metric)
-            and (number.values or any(mark.explains_absence for mark in used_marks([number.marks])))
-        }
-        for tables in (first, second)
-    )
-    if not (common := [name for name in before if name in after]):
-        raise ConfigError(f"{title}: they have no results in common for these tables")
-    rows = [["cell", "metric", "first", "second", "second - first", INTERVAL_NAME, "seeds"], ["---"] * 7]
-    rows += [[*name, *map(escape_markdown, _comparison_row(before[name], after[name]))] for name in common]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    report = Report(
-        dict(first),
-        lines=[escape_markdown(title), "", *(f"| {' | '.join(map(str.ljust, row, widths))} |" for row in rows), ""],
-    )
-    report.lines += explain_marks([numbers[name] for numbers in (before, after) for name in common])
-    if left := len(before.keys() ^ after.keys()):
-        report.lines.append(f"{pluralize(left, 'more number')} {'is' if left == 1 else 'are'} in only one of them")
-    write_user_file(file, f"{report}\n".encode(), "make it writable, because tables are written there")
-    report.add_files("written", [file])
-    return report
-
-
-def _comparison_row(first: CellNumber, second: CellNumber) -> list[str]:
-    """Return the means with their marks, their difference with its interval, and the numbers of seeds, as text."""
-    metric, interval = METRICS[first.metric], welch_interval(first.values.values(), second.values.values())
-    ends = [metric.format_value(end) for end in interval or ()]
-    return [
-        format_marked_mean(first),
-        format_marked_mean(second),
-        "-" if first.ours is None or second.ours is None else metric.format_value(second.ours - first.ours),
-        f"{ends[0]} to {ends[1]}" if ends else "-",
-        f"{first.seeds}, {second.seeds}",
-    ]

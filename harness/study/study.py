@@ -51,7 +51,6 @@ from harness.study.report import (
     build_tables,
     find_folders,
     report_folder,
-    write_comparison,
     write_paper,
     write_report,
 )
@@ -248,13 +247,12 @@ class Study:
         expansions = self.selection.expansions
         return tabulate_differences(expansions, tabulate_with_settings(expansions, results))
 
-    def report(self, *, pdf: bool = False, columns: int = 1, compare: Reference | None = None) -> Report:
+    def report(self, *, pdf: bool = False, columns: int = 1) -> Report:
         """Write the tables and figures from the runs that have finished, after sending MLflow what is new.
 
         Args:
             pdf: whether to write a reproducibility report as a PDF file instead.
             columns: its columns of text, 1 or 2.
-            compare: a results file or an MLflow store; the differences to its results are written instead.
 
         """
         selection, source, plan = self.selection, self._source, None
@@ -271,11 +269,6 @@ class Study:
         if source and selection.expansions and empty == tables.keys():
             remedy = "use the --profile, PRECISION and commit with which its results were made"
             print_notice(f"{source.name} has no result with the present settings; {remedy}")
-        if compare is not None:
-            other = Source(os.fspath(compare))
-            title = f"first: {source.name if source else 'this home'}, second: {other.name}, profile: {self.profile}"
-            file = report_folder(variant) / f"compared-with-{other.name}.md"
-            return write_comparison(tables, build_tables(selection, other.results, prepared), title, file)
         if pdf:
             return write_paper(selection, tables, results, report_folder(variant), two_columns=columns == 2)
         progress = _running_progress(plan, self.site) if plan else {}

@@ -63,16 +63,13 @@ def marked_home(
     return own_checkout
 
 
-def test_tables_page_and_comparison(marked_home: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    """Check the terminal, all files of a publication, and the comparison of its results file with itself."""
+def test_tables_and_page(marked_home: Path, capfd: pytest.CaptureFixture[str]) -> None:
+    """Check the terminal and all files of a publication."""
     out = marked_home / "out"
     assert main(["export", "--publish", "results", "--out", str(out)]) == 0
     assert main(["report", "5b"]) == 0
     texts = [capfd.readouterr().out, *((out / name).read_text() for name in ("table5b.md", "index.html"))]
     assert "/table5b.notes.md" in texts[0]
-    file = str(out / "results.json.gz")
-    comparison = harness.Study("5b", source=file).report(compare=file)
-    texts += [str(comparison), comparison.files[0].read_text()]
     for mark in (mark for mark in MARKS if mark.name in CAUSES):
         for text in texts:
             assert f"{mark.symbol} 1/7" in text

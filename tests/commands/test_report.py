@@ -1,4 +1,4 @@
-"""Test the tables, the comparisons and the PDF file that `harness report` makes of finished runs."""
+"""Test the tables and the PDF file that `harness report` makes of finished runs."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.experiment import table_sort_key
-from harness.core.errors import ConfigError, UserError
+from harness.core.errors import UserError
 from harness.reporting.layouts.figure_yaml import figure_ids
 from harness.reporting.layouts.table_yaml import table_layout_ids
 from harness.reporting.paper.pdflatex import compile_pdf
@@ -126,57 +126,6 @@ def exported(path: Path, cells: dict[str, tuple[float, ...]]) -> Path:
             held.add(_record(replicate.evaluation, "done", **{"linear_imagenet.top1": accuracy}))
     write_results_file(path, held, held.records, "c0ffee")
     return path
-
-
-def read_comparison(first: Path, second: Path, table: str) -> tuple[list[list[str]], list[str]]:
-    """Return the rows of the Markdown table that compares two files, and the other lines of its file."""
-    (file,) = Study(table, source=first).report(compare=second).files
-    lines = list(filter(None, file.read_text().splitlines()))
-    rows = [[entry.strip() for entry in line.split("|")[1:-1]] for line in lines if line.startswith("|")]
-    return rows, [line for line in lines if not line.startswith("|")]
-
-
-@pytest.mark.usefixtures("installation")
-def test_two_files_are_compared(tmp_path: Path) -> None:
-    """Check means, difference and interval (computed with scipy), in a file that does not reveal the user's folders."""
-    first = exported(tmp_path / "a.json", {"byol": (90.0, 91.0, 92.0), "simclr": (80.0,)})
-    second = exported(tmp_path / "b.json.gz", {"byol": (92.0, 93.0, 95.5)})
-    (head, rule, row), lines = read_comparison(first, second, "5b")
-    assert head == ["cell", "metric", "first", "second", "second - first", "95 % interval", "seeds"]
-    assert rule == ["---"] * len(head)
-    assert row == ["table5b:byol", "linear_imagenet.top1", "91.0", "93.5", "2.5", "-1.2 to 6.2", "3, 3"]
-    assert lines == ["first: a, second: b, profile: laptop", "1 more number is in only one of them"]
-    assert Path("tables/built/laptop-from-a/compared-with-b.md").exists()
-
-
-@pytest.mark.usefixtures("installation")
-def test_a_number_that_is_absent_because_it_diverged(tmp_path: Path) -> None:
-    """Check that a detection that diverged in one file keeps its row, although AP50 has no chance level."""
-    (replicate,) = expand_table("4a", "laptop", cell="byol_detection").replicates
-    for state, results in (("done", {"detection.ap50": 30.0}), ("diverged", {})):
-        held = InMemoryResults()
-        held.add(_record(replicate.encoder))
-        held.add(_record(replicate.evaluation, state, **results))
-        write_results_file(tmp_path / f"{state}.json", held, held.records, "c0ffee")
-    done, diverged = tmp_path / "done.json", tmp_path / "diverged.json"
-    for files, numbers in (((done, diverged), "30.0 -- ‡ - - 1, 0"), ((diverged, done), "-- ‡ 30.0 - - 0, 1")):
-        (_, _, row), (_, *notes) = read_comparison(*files, "4a")
-        assert " ".join(row) == f"table4a:byol_detection detection.ap50 {numbers}"
-        assert notes[0].startswith("‡ diverged")
-        assert "only one of" not in " ".join(notes)
-
-
-@pytest.mark.usefixtures("installation")
-def test_files_that_cannot_be_compared(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    """Check that files without common results, and damaged files, give an error of one line."""
-    first = exported(tmp_path / "a.json", {"byol": (90.0,)})
-    second = exported(tmp_path / "b.json", {"simclr": (80.0,)})
-    with pytest.raises(ConfigError, match="laptop: they have no results in common"):
-        read_comparison(first, second, "5b")
-    second.write_text("{")
-    assert main(["report", "5b", "--from", str(first), "--compare", str(second)]) == 2
-    (line,) = capfd.readouterr().err.splitlines()
-    assert "b.json:1: not valid JSON" in line
 
 
 @pytest.fixture

@@ -70,7 +70,6 @@ COMMANDS: dict[str, tuple[str, int, dict[str, str]]] = {
     "export results": ("--out results.json", 0, {}),
     "report": ("table5b own --from results.json", 0, {}),
     "report --pdf": ("table5b --from laptop.json.gz", 0, {"HARNESS_ROOT": str(CHECKOUT)}),
-    "report --compare": ("laptop.json.gz --from laptop.json.gz table5b", 0, {"HARNESS_ROOT": str(CHECKOUT)}),
     "export": ("table5b:byol", 0, {}),
     "embed": ("table5b:byol images --out features.parquet", 0, {}),
     "export --publish": ("table5b:byol --out published", 0, {}),

@@ -88,8 +88,7 @@ def test_no_command_shows_the_evaluation_of_an_earlier_encoder(
         patch.setattr("harness.study.plans.table_ids", lambda: ["5b"])
         assert main(["export", "results", "--out", file]) == 0
     assert reported(own_checkout, file, "-from-all") == ("", "outdated")
-    assert main(["report", "table5b", "--from", file, "--compare", file]) == 2
-    assert "no results in common" in capsys.readouterr().err
+    capsys.readouterr()
 
     assert main(["explain", "table5b:byol"]) == 0
     explained = capsys.readouterr().out
