@@ -22,8 +22,8 @@ JOB = $(if $(filter-out 0,$(call typed,SUBMIT)),--submit) $(call job_option,ACCO
 HARNESS = exec .venv/bin/harness
 
 .DEFAULT_GOAL := help
-.PHONY: help setup tables figures plan report status doctor ui sync test test-all test-cluster soak calibrate check bench-loader bench-memory bench-report
-.PHONY: bench-step bench-frozen bench-multi-crop accept paper docs format lock try-fresh
+.PHONY: help setup tables figures plan report status doctor ui sync test test-all test-cluster soak calibrate check bench-loader
+.PHONY: bench-step bench-frozen accept paper docs format lock try-fresh
 .DELETE_ON_ERROR:
 
 ##@ Begin
@@ -134,7 +134,7 @@ check: .venv/dev ## check style, types, import contracts, and known vulnerabilit
 	  -r $*/requirements.txt
 	@touch $@
 
-##@ Measure speed and memory
+##@ Measure speed
 bench-loader: .venv/bench/ready ## compare the data loader's speed with others: SAMPLE=a parquet file of JPEGs [JSON=FILE]
 	@.venv/bin/python bench/loader.py $(if $(SAMPLE),$(SAMPLE),$(error name a parquet of JPEGs: SAMPLE=FILE)) \
 	  $(if $(JSON),--json $(JSON))
@@ -143,18 +143,8 @@ bench-step: .venv/dev ## compare the speed of an update with lightly's and plain
 	@.venv/bin/python -W ignore -m bench.step --feed $(if $(JSON),--json $(JSON))
 	@.venv/bin/python -W ignore -m bench.step_host $(if $(JSON),--json $(basename $(JSON))-host.json)
 
-bench-multi-crop: .venv/dev ## compare DINO's update and multi-crop loader with lightly's, on CPU or GPU
-	@.venv/bin/python -W ignore -m bench.multi_crop
-
 bench-frozen: .venv/ready ## compare the speed of frozen encoders on a CPU with their libraries' plain loops
 	@.venv/bin/python -m bench.frozen
-
-bench-memory: .venv/ready ## check that memory use stays constant over five epochs of 100,000 images
-	@.venv/bin/python bench/memory.py
-
-bench-report: .venv/dev ## measure how long reports take with 10,000 runs [HOME_OF_RUNS=FOLDER] [SERVER=1] [JSON=FILE]
-	@.venv/bin/python -m bench.report $(if $(SERVER),--server,--strict) $(if $(HOME_OF_RUNS),--home $(HOME_OF_RUNS)) \
-	  $(if $(JSON),--json $(JSON))
 
 ##@ Maintain the project
 docs: .venv/docs/ready ## update the generated parts of docs/, and build the site in build/site; a broken link is an error
