@@ -57,7 +57,7 @@ VERB_GROUPS = {
             "write the features of the images in a folder", "timm/resnet50.tv_in1k photos --out features.parquet"
         ),
         "import": Verb("import an encoder from another project, so that tables can use it", "resnet50.pth --as theirs"),
-        "export": Verb("write an encoder, or all results, for use elsewhere", "table5b:byol --publish --out model"),
+        "export": Verb("write an encoder, or all results, for use elsewhere", "results --out results.json.gz"),
     },
     "Look up and maintain": {
         "explain": Verb("show which runs produced a number, and their costs", "table5b:byol"),

@@ -14,7 +14,6 @@ from torch import Tensor
 
 from harness.core.atomic_write import write_user_file
 from harness.core.errors import ConfigError
-from harness.data.augmentation.random_params import CENTRE_CROP_FRACTION
 from harness.interop.backbones import define_backbone
 from harness.interop.conventions import TORCH_CONVENTIONS, EncoderConventions
 from harness.models.tensor_files import load_tensors
@@ -26,7 +25,6 @@ from harness.specs.run_key import to_json_value
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec
 
-TIMM_CONFIG_FILE = "config.json"
 OUT_REMEDY = "name another file with --out"
 _TORCHVISION = ("resnet18", "resnet34", "resnet50", "resnet101", "resnet152")
 ENCODERS_BY_LIBRARY = {"torchvision": _TORCHVISION, "timm": (*_TORCHVISION, "resnet200")}
@@ -59,38 +57,6 @@ def export_encoder(
         write_user_file(path.with_name(f"{path.name}.json"), json.dumps(metadata, indent=1).encode(), OUT_REMEDY)
     say(f"written: {path} ({shown}, of run {key})")
     return 0
-
-
-def publish_encoder(key: str, folder: Path, runs: RunsFolder) -> tuple[dict[str, Any], list[str]]:
-    """Write model.safetensors and, if timm has the model, config.json, with which timm loads it.
-
-    Return the facts about the encoder, and which of torchvision and timm have its model.
-    """
-    metadata = encoder_metadata(runs, key)
-    libraries = [library for library in ENCODERS_BY_LIBRARY if library_has_model(metadata, library)]
-    write_safetensors(folder / "model.safetensors", load_encoder_tensors(runs, key), metadata)
-    if "timm" in libraries:
-        config = json.dumps(_timm_config(metadata), indent=1).encode()
-        write_user_file(folder / TIMM_CONFIG_FILE, config, OUT_REMEDY)
-    return metadata, libraries
-
-
-def _timm_config(metadata: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the architecture of an encoder and the preparation of test images, in the form that timm reads."""
-    prepared = {
-        "input_size": [3, metadata["image_size"], metadata["image_size"]],
-        "mean": metadata["mean"],
-        "std": metadata["std"],
-        "interpolation": "bicubic",
-        "crop_pct": CENTRE_CROP_FRACTION[0] / CENTRE_CROP_FRACTION[1],
-        "num_classes": 0,
-    }
-    if "library" in metadata:
-        settings = json.loads(metadata["definition"])
-        model = {"architecture": settings["architecture"], "model_args": settings["arguments"]}
-        return {**model, "num_classes": 0, "pretrained_cfg": prepared}
-    prepared |= {"first_conv": "conv1", "classifier": "fc"}
-    return {"architecture": metadata["encoder"], "num_classes": 0, "pretrained_cfg": prepared}
 
 
 def encoder_metadata(runs: RunsFolder, key: str) -> dict[str, Any]:

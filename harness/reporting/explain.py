@@ -67,7 +67,7 @@ def _run_facts(stored: TrackedRun | None, record: Record | None) -> dict[str, An
         (record, ("selection", "commit", "code", "inputs", "output", "environment", "cost", "error", "notes")),
     ):
         facts.update({name: value for name in names if (value := getattr(source, name, None))})
-    if facts.get("state") == OUTDATED:  # these are no longer results of the cell, and must not reach a model card
+    if facts.get("state") == OUTDATED:  # these are no longer results of the cell
         facts = {name: value for name, value in facts.items() if name not in ("results", "flags", "selection")}
     if record is not None and record.earlier:
         facts["earlier_commits"] = [origin.commit for origin in record.earlier]

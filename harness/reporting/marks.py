@@ -1,7 +1,7 @@
 """List the marks of a number: all reasons not to take it at face value.
 
-Every output takes its marks from `MARKS`: tables in all formats, figures, `harness explain`,
-`harness.results` and model cards. A mark that is added to this list appears in all of them.
+Every output takes its marks from `MARKS`: tables in all formats, figures, `harness explain`
+and `harness.results`. A mark that is added to this list appears in all of them.
 """
 
 from __future__ import annotations

@@ -28,7 +28,6 @@ from harness.reporting.provenance import collect_provenance
 from harness.reporting.tables.aggregate import NumberStatus
 from harness.reporting.tables.footer import legend_lines
 from harness.reporting.tables.html import html_body_rows, html_header_rows, typeset_powers
-from harness.reporting.tables.markdown import escape_markdown
 from harness.reporting.tables.notes import note_sections
 from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.table import Table
@@ -96,7 +95,7 @@ def render_page(report: Page) -> str:
         if summary.picture and len(pictures) < MAX_PICTURES:
             pictures.setdefault(name, (seed, summary.picture))
     reported = {heading for _, _, summary in learning for heading in summary.changes}
-    template = template_environment().get_template("page.html")
+    template = _template_environment().get_template("page.html")
     return template.render(
         report=report,
         outline=outline,
@@ -120,8 +119,8 @@ def render_page(report: Page) -> str:
 
 
 @cache
-def template_environment() -> Environment:
-    """Return the templates, with the functions that they use; only HTML is escaped."""
+def _template_environment() -> Environment:
+    """Return the templates, with the functions that they use."""
     templates = Environment(
         loader=FileSystemLoader(TEMPLATE_FOLDER),
         autoescape=select_autoescape(),
@@ -130,12 +129,9 @@ def template_environment() -> Environment:
         lstrip_blocks=True,
     )
     templates.policies["json.dumps_kwargs"] = {"sort_keys": True, "separators": (",", ":")}
-    templates.filters |= {
-        "ours": lambda number: typeset_powers(format_our_number(number)),
-        "powers": typeset_powers,
-        "image": _data_url,
-        "markdown": lambda value: escape_markdown(str(value)),
-    }
+    templates.filters["ours"] = lambda number: typeset_powers(format_our_number(number))
+    templates.filters["powers"] = typeset_powers
+    templates.filters["image"] = _data_url
     templates.globals |= {"status_names": get_args(NumberStatus), "verdict_names": get_args(VerdictName)}
     templates.globals |= {
         "headings": html_header_rows,

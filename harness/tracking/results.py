@@ -99,17 +99,6 @@ def mlflow_run_url(uri: str, stored: TrackedRun) -> str:
     return f"{mlflow_runs_url(uri, stored.experiment)}/{stored.run_id}"
 
 
-class ResultsWithoutFiles:
-    """The numbers of other results, for a report that must not show the runs' files, such as private images."""
-
-    def __init__(self, results: Results) -> None:
-        self.uri, self.find, self.record, self.curve = results.uri, results.find, results.record, results.curve
-        self.definitions = results.definitions
-
-    def folder(self, key: str) -> Path | None:
-        return None
-
-
 class LiveResults:
     """The results in the folder of runs, or those in MLflow if `runs` is None; `read_results` makes them.
 

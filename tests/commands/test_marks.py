@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import csv
+import json
 import math
 from collections.abc import Callable
 from pathlib import Path
@@ -10,13 +11,10 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
-import yaml
 
 import harness
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.models.resnet import ResNet
-from harness.models.tensor_files import save_tensors
 from harness.reporting.marks import MARKS
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
@@ -64,9 +62,9 @@ def marked_home(
 
 
 def test_tables_and_page(marked_home: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    """Check the terminal and all files of a publication."""
-    out = marked_home / "out"
-    assert main(["export", "--publish", "results", "--out", str(out)]) == 0
+    """Check the terminal and all files of a report."""
+    out = marked_home / "tables" / "built" / "laptop"
+    assert main(["report", "tables"]) == 0
     assert main(["report", "5b"]) == 0
     texts = [capfd.readouterr().out, *((out / name).read_text() for name in ("table5b.md", "index.html"))]
     assert "/table5b.notes.md" in texts[0]
@@ -83,19 +81,10 @@ def test_tables_and_page(marked_home: Path, capfd: pytest.CaptureFixture[str]) -
         assert {mark: byol[mark] for mark in CAUSES} == dict.fromkeys(CAUSES, "1")
 
 
-def test_python_and_the_model_card(marked_home: Path, runs: RunsFolder) -> None:
-    """Check that each seed has its own mark and no other, also in the results that the Hub shows apart."""
+@pytest.mark.usefixtures("marked_home")
+def test_each_seed_has_its_own_mark_in_python() -> None:
     rows = harness.results("table5b").query("cell == 'byol' and metric == @TOP1").set_index("seed")
     assert [[name for name in CAUSES if row[name]] for _, row in rows.iterrows()] == [*([name] for name in CAUSES), []]
-    save_tensors(
-        runs.attempt_folder(rows["encoder_key"][3]) / "encoder.safetensors", ResNet("resnet_tiny").state_dict()
-    )
-    assert main(["export", "--publish", "table5b:byol:3", "--out", str(marked_home / "out")]) == 0
-    _, metadata, card = (marked_home / "out" / "README.md").read_text().split("---\n", 2)
-    assert f"| {TOP1} | 80 † |  | nan § | 80 ▽ | 80 ◁ | 80 Δ | 80 |" in card
-    assert "| state | done, collapsed | diverged | done, not_finite | done, trivial | done, grid_edge |" in card
-    assert "\nΔ computed, at least in part, by code that has changed since then.\n" in card
-    assert yaml.safe_load(metadata)["model-index"][0]["results"][0]["metrics"][0]["name"] == f"{TOP1}, trivial"
 
 
 @pytest.mark.parametrize(("classes", "trivial"), [(5, False), (6, True)])
@@ -104,6 +93,7 @@ def test_top_5_of_five_classes_does_not_mark_the_seed(
     runs: RunsFolder,
     write: Callable[..., Record],
     monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
     classes: int,
     trivial: bool,
 ) -> None:
@@ -112,11 +102,9 @@ def test_top_5_of_five_classes_does_not_mark_the_seed(
     write_spec(runs, replicate.encoder)
     write(replicate.encoder, "done")
     write(replicate.evaluation, "done", results={TOP1: 95.0, TOP5: 100.0}, flags={f"trivial.{TOP5}": True})
-    save_tensors(runs.attempt_folder(replicate.encoder_key) / "encoder.safetensors", ResNet("resnet_tiny").state_dict())
     monkeypatch.setattr("harness.reporting.seed_results.DATASETS", {"digits": SimpleNamespace(classes=classes)})
     rows = harness.results("table5b").query("cell == 'simclr' and seed == 0").set_index("metric")
     assert list(rows["trivial"][[TOP1, TOP5]]) == [False, True]
-    assert main(["export", "--publish", "table5b:simclr:0", "--out", str(marked_home / "out")]) == 0
-    card = (marked_home / "out" / "README.md").read_text()
-    assert f"| state | {'done, trivial' if trivial else 'done'} |" in card, "this row is that of `harness explain`"
-    assert f"| {TOP5} | 100 ▽ |" in card
+    assert main(["explain", "table5b:simclr:0", "--json"]) == 0
+    (seed,) = json.loads(capsys.readouterr().out)["seeds"]
+    assert ("trivial" in seed["marks"]) == trivial

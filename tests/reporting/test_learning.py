@@ -11,7 +11,6 @@ import pytest
 from harness.config.custom_rows import CustomCell
 from harness.reporting.page import render_page
 from harness.tracking.metric_log import MetricPoint
-from harness.tracking.results import ResultsWithoutFiles
 from harness.tracking.runs_folder import PICTURE_FILE
 from tests.reporting.test_page import read
 from tests.support.sample_report import InMemoryResults, sample_report
@@ -43,4 +42,3 @@ def test_custom_pretrainings_get_a_diagnosis_and_a_picture(tmp_path: Path, monke
         for state in ("learning, but spread has fallen from 0.50 towards a collapse", "diverged", "collapsed")
     ]
     assert {image.attributes["src"] for image in section.all("img")} == {picture}
-    assert picture not in render_page(replace(sweep, results=ResultsWithoutFiles(sweep.results)))

@@ -72,7 +72,6 @@ COMMANDS: dict[str, tuple[str, int, dict[str, str]]] = {
     "report --pdf": ("table5b --from laptop.json.gz", 0, {"HARNESS_ROOT": str(CHECKOUT)}),
     "export": ("table5b:byol", 0, {}),
     "embed": ("table5b:byol images --out features.parquet", 0, {}),
-    "export --publish": ("table5b:byol --out published", 0, {}),
     "clean --retire": ("{key} --reason test", 0, {}),
     "clean": ("--yes", 0, {}),
     "mlflow ui": ("--port {port}", 0, {}),

@@ -192,22 +192,6 @@ def test_a_trained_vit_is_evaluated_exported_and_continued(data: Path, digits: D
     assert importlib.import_module("harness").load_encoder("mine").features == 12
     with closing(begin(pretraining("model.weights=mine", name="further"), digits)) as task:
         torch.testing.assert_close(task.state.method.encoder.eval()(images), theirs(images))
-    assert main(["export", "mine", "--publish", "--out", "hub"]) == 0
-    card = Path("hub/README.md").read_text()
-    assert "A `vit_tiny_patch16_224`, which computes" in card
-    assert "given weights" not in card
-    published = importlib.import_module("timm").create_model("local-dir:hub", pretrained=True)
-    torch.testing.assert_close(published.eval()(images), theirs(images))
-
-
-def test_a_card_says_that_the_training_was_continued(data: Path, digits: Dataset) -> None:
-    """Check that published weights are not passed off as the result of this training alone."""
-    save_resnet("start.pth")
-    runs = read_site().runs
-    key = write_spec(runs, pretraining("model.weights=start.pth"))
-    execute_run(key, RunContext(runs=str(runs.path), data=str(data), commit="test", online_knn=False))
-    assert main(["export", "mine", "--publish", "--out", "hub"]) == 0
-    assert "Its training continued from given weights" in Path("hub/README.md").read_text()
 
 
 def test_the_masks_of_an_update_do_not_depend_on_the_generator_before(digits: Dataset) -> None:

@@ -131,17 +131,6 @@ def test_an_evaluation_on_other_data_follows_the_dataset_of_its_encoder(
     assert reported(own_checkout) == ("", "outdated")
 
 
-def test_an_outdated_encoder_is_not_published(
-    runs: RunsFolder, finish: Finish, tmp_path: Path, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Check that no model card is written for weights that were trained on other images than the card would name."""
-    record = finish(BYOL.encoder, output="first")
-    runs.write(replace(record, inputs=dict.fromkeys(record.inputs, "other images")))
-    assert main(["export", "table5b:byol", "--publish", "--out", str(tmp_path / "published")]) == 2
-    assert "table5b:byol is outdated" in capsys.readouterr().err
-    assert not (tmp_path / "published").exists()
-
-
 def test_figures_leave_out_an_outdated_pretraining(runs: RunsFolder, finish: Finish) -> None:
     """Check the figures that read a run's log of metrics or its record, and not the results of its cell."""
     record = finish(BYOL.encoder, output="first")

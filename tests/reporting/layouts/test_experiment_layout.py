@@ -1,4 +1,4 @@
-"""Test the labels and baselines of a sweep in its table, figure, progress lines and publication."""
+"""Test the labels and baselines of a sweep in its table, figure and progress lines."""
 
 from __future__ import annotations
 
@@ -19,8 +19,6 @@ from harness.reporting.figures.style import GREY, PALETTE
 from harness.study.study import Study
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
-from harness.tracking.results_file import ResultsFile
-from tests.support import copy_declarations
 from tests.support.sweeps import declare, finish, saved_file
 
 pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray")
@@ -203,32 +201,6 @@ def test_a_search_shows_the_scores_that_decided(write: Callable[..., Record], dr
     assert (scores.get_xscale(), scores.lines[0].get_xydata().tolist()) == ("log", [[0.3, 80]])
     hollow = [line.get_xydata().tolist() for line in rungs.lines if line.get_markerfacecolor() == "white"]
     assert hollow == [[[0.1, 20]], [[3, 62]]]
-
-
-@pytest.mark.usefixtures("drawn")
-def test_published_results_include_sweeps(
-    write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Check that sweeps with results are published with their runs, and that none replaces another file."""
-    copy_declarations(tmp_path / "checkout")
-    for path in (tmp_path / "checkout" / "tables").glob("*.yaml"):
-        if path.name not in ("table5b.yaml", "claims.yaml"):
-            path.unlink()
-    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path / "checkout"))
-    for name, value in (("mine", 0.123), ("index", 0.123), ("empty", 0.456)):
-        declare(["sweep", "byol_r50_300ep", "--name", name, "--grid", f"objective.tau_base={value}"])
-    finish(write, "mine", {"tau_base0.123": 60.0})
-    assert main(["export", "results", "--publish", "--out", "out"]) == 0
-    card = Path("out/README.md").read_text()
-    assert "(mine.md) ([page](mine.html))" in card
-    assert "60.0" in Path("out/mine.md").read_text()
-    assert "Sweep mine" in Path("out/mine.html").read_text()
-    assert not list(Path("out").glob("empty*"))
-    assert "the experiment 'index' is left out" in capsys.readouterr().err
-    assert "Sweep index" not in Path("out/index.html").read_text()
-    assert expand_table("mine", "laptop").replicates[0].evaluation_key in set(
-        ResultsFile(Path("out/results.json.gz")).keys()
-    )
 
 
 @pytest.mark.usefixtures("drawn")
