@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 else:
 
     def __getattr__(name: str) -> object:
-        """Import harness.api when one of its functions is first used, because `harness worker` works without pandas."""
+        """Import harness.api when one of its functions is first used, so that `harness --help` waits for no library."""
         if name in __all__:
             return getattr(__import__("harness.api", fromlist=[name]), name)
         raise AttributeError(f"module 'harness' has no attribute '{name}'")

@@ -65,7 +65,6 @@ VERB_GROUPS = {
         "mlflow": Verb("open MLflow's web interface, or send it all runs", "ui --port 5001"),
         "clean": Verb("delete files that no table needs, after confirmation, or retire a run", "--runs"),
         "accept": Verb("train BYOL once, and compare it with a published number", "--profile imagenet-short"),
-        "worker": Verb("execute one run from its JSON file; needs only torch", "spec.json"),
     },
 }
 VERBS = {name: verb for group in VERB_GROUPS.values() for name, verb in group.items()}
@@ -100,8 +99,7 @@ def add_verb_arguments(verb: str, parser: argparse.ArgumentParser) -> None:
 def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     """Parse a command line; the result has the verb's arguments, and its function as `command`.
 
-    Only the file of the verb that was typed is imported, so that `--help` answers at once, and `harness worker` works
-    without PyYAML, rich, Ray and MLflow.
+    Only the file of the verb that was typed is imported, so that `--help` answers at once.
     """
     parser = _Parser(
         prog="harness",

@@ -95,7 +95,6 @@ def _python(code: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         ("explain 5b", "there is no run 5b in"),
         ("explain tables5b:byol", "unknown table 's5b'; did you mean '5b'?"),
         ("explain 5b:simclear", "unknown cell 'simclear'; did you mean 'simclr'?"),
-        ("worker no/such.json", "no/such.json"),
     ],
 )
 def test_invalid_commands(fails: Fails, arguments: str, problem: str) -> None:
@@ -168,18 +167,6 @@ def test_a_report_that_cannot_write_its_tables(fails: Fails, checkout: Path) -> 
     assert "cannot be written (Not a directory); make it writable, because tables are written there" in fails(
         "report", "5b"
     )
-
-
-def test_a_worker_reports_an_invalid_spec(fails: Fails, tmp_path: Path) -> None:
-    """Check that `harness worker` reports an invalid spec in one line."""
-    spec = tmp_path / "spec.json"
-    for text, problem in (
-        ("{", "spec.json"),
-        ('{"kind": "pretrain"}', "spec.json: "),
-        ('{"kind": "x"}', "not a kind of run"),
-    ):
-        spec.write_text(text)
-        assert problem in fails("worker", str(spec))
 
 
 @pytest.mark.parametrize(
@@ -318,11 +305,9 @@ finally:
 """
 
 
-@pytest.mark.parametrize(("command", "libraries"), [("--help", []), ("worker no/such.json", ["torch"])])
-def test_a_command_imports_only_what_it_needs(command: str, libraries: list[str]) -> None:
-    """Check that `--help` waits for no library, and that `harness worker` works on a machine that has only torch."""
-    done = _python(LIBRARIES_OF_A_COMMAND, *command.split())
-    assert done.stdout.splitlines()[-1].split() == ["imported:", *libraries], done.stderr
+def test_the_help_waits_for_no_library() -> None:
+    done = _python(LIBRARIES_OF_A_COMMAND, "--help")
+    assert done.stdout.splitlines()[-1] == "imported:", done.stderr
 
 
 def test_a_terminal_without_greek_letters() -> None:

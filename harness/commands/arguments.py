@@ -1,7 +1,4 @@
-"""Arguments that several verbs take, and the types of their values.
-
-`harness worker` imports this module, so it imports only the standard library.
-"""
+"""Arguments that several verbs take, and the types of their values."""
 
 from __future__ import annotations
 

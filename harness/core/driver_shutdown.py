@@ -1,7 +1,7 @@
 """Let a sweep react to SIGTERM and Ctrl-C: it stops all its runs before it ends.
 
-Unlike a training (signals.py), a sweep uses Python's signal handlers. It must disconnect from Ray in its main thread,
-and only a handler can raise an exception in this thread.
+It uses Python's signal handlers, because a sweep must disconnect from Ray in its main thread, and only a handler can
+raise an exception in this thread.
 """
 
 from __future__ import annotations
@@ -12,12 +12,12 @@ from collections.abc import Callable
 from pathlib import Path
 from types import FrameType
 
-from harness.core.signals import (
-    DUPLICATE_SIGNAL_SECONDS,
-    GRACE_SECONDS,
-    STOP_SIGNALS,
-)
-
+STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
+# seconds until a sweep must have ended; SLURM and others often allow 30 s, and ending Python takes a part of them
+GRACE_SECONDS = 25.0
+# A second signal within this many seconds is a duplicate. `timeout` signals a process and then its whole group, and
+# some schedulers repeat SIGTERM after a second.
+DUPLICATE_SIGNAL_SECONDS = 2.0
 RESUME_HINT = "finished runs are kept, and the same command resumes the others"
 
 

@@ -53,14 +53,6 @@ class RunContext:
     silent_rank_s: float = 900.0
 
 
-def requested_scratch() -> str:
-    """Return HARNESS_SCRATCH, which must be an absolute path because it names a folder on every node."""
-    text = os.environ.get("HARNESS_SCRATCH") or ""
-    if text and not os.path.isabs(text):
-        raise ConfigError(f"HARNESS_SCRATCH={text}: must be the absolute path of a folder that exists on every node")
-    return text
-
-
 def online_classifier_enabled() -> bool:
     """Return whether HARNESS_ONLINE_CLASSIFIER is 1; the default is 0."""
     return _switched_on("HARNESS_ONLINE_CLASSIFIER")

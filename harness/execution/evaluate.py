@@ -11,7 +11,6 @@ from contextlib import ExitStack
 from dataclasses import replace
 from typing import Any
 
-from harness.core.errors import ConfigError
 from harness.core.storage_failures import shared_path_exists
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation import knn
@@ -164,10 +163,9 @@ def run_depth(run: ActiveRun, spec: DepthSpec) -> Record:
 
 
 def _load_resnet(run: ActiveRun, key: str) -> ResNet:
-    """Load the encoder of a dense task; tables refuse other encoders earlier, but `harness worker` takes any spec."""
+    """Load the encoder of a dense task, which needs its feature maps."""
     encoder = load_encoder(run.runs, key)
-    if not isinstance(encoder, ResNet):
-        raise ConfigError(f"{run.spec.kind} needs the feature maps of a plain ResNet, which the encoder {key} lacks")
+    assert isinstance(encoder, ResNet), "experiments refuse other encoders when they are expanded"
     return encoder
 
 

@@ -1,7 +1,4 @@
-"""Execute one run in the current process, either in a sweep or for `harness worker`.
-
-This module does not import Ray or MLflow, so that it also works on a machine that has only torch.
-"""
+"""Execute one run in the current process, for a worker of Ray or for `--debug`."""
 
 from __future__ import annotations
 

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from harness.core.signals import GRACE_SECONDS
+from harness.core.driver_shutdown import GRACE_SECONDS
 from harness.core.version import VERSION
 from tests.support import CHECKOUT
 from tests.support.cluster_files import (

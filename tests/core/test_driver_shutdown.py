@@ -10,14 +10,14 @@ from pathlib import Path
 
 import pytest
 
-from harness.core import driver_shutdown, signals
+from harness.core import driver_shutdown
 from harness.core.driver_shutdown import DriverShutdown, StoppedBySignal
 
 
 @pytest.fixture(autouse=True)
 def handlers() -> Iterator[None]:
     """Check after each test that the previous signal handlers are restored."""
-    before = {number: signal.getsignal(number) for number in (*signals.STOP_SIGNALS, signal.SIGALRM)}
+    before = {number: signal.getsignal(number) for number in (*driver_shutdown.STOP_SIGNALS, signal.SIGALRM)}
     yield
     assert {number: signal.getsignal(number) for number in before} == before
     assert signal.getitimer(signal.ITIMER_REAL) == (0.0, 0.0), "an alarm is still set"
@@ -67,7 +67,7 @@ def leave(code: int) -> None:
         raise SystemExit(code)
 
 
-@pytest.mark.parametrize("number", signals.STOP_SIGNALS)
+@pytest.mark.parametrize("number", driver_shutdown.STOP_SIGNALS)
 def test_the_first_signal_requests_a_stop_and_the_second_ends_the_sweep(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: signal.Signals
 ) -> None:
@@ -100,14 +100,14 @@ def test_a_signal_that_is_repeated_at_once_counts_once(tmp_path: Path, monkeypat
 
 def test_a_sweep_does_not_wait_forever_for_its_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a sweep gives up waiting for its runs before a job scheduler would kill it."""
-    assert signals.GRACE_SECONDS < 30
+    assert driver_shutdown.GRACE_SECONDS < 30
     monkeypatch.setattr(driver_shutdown, "GRACE_SECONDS", 0.5)
     with pytest.raises(StoppedBySignal) as end:
         Sweep(tmp_path / "stop").go(signal.SIGTERM, wait=True)
     assert end.value.signal == signal.SIGTERM
 
 
-@pytest.mark.parametrize("number", signals.STOP_SIGNALS)
+@pytest.mark.parametrize("number", driver_shutdown.STOP_SIGNALS)
 def test_a_signal_before_the_first_run_ends_the_sweep_at_once(number: signal.Signals) -> None:
     """Check that a signal ends the sweep immediately if no run has started."""
     with pytest.raises(StoppedBySignal) as end:

@@ -22,7 +22,7 @@ import pytest
 from harness.core.errors import ConfigError, DataError
 from harness.data.storage.prepared_dataset import Dataset
 from harness.execution import local_copies
-from harness.execution.context import RunContext, requested_scratch
+from harness.execution.context import RunContext
 from harness.execution.local_copies import open_run_dataset
 from harness.execution.run import execute_run
 from harness.execution.run_observer import RunObserver
@@ -376,7 +376,7 @@ def test_the_scratch_folder_must_be_absolute(monkeypatch: pytest.MonkeyPatch, tm
     """Check that HARNESS_SCRATCH must be absolute; a relative path would differ between processes."""
     for text, wanted in (("", ""), (str(tmp_path), str(tmp_path))):
         monkeypatch.setenv("HARNESS_SCRATCH", text)
-        assert requested_scratch() == read_site().scratch == wanted
+        assert read_site().scratch == wanted
     monkeypatch.setenv("HARNESS_SCRATCH", "scratch")
     with pytest.raises(ConfigError, match="HARNESS_SCRATCH=scratch: must be the absolute path"):
         read_site()

@@ -236,3 +236,14 @@ def test_a_url_is_no_folder(variable: str, monkeypatch: pytest.MonkeyPatch) -> N
     with pytest.raises(ConfigError, match=f"{variable}.*URL") as refused:
         read_site()
     assert "hunter2" not in str(refused.value)
+
+
+@pytest.mark.parametrize("setting", ["online_classifier", "online_knn"])
+def test_measurements_during_training_are_switched_by_1_or_0(setting: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    variable = f"HARNESS_{setting.upper()}"
+    for text, wanted in (("", False), ("0", False), ("1", True)):
+        monkeypatch.setenv(variable, text)
+        assert getattr(read_site(), setting) == wanted
+    monkeypatch.setenv(variable, "yes")
+    with pytest.raises(ConfigError, match=f"{variable}=yes"):
+        read_site()

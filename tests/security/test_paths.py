@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import os
 import stat
 from pathlib import Path
@@ -96,15 +95,12 @@ def test_commands_touch_nothing_outside_the_home(home: Path, capsys: pytest.Capt
     (beside / "spec.json").write_text("{}")
     (beside / "profile.yaml").write_text("profile: x\n")
     (home.parent / "model.pth").write_bytes(b"x")
-    spec = home.parent / "spec.json"
-    spec.write_text(json.dumps({"kind": "linear", "subject": "../../beside"}))
     before = {path: path.stat().st_mtime_ns for path in home.rglob("*")}
     for words in (
         ("clean", "--retire", "../../beside", "--reason", "x"),
         ("export", "../../beside", "--format", "safetensors"),
         ("import", "model.pth", "--as", "../../x"),
         ("prepare", "../../beside"),
-        ("worker", str(spec)),
         ("report", "table6", "--profile", f"../../{os.path.relpath(beside / 'profile', '/')}"),
         ("report", "../../beside"),
         ("run", "byol_r50_300ep", "--name", "../../beside"),

@@ -45,7 +45,7 @@ def test_every_way_to_the_terminal(capsys: pytest.CaptureFixture[str], tmp_path:
     """Check that printed lines, warnings and the errors of commands contain no control characters."""
     print_line(f"a.jpg{CLEARS}{FORGES}")
     print_notice(f"a.jpg{CLEARS}{FORGES}")
-    assert main(["worker", str(tmp_path / f"a{CLEARS}{FORGES}.json")]) == 2
+    assert main(["plan", str(tmp_path / f"a{CLEARS}{FORGES}.yaml")]) == 2
     told = capsys.readouterr()
     assert (told.out.count("\n"), told.err.count("\n")) == (1, 2)
     assert "\x1b" not in told.out + told.err

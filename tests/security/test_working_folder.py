@@ -17,7 +17,7 @@ from harness.cli import VERBS
 from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
-from harness.specs.run_key import run_key, to_json_value
+from harness.specs.run_key import run_key
 from tests.support import CHECKOUT, GOLDEN_FOLDER, python_path
 from tests.support.checkout import Checkout
 from tests.support.processes import Child
@@ -59,7 +59,7 @@ COMMANDS: dict[str, tuple[str, int, dict[str, str]]] = {
     "pretrain": ("images --epochs 1 --batch 16 --encoder resnet_tiny", 2, NO_RAY),
     "evaluate": ("theirs", 2, NO_RAY),
     "doctor": ("table5b", 1, NO_RAY),
-    "worker": ("spec.json", 0, {}),
+    "run --debug": ("table5b --seeds 1", 0, {}),
     "plan": ("table5b", 0, {}),
     "status": ("table5b", 0, {}),
     "explain": ("table5b:byol", 0, {}),
@@ -133,7 +133,6 @@ def test_every_verb(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         )
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
     spec = expand_table("5b", "laptop", seeds=1).replicates[0].encoder
-    (folder / "spec.json").write_text(json.dumps(to_json_value(spec)))
 
     commands = [
         ([*verb.split(), *words.format(key=run_key(spec), port=free_port()).split()], code, variables)

@@ -106,3 +106,10 @@ def test_the_benchmark_measures_every_phase(tmp_path: Path) -> None:
     (found,) = json.loads((tmp_path / "step.json").read_text())["results"]
     assert list(found["phase_ms"]) == ["copy", "augmentation", "forward", "backward", *PHASES]
     assert min(found["images_per_s"]["harness"], found["memory_gb"], *found["with_feed"].values()) > 0
+
+
+def test_the_benchmark_imports_no_package_that_a_machine_with_only_torch_lacks() -> None:
+    others = {"ray", "mlflow", "yaml", "ffcv", "rich", "pandas", "sklearn", "pydantic", "timm", "huggingface_hub"}
+    command = [sys.executable, "-c", "import sys, bench.step; print(*sys.modules)"]
+    imported = subprocess.check_output(command, cwd=CHECKOUT, text=True).split()
+    assert not others.intersection(imported)

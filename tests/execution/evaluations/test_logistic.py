@@ -18,20 +18,21 @@ from safetensors.torch import save_file
 from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.execution.standalone import train_spec_file
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
 from harness.specs.knn import KnnSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.logistic import LogisticSpec, RegularisationRange
 from harness.specs.pretraining import PretrainSpec
-from harness.specs.run_key import run_key, to_json_value
+from harness.specs.run_key import run_key
 from harness.specs.untrained import UntrainedEncoderSpec
+from harness.tracking.attempt import find_busy_attempts
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from harness.tracking.retire import retire_run
 from harness.tracking.runs_folder import FEATURES_FOLDER, RunsFolder
 from harness.tracking.spec_file import write_spec
+from tests.support import CHECKOUT
 from tests.support.processes import Child
 from tests.support.runs.logistic_evaluations import logistic_spec
 
@@ -155,15 +156,14 @@ def test_an_encoder_with_nan_weights_has_diverged(
 
 @pytest.mark.slow
 def test_a_killed_evaluation_resumes(runs: RunsFolder, place: RunContext, data: Path, tmp_path: Path) -> None:
-    """Check that `harness worker`, killed while it fits classifiers and started again, ends with the same results."""
+    """Check that a run, killed while it fits classifiers and started again, ends with the same results."""
     spec = logistic(count=60)
     undisturbed = ended(runs, place, spec)
-    home, file = tmp_path / "home", tmp_path / "spec.json"
-    file.write_text(json.dumps(to_json_value(spec)))
-    write_spec(RunsFolder(home / "runs"), SUBJECT)
-    begun = RunsFolder(home / "runs")
-    command = [sys.executable, "-m", "harness", "worker", str(file), "--home", str(home), "--data", str(data)]
-    with Child(command, stdout=subprocess.DEVNULL) as process:
+    begun = RunsFolder(tmp_path / "home" / "runs")
+    write_spec(begun, SUBJECT)
+    key = write_spec(begun, spec)
+    command = [sys.executable, "-m", "tests.support.programs.one_run", str(begun.path), str(data), key]
+    with Child(command, cwd=CHECKOUT, stdout=subprocess.DEVNULL) as process:
         process.until(
             lambda: len(MetricLog(begun.attempt_folder(undisturbed.key) / "spool.jsonl").read()) >= 3, every_s=0.002
         )
@@ -171,9 +171,8 @@ def test_a_killed_evaluation_resumes(runs: RunsFolder, place: RunContext, data: 
     assert process.returncode == -signal.SIGKILL
     assert not (begun.attempt_folder(undisturbed.key) / "selection.json").exists()
     assert getattr(begun.read(undisturbed.key), "state", None) == "running"
-    assert train_spec_file(file, "cpu", 1, home, data) == 0
-    record = begun.read(undisturbed.key)
-    assert record is not None
+    assert not find_busy_attempts([begun.attempt_folder(key)])
+    record = execute_run(key, replace(place, runs=str(begun.path)))
     assert record.results == undisturbed.results
     assert record.selection["scores"] == undisturbed.selection["scores"]
     log = MetricLog(begun.attempt_folder(undisturbed.key) / "spool.jsonl")

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import signal
 import subprocess
-import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -14,20 +12,21 @@ import pytest
 import torch
 import torch.multiprocessing
 
+from harness.config.expand import expand_table
 from harness.evaluation.linear import LinearEvaluation
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.execution.run_log import log_path
-from harness.execution.standalone import train_spec_file
 from harness.planning.plan import read_status
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.specs.run_key import run_key, to_json_value
+from harness.specs.run_key import run_key
 from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
+from tests.support.checkout import Checkout
 from tests.support.processes import Child
 from tests.support.ranks import run_on_two_ranks
 
@@ -44,15 +43,16 @@ def checkpoints(folder: Path) -> list[str]:
 
 
 @pytest.mark.slow
-def test_sigterm_during_the_training(tiny: Tiny, data: Path, tmp_path: Path) -> None:
-    """Check that `harness worker` exits with 143 on SIGTERM, and that the run can then be completed."""
-    spec = replace(tiny[0], schedule=replace(tiny[0].schedule, epochs=UPDATES // 20))
-    (tmp_path / "spec.json").write_text(json.dumps(to_json_value(spec)))
-    runs, key = RunsFolder(tmp_path / "home" / "runs"), run_key(spec)
-    words = ["worker", str(tmp_path / "spec.json"), "--home", str(tmp_path / "home"), "--data", str(data)]
-    command = [sys.executable, "-m", "harness", *words]
+def test_sigterm_saves_a_training_which_then_ends_as_if_undisturbed(
+    place: RunContext, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    checkout = Checkout(tmp_path / "checkout", epochs=UPDATES // 10, cells={"byol": {}}, pause_s=0.2)
+    monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
+    spec = expand_table("5b", "laptop", seeds=1).replicates[0].encoder
+    runs, key = RunsFolder(checkout.home / "runs"), run_key(spec)
+    command = checkout.command("run", "table5b", "--seeds", "1", "--debug", HARNESS_DATA=str(data))
 
-    with Child(command, text=True, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
+    with Child(**command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
         process.until(lambda: len(curve(runs.attempt_folder(key))) >= SEEN, every_s=0.02)
         process.send_signal(signal.SIGTERM)
         _, said = process.communicate(timeout=60)
@@ -60,18 +60,12 @@ def test_sigterm_during_the_training(tiny: Tiny, data: Path, tmp_path: Path) -> 
     (newest,) = checkpoints(runs.attempt_folder(key))[-1:]
     at = int(newest.removeprefix("checkpoint-").removesuffix(".pt"))
     assert SEEN <= at < UPDATES
-    assert f"stopped at update {at};" in said
-    assert "stopped at once" not in said, "the process had time to save its progress"
-    assert "the same command resumes" in said
     assert read_status(runs, key, spec) == "interrupted"
     assert not list(runs.run_folder(key).rglob("*lease*"))
 
-    assert train_spec_file(tmp_path / "spec.json", "cpu", 1, tmp_path / "home", data) == 0
-    assert train_spec_file(tmp_path / "spec.json", "cpu", 1, tmp_path / "whole", data) == 0
     undisturbed = RunsFolder(tmp_path / "whole" / "runs")
-    record, whole = runs.read(key), undisturbed.read(key)
-    assert record is not None
-    assert whole is not None
+    record = execute_run(key, replace(place, runs=str(runs.path)))
+    whole = execute_run(write_spec(undisturbed, spec), replace(place, runs=str(undisturbed.path)))
     assert (record.state, record.results, record.flags) == ("done", whole.results, whole.flags)
     assert curve(runs.attempt_folder(key)) == curve(undisturbed.attempt_folder(key))
     encoders = [(home.attempt_folder(key) / "encoder.safetensors").read_bytes() for home in (runs, undisturbed)]
