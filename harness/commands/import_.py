@@ -23,6 +23,8 @@ def add_arguments(parser: ArgumentParser) -> None:
     for option in ("--mean", "--std"):
         meaning = "by which it normalises pixels from 0 to 1 (default: its own, or else ImageNet's)"
         parser.add_argument(option, type=numbers, metavar="R,G,B", help=meaning)
+    meaning = "it was converted from SimCLR's release: pad as TensorFlow does, and do not normalise pixels"
+    parser.add_argument("--simclr", action="store_true", help=meaning)
     parser.set_defaults(command=import_encoder)
 
 

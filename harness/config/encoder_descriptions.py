@@ -31,7 +31,7 @@ from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.run_key import run_key, to_json_value
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.+-]*")
-FILE_ENDINGS = re.compile(r"(\.(bin|ckpt|index|pickle|pkl|pt|pth|py|safetensors|tar|torch))+$")
+FILE_ENDINGS = re.compile(r"(\.(bin|ckpt|pickle|pkl|pt|pth|py|safetensors|tar|torch))+$")
 
 
 @dataclass(frozen=True)

@@ -85,6 +85,8 @@ def check_resnet(
 
 def check_library_model(model: LibraryModel, options: ImportOptions, reference: str) -> CheckedEncoder:
     """Return a model as an encoder, if it gives one finite vector for each image; a plain ResNet becomes ours."""
+    if options.simclr:
+        raise ConfigError(f"{reference} is not a ResNet that was converted from SimCLR", "leave out --simclr")
     size = options.image_size or model.image_size
     if size is not None and not (isinstance(size, int) and 0 < size <= MAX_IMAGE_SIZE):
         problem = f"{reference}: the size of its images must be one number up to {MAX_IMAGE_SIZE}, not {size!r}"

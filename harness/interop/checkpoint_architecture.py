@@ -70,6 +70,7 @@ class Architecture:
         arguments: What `timm.create_model` gets besides the name.
         image_size: The side in pixels of its images, if the architecture depends on it.
         has_wide_padding: Whether the first convolution of a ResNet is 3x3, but pads by 2 pixels.
+        is_simclr: Whether the names of its tensors show that a ResNet was converted from SimCLR's release.
         assumptions: A line for everything that shapes cannot show, and that the user has not set.
 
     """
@@ -78,6 +79,7 @@ class Architecture:
     arguments: Mapping[str, Any] = field(default_factory=dict)
     image_size: int | None = None
     has_wide_padding: bool = False
+    is_simclr: bool = False
     assumptions: tuple[str, ...] = ()
 
 
@@ -101,6 +103,12 @@ def describe_resnet(
         + " sets the other padding"
     )
     return Architecture(has_wide_padding=padding == 2, assumptions=() if option.settings else (assumption,))
+
+
+def describe_simclr_v2(_tensors: Mapping[str, Tensor], option: ArchitectureOption) -> Architecture:
+    """Return the architecture of a ResNet that was converted from SimCLR v2."""
+    option.check_settings("a ResNet of SimCLR")
+    return Architecture(is_simclr=True)
 
 
 def describe_vit(tensors: Mapping[str, Tensor], option: ArchitectureOption, moco: bool) -> Architecture:

@@ -24,6 +24,7 @@ from harness.interop.checkpoint_architecture import (
     Architecture,
     ArchitectureOption,
     describe_resnet,
+    describe_simclr_v2,
     describe_timm_network,
     describe_vit,
     list_timm_tensors,
@@ -62,6 +63,20 @@ _VIT_BLOCK = re.compile(
 _VIT_STEMS = ("patch_embed.proj.weight", "patch_embed.projection.weight", "conv_proj.weight")
 _SOLO_LEARN_PREFIXES = ("backbone.", "momentum_backbone.", "encoder.", "momentum_encoder.")
 _RESNET_BLOCK = re.compile(r"(.*\.)?(layer1|[234])\.0\.conv1\.weight")
+# how the names that Separius/SimCLRv2-Pytorch gives to SimCLR v2's tensors become torchvision's; applied in this order
+_SIMCLR_V2_NAMES = (
+    (r"^net\.0\.0\.", "conv1."),
+    (r"^net\.0\.1\.0\.", "bn1."),
+    (r"^net\.(\d)\.blocks\.", r"layer\1."),
+    (r"\.projection\.shortcut\.", ".downsample.0."),
+    (r"\.projection\.bn\.0\.", ".downsample.1."),
+    (r"\.net\.0\.", ".conv1."),
+    (r"\.net\.1\.0\.", ".bn1."),
+    (r"\.net\.2\.", ".conv2."),
+    (r"\.net\.3\.0\.", ".bn2."),
+    (r"\.net\.4\.", ".conv3."),
+    (r"\.net\.5\.0\.", ".bn3."),
+)
 
 
 @dataclass(frozen=True)
@@ -126,7 +141,9 @@ def find_encoder(checkpoint: Any, part: str | None = None, architecture: str | N
     option = ArchitectureOption.parse(architecture)
     timm_names = list_timm_tensors(option) if option.name else []
     finders: list[Callable[[str, Mapping[str, Tensor], ArchitectureOption], Iterator[_Part]]] = (
-        [partial(_find_timm_networks, names=timm_names)] if option.name else [_find_resnets, _find_vits]
+        [partial(_find_timm_networks, names=timm_names)]
+        if option.name
+        else [_find_resnets, _find_simclr_v2, _find_vits]
     )
     places = (
         found for path, state in _find_states(checkpoint) for find in finders for found in find(path, state, option)
@@ -196,19 +213,26 @@ def _rename_sequential(name: str, first_stage: int) -> str:
     return f"{layers[number]}.{rest}" if number in layers else name
 
 
+def _find_simclr_v2(path: str, state: Mapping[str, Tensor], option: ArchitectureOption) -> Iterator[_Part]:
+    """Yield a ResNet that was converted from SimCLR v2; one with selective kernels has another shortcut."""
+    if "net.1.blocks.0.projection.shortcut.weight" in state:
+        rename = partial(_replace_names, replacements=_SIMCLR_V2_NAMES)
+        yield _Part(path, state, "", rename, partial(describe_simclr_v2, option=option))
+
+
 def _find_vits(path: str, state: Mapping[str, Tensor], option: ArchitectureOption) -> Iterator[_Part]:
     """Yield the ViTs with the names of timm (which DINO and MoCo v3 use too), of mmselfsup or of torchvision."""
     for block in filter(None, map(_VIT_BLOCK.fullmatch, state)):
         prefix = block[1] or ""
         if any(prefix + stem in state for stem in _VIT_STEMS):
             moco = prefix.endswith(("base_encoder.", "momentum_encoder."))
-            rename = str if block[2] == "blocks" else _rename_vit
+            rename = str if block[2] == "blocks" else partial(_replace_names, replacements=_VIT_NAMES)
             yield _Part(path, state, prefix, rename, partial(describe_vit, option=option, moco=moco))
 
 
-def _rename_vit(name: str) -> str:
-    for theirs, timms in _VIT_NAMES:
-        name = re.sub(theirs, timms, name)
+def _replace_names(name: str, replacements: Iterable[tuple[str, str]]) -> str:
+    for theirs, usual in replacements:
+        name = re.sub(theirs, usual, name)
     return name
 
 

@@ -19,6 +19,7 @@ class ImportOptions:
         architecture: the model of timm to which the tensors of a file belong, or settings that shapes cannot show.
         image_size: the side in pixels of the images that the encoder was made for.
         mean, std: by which it normalises red, green and blue from 0 to 1.
+        simclr: whether it was converted from SimCLR's release, whose networks scale and pad images in their own way.
 
     """
 
@@ -27,6 +28,7 @@ class ImportOptions:
     image_size: int | None = None
     mean: tuple[float, ...] | None = None
     std: tuple[float, ...] | None = None
+    simclr: bool = False
 
 
 NO_OPTIONS = ImportOptions()

@@ -9,8 +9,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from torch import Tensor
-
 from harness.config.encoder_descriptions import FILE_ENDINGS, check_name_is_free, write_description
 from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError
@@ -35,8 +33,6 @@ from harness.interop.library_models import (
     load_timm_model,
 )
 from harness.interop.model_folders import CONFIG_FILE, WEIGHTS_FILES, is_model_folder, list_model_files
-from harness.interop.simclr import read_simclr_encoder
-from harness.interop.tensorflow_checkpoint import TensorFlowCheckpoint, is_tensorflow_checkpoint
 from harness.interop.torch_files import (
     is_safetensors_file,
     is_torch_file,
@@ -66,9 +62,8 @@ def import_encoder(
 ) -> str:
     """Store the encoder in a file or folder as a finished run, describe it under `name`, and return this name.
 
-    Without `name`, the encoder is named by its content. For a TensorFlow checkpoint, `file` is the path of its index
-    file, with or without `.index`, or the folder of the checkpoint. `commit` is the commit of the harness, which the
-    record of the run names. `reference` is what the user has typed, if that is not the path.
+    Without `name`, the encoder is named by its content. `commit` is the commit of the harness, which the record of the
+    run names. `reference` is what the user has typed, if that is not the path.
     """
     reference = reference or str(file)
     encoder, source = retry_read(lambda: _read_encoder(file, options, reference), file)
@@ -128,7 +123,7 @@ def _read_encoder(file: Path, options: ImportOptions, reference: str) -> tuple[C
         model = load_model_folder(file, reference) if file.is_dir() else load_python_model(file)
         source = {"file": file.name, "origin": model.library, "sha256": sha256}
         return check_library_model(model, options, reference), source
-    if file.is_dir() and not any(file.glob("*.index")):
+    if file.is_dir():
         first = min((str(path) for path in file.iterdir() if FILE_ENDINGS.search(path.name)), default=None)
         remedy = "name a folder that timm or transformers has saved, or a file" + (f" such as {first}" if first else "")
         raise ConfigError(f"{reference} is a folder without {CONFIG_FILE}", remedy)
@@ -138,8 +133,8 @@ def _read_encoder(file: Path, options: ImportOptions, reference: str) -> tuple[C
 def _read_checkpoint_encoder(
     file: Path, options: ImportOptions, reference: str
 ) -> tuple[CheckedEncoder, dict[str, str]]:
-    """Return the encoder in a file of tensors or in a checkpoint of TensorFlow, and facts about the file."""
-    content, conventions, source = _read_tensorflow(file) if is_tensorflow_checkpoint(file) else _read_file(file)
+    """Return the encoder in a file of tensors, and facts about the file."""
+    content, conventions, source = _read_file(file)
     facts = read_metadata(file) if source["origin"] == "safetensors" else {}
     if {"library", "definition"} <= facts.keys():
         model = load_exported_model(facts, content, reference)
@@ -161,12 +156,15 @@ def _read_checkpoint_encoder(
             model = replace(model, architecture=PLAIN_VIT)
         encoder = check_library_model(model, options, reference)
     else:
-        if architecture.has_wide_padding or exported_padding:
+        is_simclr = options.simclr or architecture.is_simclr
+        if is_simclr:
+            conventions = SIMCLR_CONVENTIONS
+        elif architecture.has_wide_padding or exported_padding:
             conventions = replace(conventions, padding="wide_stem" if architecture.has_wide_padding else "torch")
         encoder = check_resnet(
             found.tensors, conventions, _pretraining_size(file, source["origin"]), options, reference
         )
-        if found.part != WHOLE_FILE and not options.mean:
+        if found.part != WHOLE_FILE and not options.mean and not is_simclr:
             notes.append(ASSUMED_NORMALISATION)
     if found.part != WHOLE_FILE:
         source["part"] = escape_controls(found.part)
@@ -187,19 +185,8 @@ def _read_file(file: Path) -> tuple[Any, EncoderConventions, dict[str, str]]:
         return *read_safetensors(file), source | {"origin": "safetensors"}
     if start.startswith(pickle.PROTO):
         return read_deepmind_checkpoint(file), DEEPMIND_CONVENTIONS, source | {"origin": "haiku"}
-    known = "a file of torch.save, a safetensors file, a BYOL checkpoint of DeepMind or a TensorFlow .index"
+    known = "a file of torch.save, a safetensors file or a BYOL checkpoint of DeepMind"
     raise ConfigError(f"{file} is not {known}", f"it begins with {start[:16]!r}, so fetch it again or convert it")
-
-
-def _read_tensorflow(path: Path) -> tuple[dict[str, Tensor], EncoderConventions, dict[str, str]]:
-    """Read a TensorFlow checkpoint, which consists of several files.
-
-    Like `_read_file`, return the tensors, how the encoder scales and pads images, and facts about the files.
-    """
-    checkpoint = TensorFlowCheckpoint(path)
-    tensors = read_simclr_encoder(checkpoint)
-    source = {"file": checkpoint.index.name, "origin": "tensorflow", "sha256": files_sha256(checkpoint.files())}
-    return tensors, SIMCLR_CONVENTIONS, source
 
 
 def _pretraining_size(file: Path, origin: str) -> int | None:

@@ -110,7 +110,7 @@ def _names_import(reference: str) -> bool:
     """Return whether a reference names an import; a name that the user has not chosen hides no file and no run."""
     if reference not in experiment_file_names("imported"):
         return False
-    means_more = os.path.exists(reference) or os.path.exists(f"{reference}.index") or _has_form_of_run(reference)
+    means_more = os.path.exists(reference) or _has_form_of_run(reference)
     return not means_more or (folder_for_kind("imported") / f"{reference}.yaml").exists()
 
 
@@ -143,7 +143,7 @@ def import_reference(
     path = with_its_folder(Path(reference))
     if names_run(reference):
         return _import_run(reference, name, profile, options, say)
-    if path_exists(path) or path_exists(f"{path}.index"):
+    if path_exists(path):
         return _import_path(path, name, options, say, reference)
     if not _has_form_of_hub_name(reference):
         raise _unknown_reference(reference)
@@ -220,17 +220,17 @@ def _find_note(reference: str, profile: str) -> Path | None:
         # a Python file may load its weights from anywhere
         content = None if path.suffix == ".py" else _content_sha256(path, reference)
     else:
-        content = "hub" if HUB_NAME.fullmatch(reference) and not os.path.exists(f"{path}.index") else None
+        content = "hub" if HUB_NAME.fullmatch(reference) else None
     if content is None:
         return None
     return unnamed_encoders_folder() / "words" / hashlib.sha256(os.fsencode(f"{reference} {content}")).hexdigest()[:32]
 
 
 def _content_sha256(path: Path, reference: str) -> str | None:
-    """Return the hash that an import gives its source; None for TensorFlow's checkpoints, whose files only it knows."""
+    """Return the hash that an import gives its source; None if the path is neither a file nor a model's folder."""
     if is_model_folder(path):
         return files_sha256(list_model_files(path, reference))
-    return files_sha256([path]) if path.is_file() and path.suffix != ".index" else None
+    return files_sha256([path]) if path.is_file() else None
 
 
 def _is_stored(spec: ImportedEncoderSpec) -> bool:

@@ -14,7 +14,6 @@ import pytest
 import torch
 import torchvision
 from safetensors.torch import save_file
-from torchvision.transforms.v2 import functional as F
 
 from harness.config.expand import expand_table
 from harness.config.experiment_files import read_experiment_file
@@ -22,7 +21,6 @@ from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
 from harness.execution.run import execute_run
-from harness.interop.exporting import export_encoder
 from harness.interop.importing import import_encoder
 from harness.models.resnet import ResNet
 from harness.planning.cost_model import MachineSpeeds
@@ -33,7 +31,6 @@ from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.build import build_table
 from harness.scheduling.driver_base import check_imported_encoders
-from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
@@ -73,42 +70,6 @@ def test_an_import_is_recorded_as_a_finished_run(
     with torch.no_grad():
         got = load_encoder(runs, key).eval()(torch.from_numpy(truth["inputs_nhwc"]).permute(0, 3, 1, 2))
     torch.testing.assert_close(got, torch.from_numpy(truth["embedding"]), rtol=1e-4, atol=1e-4)
-
-
-def test_every_name_of_a_tensorflow_checkpoint_gives_the_same_run(
-    runs: RunsFolder,
-    here: Site,
-    imported: Callable[..., tuple[str, list[str]]],
-    exported: Callable[..., Path],
-    tmp_path: Path,
-) -> None:
-    """Check that importing a SimCLR checkpoint by its folder, its prefix or its index file gives the same run.
-
-    For normalised images, the imported encoder must give the same features as TensorFlow's network gives for the
-    original images. An export to safetensors must record the encoder's kind of padding and how its input images are
-    scaled.
-    """
-    files = [GOLDEN / f"simclr_tiny.ckpt-3.{ending}" for ending in ("index", "data-00000-of-00001")]
-    for file in files:
-        (tmp_path / "release").mkdir(exist_ok=True)
-        shutil.copy(file, tmp_path / "release")
-    for path in (tmp_path / "release", files[0].with_suffix(""), files[0]):
-        key, said = imported(path, "simclr")
-        assert "same_pool padding and unit inputs, from tensorflow" in said[0]
-    record, spec = runs.read(key), read_spec(runs, key)
-    assert record is not None
-    sha256 = hashlib.sha256(b"".join(file.read_bytes() for file in files)).hexdigest()
-    assert record.environment == {"imported": {"file": files[0].name, "origin": "tensorflow", "sha256": sha256}}
-    assert isinstance(spec, ImportedEncoderSpec)
-    assert run_key(replace(spec, inputs="normalised")) != key
-    truth = np.load(GOLDEN / "simclr_tiny_io.npz")
-    plain = torch.from_numpy(truth["inputs_nhwc_uint8"]).permute(0, 3, 1, 2) / 255
-    with torch.no_grad():
-        got = load_encoder(runs, key).eval()(F.normalize(plain, IMAGENET_MEAN, IMAGENET_STD))
-    torch.testing.assert_close(got, torch.from_numpy(truth["embedding"]), rtol=1e-4, atol=1e-4)
-    assert imported(exported(key, "safetensors", tmp_path / "out.safetensors"), "back")[0] == key
-    with pytest.raises(ConfigError, match="same_pool padding and unit inputs, which torchvision has no model for"):
-        export_encoder(key, "torchvision", None, here.runs, silent)
 
 
 def test_an_import_without_a_checkout(here: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -213,13 +174,7 @@ def test_files_that_cannot_be_imported(
         (GOLDEN / "byol_tiny_checkpoint.pkl", "../x", r"--as \.\./x: may contain only"),
         (tmp_path / "nowhere.pth", "x", r"nowhere\.pth cannot be read: No such file"),
         (tmp_path / "weights.h5", "x", r"weights\.h5 is not a file of torch\.save, a safetensors"),
-        (tmp_path / "model.ckpt-5", "x", r"model\.ckpt-5\.index cannot be read: No such file"),
         (tmp_path, "x", "is a folder without config.json; name a folder that timm or transformers has saved"),
-        (
-            GOLDEN / "sharded.ckpt",
-            "x",
-            r"sharded\.ckpt\.index holds no ResNet of SimCLR's: base_model/conv2d/k",
-        ),
         (tmp_path / "other.pth", "x", r"other\.pth holds no ResNet or ViT, but the tensors conv1\.weight;"),
     ):
         with pytest.raises(ConfigError, match=message):

@@ -79,3 +79,9 @@ def test_wide_and_grouped_resnets_are_refused() -> None:
             state = torchvision.models.get_model(name, weights=None).state_dict()
         with pytest.raises(ArchitectureMismatchError, match=f"{tensor}: found"):
             match_resnet(state)
+
+
+@pytest.mark.parametrize("shape", [(1 << 50, 0, 7, 7), (0, 3, 7, 7), (64, 3, 7)])
+def test_a_first_convolution_without_weights_is_refused(shape: tuple[int, ...]) -> None:
+    with pytest.raises(ArchitectureMismatchError, match=r"conv1\.weight: found"):
+        match_resnet({"conv1.weight": torch.empty(shape)})

@@ -107,10 +107,7 @@ def encoder(file: str, folder: Path) -> None:
     from harness.models.resnet import ResNet  # noqa: PLC0415
 
     golden, path = GOLDEN_FOLDER / "checkpoints", folder / file
-    if path.suffix == ".index":
-        for part in golden.glob(f"{path.stem}.*"):
-            shutil.copy(part, folder)
-    elif path.suffix == ".pkl":
+    if path.suffix == ".pkl":
         shutil.copy(golden / "byol_tiny_checkpoint.pkl", path)
     else:
         state = {name: tensor.contiguous() for name, tensor in ResNet("resnet_tiny").state_dict().items()}
@@ -193,7 +190,7 @@ def stand_in(name: str, folder: Path) -> None:
 
 SETS = [f"{name}{STAND_IN_SUFFIX}" for name in READERS]
 RESULTS = ("forged.json", "results.json", "results.json.gz")
-ENCODERS = ("byol.pkl", "new.pth", "old.pth", "ours.safetensors", "simclr_tiny.ckpt-3.index")
+ENCODERS = ("byol.pkl", "new.pth", "old.pth", "ours.safetensors")
 # For each kind of file: a function that writes valid files into a folder, a function that reads these files, and the
 # number of times that the files are damaged and read.
 KINDS: dict[str, list[tuple[Write, Read, int]]] = {
