@@ -21,11 +21,6 @@ def add_arguments(parser: ArgumentParser) -> None:
     )
     parser.add_argument("--pdf", action="store_true", help="write a reproducibility report as a PDF file")
     parser.add_argument("--columns", type=int, choices=(1, 2), default=1, help="of the PDF report (default: 1)")
-    parser.add_argument(
-        "--accept-changed",
-        metavar="REASON",
-        help="keep the results of code that has changed since, and say why in the notes",
-    )
     parser.set_defaults(command=report)
 
 
@@ -40,8 +35,5 @@ def report(**arguments: Any) -> int:
 
 def _print_report(arguments: dict[str, Any]) -> int:
     options = {name: arguments.pop(name) for name in ("pdf", "columns")}
-    reason, study = arguments.pop("accept_changed"), make_study(arguments)
-    if reason is not None:
-        study.accept_changed(reason)
-    print_lines(study.report(**options).lines)
+    print_lines(make_study(arguments).report(**options).lines)
     return 0

@@ -157,6 +157,6 @@ def _count_states(request: Request, runs: Sequence[PlannedRun] | None) -> str:
         return "cannot be planned; `harness plan` with this name says why"
     states = Counter[str](run.status for run in runs)
     notable = [f"{states[state]} {state}" for state in _NOTABLE_STATES if states[state]]
-    if changed := sum(bool(run.other_code) for run in runs):
+    if changed := sum(bool(run.changed_files) for run in runs):
         notable.append(f"{changed} by older code")
     return ", ".join((f"{sum(run.finished for run in runs)} of {len(runs)} runs finished", *notable))

@@ -14,7 +14,7 @@ from harness.planning.cost_model import MachineSpeeds, RunCost, estimate_cost, r
 from harness.specs.base import EncoderSpec, RunSpec, Spec, find_encoder_key
 from harness.specs.datasets import DATASETS
 from harness.tracking.attempt import attempt_seems_over
-from harness.tracking.code_digest import ACCEPTED_TAG, code_digest, find_other_code, read_acceptance
+from harness.tracking.code_digest import find_changed_files
 from harness.tracking.inputs import OUTDATED, InputCheck
 from harness.tracking.mlflow_tags import NAME_TAG
 from harness.tracking.record import FINISHED_STATES, Record, RecordError
@@ -30,8 +30,7 @@ class PlannedRun:
     """A run in a plan.
 
     cells: names of all table cells that need the run, such as `table5b:byol`.
-    other_code: the digests of the code that computed a finished run and has changed since, unless this was accepted.
-    accepted_change: if it was, the sentence that says so.
+    changed_files: the files that have changed since they computed a finished run.
     row_name: if the first cell belongs to a sweep or a custom row, what its table calls it, such as `τ base 0.9`.
     seed_position: 0 if the first seed of any table needs the run, else 1 if a second seed does, and so on.
     """
@@ -42,10 +41,9 @@ class PlannedRun:
     cells: tuple[str, ...]
     seed: int
     cost: RunCost
-    other_code: tuple[str, ...] = ()
+    changed_files: tuple[str, ...] = ()
     row_name: str = ""
     seed_position: int = 0
-    accepted_change: str = ""
 
     @property
     def kind(self) -> str:
@@ -171,7 +169,6 @@ class Plan:
         for run in self.runs:
             run_name = f"{run.cells[0].replace(':', '/')}/seed{run.seed}/{run.kind}"
             tags = tags_by_key[run.key] = {"harness.profile": self.profile, NAME_TAG: run_name}
-            tags |= {ACCEPTED_TAG + code_digest(): run.accepted_change} if run.accepted_change else {}
             for name in run.cells:
                 table, cell = name.split(":")
                 tag = f"table.{table.removeprefix('table')}"
@@ -209,13 +206,13 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: Mac
     planned, reader = [], _StatusReader(runs, attempt_seems_over)
     for key, spec in specs.items():
         status, record = reader.read(key, spec)
-        digests = find_other_code(record) if record else ()
-        other_code = () if (accepted := read_acceptance(runs, digests)) else digests
-        cost, row_name = estimate_cost(spec, all_specs, speeds), row_names.get(cells[key][0], "")
+        changed: tuple[str, ...] = ()
+        if record is not None and status in FINISHED_STATES:
+            changed = find_changed_files(record.code_digests, runs)
+        cost = estimate_cost(spec, all_specs, speeds)
+        row_name = row_names.get(cells[key][0], "")
         planned.append(
-            PlannedRun(
-                key, spec, status, tuple(cells[key]), seeds[key], cost, other_code, row_name, positions[key], accepted
-            )
+            PlannedRun(key, spec, status, tuple(cells[key]), seeds[key], cost, changed, row_name, positions[key])
         )
     profile = expansions[0].profile if expansions else ""  # tables without runs have no profile
     return Plan(profile, _order_runs(planned), encoders, runs_before_sharing, speeds, expansions)

@@ -83,10 +83,6 @@ def _is_at_grid_edge(result: SeedResult, metrics: Collection[str]) -> bool:
     return evaluated and result.evaluation is not None and result.evaluation.flags.get(GRID_EDGE_FLAG, False)
 
 
-def _has_changed_code(result: SeedResult, _metrics: Collection[str]) -> bool:
-    return any(run.changed_code for run in result.runs)
-
-
 MARKS = (
     Mark("collapsed", "†", r"$\dagger$", "collapsed", "collapsed{seeds}", lambda result, _: result.collapsed),
     Mark(
@@ -133,14 +129,6 @@ MARKS = (
         "the evaluation chose its learning rate or regularisation at an edge of its grid{seeds}; a wider grid may "
         "score higher",
         _is_at_grid_edge,
-    ),
-    Mark(
-        "changed_code",
-        "Δ",
-        r"$\Delta$",
-        "computed by code that has since changed",
-        "computed, at least in part, by code that has changed since then",
-        _has_changed_code,
     ),
 )
 MARK_COLUMNS = tuple(mark.name for mark in MARKS)

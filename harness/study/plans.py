@@ -38,7 +38,7 @@ from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, first_table
 from harness.specs.costs import WorkloadShape
 from harness.specs.run_key import flatten_settings, to_json_value
 from harness.study.saving import list_started, pack_definitions
-from harness.tracking.code_digest import name_changed_files
+from harness.tracking.code_digest import name_files
 from harness.tracking.local_store import open_tracking_store
 from harness.tracking.record import FINISHED_STATES, RecordError
 from harness.tracking.results import Results, read_results
@@ -143,12 +143,13 @@ def price_on_machine(plan: Plan, machine: Machine, site: Site) -> Plan:
     return with_gpu_sharing(replace(plan, runs=runs, speeds=speeds), site.gpu_share)
 
 
-def warn_of_changed_code(plan: Plan, site: Site) -> None:
-    """Warn the user about finished runs that were computed by code that has changed since then."""
-    if named := name_runs([run for run in plan.runs if run.other_code]):
-        files = name_changed_files(site.runs, (digest for run in plan.runs for digest in run.other_code), most=None)
-        remedy = "`report --accept-changed REASON` keeps these runs, and `run --redo-changed` repeats them"
-        print_notice(f"{named}: computed, at least in part, by code that has changed since then ({files}); {remedy}")
+def warn_of_changed_code(plan: Plan) -> None:
+    """Name the finished runs that were computed by code that has changed since, and the changed files."""
+    changed = [run for run in plan.runs if run.changed_files]
+    if changed:
+        files = name_files(file for run in changed for file in run.changed_files)
+        problem = f"computed by code that has changed since ({files})"
+        print_notice(f"{name_runs(changed)}: {problem}; if this moves numbers, `run --redo-changed` repeats the runs")
 
 
 def warn_of_outdated_runs(plan: Plan) -> None:

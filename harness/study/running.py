@@ -235,7 +235,7 @@ def _has_packages(sha256: str) -> bool:
 
 def retire_changed_runs(plan: Plan, site: Site, say: Say, confirm: Callable[[], bool]) -> None:
     """Say what it costs to repeat the runs whose code has changed, and retire them if the user agrees."""
-    changed = {run.key for run in plan.runs if run.other_code}
+    changed = {run.key for run in plan.runs if run.changed_files}
     if not (again := [run for run in plan.runs if run.finished and changed & {run.key, *run.spec.needs}]):
         return
     hours = f"{format_hours(total_device_hours(again))} {plan.speeds.machine.device} hours"

@@ -58,14 +58,12 @@ from harness.study.running import check_custom_methods, execute_missing, plan_ex
 from harness.study.saving import Source, save_experiment
 from harness.study.search import add_trials, declare_best, describe_winners, expand_here
 from harness.study.selection import Target, select_experiments
-from harness.tracking.code_digest import accept_code, name_changed_files
 from harness.tracking.git_commit import current_commit
 from harness.tracking.results import Results, read_results
 
 if TYPE_CHECKING:
     import pandas as pd
 
-MAX_REASON_LENGTH = 500  # it becomes part of a tag in MLflow
 TRACKING_REMEDY = "check that the server or database at MLFLOW_TRACKING_URI answers"
 
 
@@ -224,16 +222,6 @@ class Study:
             raise RunsFailedError(problems, report)
         return report
 
-    def accept_changed(self, reason: str) -> None:
-        """Keep the results of code that has changed since; the notes of their tables give the reason in place of Δ."""
-        self._require_home()
-        if not reason.strip() or not reason.isprintable() or len(reason) > MAX_REASON_LENGTH:
-            raise ConfigError("--accept-changed: must say in one short line why the change moves no number")
-        plan = plan_runs(self.selection.expansions, self.profile, self.site, measured=False)
-        digests = {digest for run in plan.runs for digest in run.other_code}
-        accept_code(self.site.runs, digests, reason)
-        self._say(f"accepted: {name_changed_files(self.site.runs, digests, most=None) or 'nothing has changed'}")
-
     def results(self) -> pd.DataFrame:
         """Return a row for each cell, seed and metric; only the test results that the tables show are among them.
 
@@ -289,7 +277,7 @@ class Study:
         self, expansions: Sequence[ExpandedTable], gpu: str | None = None, measured: bool = True
     ) -> Plan:
         plan = plan_runs(expansions, self.profile, self.site, gpu, measured)
-        warn_of_changed_code(plan, self.site)
+        warn_of_changed_code(plan)
         warn_of_outdated_runs(plan)
         return plan
 

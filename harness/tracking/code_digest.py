@@ -1,8 +1,8 @@
-"""Compute a digest of the code that determines the results of runs.
+"""Compute a digest of the files that do the arithmetic of runs, and name those that have changed since a run.
 
-The key of a run identifies its settings, and the digest identifies the code that computed its results. It covers whole
-packages, so it may change although no number does, but no change to a formula escapes it. Docstrings, comments and
-formatting do not count, nor do the texts of errors. The home keeps a digest of each file, to say which have changed.
+The key of a run identifies its settings, and the digest identifies the code that computed its results. Docstrings,
+comments and formatting do not count, nor do the texts of errors. The readers of datasets are left out, because a run
+records a digest of the prepared images themselves.
 """
 
 from __future__ import annotations
@@ -10,38 +10,50 @@ from __future__ import annotations
 import ast
 import hashlib
 import json
-import time
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
-from harness.core.atomic_write import write_json, write_user_file
+from harness.core.atomic_write import write_json
 from harness.core.from_dict import from_dict
 from harness.core.paths import PACKAGE_FOLDER
 from harness.core.wording import join_words
-from harness.tracking.record import FINISHED_STATES, Record
 from harness.tracking.runs_folder import RunsFolder
 
-# `execution` and all packages that it imports, except `tracking`, which only stores results, and `config`, which
-# builds specs, so that its effect is in the key
-HASHED_PACKAGES = (
-    "core",
-    "data",
-    "evaluation",
-    "execution",
-    "interop",
-    "methods",
-    "models",
-    "specs",
-    "training",
+ARITHMETIC_FILES = (
+    "data/augmentation/*.py",
+    "data/loading/*.py",
+    "data/native/*.py",
+    "data/storage/prepared_dataset.py",
+    "data/storage/targets.py",
+    "evaluation/**/*.py",
+    "execution/active_run.py",
+    "execution/encoders.py",
+    "execution/evaluate.py",
+    "execution/pretrain.py",
+    "interop/backbones.py",
+    "interop/library_encoders.py",
+    "methods/*.py",
+    "models/*.py",
+    # These specs derive numbers from their settings, such as the number of updates or the peak learning rate.
+    "specs/base.py",
+    "specs/datasets.py",
+    "specs/depth.py",
+    "specs/detection.py",
+    "specs/finetune.py",
+    "specs/knn.py",
+    "specs/linear.py",
+    "specs/logistic.py",
+    "specs/pretraining.py",
+    "specs/segmentation.py",
+    "specs/views.py",
+    "training/*.py",
 )
-# the version number, and modules that only refuse or explain settings
-_LEFT_OUT = ("core/version.py", "specs/checks.py", "specs/meanings.py", "specs/pretraining_checks.py")
 _ERROR_VARIABLES = {"problem", "remedy"}  # the parts of an error's text have these names before it is raised
-CODE_FOLDER = "code"  # in HARNESS_HOME
-ACCEPTED_TAG = "harness.accepted."  # in MLflow, followed by the digest of the code for which a change was accepted
-_MOST_FILES = 8  # that a sentence names
+CODE_FOLDER = "code"  # in HARNESS_HOME; it has the hash of each file for every digest with which a run has begun
+UNKNOWN_FILES = "files unknown"
+MOST_NAMED_FILES = 8
 
 
 @cache
@@ -62,57 +74,52 @@ def remember_code(runs: RunsFolder) -> None:
             write_json(file, _installed_files())
 
 
-def find_other_code(record: Record) -> tuple[str, ...]:
-    """Return the digests of the code, other than the installed one, that has computed any part of a finished run."""
-    digests = {origin.code for origin in record.code_versions if origin.code and record.state in FINISHED_STATES}
-    return tuple(sorted(digest for digest in digests if digest != code_digest()))
+def find_changed_files(digests: Iterable[str], runs: RunsFolder | None) -> tuple[str, ...]:
+    """Return the installed files that differ from the code with these digests; only a home knows their names."""
+    changed = set()
+    for digest in set(digests) - {"", code_digest()}:  # an imported encoder has an empty digest
+        if runs is None:
+            changed.add(UNKNOWN_FILES)
+            continue
+        try:
+            earlier = _read_hashes(_code_file(runs, digest))
+        except (OSError, ValueError):
+            changed.add(UNKNOWN_FILES)
+            continue
+        for name, hashed in _installed_files().items():
+            if earlier.get(name) != hashed:
+                changed.add(name)
+    return tuple(sorted(changed))
 
 
-def name_changed_files(runs: RunsFolder, digests: Iterable[str], most: int | None = _MOST_FILES) -> str:
-    """Return the files in which the installed code differs from the code with these digests, for a sentence."""
-    earlier, now = [_read_mapping(_code_file(runs, digest)) for digest in set(digests)], _installed_files()
-    changed = sorted({name for then in earlier if then for name, _ in then.items() ^ now.items()})
-    more = [f"{len(changed) - most} more"] if most and len(changed) > most else []
-    return join_words([*changed[:most], *more, *([] if all(earlier) else ["files of which this home has no list"])])
+def name_files(files: Iterable[str]) -> str:
+    """Return the first of these files, and the number of the others."""
+    names = sorted(set(files))
+    if len(names) > MOST_NAMED_FILES:
+        names[MOST_NAMED_FILES:] = [f"{len(names) - MOST_NAMED_FILES} more"]
+    return join_words(names)
 
 
-def accept_code(runs: RunsFolder, digests: Iterable[str], reason: str) -> None:
-    """Record that results of the code with these digests count as results of the installed code, and why."""
-    for digest in digests:
-        files, day = name_changed_files(runs, [digest]), time.strftime("%Y-%m-%d")
-        sentence = f"Code has changed since some runs ({files}); accepted on {day}: {reason.rstrip('.')}."
-        content = json.dumps({"note": sentence}).encode()
-        write_user_file(_code_file(runs, f"{digest}-as-{code_digest()}"), content, "nothing was accepted")
+def _code_file(runs: RunsFolder, digest: str) -> Path:
+    return runs.path.parent / CODE_FOLDER / f"{Path(digest).name}.json"
 
 
-def read_acceptance(runs: RunsFolder, digests: Iterable[str]) -> str:
-    """Return what `accept_code` has recorded for these digests; empty unless all are accepted for this code."""
-    notes = [_read_mapping(_code_file(runs, f"{digest}-as-{code_digest()}")).get("note", "") for digest in digests]
-    return " ".join(dict.fromkeys(notes)) if all(notes) else ""
-
-
-def _code_file(runs: RunsFolder, name: str) -> Path:
-    return runs.path.parent / CODE_FOLDER / f"{Path(name).name}.json"
-
-
-def _read_mapping(file: Path) -> dict[str, str]:
-    """Return the content of a file in CODE_FOLDER; nothing if it is unreadable, which leaves results marked."""
-    try:
-        return from_dict(dict[str, str], json.loads(file.read_bytes()))
-    except (OSError, ValueError):
-        return {}
+@cache  # the name of the file is the hash of its content
+def _read_hashes(file: Path) -> dict[str, str]:
+    return from_dict(dict[str, str], json.loads(file.read_bytes()))
 
 
 def hash_files(root: Path) -> dict[str, str]:
-    """Return a hash of the syntax tree of each module of HASHED_PACKAGES in the folder `root`, by its path."""
-    digests = {}
-    for file in (file for package in HASHED_PACKAGES for file in sorted((root / package).rglob("*.py"))):
-        path = file.relative_to(root)
-        is_module = all(part.isidentifier() for part in path.with_suffix("").parts)  # editors leave .#loop.py
-        if is_module and str(path) not in _LEFT_OUT:
-            _write_tree(ast.parse(file.read_bytes(), file), words := list[str]())
-            digests[str(path)] = _hash_text(" ".join(words))
-    return digests
+    """Return a hash of the syntax tree of each of the ARITHMETIC_FILES in the folder `root`, by its path."""
+    hashes = {}
+    for pattern in ARITHMETIC_FILES:
+        for file in sorted(root.glob(pattern)):
+            path = file.relative_to(root)
+            if all(part.isidentifier() for part in path.with_suffix("").parts):  # editors leave .#loop.py
+                words: list[str] = []
+                _write_tree(ast.parse(file.read_bytes(), file), words)
+                hashes[str(path)] = _hash_text(" ".join(words))
+    return hashes
 
 
 def _hash_text(text: str) -> str:

@@ -47,7 +47,7 @@ def run_tags(record: Record, stamp: str, drop_count: int) -> dict[str, str]:
         _DIGEST_TAG: _digest(record),
         "harness.seed": str(record.spec.get("seed", "")),
         "harness.commit": record.commit,
-        CODE_TAG: ",".join(dict.fromkeys(origin.code for origin in record.code_versions)),
+        CODE_TAG: ",".join(record.code_digests),
         _OUTPUT_TAG: record.output,
         STARTED_TAG: repr(record.started_unix_s),
         "harness.forgotten": str(drop_count),

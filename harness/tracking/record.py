@@ -84,6 +84,11 @@ class Record:
         return tuple(dict.fromkeys((*self.earlier, CodeVersion(self.commit, self.code))))
 
     @property
+    def code_digests(self) -> tuple[str, ...]:
+        """Return the digests of all code that has worked on the run."""
+        return tuple(dict.fromkeys(version.code for version in self.code_versions))
+
+    @property
     def packages(self) -> str:
         """Return the packages that its method or encoder has imported in any attempt, as in `einops==0.8 timm==1.0`."""
         return " ".join(self.environment.get("packages", ()))

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Protocol
 
 from harness.core.notice import print_notice
-from harness.tracking.code_digest import ACCEPTED_TAG, code_digest, find_other_code, read_acceptance
+from harness.tracking.code_digest import find_changed_files
 from harness.tracking.inputs import OUTDATED, InputCheck, input_keys
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.mlflow_tags import CODE_TAG, parse_definitions
@@ -133,20 +133,18 @@ class LiveResults:
         for key, run in found.items():
             if self._check.is_outdated(run):
                 self._looked_up[key] = replace(run, state=OUTDATED)
-            elif (accepted := self._explain_changed_code(run)) is not None:
-                self._looked_up[key] = replace(run, changed_code=not accepted, accepted_change=accepted)
+            elif run.state in FINISHED_STATES:
+                self._looked_up[key] = replace(run, changed_files=self._find_changed_files(run))
 
     def _read(self, keys: list[str]) -> dict[str, TrackedRun]:
         if self._runs is None and self._store is not None:
             return self._store.find(keys)
         return {key: as_recorded(record, self._copies.get(key)) for key in keys if (record := self.record(key))}
 
-    def _explain_changed_code(self, run: TrackedRun) -> str | None:
-        """Return None if a run's code is the installed one, and else the note with which it was accepted, if any."""
-        if self._runs is not None and (record := self.record(run.key)):
-            return read_acceptance(self._runs, digests) if (digests := find_other_code(record)) else None
-        others = set(run.tags.get(CODE_TAG, "").split(",")) - {"", code_digest()}
-        return run.tags.get(ACCEPTED_TAG + code_digest(), "") if others and run.state in FINISHED_STATES else None
+    def _find_changed_files(self, run: TrackedRun) -> tuple[str, ...]:
+        if record := self.record(run.key):
+            return find_changed_files(record.code_digests, self._runs)
+        return find_changed_files(run.tags.get(CODE_TAG, "").split(","), None)
 
     def record(self, key: str) -> Record | None:
         if self._runs is not None and key not in self._records:

@@ -12,7 +12,7 @@ import math
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import nullcontext
-from dataclasses import asdict
+from dataclasses import asdict, fields, replace
 from pathlib import Path
 from typing import Any, BinaryIO
 
@@ -21,9 +21,10 @@ from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict
 from harness.core.paths import display_path
 from harness.core.redaction import mask_secrets
+from harness.tracking.code_digest import find_changed_files
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.mlflow_tags import text_digest
-from harness.tracking.record import Record, parse_record
+from harness.tracking.record import FINISHED_STATES, Record, parse_record
 from harness.tracking.results import Results
 from harness.tracking.store import SQLITE_PREFIX, TrackedRun
 
@@ -60,12 +61,17 @@ class ResultsFile:
         return [name for named in inputs if isinstance(named, dict) for name in named]
 
     def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
-        requested = {key: self._part(key, "stored") for key in keys}
-        return {
-            key: self._convert(_parse_tracked_run, key, "stored", data)
-            for key, data in requested.items()
-            if data is not None
-        }
+        found = {}
+        for key in keys:
+            data = self._part(key, "stored")
+            if data is None:
+                continue
+            run = self._convert(_parse_tracked_run, key, "stored", data)
+            record = self.record(key)
+            if record is not None and run.state in FINISHED_STATES:
+                run = replace(run, changed_files=find_changed_files(record.code_digests, None))
+            found[key] = run
+        return found
 
     def record(self, key: str) -> Record | None:
         data = self._part(key, "record")
@@ -140,6 +146,7 @@ def _export_run(key: str, stored: TrackedRun | None, results: Results) -> dict[s
     if stored is not None:
         parts["stored"] = {**asdict(stored), "tags": {}, "stamp": ""}
         del parts["stored"]["intact"]  # `intact` is redundant, because the file contains a hash of the run's data
+        del parts["stored"]["changed_files"]  # they depend on the code that reads the file
     if record is not None:
         parts["record"] = asdict(record)
     if points:
@@ -148,8 +155,9 @@ def _export_run(key: str, stored: TrackedRun | None, results: Results) -> dict[s
 
 
 def _parse_tracked_run(values: object) -> TrackedRun:
-    if isinstance(values, dict):  # earlier versions wrote the empty tags as `labels`
-        values = {name: value for name, value in values.items() if name != "labels"}
+    """Convert JSON data to a run; a file stays readable after a field has been removed from `TrackedRun`."""
+    if isinstance(values, dict):
+        values = {field.name: values[field.name] for field in fields(TrackedRun) if field.name in values}
     return from_dict(TrackedRun, values)
 
 

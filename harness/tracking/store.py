@@ -40,10 +40,8 @@ class TrackedRun:
     output: str = ""
     caveats: tuple[str, ...] = ()  # as in its record
     packages: str = ""  # as in its record
-    # True if code that computed the run has changed since; `LiveResults` sets it, because the answer cannot be cached
-    changed_code: bool = False
-    # instead, if the user has accepted this change: the sentence that says so
-    accepted_change: str = ""
+    # the files that have changed since they computed a finished run; `Results.find` sets them, as they cannot be stored
+    changed_files: tuple[str, ...] = ()
 
 
 class TrackingStore(Protocol):

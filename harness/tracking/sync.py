@@ -260,7 +260,8 @@ def _read_cache(file: Path) -> _Cache:
     try:
         content = json.loads(gzip.decompress(file.read_bytes()))
         cached_runs = {
-            run["key"]: TrackedRun(**run | {"caveats": tuple(run["caveats"])}) for run in content["compared_runs"]
+            run["key"]: TrackedRun(**run | {"caveats": tuple(run["caveats"]), "changed_files": ()})
+            for run in content["compared_runs"]
         }
         return _Cache(cached_runs, content["revision"], frozenset(content["confirmed"]))
     except (EOFError, LookupError, OSError, TypeError, ValueError, zlib.error):

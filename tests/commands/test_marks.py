@@ -31,7 +31,6 @@ CAUSES: dict[str, dict[str, Any]] = {
     "not_finite": {"results": {TOP1: math.nan}},
     "trivial": {"flags": {f"trivial.{TOP1}": True}},
     "grid_edge": {"flags": {"grid_edge": True}},
-    "changed_code": {"code": "0" * 16},
 }
 
 
@@ -70,12 +69,12 @@ def test_tables_and_page(marked_home: Path, capfd: pytest.CaptureFixture[str]) -
     assert "/table5b.notes.md" in texts[0]
     for mark in (mark for mark in MARKS if mark.name in CAUSES):
         for text in texts:
-            assert f"{mark.symbol} 1/7" in text
+            assert f"{mark.symbol} 1/6" in text
         for text in texts[:2]:
             assert f"{mark.symbol} {mark.legend}." in text
         for text in (*texts[2:], (out / "table5b.notes.md").read_text()):
             assert f"{mark.symbol} {mark.meaning.partition('{')[0]}" in text
-        assert f"{mark.latex} 1/7" in (out / "table5b.tex").read_text()
+        assert f"{mark.latex} 1/6" in (out / "table5b.tex").read_text()
     for name in ("table5b.csv", "agreement.csv"):
         byol, *_ = csv.DictReader((out / name).read_text().splitlines())
         assert {mark: byol[mark] for mark in CAUSES} == dict.fromkeys(CAUSES, "1")

@@ -10,7 +10,6 @@ import shutil
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -22,10 +21,8 @@ from harness.reporting.layouts.figure_yaml import figure_ids
 from harness.reporting.layouts.table_yaml import table_layout_ids
 from harness.reporting.paper.pdflatex import compile_pdf
 from harness.reporting.paper.sections import read_paper_file
-from harness.specs.base import Spec
-from harness.specs.run_key import run_key, to_json_value
 from harness.study.study import Study
-from harness.tracking.code_digest import code_digest
+from harness.tracking.code_digest import UNKNOWN_FILES, code_digest
 from harness.tracking.local_store import LocalStore
 from harness.tracking.record import Record
 from harness.tracking.results import LiveResults
@@ -35,7 +32,6 @@ from tests.support import CHECKOUT, copy_declarations
 from tests.support.checkout import Checkout, csv_matches_golden
 from tests.support.latex import compile_latex, needs_pdflatex
 from tests.support.memory_store import MemoryStore
-from tests.support.sample_report import InMemoryResults
 from tests.support.sweeps import declare, finish
 
 RESULTS = CHECKOUT / "docs" / "results" / "laptop.json.gz"
@@ -68,13 +64,9 @@ def test_a_figure_without_results(own_checkout: Path, capfd: pytest.CaptureFixtu
     assert not list(own_checkout.rglob("figure7.svg"))
 
 
-def test_cells_made_by_changed_code_are_marked(
+def test_the_notes_name_cells_made_by_changed_code_also_from_a_file(
     runs: RunsFolder, write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that a report marks the cells whose runs were made by code that has changed since.
-
-    A report from a results file with the same runs keeps the mark, and names the commit of the file.
-    """
     copy_declarations(tmp_path)
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
@@ -90,15 +82,11 @@ def test_cells_made_by_changed_code_are_marked(
     write_results_file(tmp_path / "results.json", LiveResults(store, runs), keys, "c0ffee")
     assert main(["report", "5b", "--seeds", "1", "--from", str(tmp_path / "results.json")]) == 0
     built = tmp_path / "tables" / "built"
-    for form in ("md", "tex"):
-        from_home = (built / "laptop" / f"table5b.{form}").read_text()
-        from_file = (built / "laptop-from-results" / f"table5b.{form}").read_text()
-        for text in (from_home, from_file):
-            assert "computed by code that has since changed." in text
-            # LaTeX splits a number at its point, and may have a row in several arrangements
-            lines = re.sub(r"\\textbf|[{}&]", "", text).splitlines()
-            marked = {line for line in lines if "90.0" in line and ("Δ" in line or "Delta" in line)}
-            assert ["BYOL" in line for line in marked] == [True]
+    for folder in ("laptop", "laptop-from-results"):
+        lines = (built / folder / "table5b.notes.md").read_text().splitlines()
+        (note,) = (line for line in lines if UNKNOWN_FILES in line)
+        assert "byol" in note
+        assert "simclr" not in note
     notes = (built / "laptop-from-results" / "table5b.notes.md").read_text()
     assert "Our numbers come from results.json, written at commit c0ffee." in notes
 
@@ -110,22 +98,6 @@ def test_the_note_of_a_profile(table: str, profile: str, shown: bool, own_checko
     """Check that published CIFAR-10 results are noted for the baseline of `gpu-day`, and not at `cpu-evening`."""
     assert main(["report", table, "--profile", profile]) == 0
     assert ("92.58" in (own_checkout / "tables" / "built" / profile / f"table{table}.notes.md").read_text()) == shown
-
-
-def _record(spec: Spec, state: str = "done", **results: float) -> Record:
-    facts: dict[str, Any] = {"state": state, "commit": "c", "environment": {}, "started_unix_s": 0.0}
-    return Record(key=run_key(spec), kind=spec.kind, spec=to_json_value(spec), results=results, **facts)
-
-
-def exported(path: Path, cells: dict[str, tuple[float, ...]]) -> Path:
-    """Write a results file with the accuracy of each seed, by cell of Table 5b."""
-    held = InMemoryResults()
-    for cell, accuracies in cells.items():
-        for replicate, accuracy in zip(expand_table("5b", "laptop", cell=cell).replicates, accuracies, strict=False):
-            held.add(_record(replicate.encoder))
-            held.add(_record(replicate.evaluation, "done", **{"linear_imagenet.top1": accuracy}))
-    write_results_file(path, held, held.records, "c0ffee")
-    return path
 
 
 @pytest.fixture

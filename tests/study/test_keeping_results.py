@@ -15,10 +15,7 @@ from harness.cli import main
 from harness.core.atomic_write import write_json
 from harness.core.paths import PACKAGE_FOLDER
 from harness.planning.plan import Plan
-from harness.planning.site import read_site
-from harness.reporting.tables.markdown import render_markdown
 from harness.specs.base import ENCODER_FILE
-from harness.study.study import Study
 from harness.tracking.attempt import Attempt
 from harness.tracking.code_digest import hash_files
 from harness.tracking.record import Record
@@ -96,21 +93,21 @@ def pulled(runs: RunsFolder) -> dict[str, Record]:
 
 
 @pytest.mark.usefixtures("pulled")
-def test_a_change_is_named_and_can_be_accepted(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Check the home, a results file and MLflow, and that the acceptance does not cover the next change."""
+def test_command_and_notes_name_the_changed_file_and_the_runs(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["report", *ASKED]) == 0
-    assert "(training/lars.py)" in capsys.readouterr().err
-    assert "Δ" in TABLE.read_text()
-    assert main(["report", *ASKED, "--accept-changed", "only a new name"]) == main(["export", "results"]) == 0
-    for source in (None, "results.json.gz", read_site().tracking_uri):
-        table = Study("1a", profile="imagenet", source=source).report().tables["1a"]
-        assert "Δ" not in render_markdown(table)
-        assert any("lars.py" in note and "only a new name" in note for note in table.layout.notes)
-    monkeypatch.setattr("harness.tracking.code_digest.code_digest", lambda: "1" * 16)
+    warning = capsys.readouterr().err
+    assert "(training/lars.py)" in warning
+    assert "table1a:byol" in warning
+    notes = TABLE.with_suffix(".notes.md").read_text()
+    (note,) = (line for line in notes.splitlines() if "(training/lars.py)" in line)
+    assert "byol" in note
+
+
+@pytest.mark.usefixtures("pulled")
+def test_a_change_outside_the_arithmetic_names_no_run(capsys: pytest.CaptureFixture[str]) -> None:
+    write_json(Path("code", f"{'0' * 16}.json"), hash_files(PACKAGE_FOLDER) | {"data/readers/places365.py": "other"})
     assert main(["report", *ASKED]) == 0
-    assert "Δ" in TABLE.read_text()
+    assert capsys.readouterr().err == ""
 
 
 def test_redoing_says_its_cost_and_asks(

@@ -75,9 +75,8 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
     for verb in ("plan", "status", "run"):
         assert main([verb, *asked]) == 0
         complaint = capsys.readouterr().err
-        assert complaint.startswith(
-            "harness: linear table5b:byol seed 0: computed, at least in part, by code that has changed since then"
-        )
+        assert "linear table5b:byol seed 0" in complaint
+        assert "--redo-changed" in complaint
     sweeping(lambda: None)  # the test does not execute the runs that are to be repeated
     assert main(["run", *asked, "--redo-changed", "--yes"]) == 0
     assert "to be repeated: linear table5b:byol seed 0" in capsys.readouterr().out

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import ast
 import hashlib
 import json
 import re
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 import harness
-from harness.tracking.code_digest import code_digest, hash_files
+from harness.tracking.code_digest import ARITHMETIC_FILES, code_digest, hash_files
 
 PACKAGE = Path(harness.__file__).parent
 SOURCE = '''"""A module."""
@@ -43,10 +41,9 @@ def digest_with(root: Path, file: Path | str, source: str) -> dict[str, str]:
     ("files", "pattern", "replacement"),
     [
         ("*.py", r"^IMAGENET_MEAN = \(0\.485", "IMAGENET_MEAN = (0.486"),
-        ("digits.py", r"255 \* ", "254 * "),
         ("execution/*.py", r"\w+\.train\(task\)", "{}"),
     ],
-    ids=["a constant", "the reader of a dataset", "the call that trains"],
+    ids=["a constant", "the call that trains"],
 )
 def test_changes_of_numbers_in_the_real_code(tmp_path: Path, files: str, pattern: str, replacement: str) -> None:
     """Check changes far from any formula, which following the calls from a training would not find."""
@@ -58,32 +55,8 @@ def test_changes_of_numbers_in_the_real_code(tmp_path: Path, files: str, pattern
         assert digest_with(tmp_path, file, sources[file]) != digest_with(tmp_path, file, edited[file])
 
 
-def test_every_module_that_a_run_imports_is_covered(tmp_path: Path) -> None:
-    """Check that of all that `execution` imports, even indirectly, only tracking, config and checks are left out."""
-    waiting, reached = list((PACKAGE / "execution").rglob("*.py")), set()
-    while waiting:
-        if (file := waiting.pop()) not in reached:
-            reached.add(file)
-            waiting += _imported_files(file)
-    modules = [file.relative_to(PACKAGE) for file in sorted(reached)]
-    assert Path("models/resnet.py") in modules
-    empty = hash_files(tmp_path / "empty")
-    left_out = [file for number, file in enumerate(modules) if digest_with(tmp_path / str(number), file, "") == empty]
-    others = {str(file) for file in left_out if file.parts[0] not in ("tracking", "config")}
-    assert others == {"specs/checks.py"}
-
-
-def _imported_files(file: Path) -> Iterator[Path]:
-    """Yield the modules of the harness that a file imports anywhere, also inside functions."""
-    for node in ast.walk(ast.parse(file.read_bytes())):
-        if isinstance(node, ast.Import):
-            names = [alias.name for alias in node.names]
-        elif isinstance(node, ast.ImportFrom):
-            names = [str(node.module), *(f"{node.module}.{alias.name}" for alias in node.names)]
-        else:
-            continue
-        paths = (PACKAGE.parent / f"{name.replace('.', '/')}.py" for name in names if name.startswith("harness."))
-        yield from (path for path in paths if path.exists())
+def test_every_listed_file_exists() -> None:
+    assert [pattern for pattern in ARITHMETIC_FILES if not list(PACKAGE.glob(pattern))] == []
 
 
 @pytest.mark.parametrize(
@@ -111,17 +84,17 @@ def test_only_the_syntax_tree_counts(tmp_path: Path, old: str, new: str, counts:
 
 @pytest.mark.parametrize(
     "file",
-    ["reporting/page.py", "config/expand.py", "training/.#rate.py", "training/.ipynb_checkpoints/rate-checkpoint.py"],
+    [
+        "data/readers/places365.py",
+        "core/version.py",
+        "reporting/page.py",
+        "config/expand.py",
+        "training/.#rate.py",
+        "training/.ipynb_checkpoints/rate-checkpoint.py",
+    ],
 )
-def test_reports_and_files_of_editors_do_not_count(tmp_path: Path, file: str) -> None:
+def test_readers_reports_and_files_of_editors_do_not_count(tmp_path: Path, file: str) -> None:
     assert digest_with(tmp_path, "training/rate.py", SOURCE) == digest_with(tmp_path, file, "MORE = 1")
-
-
-def test_a_new_version_number_marks_no_result(tmp_path: Path) -> None:
-    file = "core/version.py"
-    assert digest_with(tmp_path, file, 'VERSION = "0.1.0"') == digest_with(tmp_path, file, 'VERSION = "0.2.0"')
-    statements = [node for node in ast.parse((PACKAGE / file).read_bytes()).body if not isinstance(node, ast.Expr)]
-    assert [ast.unparse(node) for node in statements] == [f"VERSION = {harness.__version__!r}"], "nothing else escapes"
 
 
 def test_every_python_gives_the_same_digest(tmp_path: Path) -> None:

@@ -113,7 +113,7 @@ def test_equal_weights_keep_the_evaluation_and_its_note(
     finish(BYOL.encoder, output="first")
     capsys.readouterr()
     assert reported(own_checkout) == ("52.8", "complete")
-    assert "Δ computed by code that has since changed." in capsys.readouterr().out
+    assert "--redo-changed" in capsys.readouterr().err
 
 
 def test_an_evaluation_on_other_data_follows_the_dataset_of_its_encoder(

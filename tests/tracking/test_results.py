@@ -124,7 +124,7 @@ def test_mlflow_alone_gives_all_that_a_table_reads(runs: RunsFolder, record: Mak
     alone = read_results(None, changes, store, warn=pytest.fail)
     found = alone.find(changes)
     assert found == at_home.find(changes)
-    assert [key for key, run in found.items() if run.changed_code] == ["b", "c"]
+    assert [key for key, run in found.items() if run.changed_files] == ["b", "c"]
     assert (found["d"].results["valid.top1"], found["e"].state) == (61.5, "outdated")
     for key in (*changes, "absent"):
         assert alone.curve(key) == runs.metric_log(key).read()

@@ -37,6 +37,7 @@ from harness.reporting.tables.table import Table
 from harness.reporting.tables.verdict import Verdict, judge_number
 from harness.specs.metrics import METRICS
 from harness.specs.pretraining import PretrainSpec
+from harness.tracking.code_digest import name_files
 
 MAX_CONCLUSIONS = 4  # more comparisons than these are better read in a column
 
@@ -168,9 +169,24 @@ def _collect_notes(
         *layout.notes,
         *_describe_mixed_versions(layout, collected),
         *describe_conversions(expansion),
-        *dict.fromkeys(run.accepted_change for seeds in collected.values() for one in seeds for run in one.runs),
+        _describe_changed_code(collected),
     )
     return tuple(filter(None, notes))
+
+
+def _describe_changed_code(collected: Mapping[str, list[SeedResult]]) -> str:
+    """Return a note that names the files that have changed since they computed runs, and the cells of these runs."""
+    files: list[str] = []
+    seeds_by_cell = defaultdict[str, list[str]](list)
+    for cell, results in collected.items():
+        for result in results:
+            if changed := [file for run in result.runs for file in run.changed_files]:
+                files += changed
+                seeds_by_cell[cell].append(str(result.seed))
+    if not files:
+        return ""
+    cells = "; ".join(f"{cell} seed {', '.join(seeds)}" for cell, seeds in seeds_by_cell.items())
+    return f"Computed by code that has changed since ({name_files(files)}): {cells}."
 
 
 def _describe_mixed_versions(layout: TableLayout, collected: Mapping[str, list[SeedResult]]) -> Iterable[str]:

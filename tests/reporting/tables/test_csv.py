@@ -18,7 +18,7 @@ COLUMNS = (
     "table,cell,metric,ours,ours_half_range,seeds,paper,paper_half_range,delta,status,verdict,"
     "run_keys,replaced,equal_to,delta_low,delta_high,"
     "ours_std,baseline,difference,difference_low,difference_high,paper_difference,difference_verdict,"
-    "collapsed,diverged,not_finite,unrecorded,trivial,grid_edge,changed_code"
+    "collapsed,diverged,not_finite,unrecorded,trivial,grid_edge"
 )
 
 
