@@ -76,7 +76,7 @@ paper: .venv/ready ## write a reproducibility report as a PDF file from finished
 	@$(HARNESS) report --pdf $(or $(TABLES),tables) $(SCALE) $(if $(FROM),--from $(FROM)) $(if $(TWO_COLUMNS),--columns 2)
 
 ##@ Look at runs and machines
-status: .venv/ready ## show what is running and what was made last; TABLES=table5b lists every run
+status: .venv/ready ## show what is running; TABLES=table5b lists every run
 	@$(HARNESS) status $(TABLES) $(OPTIONS)
 
 doctor: .venv/ready ## check whether runs can work here or at RAY_ADDRESS; print problems and remedies

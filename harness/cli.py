@@ -46,7 +46,7 @@ VERB_GROUPS = {
         "plan": Verb("show what would run and its cost; start nothing", "table5b --profile imagenet --gpus 64"),
         "doctor": Verb("check whether the runs can work here, and how to fix problems", "table5b --profile imagenet"),
         "rehearse": Verb("find problems within minutes, by a dry run", "table5b --profile imagenet"),
-        "status": Verb("show what is running and what was made last; with a target, every run", "table5b"),
+        "status": Verb("show what is running; with a target, every run", "table5b"),
         "report": Verb("write tables and figures, or a PDF report, from finished runs", "table5b"),
     },
     "Aliases of run": RUN_ALIASES,
@@ -63,7 +63,7 @@ VERB_GROUPS = {
         "explain": Verb("show which runs produced a number, and their costs", "table5b:byol"),
         "config": Verb("list a recipe's or this site's settings, or saved experiments", "settings byol_r50_300ep lr"),
         "mlflow": Verb("open MLflow's web interface, or send it all runs", "ui --port 5001"),
-        "clean": Verb("delete files that no table needs, after confirmation, or retire a run", "--runs"),
+        "clean": Verb("delete caches and named runs, after confirmation, or retire a run", "table5b:byol"),
         "accept": Verb("train BYOL once, and compare it with a published number", "--profile imagenet-short"),
     },
 }

@@ -1,4 +1,4 @@
-"""`harness clean`: delete the files that no table needs, or take a run out of the tables."""
+"""`harness clean`: delete caches and the runs that are named, or take a run out of the tables."""
 
 from __future__ import annotations
 
@@ -9,26 +9,26 @@ from collections.abc import Collection, Sequence
 from harness.commands.arguments import add_profile
 from harness.commands.output import confirm
 from harness.core.errors import ConfigError
-from harness.core.from_dict import unknown_name_message
 from harness.core.notice import print_line, print_notice
-from harness.monitoring.requests import list_requested_keys
 from harness.planning.site import Site, read_site
-from harness.study.addresses import resolve_run_key
-from harness.study.plans import plan_all_tables
-from harness.tracking import garbage_collection, retire
+from harness.study.addresses import resolve_cell, resolve_run_key
+from harness.tracking.garbage_collection import Garbage, driver_is_running, find_garbage, measure_garbage
 from harness.tracking.local_store import open_tracking_store
 from harness.tracking.record import Record
-from harness.tracking.retire import restore_runs, retire_run
+from harness.tracking.retire import WRITE_REMEDY, restore_runs, retire_run
+from harness.tracking.run_index import list_keys, read_all_indexes
 from harness.tracking.store import TrackingError
 from harness.tracking.sync import sync_runs
+
+KEY_START = re.compile("[0-9a-f]{6,}")  # a shorter word, such as `5b`, is more likely meant as a table
 
 
 def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument(
-        "--runs",
+        "names",
         nargs="*",
         metavar="NAME",
-        help="also delete runs that no table needs; results only if their key, cell or experiment is named",
+        help="also delete these runs with their results: a key, a cell such as table5b:byol, or an experiment",
     )
     parser.add_argument("--yes", action="store_true", help="delete without asking")
     parser.add_argument(
@@ -46,70 +46,64 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 
 def clean(
-    *,
-    runs: list[str] | None,
-    yes: bool,
-    address: str | None,
-    reason: str | None,
-    restore: list[str] | None,
-    profile: str,
+    *, names: list[str], yes: bool, address: str | None, reason: str | None, restore: list[str] | None, profile: str
 ) -> int:
     """Delete files, or retire or restore runs."""
-    if bool(address) != bool(reason) or sum(one is not None for one in (runs, address, restore)) > 1:
-        raise ConfigError(
-            "--retire and --reason need each other, and --runs, --retire and --restore exclude each other"
-        )
+    if bool(address) != bool(reason):
+        raise ConfigError("--retire and --reason need each other")
+    if sum(map(bool, (names, address, restore))) > 1:
+        raise ConfigError("names to delete, --retire and --restore exclude each other")
     site = read_site()
     if address and reason:
         return _announce("retired", retire_run(site.runs, resolve_run_key(address, profile, site.runs), reason), site)
-    requested, named = list_requested_keys(site.home, print_notice), set[str]()
-    for name in restore or runs or ():
-        if name not in requested and ":" not in name and not re.fullmatch("[0-9a-f]{6,}", name):  # `5b` begins keys too
-            raise ConfigError(unknown_name_message(name, requested, "experiment"))
-        # what another experiment has asked for is not deleted under this name
-        others = () if restore else (keys for other, keys in requested.items() if other not in (runs or ()))
-        named |= (
-            requested[name].difference(*others) if name in requested else {resolve_run_key(name, profile, site.runs)}
-        )
-    if not restore:
-        return _delete_garbage(site, runs is not None, named, set().union(*requested.values()), yes)
-    if not (restored := restore_runs(site.runs, named)):
-        raise ConfigError(f"{' '.join(restore)}: no finished run is retired, or its repetition has finished too")
-    return _announce("restored", restored, site)
+    if restore:
+        restored = restore_runs(site.runs, _find_named_runs(restore, profile, site))
+        if not restored:
+            raise ConfigError(f"{' '.join(restore)}: no finished run is retired, or its repetition has finished too")
+        return _announce("restored", restored, site)
+    keys = _spare_shared_runs(_find_named_runs(names, profile, site), names, profile, site)
+    return _delete_files(keys, site, yes)
 
 
-def _delete_garbage(site: Site, runs: bool, named: Collection[str], requested: Collection[str], yes: bool) -> int:
-    """List files that can be deleted, and delete them after confirmation.
+def _find_named_runs(names: Sequence[str], profile: str, site: Site) -> set[str]:
+    """Return the keys of the named runs; those of an experiment include the runs that it had with earlier settings."""
+    experiments = {}
+    for (its_profile, experiment), index in read_all_indexes(site.home).items():
+        if its_profile == profile:
+            experiments[experiment] = list_keys(index)
+    keys = set()
+    for name in names:
+        if name in experiments:
+            keys.update(experiments[name])
+        elif ":" in name:
+            keys.update(resolve_cell(name, profile).runs())
+        elif KEY_START.fullmatch(name):
+            keys.add(resolve_run_key(name, profile, site.runs))
+        else:
+            problem = f"'{name}' is no key, no cell, and no experiment that has been run at the profile {profile}"
+            raise ConfigError(problem, f"these have been: {', '.join(experiments) or 'none'}")
+    return keys
 
-    With `runs`, these include runs that no table of this checkout needs. Results, and runs that were once `requested`,
-    may only lack a variable or an earlier recipe to count again, so they are deleted only if their keys are `named`.
-    """
-    plans = plan_all_tables(site)
-    needed = set().union(*(plan.keys() for plan in plans))
-    awaited = {key for plan in plans for run in plan.missing for key in run.spec.needs}
 
-    def find_garbage() -> tuple[list[garbage_collection.Garbage], list[garbage_collection.Garbage]]:
-        garbage, kept = list(garbage_collection.find_garbage(site.runs, site.ray_folder, needed, awaited)), []
-        for entry in garbage_collection.find_unreferenced_runs(site.runs, site.ray_folder, needed):
-            key = entry.path.relative_to(site.runs.path).parts[0]
-            if runs and (key in named or not (entry.has_results or key in requested)):
-                garbage.append(entry)
-            else:
-                kept.append(entry)
-        return garbage, kept
+def _spare_shared_runs(keys: set[str], names: Sequence[str], profile: str, site: Site) -> set[str]:
+    """Return the keys without the runs that other experiments have too, unless these are named by their keys."""
+    named_experiments = {(profile, name.partition(":")[0]) for name in names}
+    named_by_key = {key for key in keys if key.startswith(tuple(filter(KEY_START.fullmatch, names)))}
+    remaining = keys & set(site.runs.keys())
+    for (its_profile, experiment), index in read_all_indexes(site.home).items():
+        if (its_profile, experiment) in named_experiments:
+            continue
+        for key in sorted((remaining & list_keys(index)) - named_by_key):
+            print_line(f"kept: {key}, which {experiment} at {its_profile} has too; name this key to delete it")
+            remaining.remove(key)
+    return remaining
 
-    listed, kept = find_garbage()
-    for entry in kept if runs else ():
-        print_line(f"kept: {entry.path}  ({entry.why})")
+
+def _delete_files(keys: Collection[str], site: Site, yes: bool) -> int:
+    """List the caches and the runs with these keys, and delete them after confirmation."""
+    listed = _list_files(keys, site)
     for entry in listed:
         print_line(f"{entry.bytes / 1e6:9.1f} MB  {entry.path}  ({entry.why})")
-    if kept:
-        remedy = (
-            "name their keys or experiments after --runs to delete them"
-            if runs
-            else "`harness clean --runs` lists them"
-        )
-        print_line(f"runs that no table of this checkout names are kept ({len(kept)}, {_megabytes(kept)}); {remedy}")
     if not listed:
         print_line("nothing to delete")
         return 0
@@ -117,27 +111,34 @@ def _delete_garbage(site: Site, runs: bool, named: Collection[str], requested: C
         print_line("nothing was deleted; --yes deletes without asking")
         return 0
     confirmed = {entry.path for entry in listed}
-    # search again before deleting, since a sweep may have started while the user was answering
-    to_delete = [entry for entry in find_garbage()[0] if entry.path in confirmed]
-    errors = {entry: error for entry in to_delete if (error := _try_to_remove(entry))}
-    print_line(f"deleted {_megabytes([entry for entry in to_delete if entry not in errors])}")
-    if errors:
-        first, why = next(iter(errors.items()))
-        problem = f"{len(errors)} of {len(to_delete)} could not be deleted, such as {first.path} ({why})"
-        raise ConfigError(f"{problem}; {retire.WRITE_REMEDY}")
+    deleted, failures = [], []
+    for entry in _list_files(keys, site):  # a sweep may have started while the user was answering
+        if entry.path not in confirmed:
+            continue
+        try:
+            entry.remove()
+            deleted.append(entry)
+        except OSError as error:
+            failures.append(f"{entry.path} ({error.strerror})")
+    print_line(f"deleted {_megabytes(deleted)}")
+    if failures:
+        problem = f"{len(failures)} of {len(failures) + len(deleted)} could not be deleted, such as {failures[0]}"
+        raise ConfigError(problem, WRITE_REMEDY)
     return 0
 
 
-def _try_to_remove(entry: garbage_collection.Garbage) -> str | None:
-    """Delete a file or folder; return the reason if that fails, and None otherwise."""
-    try:
-        entry.remove()
-    except OSError as error:
-        return error.strerror
-    return None
+def _list_files(keys: Collection[str], site: Site) -> list[Garbage]:
+    if keys and driver_is_running(site.ray_folder):
+        raise ConfigError(f"a sweep is running in {site.home}, and may need these runs", "delete them after its end")
+    named = []
+    for key, record in site.runs.read_all(sorted(keys), print_notice).items():
+        named.append(measure_garbage(site.runs.run_folder(key), f"the whole run: {record.kind}, {record.state}"))
+    folders = {entry.path for entry in named}
+    caches = [entry for entry in find_garbage(site.runs, site.ray_folder) if folders.isdisjoint(entry.path.parents)]
+    return caches + named
 
 
-def _megabytes(listed: Sequence[garbage_collection.Garbage]) -> str:
+def _megabytes(listed: Sequence[Garbage]) -> str:
     return f"{sum(entry.bytes for entry in listed) / 1e6:.1f} MB"
 
 

@@ -2,34 +2,21 @@
 
 from __future__ import annotations
 
-import time
 from argparse import ArgumentParser
-from collections import Counter
-from collections.abc import Sequence
 from dataclasses import asdict
 from typing import Any
 
 from harness.commands.arguments import add_json
 from harness.commands.grammar import add_study_arguments, has_target, make_study
-from harness.commands.output import print_json
-from harness.config.profile import PRECISION_VARIABLE, read_chosen_precision
-from harness.core.errors import UserError
+from harness.commands.output import print_json, print_table, text_table
 from harness.core.notice import print_line, print_notice
 from harness.core.paths import postpone_home
-from harness.core.units import format_rough_duration
-from harness.core.wording import pluralize
-from harness.monitoring.progress import describe_run_counts, read_snapshot, run_title
-from harness.monitoring.requests import Request, count_working_commands, read_requests
-from harness.planning.plan import PlannedRun
+from harness.core.redaction import escape_controls
+from harness.execution.progress_file import read_progress
+from harness.monitoring.progress import describe_run_counts, run_title
 from harness.planning.site import Site, read_site
-from harness.study.plans import plan_runs
-from harness.study.saving import list_started
-from harness.study.study import Study
 from harness.tracking.attempt import attempt_seems_over
-
-# with headings and the last line, these fill 24 lines at most
-MAX_RUNNING, MAX_REQUESTS = 10, 8
-_NOTABLE_STATES = ("running", "failed", "interrupted", "diverged", "outdated", "unreadable")
+from harness.tracking.run_index import read_all_indexes
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -40,9 +27,9 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 @postpone_home()
 def status(json: bool, **arguments: Any) -> int:
-    """Print the progress of every requested run, no matter which process executes it; by default, an overview."""
+    """Print the progress of every requested run, whichever process executes it; by default, of the running ones."""
     if not (has_target(arguments) or arguments["cell"] or json):
-        print_overview(read_site(), arguments["profile"])
+        print_running(read_site())
         return 0
     snapshots = make_study(arguments).status()
     if json:
@@ -66,97 +53,33 @@ def status(json: bool, **arguments: Any) -> int:
     return 0
 
 
-def print_overview(site: Site, profile: str) -> None:
-    """Print the running runs and the latest requests of all profiles.
-
-    If the home has runs but no requests, the user's sweeps and the papers' tables at `profile` take their place.
-    """
+def print_running(site: Site) -> None:
+    """Print a row for each run on which a process works, whatever its experiment and profile."""
     keys = site.runs.keys()
-    latest: dict[object, Request] = {}
-    for one in read_requests(site.home, print_notice):
-        latest.setdefault((one.names, one.profile, one.cells, one.precision), one)
-    requests = list(latest.values())
-    if keys and not requests:
-        sweeps = [experiment.name for experiment in list_started(profile)]
-        requests = [Request((name,), profile) for name in ("tables", *sweeps)]
-    if not requests:
+    if not keys:
         print_line(f"nothing has been run in {site.home} yet; `harness run table5b` makes a first table")
         return
     running = [key for key in keys if not attempt_seems_over(site.runs.attempt_folder(key))]
-    # this line comes first, because planning all tables takes seconds
-    if running:
-        print_line(f"{pluralize(len(running), 'run')} running:")
-    elif commands := count_working_commands(site.home):
-        activities = "preparing data, starting or waiting for workers, or writing tables"
-        print_line(f"{pluralize(commands, 'command')} at work, but no run right now: {activities}")
-    else:
-        print_line("nothing is running")
-    planned = {request: _plan_request(request, site) for request in requests[:MAX_REQUESTS]}
-    # a run that several requests need is named after the latest
-    known = {run.key: run for runs in reversed(planned.values()) for run in runs or ()}
-    _print_running(running, known, site)
-    earlier = f" (and {len(requests) - len(planned)} earlier)" if len(requests) > len(planned) else ""
-    planned = {request: runs for request, runs in planned.items() if _was_made(request, runs)}
-    if not planned:
-        print_line(f"no experiment has runs at the profile {profile}; name another one with --profile")
+    if not running:
+        print_line("no run is running; `harness status NAME --profile PROFILE` lists the runs of an experiment")
         return
-    print_line(f"made last{earlier}:")
-    rows = [
-        (_name(request), request.profile, _age(request), _count_states(request, runs))
-        for request, runs in planned.items()
-    ]
-    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
-    for row in rows:
-        print_line(
-            "  " + "  ".join(text.ljust(width) for text, width in zip(row, widths, strict=True) if width).rstrip()
-        )
-    print_line("`harness status NAME --profile PROFILE` lists every run of an experiment")
+    names = _name_runs(site)
+    table = text_table(["running", "cell and seed", "profile", "key"], ["done", "loss"])
+    for key, record in site.runs.read_all(running, print_notice).items():
+        address, profile = names.get(key, ("", ""))
+        done = loss = ""
+        if progress := read_progress(site.runs.attempt_folder(key)):
+            done = f"{progress.fraction_done:.0%}"
+            loss = "" if progress.loss is None else f"{progress.loss:.4g}"
+        table.add_row(*map(escape_controls, (record.kind, address, profile)), key, done, loss)
+    print_table(table)
 
 
-def _plan_request(request: Request, site: Site) -> Sequence[PlannedRun] | None:
-    """Return the runs of a request; None if its table, sweep or profile is gone, or it had another precision."""
-    if request.keys and request.precision != read_chosen_precision():
-        return None
-    try:
-        study = Study(request.names, profile=request.profile, seeds=request.seeds, cell=request.cells)
-        return plan_runs(study.selection.requested, request.profile, site, measured=False).runs
-    except UserError:
-        return None
-
-
-def _was_made(request: Request, runs: Sequence[PlannedRun] | None) -> bool:
-    """Return False for a request that only stands in for saved ones, if none of its runs has begun."""
-    return request.started_unix_s is not None or runs is None or any(run.status != "missing" for run in runs)
-
-
-def _print_running(keys: Sequence[str], known: dict[str, PlannedRun], site: Site) -> None:
-    for key in sorted(keys, key=lambda key: key not in known)[:MAX_RUNNING]:
-        if key in known:
-            snapshot = read_snapshot(known[key], site.runs)
-            print_line(f"  {snapshot.fraction_done:4.0%}  {snapshot.describe()}")
-        else:
-            print_line(f"        {key}, which `harness explain {key}` describes")
-    if len(keys) > MAX_RUNNING:
-        print_line(f"        and {len(keys) - MAX_RUNNING} more")
-
-
-def _name(request: Request) -> str:
-    seeds = [] if request.seeds is None else [f"--seeds {request.seeds}"]
-    return " ".join((*request.names, *seeds, *(f"--cell {cell}" for cell in request.cells)))
-
-
-def _age(request: Request) -> str:
-    started = request.started_unix_s
-    return "" if started is None else f"{format_rough_duration(time.time() - started)} ago"
-
-
-def _count_states(request: Request, runs: Sequence[PlannedRun] | None) -> str:
-    if runs is None and request.precision != read_chosen_precision():
-        return f"made with {PRECISION_VARIABLE}={request.precision}, which shows its runs"
-    if runs is None:
-        return "cannot be planned; `harness plan` with this name says why"
-    states = Counter[str](run.status for run in runs)
-    notable = [f"{states[state]} {state}" for state in _NOTABLE_STATES if states[state]]
-    if changed := sum(bool(run.changed_files) for run in runs):
-        notable.append(f"{changed} by older code")
-    return ", ".join((f"{sum(run.finished for run in runs)} of {len(runs)} runs finished", *notable))
+def _name_runs(site: Site) -> dict[str, tuple[str, str]]:
+    """Return an address such as `table5b:byol:0` and a profile for each run, by its key."""
+    names: dict[str, tuple[str, str]] = {}
+    for (profile, experiment), index in read_all_indexes(site.home).items():
+        for cell_and_seed, keys in index.items():
+            for key in keys:
+                names.setdefault(key, (f"{experiment}:{cell_and_seed}", profile))
+    return names

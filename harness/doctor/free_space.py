@@ -14,7 +14,7 @@ from harness.planning.site import Site
 # estimated number of files for each run; most runs leave up to 8, but some store features in dozens of files
 FILES_PER_RUN = 20
 SPARE_BYTES = 10**9  # space in bytes for everything except runs: the database of MLflow, logs and tables
-RUNS_REMEDY = "free some space (`harness clean` lists what no table needs), or set HARNESS_HOME to another folder"
+RUNS_REMEDY = "free some space (`harness clean` lists caches), or set HARNESS_HOME to another folder"
 DATA_REMEDY = "free some space, or set HARNESS_DATA to another folder"
 
 

@@ -52,6 +52,12 @@ class RunProgress:
     phase: PhaseProgress | None = None
     diagnosis: Diagnosis | None = None
 
+    @property
+    def fraction_done(self) -> float:
+        if self.share is not None:
+            return self.share
+        return self.done / self.total if self.total else 0.0
+
 
 def read_progress(folder: Path) -> RunProgress | None:
     """Return the last progress of a run; None if its file is missing, damaged or closed to this user."""

@@ -36,9 +36,7 @@ class RunSnapshot:
             return 1.0
         if self.status in ("missing", "outdated"):  # the run starts again, so its old progress does not count
             return 0.0
-        if self.progress and self.progress.share is not None:
-            return self.progress.share
-        return self.progress.done / self.progress.total if self.progress and self.progress.total else 0.0
+        return self.progress.fraction_done if self.progress else 0.0
 
     @property
     def eta_s(self) -> float | None:

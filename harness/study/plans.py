@@ -2,23 +2,21 @@
 
 from __future__ import annotations
 
-import itertools
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from decimal import Decimal
 from importlib.util import find_spec
 
 from harness.config.expand import expand_experiment
-from harness.config.expanded_table import ExpandedTable, describe_conversions, describe_size_differences
+from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_conversions, describe_size_differences
 from harness.config.experiment import read_table, table_ids
 from harness.config.experiment_files import PAPER_PROFILE, profile_names
-from harness.config.profile import PRECISION_VARIABLE, read_chosen_precision, read_profile
+from harness.config.profile import PRECISION_VARIABLE, read_profile
 from harness.core.notice import Say, print_notice
 from harness.core.units import format_bytes, format_rough_duration
 from harness.core.wording import pluralize
 from harness.monitoring.progress import name_runs
-from harness.monitoring.requests import read_requests
 from harness.planning.cost_model import (
     DEFAULT_CORES_A_GPU,
     SPEED_WITHOUT_FFCV,
@@ -35,13 +33,15 @@ from harness.planning.plan import Plan, PlannedRun, make_plan, total_device_hour
 from harness.planning.site import Site
 from harness.planning.throughput import find_gpu, measured_speeds
 from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, first_table_hours, wall_hours
+from harness.specs.base import Spec
 from harness.specs.costs import WorkloadShape
 from harness.specs.run_key import flatten_settings, to_json_value
 from harness.study.saving import list_started, pack_definitions
 from harness.tracking.code_digest import name_files
 from harness.tracking.local_store import open_tracking_store
-from harness.tracking.record import FINISHED_STATES, RecordError
+from harness.tracking.record import FINISHED_STATES, Record, RecordError
 from harness.tracking.results import Results, read_results
+from harness.tracking.run_index import read_index
 from harness.tracking.runs_folder import RunsFolder
 
 NOTABLE_DISK_BYTES = 1e9  # a sweep that needs less does not mention the disk
@@ -298,36 +298,47 @@ def read_planned_results(plan: Plan, site: Site, *, sync: bool) -> Results:
     return read_results(site.runs, keys, store, tags=tags, definitions=definitions, warn=print_notice)
 
 
-def describe_other_results(expansions: Sequence[ExpandedTable], results: Results, site: Site) -> dict[str, str]:
-    """Say, by table, which missing results the home has with other settings, and how to get them."""
-    sentences: dict[str, str] = {}
-    for request, expansion in itertools.product(read_requests(site.home, print_notice), expansions):
-        if expansion.table in sentences or request.profile != expansion.profile:
+def warn_of_other_results(plan: Plan, site: Site) -> set[str]:
+    """Say which missing results the home has with other settings, and return the ids of their tables."""
+    missing = {run.key for run in plan.missing}
+    tables = set()
+    for expansion in plan.expansions:
+        index = read_index(site.home, expansion.profile, expansion.name)
+        found = []
+        for replicate in expansion.replicates:
+            if replicate.evaluation_key not in missing:
+                continue
+            earlier_keys = set(index.get(f"{replicate.cell}:{replicate.seed}", ())) - set(replicate.keys)
+            if record := _find_latest_result(earlier_keys, replicate.evaluation.kind, site.runs):
+                found.append((replicate, record))
+        if not found:
             continue
-        then = request.keys.get(expansion.name, {})
-        pairs = [
-            (one, keys)
-            for one in expansion.replicates
-            if (keys := then.get(f"{one.cell}:{one.seed}", one.keys)) != one.keys
-        ]
-        found = results.find(key for one, keys in pairs for key in (one.evaluation_key, *keys[-1:]))
-        done = {key for key, run in found.items() if run.state in FINISHED_STATES}
-        if not (
-            pairs := [(one, keys) for one, keys in pairs if done & set(keys[-1:]) and one.evaluation_key not in done]
-        ):
-            continue
-        (replicate, keys), differences = pairs[0], dict[str, None]()
-        for key, spec in zip(keys[:2], replicate.specs.values(), strict=False):  # the encoder, and an evaluation
-            now = dict(flatten_settings(to_json_value(spec)))
-            before = dict(flatten_settings(record.spec)) if (record := results.record(key)) else now
-            names = (name for name in before | now if name != "subject" and before.get(name) != now.get(name))
-            differences |= dict.fromkeys(
-                f"{name} {before.get(name, 'unset')}, now {now.get(name, 'unset')}" for name in names
-            )
-        remedy = f"undo the change, or report from a checkout of commit {request.commit[:7]} with this HARNESS_HOME"
-        if request.precision != read_chosen_precision():
-            remedy = f"report with {PRECISION_VARIABLE}={request.precision} (for make, PRECISION={request.precision})"
-        examples = "; ".join(list(differences)[:4]) or "other candidates"
-        problem = f"the home has {pluralize(len(pairs), 'result')} with other settings ({examples})"
-        sentences[expansion.table] = f"{expansion.name}: {problem}; to get them, {remedy}"
-    return sentences
+        replicate, record = found[0]
+        differences = "; ".join(_list_differences(replicate, record, site.runs)[:4]) or "other candidates"
+        problem = f"the home has {pluralize(len(found), 'result')} with other settings ({differences})"
+        remedy = f"to get them, restore the {PRECISION_VARIABLE} and the files of then (commit {record.commit[:7]})"
+        print_notice(f"{expansion.name}: {problem}; {remedy}")
+        tables.add(expansion.table)
+    return tables
+
+
+def _find_latest_result(keys: Iterable[str], kind: str, runs: RunsFolder) -> Record | None:
+    records = runs.read_all(keys).values()
+    finished = [record for record in records if record.kind == kind and record.state in FINISHED_STATES]
+    return max(finished, key=lambda record: record.started_unix_s, default=None)
+
+
+def _list_differences(replicate: CellReplicate, earlier: Record, runs: RunsFolder) -> list[str]:
+    """Return the settings in which an earlier evaluation and its encoder differ from a cell's present ones."""
+    differences = _compare_settings(earlier, replicate.evaluation)
+    subject = earlier.spec.get("subject")
+    if subject and (encoder := runs.read_all([subject]).get(subject)):
+        differences = _compare_settings(encoder, replicate.encoder) + differences
+    return list(dict.fromkeys(differences))
+
+
+def _compare_settings(earlier: Record, spec: Spec) -> list[str]:
+    then = dict(flatten_settings(earlier.spec))
+    now = dict(flatten_settings(to_json_value(spec)))
+    names = [name for name in then | now if then.get(name) != now.get(name) and name not in ("subject", "candidates")]
+    return [f"{name} {then.get(name, 'unset')}, now {now.get(name, 'unset')}" for name in names]

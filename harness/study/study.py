@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
@@ -13,18 +12,18 @@ from typing import TYPE_CHECKING, Unpack
 from harness.config.expanded_table import ExpandedTable, describe_size_differences
 from harness.config.experiment import Experiment
 from harness.config.layered_config import assume_splits
-from harness.config.profile import read_chosen_precision, read_profile
+from harness.config.profile import read_profile
 from harness.config.site_settings import data_folder
 from harness.core.breakpoints import refuse_breakpoints
 from harness.core.check_result import CheckResult, fail_result
 from harness.core.errors import ConfigError
+from harness.core.in_use import hold_packages
 from harness.core.notice import Say, print_line, print_notice
 from harness.core.redaction import escape_controls, mask_secrets
 from harness.core.working_folder import hide_working_folder
 from harness.doctor.runner import CHECK_TIMEOUT_S, Check, run_checks, run_in_thread
 from harness.doctor.storage import STORAGE_REMEDY
 from harness.monitoring.progress import RunSnapshot, read_snapshots
-from harness.monitoring.requests import Request, announce_command, save_request
 from harness.planning.gpus import ClusterGpus
 from harness.planning.plan import Plan
 from harness.planning.site import Site, check_site_writable, check_tables_writable, read_site
@@ -39,10 +38,10 @@ from harness.study.modifiers import Modifiers, Reference
 from harness.study.plans import (
     Estimate,
     advise_on_stand_ins,
-    describe_other_results,
     plan_runs,
     read_planned_results,
     warn_of_changed_code,
+    warn_of_other_results,
     warn_of_outdated_runs,
 )
 from harness.study.rehearsal import Rehearsal, rehearse_runs
@@ -58,8 +57,8 @@ from harness.study.running import check_custom_methods, execute_missing, plan_ex
 from harness.study.saving import Source, save_experiment
 from harness.study.search import add_trials, declare_best, describe_winners, expand_here
 from harness.study.selection import Target, select_experiments
-from harness.tracking.git_commit import current_commit
 from harness.tracking.results import Results, read_results
+from harness.tracking.run_index import add_to_index
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -137,6 +136,7 @@ class Study:
             recomputing = find_activation_checkpointing_runs(plan, workers, machine.memory_gb)
             cluster = GpuAllocation(gpus, self.site.workers or 1, workers, recomputing)
         warn_of_missing_datasets(plan, self.site)
+        warn_of_other_results(plan, self.site)
         return Estimate(plan, cluster)
 
     def status(self) -> list[RunSnapshot]:
@@ -175,6 +175,7 @@ class Study:
         self._require_home()
         check_site_writable(self.site)
         plan = plan_execution(self.selection, self.site, self._say)
+        warn_of_other_results(plan, self.site)
         with nullcontext() if debug else refuse_breakpoints():
             check_custom_methods(plan, self.site, self._say)
         folders = find_folders(self.selection, self.profile)
@@ -203,14 +204,15 @@ class Study:
         """
         plan = self._plan_and_check(debug=debug)
         self._save()
-        with announce_command(self.site.home):
+        with hold_packages():
             if redo_changed:
                 retire_changed_runs(
                     plan, self.site, self._say, redo_changed if callable(redo_changed) else lambda: True
                 )
                 plan = plan_runs(plan.expansions, self.profile, self.site)
             while True:
-                save_request(self.site.home, self._describe_request(), print_notice)
+                for expansion in plan.expansions:
+                    add_to_index(self.site.home, expansion)
                 problems = execute_missing(plan, self.selection, self.site, self._say, debug=debug)
                 if not self._advance_searches(may_continue=not (problems or self.selection.patterns)):
                     break
@@ -250,9 +252,7 @@ class Study:
             (plan, results), variant = self._read_home(), self.profile
         prepared = inspect_datasets(selection.tables, self.profile, self.site, plan)
         tables = build_tables(selection, results, prepared, source.origin if source else "")
-        others = {} if source else describe_other_results(selection.expansions, results, self.site)
-        for sentence in others.values():
-            print_notice(sentence)
+        others = warn_of_other_results(plan, self.site) if plan else set()
         empty = {name for name, table in tables.items() if not table.has_results}
         if source and selection.expansions and empty == tables.keys():
             remedy = "use the --profile, PRECISION and commit with which its results were made"
@@ -260,9 +260,7 @@ class Study:
         if pdf:
             return write_paper(selection, tables, results, report_folder(variant), two_columns=columns == 2)
         progress = _running_progress(plan, self.site) if plan else {}
-        return write_report(
-            selection, tables, results, find_folders(selection, variant), progress, empty & others.keys()
-        )
+        return write_report(selection, tables, results, find_folders(selection, variant), progress, empty & others)
 
     def _read_home(self) -> tuple[Plan | None, Results]:
         """Return the plan of all cells and their results; if the storage fails, only the results that can be read."""
@@ -299,20 +297,6 @@ class Study:
             save_experiment(expansion.experiment, self.profile)
             for sentence in describe_size_differences(expansion):
                 self._say(f"{expansion.name}: {sentence}")
-
-    def _describe_request(self) -> Request:
-        """Return what the home remembers of this study."""
-        is_typed = all(one.is_packaged for one in self.experiments) and all(
-            isinstance(one, str) for one in self._targets
-        )
-        names = tuple(map(str, self._targets)) if is_typed else tuple(one.name for one in self.experiments)
-        seeds = next((one.seed_count for one in self.experiments), None)
-        keys = {
-            one.name: {f"{each.cell}:{each.seed}": each.keys for each in one.replicates}
-            for one in self.selection.expansions
-        }
-        precision, cells = read_chosen_precision(), self.selection.patterns
-        return Request(names or ("tables",), self.profile, seeds, cells, time.time(), precision, current_commit(), keys)
 
     def _advance_searches(self, *, may_continue: bool) -> bool:
         """Give each search its next trials, or else the test of its winner; return whether there are new runs."""

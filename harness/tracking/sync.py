@@ -259,10 +259,9 @@ def _read_cache(file: Path) -> _Cache:
     """Return the cache in a file, or an empty one if the file is missing or fails gzip's checksum."""
     try:
         content = json.loads(gzip.decompress(file.read_bytes()))
-        cached_runs = {
-            run["key"]: TrackedRun(**run | {"caveats": tuple(run["caveats"]), "changed_files": ()})
-            for run in content["compared_runs"]
-        }
+        cached_runs = {}
+        for run in content["compared_runs"]:
+            cached_runs[run["key"]] = TrackedRun(**run | {"caveats": tuple(run["caveats"]), "changed_files": ()})
         return _Cache(cached_runs, content["revision"], frozenset(content["confirmed"]))
     except (EOFError, LookupError, OSError, TypeError, ValueError, zlib.error):
         return _Cache()

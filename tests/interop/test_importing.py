@@ -36,7 +36,7 @@ from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.specs.untrained import UntrainedEncoderSpec
-from harness.tracking.garbage_collection import find_garbage, find_unreferenced_runs
+from harness.tracking.garbage_collection import find_garbage
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
 from tests.support import CHECKOUT, GOLDEN_FOLDER
@@ -134,7 +134,7 @@ def test_a_table_cell_names_an_import(
     )
     plan = make_plan([expansion], runs, MachineSpeeds(find_machine("cpu", "here")))
     check_imported_encoders(plan, runs)
-    assert [*find_garbage(runs, tmp_path / "ray", []), *find_unreferenced_runs(runs, tmp_path / "ray", [])] == [], (
+    assert list(find_garbage(runs, tmp_path / "ray")) == [], (
         "an imported encoder must not be deleted, because no run can replace it"
     )
     with pytest.raises(ConfigError, match=r"theirs.*imported encoder is not in .*harness import"):

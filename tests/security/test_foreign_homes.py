@@ -78,7 +78,7 @@ def test_a_checkout_whose_table_names_code(
     assert paths.project_root() == folder
 
 
-@pytest.mark.parametrize("command", ["run mine", "status", "clean --runs --yes", "mlflow sync"])
+@pytest.mark.parametrize("command", ["run mine", "status", "clean --yes", "mlflow sync"])
 def test_a_home_of_an_earlier_version_is_left_alone(
     command: str, folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -249,7 +249,7 @@ def test_runs_and_size_notes_name_the_row(tmp_path: Path, capfd: pytest.CaptureF
 
 
 def test_clean_and_export_results_know_the_runs_of_custom_rows(finish: Finish, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check the list of runs that `clean --runs` spares and `export results` writes."""
+    """Check the list of runs that `mlflow sync` names."""
     monkeypatch.setattr(plans, "table_ids", list)  # planning all tables takes seconds
     key = finish(_add_row("1a"), "laptop", "custom.mine", {"linear_imagenet.top1": 80.0})
     assert any(key in plan.specs for plan in plans.plan_all_tables(read_site()))

@@ -12,6 +12,7 @@ from unittest.mock import Mock
 import pytest
 
 from harness.cli import main
+from harness.config.expand import expand_table
 from harness.core.atomic_write import write_json
 from harness.core.paths import PACKAGE_FOLDER
 from harness.planning.plan import Plan
@@ -42,13 +43,13 @@ def _instant_runs(own_checkout: Path, write: Callable[..., Record], monkeypatch:
     monkeypatch.setattr("harness.study.plans.table_ids", lambda: ["1a"])  # planning all tables takes seconds
 
 
-@pytest.fixture(params=["PRECISION=float16", "optimizer.base_lr 0.25, now 0.2"])
+@pytest.fixture(params=["precision float16, now bfloat16", "optimizer.base_lr 0.25, now 0.2"])
 def difference(request: pytest.FixtureRequest) -> str:
     """Make results with a variable or a recipe that is then gone, and return what a report should say of them."""
     recipe = Path("experiments/recipes/byol_r50_1000ep.yaml")
     text = recipe.read_text()
     with pytest.MonkeyPatch.context() as patch:
-        if "PRECISION" in request.param:
+        if "precision" in request.param:
             patch.setenv("HARNESS_PRECISION", "float16")
         else:
             recipe.write_text(text.replace("base_lr: 0.2", "base_lr: 0.25"))
@@ -65,12 +66,47 @@ def test_a_report_keeps_the_table_and_points_to_its_results(
     assert difference in capsys.readouterr().err
 
 
+@pytest.mark.parametrize("verb", ["plan", "run"])
+def test_results_with_other_settings_are_named_before_any_cost(
+    verb: str, difference: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    capsys.readouterr()
+    assert main([verb, *ASKED]) == 0
+    assert difference in capsys.readouterr().err
+
+
+def test_a_shared_run_is_deleted_only_by_its_key_or_with_all_its_experiments(runs: RunsFolder) -> None:
+    assert main(["run", "5b", "--cell", "byol", "--cell", "simclr", "--seeds", "1"]) == 0
+    assert main(["run", "byol_r50_300ep", "--name", "mine"]) == 0
+    before = set(runs.keys())
+    (byol,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
+    (simclr,) = expand_table("5b", "laptop", seeds=1, cell="simclr").replicates
+    assert main(["clean", "table5b:byol", "--yes"]) == 0
+    assert set(runs.keys()) == before
+    assert main(["clean", "table5b", "--yes"]) == 0
+    assert before - set(runs.keys()) == set(simclr.keys)
+    assert main(["clean", byol.evaluation_key[:8], "--yes"]) == 0
+    assert before - set(runs.keys()) == {*simclr.keys, byol.evaluation_key}
+    assert main(["clean", "table5b", "mine", "--yes"]) == 0
+    assert runs.keys() == []
+
+
+def test_a_damaged_index_is_named_and_costs_no_result(capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["run", *ASKED]) == 0
+    Path("index/imagenet/table1a.json").write_text("{")
+    TABLE.unlink()
+    assert main(["run", *ASKED]) == 0
+    assert "table1a.json" in capsys.readouterr().err
+    assert "61.5" in TABLE.read_text()
+
+
 @pytest.mark.usefixtures("difference")
 def test_results_are_deleted_only_when_named(runs: RunsFolder) -> None:
-    assert main(["clean", "--runs", "--yes"]) == 0
+    assert main(["clean", "--yes"]) == 0
+    assert main(["clean", "1a", "--profile", "imagenet", "--yes"]) == 2, "it could be the beginning of a key"
+    assert main(["clean", "table1a", "--yes"]) == 2, "it has not been run at this profile"
     assert len(runs.keys()) == 2
-    assert main(["clean", "--runs", "1a", "--yes"]) == 2, "it could be the beginning of a key"
-    assert main(["clean", "--runs", "table1a", "--yes"]) == 0
+    assert main(["clean", "table1a", "--profile", "imagenet", "--yes"]) == 0
     assert not runs.keys()
 
 

@@ -19,7 +19,7 @@ def declare(arguments: list[str]) -> None:
     """Execute a command that saves an experiment, and end it before its first run."""
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("harness.study.study.check_custom_methods", lambda *_: None)
-        patch.setattr("harness.study.study.announce_command", Mock(side_effect=InterruptedError))
+        patch.setattr("harness.study.study.hold_packages", Mock(side_effect=InterruptedError))
         with pytest.raises(InterruptedError):
             main(arguments)
 

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
+from harness.core.in_use import hold_packages
 from harness.doctor.packages import read_lock_file
-from harness.monitoring.requests import announce_command
 from tests.support import CHECKOUT
 
 # In place of uv: keep the file that would be installed, name some installed packages, and note which are removed.
@@ -117,7 +117,7 @@ def test_no_package_is_replaced_under_a_running_command(tmp_path: Path, monkeypa
     run_setup(tmp_path, None)
     (tmp_path / "requested").unlink()
     monkeypatch.setattr(sys, "prefix", str(tmp_path / ".venv"))
-    with announce_command(tmp_path / "any home"):
+    with hold_packages():
         assert run_setup(tmp_path, None).returncode == 0
         assert not (tmp_path / "requested").exists()
     run_setup(tmp_path, None)

@@ -20,7 +20,7 @@ from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.attempt import Attempt
-from harness.tracking.garbage_collection import find_garbage, find_unreferenced_runs
+from harness.tracking.garbage_collection import driver_is_running, find_garbage
 from harness.tracking.record import Record
 from harness.tracking.retire import retire_run
 from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RunsFolder
@@ -42,12 +42,8 @@ def test_unreadable_runs_of_other_users_are_left_alone(
         folder.mkdir(parents=True)
     forbid(runs.attempt_folder(theirs))
     forbid(sweep)
-    assert [one.path for one in find_garbage(runs, tmp_path / "ray", {theirs, mine})] == [
-        runs.attempt_folder(mine) / "checkpoints"
-    ]
-    assert list(find_unreferenced_runs(runs, tmp_path / "ray", ())) == [], (
-        "a sweep that cannot be read may still be running"
-    )
+    assert [one.path for one in find_garbage(runs, tmp_path / "ray")] == [runs.attempt_folder(mine) / "checkpoints"]
+    assert driver_is_running(tmp_path / "ray"), "a sweep that cannot be read may still be running"
 
 
 def test_networks_of_candidates_are_deleted_after_the_choice(
@@ -55,27 +51,24 @@ def test_networks_of_candidates_are_deleted_after_the_choice(
 ) -> None:
     """Check that fine-tuned networks are deleted once the best one has been selected, while their records stay."""
     replicate = expand_table("8", "laptop", seeds=1, cell="byol").replicates[0]
-    for spec in replicate.specs.values():
+    for spec in (replicate.encoder, *replicate.candidates):
         write(spec, "done")
     networks = [runs.attempt_folder(run_key(candidate)) / NETWORK_FILE for candidate in replicate.candidates]
     for path in networks:
         path.write_bytes(b"0" * 1000)
-    awaited = list(find_garbage(runs, tmp_path / "ray", replicate.keys, set(replicate.keys)))
-    assert awaited == []
-    made = list(find_garbage(runs, tmp_path / "ray", replicate.keys))
-    assert [(one.path, one.bytes, one.why) for one in made] == [
-        (path, 1000, "the choice is made") for path in sorted(networks)
-    ]
+    assert list(find_garbage(runs, tmp_path / "ray")) == []
+    write(replicate.evaluation, "done")
+    made = list(find_garbage(runs, tmp_path / "ray"))
+    assert [(one.path, one.bytes) for one in made] == [(path, 1000) for path in sorted(networks)]
     for one in made:
         one.remove()
     assert all(runs.read(key) is not None for key in replicate.keys)
     assert not any(path.exists() for path in networks)
 
 
-def test_features_are_deleted_after_the_last_evaluation(
+def test_features_are_deleted_and_their_encoders_stay(
     runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
 ) -> None:
-    """Check that cached features are deleted once no evaluation needs them, while the encoder stays."""
     imported = ImportedEncoderSpec(
         kind="imported", encoder="resnet_tiny", width=1, padding="torch", tensors_sha256="0" * 64
     )
@@ -85,32 +78,16 @@ def test_features_are_deleted_after_the_last_evaluation(
         folder.mkdir()
         (folder / "digits-train-0123456789abcdef.safetensors").write_bytes(b"0" * 1000)
         (folder.parent / "encoder.safetensors").write_bytes(b"0")
-    assert list(find_garbage(runs, tmp_path / "ray", {keys[0]}, set(keys))) == []
-    found = list(find_garbage(runs, tmp_path / "ray", {keys[0]}))
-    assert [(one.path, one.bytes, one.why) for one in found] == [
-        (folder, 1000, "no evaluation needs them any more") for folder in sorted(folders)
-    ]
+    found = list(find_garbage(runs, tmp_path / "ray"))
+    assert [(one.path, one.bytes) for one in found] == [(folder, 1000) for folder in sorted(folders)]
     for one in found:
         one.remove()
     assert all((folder.parent / "encoder.safetensors").exists() for folder in folders)
-    assert list(find_garbage(runs, tmp_path / "ray", {keys[0]})) == []
-
-
-def test_a_run_that_no_table_needs_is_listed_with_its_features(
-    runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
-) -> None:
-    """Check that a run that no table needs is offered for deletion once, and that its size includes cached features."""
-    folder = runs.attempt_folder(write(tiny[0], "done").key)
-    (folder / FEATURES_FOLDER).mkdir()
-    (folder / FEATURES_FOLDER / "file").write_bytes(b"0" * 1000)
-    assert list(find_garbage(runs, tmp_path / "ray", set())) == [], "another checkout may need this run"
-    (found,) = find_unreferenced_runs(runs, tmp_path / "ray", set())
-    assert found.path == folder
-    assert found.bytes > 1000
+    assert list(find_garbage(runs, tmp_path / "ray")) == []
 
 
 def test_which_files_are_deleted(runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path) -> None:
-    """Check that only retired attempts, old checkpoints, partial files and Ray's temporary files are deleted."""
+    """Check that only old checkpoints, partial files and Ray's temporary files are deleted."""
     retired = runs.run_folder(run_key(tiny[0])) / "attempt-1"
     retired.mkdir(parents=True)
     write(tiny[0], "retired", results={})
@@ -120,59 +97,45 @@ def test_which_files_are_deleted(runs: RunsFolder, tiny: Tiny, write: Callable[.
         pass
     half = f".encoder.{pid_namespace_id()}.{ended.pid}"
     going = {
-        runs.attempt_folder(needed.key) / half: "half-written by a process that was killed",
-        retired: "retired",
-        runs.attempt_folder(needed.key) / "checkpoints": "the run is done",
-        tmp_path / "ray" / "sweep-1": "left by a sweep that was killed",
+        runs.attempt_folder(needed.key) / half,
+        retired / "checkpoints",
+        runs.attempt_folder(needed.key) / "checkpoints",
+        tmp_path / "ray" / "sweep-1",
     }
     for folder in going:
         folder.mkdir(parents=True, exist_ok=True)
         (folder / "bulk").write_bytes(b"0" * 1000)
-    found = {one.path: one for one in find_garbage(runs, tmp_path / "ray", {needed.key})}
-    assert {path: one.why for path, one in found.items()} == going
+    found = {one.path: one for one in find_garbage(runs, tmp_path / "ray")}
+    assert set(found) == going
     assert found[tmp_path / "ray" / "sweep-1"].bytes == 1000
     for one in found.values():
         one.remove()
     assert not any(folder.exists() for folder in going)
     assert runs.read(needed.key) == needed
-    assert list(find_garbage(runs, tmp_path / "ray", {needed.key})) == []
-
-
-def test_runs_that_no_table_needs_are_listed_separately(
-    runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
-) -> None:
-    """Check that `harness clean` lists runs separately if only another checkout may need them."""
-    named, other = write(tiny[0], "done"), write(tiny[1], "done")
-    (runs.attempt_folder(other.key) / "checkpoints").mkdir()
-    assert list(find_garbage(runs, tmp_path / "ray", {named.key})) == []
-    (found,) = find_unreferenced_runs(runs, tmp_path / "ray", {named.key})
-    assert found.path == runs.attempt_folder(other.key)
-    assert found.why == f"linear, done, of commit {other.commit[:7]}; no table of this checkout names it"
-    runs.write(replace(other, state="retired"))
-    assert list(find_unreferenced_runs(runs, tmp_path / "ray", {named.key})) == []
-    assert [one.path for one in find_garbage(runs, tmp_path / "ray", {named.key})] == [found.path], (
-        "a retired run must be deletable"
-    )
+    assert list(find_garbage(runs, tmp_path / "ray")) == []
 
 
 def test_runs_retired_after_they_finished_are_kept(
     runs: RunsFolder, tiny: Tiny, tmp_path: Path, hold: Callable[[str], Attempt]
 ) -> None:
-    """Check that without `--runs`, `harness clean` keeps finished runs that were retired: they may have taken days."""
     attempt = hold(run_key(tiny[0]))
     finished = replace(attempt.record, state="done", results={"pretrain.loss": 1.0})
     attempt.end(finished)
     attempt.release()
     retire_run(runs, finished.key, "the code has changed since")
-    ray, folder = tmp_path / "ray", runs.run_folder(finished.key)
-    assert list(find_garbage(runs, ray, set())) == []
-    assert [one.path for one in find_unreferenced_runs(runs, ray, set())] == [folder]
+    assert list(find_garbage(runs, tmp_path / "ray")) == []
     again = hold(finished.key)
     again.end(finished)
     again.release()
-    for named, whole in (({finished.key}, folder / "attempt-1"), (set[str](), folder)):
-        assert list(find_garbage(runs, ray, named)) == []
-        assert [one.path for one in find_unreferenced_runs(runs, ray, named)] == [whole]
+    assert list(find_garbage(runs, tmp_path / "ray")) == []
+
+
+@pytest.mark.parametrize("state", ["running", "failed"])
+def test_checkpoints_from_which_a_run_will_continue_are_kept(
+    runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path, state: str
+) -> None:
+    (runs.attempt_folder(write(tiny[0], state).key) / "checkpoints").mkdir()
+    assert list(find_garbage(runs, tmp_path / "ray")) == []
 
 
 def test_a_run_with_a_damaged_record_is_kept(
@@ -182,11 +145,7 @@ def test_a_run_with_a_damaged_record_is_kept(
     folder = runs.attempt_folder(write(tiny[0], "done").key)
     (folder / "record.json").write_bytes(b"\x7b\xff")
     (folder / "checkpoints").mkdir()
-    for named in ({folder.name}, set[str]()):
-        assert [
-            *find_garbage(runs, tmp_path / "ray", named),
-            *find_unreferenced_runs(runs, tmp_path / "ray", named),
-        ] == []
+    assert list(find_garbage(runs, tmp_path / "ray")) == []
 
 
 def test_files_that_are_in_use_are_kept(
@@ -204,17 +163,10 @@ def test_files_that_are_in_use_are_kept(
     monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.01)
     write_lease(scratch)
     working = [hold(record.key).release, Heartbeat(scratch).stop]
-    for named in (set[str](), {record.key, idle.key}):
-        assert [
-            *find_garbage(runs, tmp_path / "ray", named),
-            *find_unreferenced_runs(runs, tmp_path / "ray", named),
-        ] == []
+    assert list(find_garbage(runs, tmp_path / "ray")) == []
     for stop in working:
         stop()
-    assert {one.path for one in find_garbage(runs, tmp_path / "ray", {idle.key})} == {
+    assert {one.path for one in find_garbage(runs, tmp_path / "ray")} == {
         runs.attempt_folder(idle.key) / FEATURES_FOLDER,
         scratch,
     }
-    assert [one.path for one in find_unreferenced_runs(runs, tmp_path / "ray", {idle.key})] == [
-        runs.run_folder(record.key)
-    ]

@@ -19,7 +19,7 @@ from harness.reporting.figures.learning_curves import CurveReader
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.run_key import run_key
 from harness.tracking.code_digest import code_digest
-from harness.tracking.garbage_collection import find_garbage, find_unreferenced_runs
+from harness.tracking.garbage_collection import find_garbage
 from harness.tracking.inputs import InputCheck, dataset_digests, read_inputs
 from harness.tracking.mlflow_tags import parse_mlflow_run, run_tags
 from harness.tracking.record import Record
@@ -209,11 +209,10 @@ def test_a_run_that_names_itself_is_outdated(finish: Finish) -> None:
 
 
 def test_gc_keeps_an_outdated_attempt_unless_asked(runs: RunsFolder, finish: Finish, tmp_path: Path) -> None:
-    """Check that only `harness clean --runs` offers a finished attempt that a later attempt has replaced."""
+    """Check that `harness clean` keeps a finished attempt that a later attempt has replaced."""
     record = finish(BYOL.encoder, output="first")
     attempts = [runs.run_folder(record.key) / f"attempt-{number}" for number in (1, 2)]
     for attempt in attempts:
         attempt.mkdir()
         runs.write(record)
-    assert not list(find_garbage(runs, tmp_path / "ray", {record.key}))
-    assert [garbage.path for garbage in find_unreferenced_runs(runs, tmp_path / "ray", {record.key})] == attempts[:1]
+    assert not list(find_garbage(runs, tmp_path / "ray"))

@@ -1,0 +1,72 @@
+"""Keep the keys of the runs that each experiment has had at a profile.
+
+A table finds its runs by their keys, so once a setting has changed, only this index leads to its earlier results. It
+also gives runs their names without planning any table. No result depends on it.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+from harness.config.expanded_table import ExpandedTable
+from harness.core.atomic_write import write_json
+from harness.core.from_dict import from_dict
+from harness.core.notice import print_notice
+from harness.core.storage_failures import is_storage_failure, list_folder, read_file
+from harness.specs.base import RunSpec
+
+INDEX_FOLDER = "index"  # in HARNESS_HOME, with a file PROFILE/EXPERIMENT.json
+
+Index = dict[str, tuple[str, ...]]  # the keys of runs by `cell:seed`
+
+
+def add_to_index(home: Path, expansion: ExpandedTable) -> None:
+    """Add the present runs of an experiment to its index."""
+    file = _index_file(home, expansion.profile, expansion.name)
+    try:
+        index = _read_index_file(file)
+        for replicate in expansion.replicates:
+            name = f"{replicate.cell}:{replicate.seed}"
+            keys = list(index.get(name, ()))
+            for key, spec in replicate.specs.items():
+                if isinstance(spec, RunSpec) and key not in keys:  # an imported encoder belongs to no experiment
+                    keys.append(key)
+            index[name] = tuple(keys)
+        write_json(file, index)
+    except OSError as error:
+        print_notice(f"{file} cannot be written ({error.strerror}); `status` and `clean` know these runs only by key")
+
+
+def read_index(home: Path, profile: str, experiment: str) -> Index:
+    return _read_index_file(_index_file(home, profile, experiment))
+
+
+def read_all_indexes(home: Path) -> dict[tuple[str, str], Index]:
+    """Return the index of every experiment that has been run, by its profile and its name."""
+    indexes = {}
+    for folder in sorted(list_folder(home / INDEX_FOLDER)):
+        for file in sorted(list_folder(folder)):
+            if file.suffix == ".json":
+                indexes[folder.name, file.stem] = _read_index_file(file)
+    return indexes
+
+
+def list_keys(index: Index) -> set[str]:
+    return set().union(*index.values())
+
+
+def _index_file(home: Path, profile: str, experiment: str) -> Path:
+    return home / INDEX_FOLDER / profile / f"{experiment}.json"
+
+
+def _read_index_file(file: Path) -> Index:
+    try:
+        return from_dict(Index, json.loads(read_file(file)))
+    except FileNotFoundError:
+        return {}
+    except (OSError, RecursionError, ValueError) as error:
+        if is_storage_failure(error):
+            raise
+        print_notice(f"{file} cannot be read; delete it, no result depends on it")
+        return {}
