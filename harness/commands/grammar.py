@@ -10,7 +10,7 @@ from typing import Any
 
 import yaml
 
-from harness.commands.arguments import add_profile, non_negative_hours, positive_int
+from harness.commands.arguments import add_profile, positive_int
 from harness.config.search import NUMBER_PATTERN
 from harness.core.errors import ConfigError
 from harness.core.notice import Say, print_notice
@@ -126,12 +126,6 @@ def add_study_arguments(parser: ArgumentParser) -> None:
         help="such as log:0.05:1, linear:0:0.5, int:10:50, 1-log:0.001:0.1, or a list of values",
     )
     add("--trials", type=positive_int, metavar="N", help="combinations to try for each method (default: 20)")
-    add("--budget-gpu-hours", type=non_negative_hours, metavar="H", help="instead: as many as H device-hours pay for")
-    add("--budget-hours", type=non_negative_hours, metavar="H", help="begin no trainings after H hours of wall time")
-    add("--metric", help="what trainings are compared by: knn.valid.top1 (default) or knn.valid.top5")
-    add("--scheduler", choices=["asha", "median", "none"], help="Ray Tune's rule for early stops (default: asha)")
-    add("--algorithm", choices=["random", "optuna"], help="how combinations are chosen (default: random)")
-    add("--shared", action="store_const", const=True, help="choose one combination for all methods, by their mean")
 
 
 def make_study(arguments: Mapping[str, Any], say: Say = print_notice) -> Study:

@@ -14,7 +14,6 @@ from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.config.experiment import NO_EVALUATION, Experiment, find_experiment, read_table
 from harness.config.grid import apply_fixed_values, vary_rows
 from harness.config.profile import read_profile_chain
-from harness.config.search_state import read_stopped_trainings
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.specs.base import EncoderSpec, RunSpec
@@ -61,7 +60,6 @@ def expand_experiment(
         {one.name: one for one in cells},
         profile_file.tuned_on,
         note,
-        read_stopped_trainings(experiment.name, profile) if experiment.search else {},
         {one.name: custom[one.row] for one in cells if one.row in custom},
     )
 
@@ -83,9 +81,9 @@ def _merge_unvaried(cells: Sequence[DeclaredCell], context: ExpansionContext) ->
     by_row: dict[str, list[DeclaredCell]] = {}
     for cell in cells:
         by_row.setdefault(cell.row, []).append(cell)
-    merged, search = {}, context.experiment.search
+    merged = {}
     for row, (first, *others) in by_row.items():
-        if others and len(by_row) > 1 and not (search and search.shared):  # a shared trial is scored by all rows
+        if others and len(by_row) > 1:
             keys = (next(_expand_cell(cell, [0], context)).evaluation_key for cell in (first, *others))
             if all(before == after for before, after in itertools.pairwise(keys)):
                 merged[row] = replace(first, name=row, trial=0, combination={})

@@ -139,7 +139,6 @@ class ExpandedTable:
         declared: the declaration of each cell, by its id.
         tuned_on: the tables on which the profile was tuned, as in `ProfileFile`.
         note: what the profile says about this table; usually nothing.
-        stopped_trainings: the keys of trainings that a search has stopped early, with their numbers of updates.
         custom_cells: the cells that repeat BYOL's with the user's methods and encoders.
 
     """
@@ -153,7 +152,6 @@ class ExpandedTable:
     declared: Mapping[str, DeclaredCell]
     tuned_on: tuple[str, ...] | None = None
     note: str = ""
-    stopped_trainings: Mapping[str, int] = field(default_factory=dict)
     custom_cells: Mapping[str, CustomCell] = field(default_factory=dict)
 
     @property
@@ -197,26 +195,15 @@ class ExpandedTable:
                 groups.setdefault(getattr(cell, by), []).append(cell.name)
         return list(groups.values())
 
-    def group_trials(self) -> dict[str, list[list[str]]]:
-        """Return the trials of a search that compete with each other, each as the ids of its cells.
-
-        Every row has a group under its id. A shared search has one group, under the empty name.
-        """
-        if self.experiment.search and self.experiment.search.shared:
-            return {"": self.group_cells("trial")}
-        return {self.declared[cells[0]].row: [[cell] for cell in cells] for cells in self.group_cells("row")}
-
     def runs(self) -> dict[str, RunSpec]:
         """Return every run that the table needs by its key: first all pretrainings, then the evaluations of each cell.
 
         Each run comes after the runs on which it depends. The best of several candidates is chosen before those of the
         next cell are trained, so that only a few of their networks are on disk at the same time.
 
-        Imported and untrained encoders are not included, because nothing is executed for them. Trainings that a search
-        has stopped early are not needed either, nor are their evaluations.
+        Imported and untrained encoders are not included, because nothing is executed for them.
         """
-        needed = (replicate for replicate in self.replicates if replicate.encoder_key not in self.stopped_trainings)
-        specs = {key: spec for replicate in needed for key, spec in replicate.specs.items()}
+        specs = {key: spec for replicate in self.replicates for key, spec in replicate.specs.items()}
         runs = [(key, spec) for key, spec in specs.items() if isinstance(spec, RunSpec)]
         return dict(sorted(runs, key=lambda run: not run[1].is_pretraining))
 

@@ -41,6 +41,7 @@ EXPERIMENT_FILE = "experiment.yaml"  # in the folder of a saved experiment
 ENCODER_KEYS = ("encoders", "imported", "encoder", "weights")  # the last parts of the keys that name encoders
 STATISTICS_KEYS = ("baseline", "differences", "plus_minus")  # they change neither the runs nor the name of a table
 MAX_SEEDS = 1000  # more can only be a typing mistake
+MAX_TRIALS = 1000  # likewise
 MAX_NAME_LENGTH = 100
 _NAME = re.compile(rf"[A-Za-z0-9][A-Za-z0-9_.+-]{{0,{MAX_NAME_LENGTH - 1}}}")
 
@@ -101,8 +102,8 @@ class Experiment:
         values: whether `set`, `grid` and `paired` are used as they are (`profile`), or are converted by the profile
             (`paper`). With `recipe`, the profile converts nothing at all.
         test: whether each row shows the test result of only its best combination (`chosen`), or of `all`.
-        search: how the values in `paired` and `row_combinations` are chosen, if the user does not list them.
-        best_of, tuning: the name and the budget of the search whose winners this experiment tests.
+        search: the ranges from which the combinations are drawn, in place of `grid` and `paired`.
+        best_of, tuning: the name and the trials of the search whose winners this experiment tests.
         labels: what tables and figures call settings, values, methods, encoders, cells and metrics.
         caption: what the table shows; the epochs, data and evaluation are always added to it.
         baseline: the cell, method or encoder from which all others get their paired differences.
@@ -216,8 +217,7 @@ class Experiment:
         if type(changes.get("seeds")) is int:
             changes["seeds"] = list(range(min(changes["seeds"], MAX_SEEDS + 1)))
         if self.search and isinstance(search := changes.get("search"), dict):
-            budget = {"budget_gpu_hours": None} if "trials" in search else {}  # a number of trials replaces a budget
-            changes["search"] = asdict(self.search) | budget | search
+            changes["search"] = asdict(self.search) | search
         try:
             parsed = from_dict(Experiment, changes)
         except StructureError as error:
@@ -260,8 +260,7 @@ def check_experiment(experiment: Experiment) -> None:
     if experiment.evaluate == NO_EVALUATION and (search or experiment.encoders or experiment.evaluate_on):
         problem = f"{NO_EVALUATION} leaves no score for a search, for imported encoders or for labelled images"
         raise experiment.error("evaluate", f"{problem}; name an evaluation")
-    if search and experiment.grid:
-        raise experiment.error("grid", "a search chooses its values itself; list these with --over too")
+    _check_search(experiment)
     if experiment.published and not experiment.source:
         raise experiment.error("published", "needs `source`, which says where these numbers are printed")
     texts = {f"labels.{name}": text for name, text in experiment.labels.items()}
@@ -269,6 +268,17 @@ def check_experiment(experiment: Experiment) -> None:
     for key, text in (texts | {"methods": " ".join(experiment.methods)}).items():
         if escape_controls(text) != text or "\n" in text:
             raise experiment.error(key, "must be one line without control characters")
+
+
+def _check_search(experiment: Experiment) -> None:
+    if experiment.search is None:
+        return
+    for key in ("grid", "paired", "row_combinations"):
+        if getattr(experiment, key):
+            raise experiment.error(key, "a search chooses its values itself; list these with --over too")
+    if not 1 <= experiment.search.trials <= MAX_TRIALS:
+        where = experiment.where("search.trials")
+        raise ConfigError(f"{where}: a search has 1 to {MAX_TRIALS} trials, not {experiment.search.trials}")
 
 
 def check_experiment_name(experiment: Experiment) -> None:

@@ -13,7 +13,7 @@ from typing import Any
 from harness.config.cells import DeclaredCell, SettingChange, change_cell
 from harness.config.experiment import EVALUATION_PREFIX, NO_EVALUATION, Experiment
 from harness.config.experiment_files import short_name
-from harness.config.search import NUMBER_PATTERN, round_to_three_digits
+from harness.config.search import NUMBER_PATTERN, list_trials, round_to_three_digits
 from harness.core.from_dict import unknown_name_message
 from harness.specs.custom_method import METHOD_SETTINGS_KEY
 
@@ -54,7 +54,7 @@ def vary_rows(experiment: Experiment, rows: Sequence[DeclaredCell]) -> list[Decl
             }
             # the cells of the first method keep their ids when others are added
             name = ending if row is rows[0] and not (experiment.cells or row.imported) else f"{row.name}-{ending}"
-            if len(own) == 1 and not (experiment.grid or experiment.paired):
+            if len(own) == 1 and not (experiment.grid or experiment.paired or experiment.search):
                 name = row.name  # a paper that cites the winner of a search still compiles after further trials
             if name in cells:
                 raise experiment.error(keys[experiment.varied[0]], f"gives the cell {name} twice; list each value once")
@@ -100,11 +100,13 @@ def _explain_lack(cell: DeclaredCell, setting: str) -> str:
 
 
 def list_combinations(experiment: Experiment, row: str = "") -> list[dict[str, Any]]:
-    """Return all combinations of the values in `grid` with those in `paired`, and with those that only `row` has."""
+    """Return the trials of a search, or else all combinations of `grid` with `paired` and with those of `row`."""
     for setting in experiment.paired.keys() & experiment.grid.keys():
         raise experiment.error(f"paired.{setting}", "is also in grid; name it once")
     for setting in experiment.set.keys() & experiment.varied:
         raise experiment.error(f"set.{setting}", "also has several values; name it once")
+    if experiment.search:
+        return list_trials(experiment.search)
     grid, paired = (
         {name: _parse_values(values, experiment, f"{key}.{name}") for name, values in getattr(experiment, key).items()}
         for key in ("grid", "paired")

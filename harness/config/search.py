@@ -1,21 +1,20 @@
-"""Describe what a search looks for, and how it chooses and stops its trials."""
+"""Describe what a search looks for, and list the trials that it makes."""
 
 from __future__ import annotations
 
+import math
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Any, Literal
+from typing import Any
+
+import scipy
 
 from harness.core.errors import ConfigError
 
 NUMBER_PATTERN = r"([-+]?\d*\.?\d+(?:[eE][-+]?\d+)?)"
 _RANGE = re.compile(rf"(1-)?(log|linear|int):{NUMBER_PATTERN}:{NUMBER_PATTERN}")
-# the accuracies by which a search can compare trainings, and their names in the log of a training
-RUNG_METRICS = {"knn.valid.top1": "pretrain.knn_valid", "knn.valid.top5": "pretrain.knn_valid_top5"}
-# For each scheduler, the parts of a training after which it is compared; trainings measure their accuracy after every
-# tenth. In the first tenth, during the warm-up, the best learning rates are not the best yet.
-RUNG_FRACTIONS = {"asha": (0.2, 0.6), "median": (0.2, 0.4, 0.6, 0.8), "none": ()}
+MAX_REPEATED_DRAWS = 100  # after so many draws in a row without a new combination, all count as tried
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -24,36 +23,14 @@ class SearchConfig:
 
     Attributes:
         over: for each setting, a range such as `log:0.05:1`, or a list of values.
-        trials: the number of combinations for each method, without a budget.
-        budget_gpu_hours: if given, the search tries as many combinations as this budget pays for, equally many for
-            each method. On a machine without GPUs, these are hours of its processor.
-        budget_hours: if given, no more trainings begin once the search has taken this many hours of wall time.
-        metric: the accuracy by which trainings are compared, one of RUNG_METRICS.
-        algorithm: `random` draws combinations that cover the ranges evenly. `optuna` learns from earlier results.
-        scheduler: the scheduler of Ray Tune that stops trainings which are worse than others; `none` stops none.
-        seeds: the number of further seeds with which the best combination is trained.
-        shared: whether all methods get the combination with the best mean score. Otherwise, each is tuned by itself.
+        trials: the number of combinations, which are the same for every method.
+        seeds: the number of new seeds with which each method's best combination is trained.
 
     """
 
     over: dict[str, Any] = field(default_factory=dict)
     trials: int = 20
-    budget_gpu_hours: float | None = None
-    budget_hours: float | None = None
-    metric: str = "knn.valid.top1"
-    algorithm: Literal["random", "optuna"] = "random"
-    scheduler: Literal["asha", "median", "none"] = "asha"
     seeds: int = 3
-    shared: bool = False
-
-    def __post_init__(self) -> None:
-        if self.metric not in RUNG_METRICS:
-            problem = f"--metric {self.metric}: trainings do not report this metric at the rungs of a search"
-            raise ConfigError(problem, f"choose {' or '.join(RUNG_METRICS)}, which use no test images")
-
-    def is_over(self, elapsed_hours: float) -> bool:
-        """Return whether the search has used up its wall time."""
-        return self.budget_hours is not None and elapsed_hours >= self.budget_hours
 
 
 @dataclass(frozen=True)
@@ -80,28 +57,51 @@ class SearchRange:
     high: float
     complement: bool = False
 
-    def to_setting_value(self, drawn: float) -> float | int:
-        """Return the value of the setting for a drawn number, which is rounded to three digits."""
-        return round(1 - round_to_three_digits(drawn), 12) if self.complement else round_to_three_digits(drawn)
+    def pick_value(self, share: float) -> float | int:
+        """Return the value of the setting at a share of the range, from 0 to below 1, rounded to three digits."""
+        if self.distribution == "log":
+            drawn = self.low * (self.high / self.low) ** share
+        elif self.distribution == "linear":
+            drawn = self.low + share * (self.high - self.low)
+        else:
+            first = math.ceil(self.low)
+            count = math.floor(self.high) + 1 - first
+            drawn = first + int(share * count)
+        if self.complement:
+            return round(1 - round_to_three_digits(drawn), 12)
+        return round_to_three_digits(drawn)
 
-    def to_drawn_number(self, value: float) -> float:
-        """Return the number that was drawn for a value of the setting, inside the range despite rounding."""
-        return min(max(1 - value if self.complement else value, self.low), self.high)
+
+def list_trials(search: SearchConfig) -> list[dict[str, Any]]:
+    """Return the combinations that a search tries, each once; fewer than its `trials` if there are no more.
+
+    They follow one fixed Sobol sequence, so a search with more trials begins with the same ones. A few independent
+    draws often lie close together, whereas the sequence's first 2^n points fall into each of 2^n equal parts of every
+    range.
+    """
+    space = parse_search_space(search.over)
+    sequence = scipy.stats.qmc.Sobol(len(space), seed=0)
+    trials: list[dict[str, Any]] = []
+    repeated_draws = 0
+    while len(trials) < search.trials and repeated_draws < MAX_REPEATED_DRAWS:
+        trial = _pick_values(space, sequence.random()[0].tolist())
+        if trial in trials:
+            repeated_draws += 1
+        else:
+            trials.append(trial)
+            repeated_draws = 0
+    return trials
 
 
-def list_rung_updates(updates: int, search: SearchConfig) -> list[int]:
-    """Return the updates from which on a training with this many updates is compared with the others."""
-    return [max(1, int(fraction * updates)) for fraction in RUNG_FRACTIONS[search.scheduler]]
-
-
-def find_rung_accuracies(
-    points: Sequence[tuple[int, float]], updates: int, search: SearchConfig
-) -> list[tuple[int, float]]:
-    """Return for each rung that a training has reached the first of its (update, accuracy) from the rung on."""
-    firsts = (
-        next((point for point in points if point[0] >= rung), None) for rung in list_rung_updates(updates, search)
-    )
-    return [point for point in firsts if point is not None]
+def _pick_values(space: Mapping[str, SearchRange | list[Any]], shares: list[float]) -> dict[str, Any]:
+    """Return for each setting the value at its share of its range or list."""
+    values = {}
+    for (setting, options), share in zip(space.items(), shares, strict=True):
+        if isinstance(options, list):
+            values[setting] = options[int(share * len(options))]
+        else:
+            values[setting] = options.pick_value(share)
+    return values
 
 
 def parse_search_space(over: Mapping[str, Any]) -> dict[str, SearchRange | list[Any]]:

@@ -222,12 +222,11 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
         stop_requested,
         stop_files,
     )
-    rung = context.rung_update
     try:
         observer = (
             RehearsalObserver(*observer_args, interrupts=spec.is_pretraining)
             if context.rehearsal
-            else RunObserver(*observer_args, rung)
+            else RunObserver(*observer_args)
         )
     except OSError:  # the earlier progress cannot be read
         if attempt is not None:

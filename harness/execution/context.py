@@ -19,7 +19,6 @@ class RunContext:
     compiles: True to compile networks without a trial, False to compile nothing, and None to let a trial decide.
     stop: path of a file that requests a stop as soon as it exists; empty if there is no such file. A file with the same
         path, followed by `-` and the id of a node, requests a stop only from the runs on this node.
-    rung_update: a training of a search stops as soon as it has reported its accuracy after this many updates or more.
     node: Ray's id of the node on which this process runs; empty if Ray has not started the process.
     versions: the versions of Python and of packages that the node must have; empty if they need not be compared.
     scratch: the folder on the node's own disk to which datasets are copied; if no folder is set, datasets are read from
@@ -43,7 +42,6 @@ class RunContext:
     evaluated_on: dict[str, str] = field(default_factory=dict)
     compiles: bool | None = None
     stop: str = ""
-    rung_update: int | None = None
     node: str = ""
     versions: dict[str, str] = field(default_factory=dict)
     scratch: str = ""

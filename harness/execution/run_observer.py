@@ -9,7 +9,6 @@ from collections.abc import Callable, Collection
 from dataclasses import asdict
 from pathlib import Path
 
-from harness.config.search import RUNG_METRICS
 from harness.core.atomic_write import write_atomically
 from harness.core.notice import print_notice
 from harness.core.storage_failures import is_listed
@@ -43,8 +42,7 @@ class RunObserver:
     another process has taken over the run.
 
     A stop is requested if `stop_requested` returns True or one of the files in `stop_files` exists. The observer looks
-    for these files at most once a second, because shared storage may be slow. With `rung_update`, the run also stops
-    after the first report of its accuracy from this update on.
+    for these files at most once a second, because shared storage may be slow.
     """
 
     def __init__(
@@ -53,9 +51,8 @@ class RunObserver:
         guard: Callable[[], None],
         stop_requested: Callable[[], bool] = never_stop,
         stop_files: Collection[str] = (),
-        rung_update: int | None = None,
     ) -> None:
-        self.guard, self._rung_update = guard, rung_update
+        self.guard = guard
         self._stop_requested, self._stop_files = stop_requested, stop_files
         self._stopping, self._stop_checked_at = False, -math.inf
         self._spool = MetricLog(folder / SPOOL_FILE)
@@ -99,8 +96,6 @@ class RunObserver:
         self.reports.append(metrics)
         self._diagnoses.clear()
         self._loss = next((value for name, value in metrics.items() if name.endswith(".loss")), self._loss)
-        if self._rung_update is not None and step >= self._rung_update and metrics.keys() & RUNG_METRICS.values():
-            self._stopping, self._progress_written_at = True, 0.0  # the progress of this last update is written too
 
     def progress(self, progress: TrainingProgress) -> None:
         now = time.monotonic()

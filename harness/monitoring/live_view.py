@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Container, Iterator, Sequence
+from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
 
 from rich.console import Console, Group, RenderableType
@@ -72,8 +72,7 @@ def _describe_phase(snapshot: RunSnapshot) -> str:
 class LiveView:
     """Shows the progress of a plan's runs from a background thread.
 
-    The functions in `describe_rungs` return further lines about searches. The elapsed time counts from `started`, a
-    value of `time.monotonic`; by default, from now.
+    The elapsed time counts from `started`, a value of `time.monotonic`; by default, from now.
     """
 
     def __init__(
@@ -82,12 +81,11 @@ class LiveView:
         runs: RunsFolder,
         say: Callable[[str], None],
         begun: Container[str] = (),
-        dropped: Container[str] = (),
-        describe_rungs: Sequence[Callable[[], list[str]]] = (),
         started: float | None = None,
         console: Console | None = None,
     ) -> None:
-        self._poller, self._say, self._describe_rungs = ProgressPoller(plan, runs, begun, dropped), say, describe_rungs
+        self._poller = ProgressPoller(plan, runs, begun)
+        self._say = say
         self._console = console or Console(markup=False)
         self._stop = threading.Event()
         self._thread = threading.Thread(target=self._watch, name="board", daemon=True)
@@ -115,11 +113,8 @@ class LiveView:
                 with suppress(OSError):
                     snapshots, elapsed = self._poller.poll(), time.monotonic() - self._started
                     table = render_progress(snapshots, elapsed, self._remaining.predict_s(snapshots, elapsed))
-                    live.update(Group(table, *map(Text, self._rung_lines())))
+                    live.update(table)
                     self._report_problems()
-
-    def _rung_lines(self) -> list[str]:
-        return [line for describe in self._describe_rungs for line in describe()]
 
     def _report_problems(self) -> None:
         for problem in (*self._poller.describe_new_notes(), *self._poller.describe_stalled_runs()):
@@ -150,4 +145,4 @@ class LiveView:
                     self._say(f"{snapshot.status}: {run_title(snapshot.run)}{spent}")
             if not stopped and time.monotonic() - summarized_at >= SUMMARY_INTERVAL_S:
                 summarized_at = time.monotonic()
-                self._say("; ".join((summarize_progress(snapshots, elapsed, remaining_s), *self._rung_lines())))
+                self._say(summarize_progress(snapshots, elapsed, remaining_s))

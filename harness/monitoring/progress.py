@@ -140,13 +140,9 @@ class ProgressPoller:
     executed are read before all others, and finished runs are not read again.
     """
 
-    def __init__(self, plan: Plan, runs: RunsFolder, begun: Container[str] = (), dropped: Container[str] = ()) -> None:
-        """Read all runs once.
-
-        `begun` contains the keys of the runs that this driver has begun so far, and `dropped` those that it has
-        dropped.
-        """
-        self._runs, self._begun, self._dropped = runs, begun, dropped
+    def __init__(self, plan: Plan, runs: RunsFolder, begun: Container[str] = ()) -> None:
+        """Read all runs once; `begun` contains the keys of the runs that this driver has begun so far."""
+        self._runs, self._begun = runs, begun
         self._snapshots = {snapshot.run.key: snapshot for snapshot in read_snapshots(plan, runs)}
         # for each run, the number of the last call of `poll` that read it
         self._read_in_poll = dict.fromkeys(self._snapshots, 0)
@@ -158,7 +154,7 @@ class ProgressPoller:
         self._said_notes: set[str] = set()
 
     def snapshots(self) -> list[RunSnapshot]:
-        return [snapshot for key, snapshot in self._snapshots.items() if key not in self._dropped]
+        return list(self._snapshots.values())
 
     def poll(self, everything: bool = False) -> list[RunSnapshot]:
         """Read some unfinished runs again, or all with `everything`, and return the last known state of every run."""

@@ -17,9 +17,7 @@ class RemainingTime:
     """Watches the work that a sweep has done, in planned device-hours, which say more than the number of runs."""
 
     def __init__(self, snapshots: Sequence[RunSnapshot]) -> None:
-        # the work of a training that a search drops stays in here, because it has taken time
-        self._done_hours = _done_hours_by_key(snapshots)
-        self._hours_before = sum(self._done_hours.values())
+        self._hours_before = sum(map(_hours_done, snapshots))
         self._first: tuple[float, float] | None = None  # the elapsed seconds and the work at the first progress
         self._recent: deque[tuple[float, float]] = deque()
 
@@ -38,8 +36,7 @@ class RemainingTime:
         return by_evaluations_s if by_sweep_s is None else by_sweep_s
 
     def _predict_by_sweep_s(self, snapshots: Sequence[RunSnapshot], elapsed_s: float) -> float | None:
-        self._done_hours |= _done_hours_by_key(snapshots)
-        done = sum(self._done_hours.values())
+        done = sum(map(_hours_done, snapshots))
         if self._first is None and done <= self._hours_before:
             return None
         first_s, first_done = self._first = self._first or (elapsed_s, done)
@@ -76,5 +73,5 @@ def _hours_left(snapshot: RunSnapshot) -> float:
     return (1 - snapshot.fraction_done) * snapshot.run.cost.device_hours
 
 
-def _done_hours_by_key(snapshots: Sequence[RunSnapshot]) -> dict[str, float]:
-    return {snapshot.run.key: snapshot.fraction_done * snapshot.run.cost.device_hours for snapshot in snapshots}
+def _hours_done(snapshot: RunSnapshot) -> float:
+    return snapshot.fraction_done * snapshot.run.cost.device_hours

@@ -157,7 +157,7 @@ class Plan:
         return bool(pretrainings) and pretrainings <= {run.key for run in self.missing if run.dataset in datasets}
 
     def keys(self) -> set[str]:
-        """Return the keys of all runs and of the encoders that they evaluate, also of those that a search stopped."""
+        """Return the keys of all runs and of the encoders that they evaluate."""
         return set(self.specs)
 
     def mlflow_tags(self) -> dict[str, dict[str, str]]:

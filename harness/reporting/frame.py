@@ -81,13 +81,6 @@ def score_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> dict[str, floa
     return {str(cell): mean(values) for cell, values in scores if all(map(math.isfinite, values))}
 
 
-def score_trials(expansion: ExpandedTable, frame: pd.DataFrame) -> dict[str, float]:
-    """Return for the cells of a search the mean score of their trial, if it has all its scores."""
-    scores, groups = score_cells(expansion, frame), expansion.group_trials().values()
-    complete = (cells for trials in groups for cells in trials if scores.keys() >= set(cells))
-    return {cell: mean(scores[one] for one in cells) for cells in complete for cell in cells}
-
-
 def list_hidden_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> set[str]:
     """Return the cells whose test results are not shown, because a choice by them would make the result too good.
 

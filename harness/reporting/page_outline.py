@@ -6,7 +6,6 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from harness.config.cells import is_before_training
-from harness.reporting.layouts.table_layout import MEAN_COLUMN
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.table import Table
 from harness.specs.metrics import METRICS
@@ -90,18 +89,13 @@ def outline_page(tables: Sequence[Table]) -> PageOutline:
 
 
 def find_best_number(table: Table) -> CellNumber | None:
-    """Return the highest validation score of a sweep that has all its seeds; None for the tables of the papers.
-
-    If a search compares the means of several recipes, only the cells of the trial with the best mean count.
-    """
+    """Return the highest validation score of a sweep that has all its seeds; None for the tables of the papers."""
     if not table.layout.validation_metric:
         return None
-    rows = table.layout.rows
-    leading = {str(row["cell"]) for row in rows if row.get(MEAN_COLUMN) == rows[0].get(MEAN_COLUMN)}
     scores = [
         number
         for number in table.numbers.values()
-        if number.metric == table.layout.validation_metric and number.status == "complete" and number.cell in leading
+        if number.metric == table.layout.validation_metric and number.status == "complete"
         if not is_before_training(number.cell) or number.cell in table.imported_cells  # these may stay the best
     ]
     return max(scores, key=lambda number: number.ours or 0.0) if scores else None

@@ -30,7 +30,6 @@ from harness.scheduling.driver_base import (
     satisfied_dependencies,
     write_specs,
 )
-from harness.scheduling.early_stopping import make_early_stoppers
 from harness.scheduling.head_liveness import HEAD_TIMEOUT_S, HeadMonitor, head_liveness_check
 from harness.scheduling.nodes import exclude_node, usable_nodes
 from harness.scheduling.ray_cluster import connect_and_check_nodes
@@ -93,16 +92,12 @@ def execute_plan(
                 say,
             )
             scheduler.begun = set() if begun is None else begun
-            scheduler.early_stoppers = early_stoppers = (
-                make_early_stoppers(plan, site.runs, say) if rehearsed is None else []
-            )
             scheduler.on_result = stack.enter_context(ResultNotifier(on_result, say)).notify
-            describe_rungs = [stopper.describe_rungs for stopper in early_stoppers]
-            view = LiveView(plan, site.runs, say, scheduler.begun, scheduler.dropped, describe_rungs, command_started)
+            view = LiveView(plan, site.runs, say, scheduler.begun, command_started)
             stack.enter_context(view)
             stack.enter_context(HeadMonitor(head_liveness_check(), partial(_exit_without_head, stack)))
             shutdown.let_runs_finish(stop_file, scheduler.close, say)
-            context = make_run_context(plan, site, stop_file, bool(early_stoppers))
+            context = make_run_context(plan, site, stop_file)
             context = replace(context, versions=package_versions(), rehearsal=rehearsed is not None)
             if rehearsed:
                 context = replace(context, silent_rank_s=REHEARSAL_RANK_TIMEOUT_S, checkpoint_seconds=0.0)
@@ -123,7 +118,7 @@ def execute_plan(
         execution_started - started,
         ended - execution_started,
         gpus,
-        frozenset(scheduler.begun - scheduler.dropped - {run.key for run in scheduler.failed}),
+        frozenset(scheduler.begun - {run.key for run in scheduler.failed}),
     )
 
 

@@ -72,14 +72,14 @@ def write_specs(plan: Plan, runs: RunsFolder) -> None:
         list(pool.map(partial(write_spec, runs), specs))
 
 
-def make_run_context(plan: Plan, site: Site, stop_file: Path, has_search: bool) -> RunContext:
+def make_run_context(plan: Plan, site: Site, stop_file: Path) -> RunContext:
     """Return the settings that all runs of a driver have in common."""
     return RunContext(
         runs=str(site.runs.path),
         data=str(site.data),
         commit=current_commit(),
         online_classifier=site.online_classifier,
-        online_knn=site.online_knn or has_search,  # a search compares its trainings by this accuracy
+        online_knn=site.online_knn,
         evaluated_on=find_labelled_datasets(plan),
         compiles=site.compiles,
         scratch=site.scratch,

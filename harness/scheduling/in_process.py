@@ -30,7 +30,6 @@ from harness.scheduling.driver_base import (
     satisfied_dependencies,
     write_specs,
 )
-from harness.scheduling.early_stopping import make_early_stoppers
 from harness.scheduling.scheduler import FINISHED, RUNNING_ELSEWHERE, STATUS_POLL_INTERVAL_S, STOPPED, Scheduler
 from harness.tracking.attempt import RunBusyError
 from harness.training.loop import Stopped
@@ -59,14 +58,13 @@ def execute_in_process(
     scheduler = Scheduler(
         plan.missing, satisfied_dependencies(plan), read_status, demands, lambda: {"here": node}, None, say
     )
-    scheduler.early_stoppers = make_early_stoppers(plan, site.runs, say)
     execution_started = time.monotonic()
     if os.environ.get("PYTHONBREAKPOINT", "").startswith("ray."):  # left by an earlier Ray, as in a notebook
         del os.environ["PYTHONBREAKPOINT"]
     with DriverShutdown() as shutdown, driver_folder(site) as folder, ResultNotifier(on_result, say) as notifier:
         scheduler.on_result = notifier.notify
         shutdown.let_runs_finish(folder / "stop", scheduler.close, say)
-        context = make_run_context(plan, site, folder / "stop", bool(scheduler.early_stoppers))
+        context = make_run_context(plan, site, folder / "stop")
         reasons = _execute_suggestions(scheduler, plan, context, say)
         shutdown.raise_if_stopped()
     start_s, execution_s = execution_started - started, time.monotonic() - execution_started
@@ -104,7 +102,7 @@ def _execute_suggestions(
 def _adapt_context(context: RunContext, config: dict[str, Any]) -> RunContext:
     demand = ResourceDemand(**config["demand"])
     context = replace(context, threads=demand.cpus, device="cuda:0" if demand.gpu else "cpu")
-    return replace(context, recomputes=demand.recomputes, rung_update=config["rung_update"])
+    return replace(context, recomputes=demand.recomputes)
 
 
 def _has_quit_debugger(error: BaseException | None) -> bool:

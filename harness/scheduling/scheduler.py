@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
@@ -14,8 +14,7 @@ from harness.scheduling.slurm_job import request_requeue
 from harness.specs.base import find_encoder_key
 from harness.tracking.record import FINISHED_STATES
 
-if TYPE_CHECKING:  # the processes of runs import this module too, and need nothing about searches
-    from harness.scheduling.early_stopping import EarlyStopper
+if TYPE_CHECKING:  # it imports Ray, without which `--debug` works
     from harness.scheduling.retries import RetryCounter
 
 FINISHED = "FINISHED"  # Ray Tune's word for the answer that there are no more runs
@@ -60,9 +59,6 @@ class Scheduler:
 
         `demands` maps the key of each run to the resources that the run needs. `usable_nodes` returns the nodes that
         are alive. When the driver starts, the nodes that are alive must be large enough for every run.
-
-        The objects in the attribute `early_stoppers` pause and stop the trainings of searches. The attribute `dropped`
-        contains the keys of the trainings that they have stopped, and of their evaluations.
         """
         self._read_status, self._usable_nodes, self._retries, self._say = read_status, usable_nodes, retries, say
         self._demands, self._capacity = demands, ClusterCapacity(usable_nodes())
@@ -80,9 +76,7 @@ class Scheduler:
         self._running: dict[str, PlannedRun] = {}
         self._closed = False
         self.begun: set[str] = set()
-        self.early_stoppers: Sequence[EarlyStopper] = ()
         self.on_result: Callable[[], None] = lambda: None
-        self.dropped: set[str] = set()
         self.failed: list[PlannedRun] = []
         self.skipped: list[PlannedRun] = []
 
@@ -107,26 +101,16 @@ class Scheduler:
             return None if self._running else FINISHED
         self._poll_nodes()
         self._poll_watched_runs()
-        self._drop_stopped_trainings()
         any_ready = False
         for run in (waiting for waiting in self._waiting if self._finished.issuperset(waiting.spec.needs)):
             any_ready = True
-            paused = any(stopper.is_paused(run.key) for stopper in self.early_stoppers)
-            if not paused and self._demands[run.key] not in self._unplaceable:
+            if self._demands[run.key] not in self._unplaceable:
                 return self._submit(trial_id, run)
         if self._running or self._watched_runs or any_ready:
             return None
         self.skipped += self._waiting  # these runs cannot start, because a run on which they depend has failed
         self._waiting = []
         return FINISHED
-
-    def _drop_stopped_trainings(self) -> None:
-        """Do not continue the trainings that searches have stopped, and do not evaluate them."""
-        for stopper in self.early_stoppers:
-            stopper.check_time_budget(time.monotonic())
-            for run in [waiting for waiting in self._waiting if stopper.has_stopped(waiting.key)]:
-                self._waiting.remove(run)
-                self.dropped |= {run.key, *self._drop_evaluations(run.key)}
 
     def _submit(self, trial_id: str, run: PlannedRun) -> dict[str, Any] | None:
         demand = self._demands[run.key]
@@ -143,13 +127,11 @@ class Scheduler:
         self._companions[trial_id] = companions
         self._waiting = [other for other in self._waiting if other not in companions]
         self.begun |= {member.key for member in (run, *companions)}
-        rung_updates = [stopper.on_run_start(run.key) for stopper in self.early_stoppers]
         return {
             "key": run.key,
             "demand": asdict(demand),
             "one_node": len({slot.node for slot in slots}) == 1,
             "companions": [other.key for other in companions],
-            "rung_update": next((update for update in rung_updates if update is not None), None),
         }
 
     def on_trial_start(self, trial_id: str) -> None:
@@ -197,8 +179,6 @@ class Scheduler:
         if state is None:  # the attempt failed; the run can be tried again once the lease of the attempt has expired
             self._watched_runs.append((run, (*IDLE_STATUSES, "failed")))
             self._watched_polled_at = 0.0
-        elif state == STOPPED and self.early_stoppers:  # a training that has passed its rung continues at once
-            self._poll_run(run, IDLE_STATUSES)
         elif state in (RUNNING_ELSEWHERE, STOPPED):
             self._watched_runs.append((run, IDLE_STATUSES))
         else:
@@ -208,15 +188,13 @@ class Scheduler:
             self._poll_run(companion, retry_on=(*IDLE_STATUSES, "failed"))
 
     def _finish(self, run: PlannedRun, state: str) -> None:
-        for stopper in self.early_stoppers:
-            stopper.on_run_return(run.key, ended=True)
         if state not in FINISHED_STATES:
             self.failed.append(run)
             return
         # a diverged run counts as finished too, because an evaluation can choose the best of the remaining candidates
         self._finished.add(run.key)
         if state == "diverged":  # after a diverged pretraining, there is no encoder to evaluate
-            self._drop_evaluations(run.key)
+            self._waiting = [other for other in self._waiting if find_encoder_key(other.spec) != run.key]
         if not self.is_complete and self._gives_number(run):
             self.on_result()
 
@@ -225,12 +203,6 @@ class Scheduler:
         if run.spec.is_candidate:
             return False
         return run.spec.is_scored or not any(run.key in other.spec.needs for other in self._waiting)
-
-    def _drop_evaluations(self, key: str) -> set[str]:
-        """Do not start the runs that evaluate the encoder of a run; return their keys."""
-        dropped = {other.key for other in self._waiting if find_encoder_key(other.spec) == key}
-        self._waiting = [other for other in self._waiting if other.key not in dropped]
-        return dropped
 
     def _poll_watched_runs(self) -> None:
         """Check the runs on which other drivers work: record those that have ended, and continue abandoned ones."""
@@ -252,6 +224,4 @@ class Scheduler:
             self._retries.give_up(run.key)
             self._finish(run, "failed")
         else:
-            for stopper in self.early_stoppers:
-                stopper.on_run_return(run.key, ended=False)
             self._waiting.insert(0, run)

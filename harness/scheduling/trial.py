@@ -48,7 +48,7 @@ def run_trial(config: dict[str, Any], context: RunContext, scratch: str) -> None
     Each attempt starts from the last checkpoint of the run, if there is one.
     """
     demand = ResourceDemand(**config["demand"])
-    context = _bind_to_node(replace(context, recomputes=demand.recomputes, rung_update=config["rung_update"]))
+    context = _bind_to_node(replace(context, recomputes=demand.recomputes))
     state = (
         _run_with_ray_train(config, context, demand, scratch)
         if demand.workers > 1

@@ -42,7 +42,7 @@ from harness.specs.datasets import DATASETS, register_custom_datasets
 from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.study.encoders import names_run, resolve_encoder, resolve_encoders
 
-_SEARCH_KEYS = ("over", "trials", "budget_gpu_hours", "budget_hours", "metric", "scheduler", "algorithm", "shared")
+_SEARCH_KEYS = ("over", "trials")
 _NAMES_LENGTH = 40  # if the names of several rows are longer, the name of their experiment only counts them
 _OPTIONS = {"methods": "--method", "encoders": "--encoder", "labels": "--label", "values": "--paper-scale"}
 _FILES_TO_WRITE = {
@@ -75,12 +75,6 @@ class Modifiers(TypedDict, total=False):
     differences: bool
     plus_minus: Literal["range", "std"]
     trials: int
-    budget_gpu_hours: float
-    budget_hours: float
-    metric: str
-    scheduler: Literal["asha", "median", "none"]
-    algorithm: Literal["random", "optuna"]
-    shared: bool
 
 
 def to_plain(value: Any, key: str) -> Any:
@@ -113,8 +107,6 @@ def parse_modifiers(modifiers: Mapping[str, Any]) -> dict[str, Any]:
     known = (*BUILT_IN_METHODS, *experiment_file_names("recipes"))
     for method in (one for one in changes.get("methods", ()) if not is_file_name(one) and one not in known):
         raise ConfigError(f"--method: there is no method {method}", "name byol, simclr, a recipe or a .py file")
-    if {"trials", "budget_gpu_hours"} <= changes.keys():
-        raise ConfigError("--trials and --budget-gpu-hours both say how many combinations are tried", "give one")
     if search := {key: changes.pop(key) for key in _SEARCH_KEYS if key in changes}:
         changes["search"] = search
     return dict(locate_files(changes, Path()))
@@ -210,10 +202,6 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
         changes["seeds"] = [first_seed + seed for seed in range(len(target.seeds))]
     if target.name and not (target.cells or target.methods) and "methods" in changes:
         target = replace(target, methods=target.trained_methods)  # a further method takes no row away
-    if changes.get("search", {}).keys() & {"over", "algorithm", "shared"} and target.search:
-        target = replace(target, paired={}, row_combinations={})
-    if "paired" in changes and (target.search or "search" in changes):
-        raise ConfigError("--paired: a search chooses its values itself", "list them with --over")
     experiment = target.extend(changes, origins)
     if search := experiment.search:
         parse_search_space(search.over)

@@ -104,8 +104,7 @@ def _describe_later_runs(expansion: ExpandedTable) -> list[str]:
         return []
     rows = {expansion.declared[one.cell].row for one in expansion.replicates if one.pretraining}
     winners = f"{pluralize(len(rows), 'winner')} with {pluralize(search.seeds, 'new seed')}"
-    has_rounds = search.algorithm == "optuna" or search.budget_gpu_hours is not None
-    return [f"Not counted here: {'any later rounds of trials, and ' * has_rounds}the training of {winners}."]
+    return [f"Not counted here: the training of {winners}."]
 
 
 def plan_runs(
@@ -210,8 +209,6 @@ def count_kinds(plan: Plan) -> tuple[int, int]:
 def announce_work(plan: Plan, say: Say, with_ray: bool = True) -> None:
     """Say in a few words which runs a command is going to execute, and how long this takes."""
     todo, expansions = plan.missing, plan.expansions
-    stopping = {one.table for one in expansions if one.experiment.search and one.experiment.search.scheduler != "none"}
-    stops_early = any(run.tables & stopping for run in todo)
     pretrainings = sum(run.spec.is_pretraining for run in todo)
     finished = f" ({pluralize(done, 'run')} finished before)" if (done := count_finished(plan.runs)) else ""
     ignores_profile = bool(expansions) and all(expansion.ignores_profile for expansion in expansions)
@@ -225,10 +222,9 @@ def announce_work(plan: Plan, say: Say, with_ray: bool = True) -> None:
     seconds = 3600 * total_device_hours(todo)
     ends = (format_rough_duration(factor * seconds) for factor in (1, _largest_slowdown(todo, plan.speeds)))
     duration = " to ".join(dict.fromkeys(ends))
-    stops = "; less if trainings are stopped early" if stops_early else ""
     is_on_cpu = plan.speeds.machine.memory_gb is None
     start = ", plus a few minutes to start Ray and compile the loader" if is_on_cpu and with_ray else ""
-    say(f"time: about {duration} on one {plan.speeds.machine.device}{_speed_basis(plan)}{start}{stops}")
+    say(f"time: about {duration} on one {plan.speeds.machine.device}{_speed_basis(plan)}{start}")
     if (peak := peak_disk_bytes(todo, SINGLE_DEVICE)) >= NOTABLE_DISK_BYTES:
         say(f"disk: {format_bytes(peak)}, of which {format_bytes(kept_disk_bytes(todo))} are kept")
 
@@ -291,7 +287,6 @@ def read_planned_results(plan: Plan, site: Site, *, sync: bool) -> Results:
     """Return the results of a plan's runs; with `sync`, MLflow first gets what is new."""
     # for unreadable records, `plan_runs` has already printed a warning
     keys = [run.key for run in plan.runs if run.status != "unreadable"]
-    keys += [key for expansion in plan.expansions for key in expansion.stopped_trainings]
     keys += sorted({key for one in plan.expansions for key, spec in one.encoders().items() if spec.is_imported})
     store = open_tracking_store(site.tracking_uri)
     tags, definitions = collect_tags_and_definitions([plan]) if sync else (None, None)

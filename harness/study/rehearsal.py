@@ -58,8 +58,7 @@ def rehearse_runs(selection: Selection, real: Site, say: Say) -> Rehearsal:
         plan = _reset_and_plan(short, profile, site, real.runs)
         check_custom_methods(plan, site, say)
         say(f"rehearsing {pluralize(len(plan.runs), 'form')} of run for a few updates each; records in {site.home}")
-        whole = [replace(one, stopped_trainings={}) for one in selection.requested]
-        runs = RehearsedRuns(plan_runs(whole, profile, real), map_short_to_full_keys(short, once))
+        runs = RehearsedRuns(plan_runs(selection.requested, profile, real), map_short_to_full_keys(short, once))
         problems, gpus = _execute_short_runs(plan, runs, site, say)
         results = read_planned_results(plan, site, sync=True)
         for expansion in (one for one in short if one.table in selection.tables):

@@ -14,7 +14,6 @@ from harness.reporting.claims.claims_yaml import read_claims
 from harness.reporting.claims.judge import collect_evidence, count_table_judgements, judge_claim
 from harness.reporting.figures.drawing import FigureFile
 from harness.reporting.figures.learning_curves import CurveReader
-from harness.reporting.layouts.experiment_layout import add_rung_scores
 from harness.reporting.layouts.figure_layout import FigureLayout
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.layouts.table_layout import cells_by_group
@@ -82,14 +81,14 @@ def build_tables(
             tables[name] = replace(table, origin=origin)
             continue
         expansion = expansions.get(name)
-        scored = add_rung_scores(layout, expansion, results) if expansion else layout
+        shown = layout
         if expansion and (expansion.experiment.methods or expansion.experiment.encoders):
             cells = (cell for row in layout.rows for cell in cells_by_group(row).values())
-            scored = replace(
-                scored, quoted=tuple(cell for cell in cells if cell not in {*expansion.cells, *layout.custom_rows})
+            shown = replace(
+                layout, quoted=tuple(cell for cell in cells if cell not in {*expansion.cells, *layout.custom_rows})
             )
         collected = collect_results(expansion, results) if expansion else {}
-        table = replace(build_table(scored, expansion, collected, selection.profile, prepared), origin=origin)
+        table = replace(build_table(shown, expansion, collected, selection.profile, prepared), origin=origin)
         if any(number.values for number in table.numbers.values()):
             agreements = tuple(measure_rank_agreement(table.numbers.values()))
             table = replace(table, agreements=agreements, claim_counts=count_table_judgements(claims, table))

@@ -103,8 +103,6 @@ def _execute_with_ray(plan: Plan, site: Site, say: Say, on_result: Callable[[], 
 
 def _rewrite_tables(selection: Selection, site: Site, say: Say, shown: set[str]) -> None:
     """Write the tables from the records so far; say once, of each that is not in `shown`, when it has a whole seed."""
-    for search in (one for one in list(selection.experiments.values()) if one.search):
-        selection = selection.with_experiment(search)
     tables = build_tables(selection, read_results(site.runs, (), warn=print_notice), PreparedDatasets())
     folders = find_folders(selection, selection.profile)
     for name in (name for name in selection.tables if selection.experiments[name].has_runs):

@@ -41,9 +41,8 @@ from harness.config.experiment_files import (
 )
 from harness.config.grid import list_combinations
 from harness.config.method_file import read_method_settings
-from harness.config.search_state import read_stopped_trainings, stopped_trainings_path
 from harness.config.site_settings import experiments_folder
-from harness.core.atomic_write import write_json, write_user_file
+from harness.core.atomic_write import write_user_file
 from harness.core.custom_code import read_code
 from harness.core.errors import ConfigError
 from harness.core.from_dict import from_dict
@@ -62,8 +61,6 @@ from harness.tracking.results import read_results
 from harness.tracking.results_file import ResultsFile
 
 REPORT_FOLDER = "report"  # takes the place of the profile if the runs are the same at every profile
-# the settings that say how long a search goes on; all others say what it looks for, and how
-_SEARCH_LENGTHS = ("trials", "budget_gpu_hours", "budget_hours", "seeds")
 _COPY = re.compile(r"files/[0-9a-f]{16}/[^/\0]{1,200}\.(py|ya?ml)")
 _NAMED_FILE = re.compile(r"(.+\.(?:ya?ml|py))(\.[^.]*)?")  # the name of any part may follow that of a file of views
 _REMEDY = "set HARNESS_HOME or HARNESS_EXPERIMENTS to a writable folder"
@@ -133,19 +130,17 @@ def match_saved(asked: Experiment) -> tuple[Experiment, str]:
 
 
 def _inherit(asked: Experiment, saved: Experiment) -> Experiment:
-    """Return an experiment with what a command need not repeat: further seeds, a search's trials, and labels."""
-    search = asked.search and replace(
-        asked.search, seeds=max(asked.search.seeds, saved.search.seeds if saved.search else 0)
-    )
+    """Return an experiment with what a command need not repeat: further seeds and trials, and labels."""
+    search = asked.search
+    if search and saved.search:
+        trials = max(search.trials, saved.search.trials)
+        search = replace(search, trials=trials, seeds=max(search.seeds, saved.search.seeds))
     kept = asked if "" in asked.origins and not asked.table else saved  # a file says all its labels itself
-    tried = saved if search and saved.search else asked
     return replace(
         asked,
         name=saved.name,
         seeds=saved.seeds if set(saved.seeds) >= set(asked.seeds) and saved.seeds[0] == asked.seeds[0] else asked.seeds,
         search=search,
-        paired=tried.paired,
-        row_combinations=tried.row_combinations,
         labels={name: text for name, text in (kept.labels | asked.labels).items() if text},
         **{key: getattr(kept, key) for key in ("test", "caption", *STATISTICS_KEYS) if key not in asked.origins},
     )
@@ -156,14 +151,13 @@ def _list_conflicts(saved: Experiment, asked: Experiment) -> list[str]:
 
     def describe(experiment: Experiment) -> dict[str, Any]:
         data = asdict(replace(experiment, origins={}, seed_count=None, methods=experiment.trained_methods, paired={}))
-        of_rows = [[row, one] for row, own in experiment.row_combinations.items() for one in own]
-        return dict(_copy_files(data | {"grid": list_combinations(experiment), "row_combinations": of_rows}, {}))
+        return dict(_copy_files(data | {"grid": list_combinations(experiment)}, {}))
 
     before, after = describe(saved), describe(asked)
     if before["search"] and after["search"]:
-        before["search"] |= {name: after["search"][name] for name in _SEARCH_LENGTHS}
+        before["search"] |= {name: after["search"][name] for name in ("trials", "seeds")}
     growing, texts = (
-        ("seeds", "cells", "methods", "encoders", "grid", "row_combinations"),
+        ("seeds", "cells", "methods", "encoders", "grid"),
         ("labels", "caption", "notes", "published", "source", "question", "test", *STATISTICS_KEYS),
     )
     return [
@@ -191,9 +185,6 @@ def _write_experiment(experiment: Experiment, profile: str) -> None:
     folder, saved, files = experiments_folder() / experiment.name, read_saved(experiment.name), dict[str, bytes]()
     if saved and not (saved.best_of and saved.best_of == experiment.best_of) and _list_conflicts(saved, experiment):
         raise ConfigError(f"another command has just saved the experiment '{saved.name}'", "repeat this command")
-    if saved and saved.search and experiment.search and saved.search.budget_hours != experiment.search.budget_hours:
-        stopped = read_stopped_trainings(saved.name, profile)  # those that never began get a chance
-        write_json(stopped_trainings_path(saved.name, profile), {key: done for key, done in stopped.items() if done})
     declaration = format_yaml(_copy_files(experiment.to_dict(), files)).encode()
     for name, content in (files | {EXPERIMENT_FILE: declaration}).items():
         if not (folder / name).is_file() or (folder / name).read_bytes() != content:
@@ -208,13 +199,11 @@ class Definition:
     Attributes:
         files: the bytes of its files and of the descriptions of its encoders, as Latin-1, by relative path.
         datasets: the properties of its custom datasets.
-        stopped: by profile, the trainings that its search has stopped.
 
     """
 
     files: dict[str, str]
     datasets: dict[str, DatasetFacts]
-    stopped: dict[str, dict[str, int]]
 
 
 def pack_definitions(expansions: Iterable[ExpandedTable]) -> dict[str, str]:
@@ -238,17 +227,16 @@ def _pack_definition(experiment: Experiment, expansion: ExpandedTable) -> str:
 
     data = map_values(_copy_files(experiment.to_dict(), files), ENCODER_KEYS, copy_description)
     files[EXPERIMENT_FILE] = format_yaml(data).encode()
-    datasets = sorted({spec.data.dataset for spec in replace(expansion, stopped_trainings={}).runs().values()})
+    datasets = sorted({spec.data.dataset for spec in expansion.runs().values()})
     definition = Definition(
         {name: content.decode("latin-1") for name, content in files.items()},
         {name: DATASETS[name] for name in datasets if DATASETS[name].is_custom},
-        {profile: stops for profile in profile_names() if (stops := read_stopped_trainings(experiment.name, profile))},
     )
     return json.dumps(asdict(definition))
 
 
-def unpack_definition(name: str, text: str, folder: Path) -> tuple[Experiment, dict[str, dict[str, int]]]:
-    """Write the files of a definition to an empty folder; return its experiment, and what its search has stopped.
+def unpack_definition(name: str, text: str, folder: Path) -> Experiment:
+    """Write the files of a definition to an empty folder, and return its experiment.
 
     Anybody may have made the definition, so it can neither write nor name a file elsewhere. Nothing is executed.
     """
@@ -284,7 +272,7 @@ def unpack_definition(name: str, text: str, folder: Path) -> tuple[Experiment, d
             if facts.is_custom and DATASETS.get(one, facts).is_custom
         }
     )
-    return experiment, definition.stopped
+    return experiment
 
 
 class Source:
@@ -293,7 +281,7 @@ class Source:
     Attributes:
         name, origin: a word for the folder of its reports, and a sentence for their notes.
         splits: the `split_id` of each dataset in a results file, which tells a copy from the original.
-        stopped: for each experiment that has been unpacked, what `unpack_definition` has returned.
+        unpacked: the names of the experiments that `unpack` has returned.
 
     """
 
@@ -308,11 +296,12 @@ class Source:
             self.name = file.name.removesuffix(".gz").removesuffix(".json")
             self.origin = escape_controls(f"Our numbers come from {file.name}, written at commit {results.commit[:7]}.")
         self.definitions = self.results.definitions()
-        self.stopped: dict[str, dict[str, dict[str, int]]] = {}
+        self.unpacked: set[str] = set()
 
     def unpack(self, name: str) -> Experiment:
         """Return one of its experiments, whose files exist as long as this object."""
         folder = tempfile.mkdtemp(prefix="harness-")
         weakref.finalize(self, shutil.rmtree, folder, ignore_errors=True)
-        experiment, self.stopped[name] = unpack_definition(name, self.definitions[name], Path(folder))
+        experiment = unpack_definition(name, self.definitions[name], Path(folder))
+        self.unpacked.add(name)
         return experiment

@@ -19,7 +19,6 @@ from harness.config.experiment import (
     find_base,
     find_experiment,
     find_recipe,
-    read_saved,
     read_table,
     saved_names,
     table_ids,
@@ -47,7 +46,6 @@ from harness.study.modifiers import (
     to_plain,
 )
 from harness.study.saving import Source, match_saved
-from harness.study.search import add_trials, check_comparable, expand_here
 
 Target = Reference | Experiment
 
@@ -98,8 +96,8 @@ class Selection:
         return [some for one in expansions if (some := one.with_cells(kept) if self.patterns else one).cells]
 
     def with_experiment(self, experiment: Experiment) -> Selection:
-        """Return the selection with a further table, or with the present state of one that it has."""
-        expansions = {one.table: one for one in (*self.expansions, expand_here(experiment, self.profile))}
+        """Return the selection with a further table, which takes the place of one with the same name."""
+        expansions = {one.table: one for one in (*self.expansions, expand_experiment(experiment, self.profile))}
         return replace(
             self,
             experiments=self.experiments | {experiment.id: experiment},
@@ -317,16 +315,10 @@ def _settle(
     """Return an experiment under its final name, its checked runs, and how it relates to the saved experiments."""
     if experiment.is_packaged:
         return experiment, expand_experiment(experiment, profile) if experiment.has_runs else None, ""
-    if source and experiment.name in source.stopped:
-        stopped = source.stopped[experiment.name].get(profile, {})
-        return experiment, replace(expand_experiment(experiment, profile), stopped_trainings=stopped), ""
+    if source and experiment.name in source.unpacked:
+        return experiment, expand_experiment(experiment, profile), ""
     experiment, opening = match_saved(experiment)
-    saved = read_saved(experiment.name)
-    if experiment.search and (not experiment.paired or (saved and saved.search != experiment.search)):
-        experiment = add_trials(experiment, profile)
-    expansion = expand_here(experiment, profile)
-    if experiment.search:
-        check_comparable(expansion, experiment.search)
+    expansion = expand_experiment(experiment, profile)
     _check_runs(expansion)
     build_layout(expansion)
     return experiment, expansion, opening

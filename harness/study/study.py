@@ -9,6 +9,7 @@ from dataclasses import replace
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Unpack
 
+from harness.config.expand import expand_experiment
 from harness.config.expanded_table import ExpandedTable, describe_size_differences
 from harness.config.experiment import Experiment
 from harness.config.layered_config import assume_splits
@@ -55,7 +56,7 @@ from harness.study.report import (
 )
 from harness.study.running import check_custom_methods, execute_missing, plan_execution, retire_changed_runs
 from harness.study.saving import Source, save_experiment
-from harness.study.search import add_trials, declare_best, describe_winners, expand_here
+from harness.study.search import declare_best, describe_winners
 from harness.study.selection import Target, select_experiments
 from harness.tracking.results import Results, read_results
 from harness.tracking.run_index import add_to_index
@@ -214,7 +215,7 @@ class Study:
                 for expansion in plan.expansions:
                     add_to_index(self.site.home, expansion)
                 problems = execute_missing(plan, self.selection, self.site, self._say, debug=debug)
-                if not self._advance_searches(may_continue=not (problems or self.selection.patterns)):
+                if problems or self.selection.patterns or not self._add_winners():
                     break
                 plan = plan_execution(self.selection, self.site, self._say)
             report = self.report()
@@ -298,21 +299,16 @@ class Study:
             for sentence in describe_size_differences(expansion):
                 self._say(f"{expansion.name}: {sentence}")
 
-    def _advance_searches(self, *, may_continue: bool) -> bool:
-        """Give each search its next trials, or else the test of its winner; return whether there are new runs."""
+    def _add_winners(self) -> bool:
+        """Save and select for each search the experiment that tests its winners; return whether any is new here."""
         before = self.experiments
-        for search in (one for one in before if one.search):
-            self.selection = self.selection.with_experiment(search)  # now it knows which trainings were stopped
-            following = add_trials(search, self.profile) if may_continue else None
-            if following == search:
-                following = declare_best(
-                    expand_here(search, self.profile), read_results(self.site.runs, (), warn=print_notice)
-                )
-            if following and following not in before:
-                save_experiment(following, self.profile)
-                self.selection = self.selection.with_experiment(following)
-                if following.best_of:
-                    self._say(describe_winners(expand_here(following, self.profile)))
+        searches = [one for one in self.selection.expansions if one.experiment.search]
+        for search in searches:
+            best = declare_best(search, read_results(self.site.runs, (), warn=print_notice))
+            if best not in before:
+                save_experiment(best, self.profile)
+                self.selection = self.selection.with_experiment(best)
+                self._say(describe_winners(expand_experiment(best, self.profile)))
         return self.experiments != before
 
 

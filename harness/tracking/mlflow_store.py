@@ -62,7 +62,6 @@ REFUSED_STATUS_CODES = (401, 403)
 ACCOUNT_REMEDY = "MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD must name an account with write access"
 # MLflow's status for a run that has ended in each state
 _STATUS = {
-    "running": "KILLED",  # a search has stopped the run
     "done": "FINISHED",
     "failed": "FAILED",
     "diverged": "FINISHED",

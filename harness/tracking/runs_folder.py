@@ -33,8 +33,6 @@ STARTED_FILE = "started.json"
 RECORD_FILE = "record.json"
 # the file in an attempt's folder that contains all metrics that the run has reported
 SPOOL_FILE = "spool.jsonl"
-# an empty file in an attempt's folder which says that a search does not continue the run
-STOPPED_EARLY_FILE = "stopped_early"
 # the file in a fine-tuning run's folder that contains the fine-tuned encoder and its classifier
 NETWORK_FILE = "network.safetensors"
 # the file in a pretraining's folder that shows a few images with their views and their nearest neighbours

@@ -18,7 +18,6 @@ from pathlib import Path
 
 from harness.core.atomic_write import write_atomically
 from harness.core.storage_failures import list_folder
-from harness.tracking.metric_log import MetricPoint
 from harness.tracking.mlflow_tags import (
     NAME_TAG,
     STARTED_TAG,
@@ -28,7 +27,7 @@ from harness.tracking.mlflow_tags import (
     text_digest,
 )
 from harness.tracking.record import FINISHED_STATES, Record, RecordError
-from harness.tracking.runs_folder import SPOOL_FILE, STOPPED_EARLY_FILE, RunsFolder
+from harness.tracking.runs_folder import SPOOL_FILE, RunsFolder
 from harness.tracking.store import TrackedRun, TrackingError, TrackingStore
 
 STAMP_VERSION = 5  # increase this number when MLflow should store other data, so that every run is sent again
@@ -42,13 +41,12 @@ def run_stamp(runs: RunsFolder, key: str) -> str:
     """Return a text that changes with the record and metrics of a run, by which unchanged runs are recognised."""
     record = runs.record_file(key)
     spool, files = record.with_name(SPOOL_FILE), list_folder(record.parent)
-    stopped = STOPPED_EARLY_FILE if record.with_name(STOPPED_EARLY_FILE) in files else ""
     size = 0
     if spool in files:
         # NFS asks its server for the size only when a file is opened. Whoever reads the metrics reports errors.
         with suppress(OSError), spool.open("rb") as file:
             size = os.fstat(file.fileno()).st_size
-    return f"{STAMP_VERSION}:{record.stat().st_mtime_ns}:{size}{stopped}"
+    return f"{STAMP_VERSION}:{record.stat().st_mtime_ns}:{size}"
 
 
 def merge_tags(key: str, stored_tags: Mapping[str, str], new_tags: Mapping[str, str]) -> dict[str, str]:
@@ -64,14 +62,6 @@ def merge_tags(key: str, stored_tags: Mapping[str, str], new_tags: Mapping[str, 
     if NAME_TAG in new_tags:
         merged[NAME_TAG] = new_tags[NAME_TAG] if key in stored_tags.get(NAME_TAG, key) else stored_tags[NAME_TAG]
     return merged
-
-
-def _as_sent(record: Record, points: list[MetricPoint], stamp: str) -> Record:
-    """Return a record with its validation score among the results, and with an end if a search has stopped its run."""
-    if stamp.endswith(STOPPED_EARLY_FILE) and record.state == "running" and points:
-        stopped = f"stopped at update {points[-1].step} by a search"
-        return record.with_end("running", points[-1].time_unix_ms / 1000, error=stopped)
-    return _with_validation_score(record)
 
 
 def _with_validation_score(record: Record) -> Record:
@@ -152,7 +142,7 @@ def sync_runs(
             corrected.append(key)
         if rebuild:
             store.delete(record)
-        store.put(_as_sent(record, points, stamp), points, stamp, merged, drop_count)
+        store.put(_with_validation_score(record), points, stamp, merged, drop_count)
         changed.append(key)
     if corrected:
         warn(f"MLflow differed from the records of {', '.join(corrected)}; it has been corrected")

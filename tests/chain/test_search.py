@@ -12,7 +12,7 @@ from harness.tracking.runs_folder import RunsFolder
 from tests.support.checkout import Checkout
 from tests.support.processes import Child
 
-SEARCH = ("search", "byol_r50_300ep", "--over", "optimizer.base_lr=log:0.001:2", "--trials", "6", "--seeds", "1")
+SEARCH = ("search", "byol_r50_300ep", "--over", "optimizer.base_lr=log:0.001:2", "--trials", "3", "--seeds", "1")
 
 
 def end_times(runs: RunsFolder) -> dict[str, float | None]:
@@ -39,15 +39,14 @@ def test_a_killed_search_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     assert checkout.harness(*SEARCH, "--name", "mine").returncode == 0
     after = end_times(runs)
     assert {key: after[key] for key in before} == before
-    for file in ("mine/laptop/stopped.json", "mine/laptop/mine.csv", "mine-best/laptop/mine-best.csv"):
+    for file in ("mine/laptop/mine.csv", "mine-best/laptop/mine-best.csv"):
         found, expected = ((one.home / "experiments" / file).read_text() for one in (checkout, undisturbed))
         assert found == expected
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
     monkeypatch.setenv("HARNESS_HOME", str(checkout.home))
     search, best = expand_table("mine", "laptop"), expand_table("mine-best", "laptop")
     trained = {replicate.encoder_key for replicate in search.replicates if replicate.cell != UNTRAINED_CELL}
-    assert len(trained) == 6
-    assert search.stopped_trainings.keys() == trained - after.keys()
-    assert search.stopped_trainings
+    assert len(trained) == 3
+    assert trained <= after.keys()
     assert best.runs().keys() <= after.keys()
     assert {replicate.seed for replicate in best.replicates} == {1}

@@ -124,7 +124,7 @@ def test_the_findings_on_photographs(own_checkout: Path) -> None:
             (trial[1], trial[2], trial[3], top1[trial[0]], top1[f"simclr_r50_300ep-{trial[0]}"]) for trial in trials
         ]
 
-    trials = list_trials("evening-search")
+    trials = sorted(list_trials("evening-search"), key=lambda trial: trial[3] + trial[4], reverse=True)
     assert len(trials) == 8
     assert "\n".join(f"| {' | '.join(map(str, trial))} |" for trial in trials) in page
     ((*_, byol, simclr),) = list_trials("evening-search-best")

@@ -42,7 +42,7 @@ EIGHT = ResourceDemand(workers=8, cpus=4, gpu=1.0)
 
 def config(demand: ResourceDemand) -> dict[str, Any]:
     """Return a trial's configuration as the scheduler suggests it."""
-    return {"key": "k", "demand": asdict(demand), "one_node": False, "companions": ["c"], "rung_update": None}
+    return {"key": "k", "demand": asdict(demand), "one_node": False, "companions": ["c"]}
 
 
 def test_which_resources_a_trial_reserves() -> None:

@@ -49,7 +49,7 @@ def folder(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path
 def define(keys: dict[str, Any], files: dict[str, str] | None = None, **parts: Any) -> str:
     """Return the definition of an experiment that is valid but for the given keys, further files and other parts."""
     declared = format_yaml({"name": "theirs", "recipe": "byol_r50_300ep", **keys})
-    return json.dumps({"files": {EXPERIMENT_FILE: declared, **(files or {})}, "datasets": {}, "stopped": {}, **parts})
+    return json.dumps({"files": {EXPERIMENT_FILE: declared, **(files or {})}, "datasets": {}, **parts})
 
 
 def write_results(definition: str, name: str = "theirs") -> Path:
@@ -144,7 +144,7 @@ INVALID = {
     "no mapping": "[]",
     "deep JSON": "[" * 100_000,
     "no parts": "{}",
-    "no experiment": '{"files": {}, "datasets": {}, "stopped": {}}',
+    "no experiment": '{"files": {}, "datasets": {}}',
     "no text": define({}, {EXPERIMENT_FILE: 3}),
     "no bytes": define({}, {EXPERIMENT_FILE: "图"}),
     "no UTF-8": define({}, {EXPERIMENT_FILE: "\xff"}),
@@ -152,7 +152,7 @@ INVALID = {
     "endless YAML": define({}, {EXPERIMENT_FILE: "a: &a [*a]"}),
     "code in YAML": define({}, {EXPERIMENT_FILE: "a: !!python/object/apply:os.mkdir [executed]"}),
     "circle": define({"extends": f"{COPIES}/a.yaml"}, {f"{COPIES}/a.yaml": "extends: a.yaml"}),
-    "stops": define({}, stopped={"laptop": {"key": "soon"}}),
+    "endless search": define({"search": {"over": {"optimizer.base_lr": "log:0.1:1"}, "trials": 10**9}}),
     "dataset": define({}, datasets={"theirs": {"classes": "many"}}),
     "name of a dataset": define({"data": "../up"}, datasets={"../up": CUSTOM_DATASET}),
     "no images": define({"data": "theirs"}, datasets={"theirs": CUSTOM_DATASET | {"train_images": 0}}),

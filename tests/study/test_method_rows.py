@@ -271,7 +271,7 @@ def test_what_does_not_apply_gets_one_sentence(mine: str, tmp_path: Path, capfd:
 def test_a_table_from_elsewhere_reads_no_file_outside_its_folder(mine: str, tmp_path: Path) -> None:
     files = {"experiment.yaml": f"extends: table1a\nmethods: [{mine}]\n"}
     with pytest.raises(ConfigError, match=r"mine\.py outside of itself"):
-        unpack_definition("theirs", json.dumps({"files": files, "datasets": {}, "stopped": {}}), tmp_path / "theirs")
+        unpack_definition("theirs", json.dumps({"files": files, "datasets": {}}), tmp_path / "theirs")
 
 
 def test_make_passes_methods_and_label() -> None:

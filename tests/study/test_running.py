@@ -135,29 +135,17 @@ MINE = ("byol_r50_300ep", "--name", "mine")
 
 
 @pytest.mark.parametrize(
-    ("words", "name", "runs", "remark"),
+    ("words", "name", "runs"),
     [
-        (("run", "5b"), "5b", "24 pretrainings and 27", ""),
-        (("sweep", *MINE, "--grid=objective.tau_base=0.9,0.99", "--seeds=3"), "mine", "6 pretrainings and 9", ""),
-        (
-            ("search", *MINE, "--over=optimizer.base_lr=log:0.1:1"),
-            "mine",
-            "20 pretrainings and 21",
-            "; less if trainings are stopped early",
-        ),
-        (
-            ("search", *MINE, "--over=optimizer.base_lr=log:0.1:1", "--scheduler=none"),
-            "mine",
-            "20 pretrainings and 21",
-            "",
-        ),
+        (("run", "5b"), "5b", "24 pretrainings and 27"),
+        (("sweep", *MINE, "--grid=objective.tau_base=0.9,0.99", "--seeds=3"), "mine", "6 pretrainings and 9"),
+        (("search", *MINE, "--over=optimizer.base_lr=log:0.1:1"), "mine", "20 pretrainings and 21"),
     ],
 )
 def test_tables_and_sweeps_open_with_their_runs_and_time(
     words: tuple[str, ...],
     name: str,
     runs: str,
-    remark: str,
     sweeping: Callable[[Callable[[], None]], None],
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
@@ -176,5 +164,5 @@ def test_tables_and_sweeps_open_with_their_runs_and_time(
     assert time.startswith(
         f"time: about {minutes:.0f} minutes to {2 * minutes:.0f} minutes on one CPU core (assumed speed"
     )
-    assert time.endswith(f"the loader{remark}")
+    assert time.endswith("the loader")
     assert starting.startswith("starting Ray")

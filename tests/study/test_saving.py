@@ -54,7 +54,7 @@ def last_opening(capsys: pytest.CaptureFixture[str]) -> str:
         (None, [*SEARCH, "--trials", "2"]),
         ([*SWEEP, "--method", "one/loss.py"], [*SWEEP, "--method", "other/loss.py"]),
         ([*SWEEP, f"{TAU}0.9"], [*SWEEP, f"{TAU}0.9,0.99"]),
-        ([*SEARCH, "--trials", "2"], ["search", "mine", "--trials", "3", "--budget-hours", "9"]),
+        ([*SEARCH, "--trials", "2"], ["search", "mine", "--trials", "3"]),
         (["evaluate", RELEASED], ["run", "--encoder", RELEASED, "--seeds", "2"]),
     ],
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -13,13 +14,9 @@ from harness.cli import main
 from harness.config.cells import UNTRAINED_CELL
 from harness.config.expand import expand_table
 from harness.config.experiment import find_experiment
-from harness.config.search_state import stopped_trainings_path
-from harness.core.atomic_write import write_json
 from harness.planning.plan import Plan
-from harness.planning.site import read_site
 from harness.study.report import Report
 from harness.study.study import Study
-from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare, saved_file
@@ -86,8 +83,6 @@ def scorers(
                 score = found[latest.declared[replicate.cell].row](spec.optimizer.base_lr)
                 write(spec, "diverged" if score is None else "done")
                 if score is not None:
-                    log = MetricLog(read_site().runs.attempt_folder(replicate.encoder_key) / "spool.jsonl")
-                    log.append(int(spec.updates), {"pretrain.knn_valid": score})
                     chosen = {
                         "metric": replicate.validation_metric,
                         "candidates": ["a"],
@@ -120,7 +115,7 @@ def split_rows(printed: str) -> list[list[str]]:
 @pytest.mark.usefixtures("scorers")
 def test_each_method_has_its_own_winner(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Check the trials, the winners and their seeds, and the tables and the figure that an export gives elsewhere."""
-    command = ["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.2,0.4", "--scheduler", "none", "--seeds", "2"]
+    command = ["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.2,0.4", "--seeds", "2"]
     assert main(command) == main(command) == 0
     assert list_trainings("a", BYOL) == list_trainings("a", SIMCLR)
     assert list_trainings("a-best", BYOL) == [(0.1, 1), (0.1, 2)]
@@ -151,22 +146,41 @@ def test_winners_are_compared_with_the_winner_of_the_baseline(baseline: str) -> 
     assert list(tested["difference"]) == [30 - 35] * 3
 
 
-@pytest.mark.slow
-def test_optuna_learns_from_each_method_alone(scorers: dict[str, Any], monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a method gets the same proposals alone, beside one with the opposite optimum, and if added later."""
-    pytest.importorskip("optuna")
-    # Optuna begins to learn after ten trials
-    monkeypatch.setattr("harness.scheduling.search_algorithms.OPTUNA_PROPOSALS_PER_ROUND", 10)
-    scorers |= {BYOL: lambda rate: 50 - rate, SIMCLR: lambda rate: 50 + 9 * rate}
-    options = [*OVER[:2], "--algorithm", "optuna", "--trials", "12", "--seeds", "1"]
-    assert main(["search", *BOTH, *options]) == main(["search", "--method", "byol", "--name", "b", *options]) == 0
-    byol, simclr = (list_trainings("a", row) for row in (BYOL, SIMCLR))
-    assert (len(byol), len(simclr), byol[:10]) == (12, 12, simclr[:10])
-    assert byol[10:] != simclr[10:]
-    assert list_trainings("b", BYOL) == byol
-    assert main(["search", "b", "--method", "simclr"]) == 0
-    assert [list_trainings("b", row) for row in (BYOL, SIMCLR)] == [byol, simclr]
-    assert "12 trials per method" in read_caption("b-best")
+def test_a_repeat_trains_nothing_and_additions_train_only_what_is_new(scorers: dict[str, Any]) -> None:
+    trained: list[tuple[str, float]] = []
+
+    def score(method: str, rate: float) -> float:
+        trained.append((method, rate))
+        return 50 + rate
+
+    scorers |= {BYOL: partial(score, BYOL), SIMCLR: partial(score, SIMCLR)}
+    command = ["search", "--method", "byol", "--name", "a", *OVER[:2], "--trials", "3", "--seeds", "1"]
+    assert main(command) == 0
+    rates = [rate for rate, _ in list_trainings("a", BYOL)]
+    assert len(set(rates)) == 3
+    assert trained == [(BYOL, rate) for rate in (*rates, max(rates))]
+
+    trained.clear()
+    assert main(command) == 0
+    assert main(["search", "a", "--trials", "2"]) == 0
+    assert trained == []
+    assert len(list_trainings("a", BYOL)) == 3
+
+    assert main(["search", "a", "--method", "simclr"]) == 0
+    assert trained == [(SIMCLR, rate) for rate in (*rates, max(rates))]
+
+    trained.clear()
+    assert main(["search", "a", "--trials", "4"]) == 0
+    *earlier, added = (rate for rate, _ in list_trainings("a", BYOL))
+    assert earlier == rates
+    assert set(trained) == {(BYOL, added), (SIMCLR, added)}
+
+
+@pytest.mark.usefixtures("scorers")
+def test_the_winners_seeds_follow_those_of_the_search() -> None:
+    assert main(["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.2", "--first-seed", "100", "--seeds", "1"]) == 0
+    assert sorted(list_trainings("a", BYOL)) == [(0.1, 100), (0.2, 100)]
+    assert list_trainings("a-best", BYOL) == [(0.1, 101)]
 
 
 def test_a_method_that_always_diverges_keeps_its_row(scorers: dict[str, Any]) -> None:
@@ -178,41 +192,10 @@ def test_a_method_that_always_diverges_keeps_its_row(scorers: dict[str, Any]) ->
 
 @pytest.mark.usefixtures("executed")
 def test_the_caption_counts_the_trials_that_were_made() -> None:
-    """Check a method that lacks the searched setting, a trial for which no time was left, and a method added later."""
-    declare(["search", *BOTH, *OVER[2:], "--trials", "3"])
-    write_json(stopped_trainings_path("a", "laptop"), {expand_table("a", "laptop").replicates[2].encoder_key: 0})
-    assert main(["search", "a"]) == 0
+    """Check a method that lacks the searched setting, and one that is added to the winners."""
+    assert main(["search", *BOTH, *OVER[2:], "--trials", "3"]) == 0
     declare(["run", "a-best", "--caption", "Mine", "--method", str(EXAMPLE_METHODS["moco"])])
-    assert "2 trials for BYOL, 1 trial for SimCLR, 0 trials for MoCo" in read_caption("a-best")
-
-
-@pytest.mark.usefixtures("executed")
-def test_a_budget_pays_for_equally_many_trials() -> None:
-    each = Study(method=["byol", "simclr"]).plan().device_hours
-    assert main(["search", *BOTH, *OVER, "--budget-gpu-hours", str(2.6 * each)]) == 0
-    assert [len(list_trainings("a", row)) for row in (BYOL, SIMCLR)] == [2, 2]
-
-
-@pytest.mark.slow
-@pytest.mark.usefixtures("scorers")
-def test_one_combination_for_two_recipes(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that with --shared the best mean wins, which is the best of neither recipe, and on the requested seeds."""
-    options = ["--method", SIMCLR, "--shared", "--scheduler", "none", "--first-seed", "100", "--seeds", "1"]
-    assert main(["search", "byol_r50_300ep", "--over", "optimizer.base_lr=0.1,0.2,0.4", *options, "--name", "a"]) == 0
-    assert {replicate.seed for replicate in expand_table("a", "laptop").replicates} == {100}
-    best = [spec for replicate in expand_table("a-best", "laptop").replicates if (spec := replicate.pretraining)]
-    assert [(spec.objective.beta, spec.optimizer.base_lr, spec.seed) for spec in best] == [(0, 0.2, 101), (1, 0.2, 101)]
-    capsys.readouterr()
-    assert "best mean" in read_caption("a-best")
-    monkeypatch.setattr(Study, "report", REPORT)
-    assert main(["report", "a"]) == 0
-    printed = capsys.readouterr().out
-    assert "Search for the best base learning rate of BYOL and SimCLR" in printed
-    assert "Stopped at update" not in printed, "nothing was stopped, and there is no scheduler that could"
-    rows = [[cell.strip(" *") for cell in line.split("|")[2:-1]] for line in printed.splitlines() if line[:1] == "|"]
-    assert [(row[0], row[1], float(row[-2])) for row in rows[2:4]] == [("BYOL", "0.2", 61.0), ("SimCLR", "0.2", 61.0)]
-    page = (saved_file("a").parent / "laptop" / "index.html").read_text()
-    assert "<strong>62.0</strong> BYOL, base learning rate 0.2</dd>" in page, "70.0 belongs to a trial that has lost"
+    assert "3 trials for BYOL, 1 trial for SimCLR, 0 trials for MoCo" in read_caption("a-best")
 
 
 @pytest.mark.usefixtures("executed")
@@ -223,7 +206,7 @@ def test_the_best_combination_keeps_the_label_of_its_method() -> None:
 
 def test_a_search_trains_no_row_that_its_table_lacks() -> None:
     """Check a method on which the searched setting has no effect."""
-    study = Study("byol_r50_300ep", over={"objective.tau_base": [0.9, 0.99]}, method="simclr", scheduler="none")
+    study = Study("byol_r50_300ep", over={"objective.tau_base": [0.9, 0.99]}, method="simclr")
     (layout,), (expansion,) = study.selection.layouts.values(), study.selection.requested
     assert tuple(row["cell"] for row in layout.rows) == expansion.cells
     assert sum(run.spec.is_pretraining for run in study.plan().todo) == 3
@@ -239,19 +222,6 @@ def test_a_search_reaches_the_settings_of_a_module(executed: list[tuple[str, int
     assert len(temperatures) == 3
     assert min(temperatures) >= 0.3
     assert {spec.optimizer.name for spec in specs} == {"sgd"}
-
-
-def test_a_search_continues(executed: list[tuple[str, int]]) -> None:
-    """Check that the same command and the name of a search continue it, and that trials can be added."""
-    command = ["search", "byol_r50_300ep", *OVER, "--trials", "3", "--name", "mine"]
-    assert main(command) == 0
-    first = find_experiment("mine")
-    assert main(command) == 0
-    assert find_experiment("mine") == first
-    assert main(["search", "mine", "--trials", "6"]) == 0
-    longer = find_experiment("mine")
-    assert {name: values[:3] for name, values in longer.paired.items()} == first.paired
-    assert [count for name, count in executed if name == "mine"] == [3, 3, 6]
 
 
 def test_a_repeated_search_with_other_values(
@@ -299,26 +269,6 @@ def test_a_search_keeps_a_sweep_with_the_name_of_its_best(
     assert "is in the table mine-best-2." in str(Study("mine").report())
 
 
-def test_a_budget(executed: list[tuple[str, int]], capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that a budget pays for whole trainings at first, and then for more with what stopped ones have saved."""
-    each = sum(run.cost.device_hours for run in Study("byol_r50_300ep").plan().todo)
-    assert main(["search", "byol_r50_300ep", *OVER, "--budget-gpu-hours", str(4.5 * each), "--name", "mine"]) == 0
-    assert executed == [("mine", 4), ("mine-best", 3)]
-    *_, third, last = (
-        replicate for replicate in expand_table("mine", "laptop").replicates if replicate.cell != UNTRAINED_CELL
-    )
-    assert third.pretraining
-    half = int(third.pretraining.updates // 2)
-    write_json(stopped_trainings_path("mine", "laptop"), {third.encoder_key: half, last.encoder_key: half})
-    del executed[:]
-    assert main(["search", "mine"]) == 0
-    # the two stopped trainings leave half of their own cost and all of their evaluations' cost
-    assert executed == [("mine", 4), ("mine", 5), ("mine-best", 3)]
-    for hours in (each / 2, 0):
-        assert main(["search", "byol_r50_300ep", *OVER, "--budget-gpu-hours", str(hours), "--name", "poor"]) == 2
-        assert "hours does not pay for one trial of each method, which takes" in capsys.readouterr().err
-
-
 @pytest.mark.parametrize(
     ("arguments", "problem"),
     [
@@ -328,11 +278,10 @@ def test_a_budget(executed: list[tuple[str, int]], capsys: pytest.CaptureFixture
             ["byol_r50_300ep", "--over", "optimizer.base_lr=log:2:1"],
             "--over optimizer.base_lr=log:2:1: must be a range",
         ),
-        (["supervised_r50", *OVER[:2]], "supervised_r50 on digits: a search compares trainings by their nearest"),
         (["known", "--over", "optimizer.base_lr=log:1:2", "--name", "known"], "--name: the experiment 'known' differs"),
-        (["byol_r50_300ep", *OVER, "--metric", "linear_imagenet.top1"], "--metric linear_imagenet.top1: trainings do"),
-        (["byol_r50_300ep", *OVER, "--method", SIMCLR, "--shared"], "--shared: methods learn at different paces"),
         (["byol_r50_300ep", *OVER, "--first-seed", "-1"], "--first-seed: must be 0 or more"),
+        (["byol_r50_300ep", *OVER, "--paired", "schedule.epochs=1,2"], "--paired: a search chooses its values"),
+        (["byol_r50_300ep", *OVER, "--trials", "1001"], "--trials: "),
         (["--trials", "3"], "name what to search"),
         (["listed"], "a search needs at least one range"),
     ],

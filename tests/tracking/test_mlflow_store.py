@@ -15,7 +15,7 @@ import pytest
 from harness.tracking.metric_log import MetricLog, MetricPoint
 from harness.tracking.record import Record
 from harness.tracking.results import LiveResults
-from harness.tracking.runs_folder import STOPPED_EARLY_FILE, RunsFolder
+from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackedRun, TrackingError
 from harness.tracking.sync import sync_runs
 from tests.support import CHECKOUT
@@ -332,19 +332,6 @@ def test_an_invalid_tracking_uri(monkeypatch: pytest.MonkeyPatch) -> None:
     unused: Any = MlflowStore("nonsense://somewhere")
     with pytest.raises(TrackingError, match="nonsense://somewhere"):
         unused.find([KEY])
-
-
-def test_a_run_that_a_search_has_stopped(store: MlflowStore, uri: str, record: Make, runs: RunsFolder) -> None:
-    """Check that MLflow shows a stopped training neither as running nor as finished, until it continues."""
-    key, seen = "c1" * 8, []
-    runs.write(record(key, state="running", ended_unix_s=None, results={}, cost={}))
-    MetricLog(runs.attempt_folder(key) / "spool.jsonl").append(88, {"pretrain.loss": 1.0})
-    for change in (Path.exists, Path.touch, Path.unlink):
-        change(runs.attempt_folder(key) / STOPPED_EARLY_FILE)
-        sync_runs(runs, store, [key])
-        (run,) = _runs(uri, key)
-        seen.append((run.info.status, run.data.tags.get("harness.error")))
-    assert seen == [("RUNNING", None), ("KILLED", "stopped at update 88 by a search"), ("RUNNING", None)]
 
 
 def test_runs_are_found_by_their_start_times(

@@ -4,12 +4,8 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from dataclasses import replace
 from functools import partial
 from itertools import accumulate, groupby
-from operator import itemgetter
-from statistics import fmean
-from typing import Any
 
 from matplotlib.axes import Axes
 from matplotlib.figure import Figure
@@ -21,9 +17,7 @@ from harness.reporting.figures.drawing import Drawing
 from harness.reporting.figures.point_marks import draw_marks
 from harness.reporting.figures.style import (
     COLUMN_WIDTH_IN,
-    GREY,
     LOG_AXIS_RATIO,
-    MARKERS,
     PAGE_WIDTH_IN,
     PANEL_HEIGHT_IN,
     plain_text,
@@ -40,8 +34,6 @@ from harness.reporting.figures.sweep_parts import (
 )
 from harness.reporting.layouts.table_layout import (
     GROUP_KEY,
-    MEAN_COLUMN,
-    STOPPED_COLUMN,
     TRIAL_COLUMN,
     Row,
     TableLayout,
@@ -49,7 +41,7 @@ from harness.reporting.layouts.table_layout import (
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.table import Table
 
-STOPPED_GREY = "0.8"  # the grey of trainings that were stopped
+UNSCORED_GREY = "0.8"
 
 
 def plan_search_figure(table: Table, layout: TableLayout) -> Drawing | None:
@@ -59,9 +51,7 @@ def plan_search_figure(table: Table, layout: TableLayout) -> Drawing | None:
     groups = []
     for _, competitors in groupby(trials, lambda row: row.get(GROUP_KEY)):
         rows = sorted(competitors, key=lambda row: int(str(row[TRIAL_COLUMN])))
-        numbered_rows = [
-            _merge_recipes(list(of_trial), layout, by_cell) for _, of_trial in groupby(rows, itemgetter(TRIAL_COLUMN))
-        ]
+        numbered_rows = [(row, by_cell[str(row["cell"])]) for row in rows]
         if any(number.ours is not None for _, number in numbered_rows):
             groups.append(numbered_rows)
     if not groups:
@@ -76,66 +66,48 @@ def _explain_panels(layout: TableLayout) -> str:
             "Left: the score of each trial, with a line for the best so far. Right: the settings of each trial, darker "
             "for a better score, and thin without one."
         )
-    if any(column in row for row in layout.rows for column in layout.rung_columns):
-        return "Left: the trials that were trained to the end. Right: all during the training; hollow where stopped."
     return "Each point is a trial."
-
-
-def _merge_recipes(rows: list[Row], layout: TableLayout, by_cell: Mapping[str, CellNumber]) -> tuple[Row, CellNumber]:
-    """Return the values of a trial, and the mean score of its recipes with the marks of them all."""
-    numbers = [by_cell[str(row["cell"])] for row in rows]
-    scores = [number.ours for number in numbers if number.ours is not None]
-    marks = {mark: count for number in numbers for mark, count in number.marks.items()}
-    # a recipe has no value for a setting that it does not use, such as τ in SimCLR
-    values = {axis: row[axis] for row in rows for axis in layout.axes if row[axis] is not None}
-    return {**rows[0], **values}, replace(
-        numbers[0], ours=fmean(scores) if len(scores) == len(rows) else None, marks=marks
-    )
 
 
 def _draw_search(
     layout: TableLayout, groups: list[list[tuple[Row, CellNumber]]], baselines: Mapping[str, CellNumber]
 ) -> Figure:
     """Draw a row of panels for each group of competing trials, all with the same scale of scores."""
-    numbered_rows, has_one_axis = [one for group in groups for one in group], len(layout.axes) == 1
-    has_rungs = any(column in row for row, _ in numbered_rows for column in layout.rung_columns)
-    has_one_panel = has_one_axis and not has_rungs
-    width = COLUMN_WIDTH_IN if has_one_panel else PAGE_WIDTH_IN
-    figure = make_figure(width, PANEL_HEIGHT_IN * len(groups))
-    form: dict[str, Any] = {"sharex": "row"} if has_one_axis else {"width_ratios": (1, 2)}
-    grid = figure.subplots(len(groups), 1 if has_one_panel else 2, squeeze=False, sharey="col", **form)
+    if len(layout.axes) == 1:
+        figure = make_figure(COLUMN_WIDTH_IN, PANEL_HEIGHT_IN * len(groups))
+        grid = figure.subplots(len(groups), 1, squeeze=False, sharey="col")
+        legend_columns = 1
+    else:
+        figure = make_figure(PAGE_WIDTH_IN, PANEL_HEIGHT_IN * len(groups))
+        grid = figure.subplots(len(groups), 2, squeeze=False, sharey="col", width_ratios=(1, 2))
+        legend_columns = 4
     legend: dict[object, Line2D] = {}
     for panels, group in zip(grid, groups, strict=True):
-        rung_lines = _draw_trials(list(panels), layout, group)
-        legend |= {line.get_label(): line for line in (*draw_baselines(panels[0], layout, baselines), *rung_lines)}
-    draw_legend(figure, list(legend.values()), 1 if has_one_panel else 4)
+        _draw_trials(list(panels), layout, group)
+        legend |= {line.get_label(): line for line in draw_baselines(panels[0], layout, baselines)}
+    draw_legend(figure, list(legend.values()), legend_columns)
     return figure
 
 
-def _draw_trials(panels: list[Axes], layout: TableLayout, numbered_rows: list[tuple[Row, CellNumber]]) -> list[Line2D]:
-    """Draw the trials that compete for one winner; return the entries of the legend."""
-    (left, *others), (first, _) = panels, numbered_rows[0]
-    rung_lines = []
-    # a trial that several methods share has their mean score
-    colour = GREY if MEAN_COLUMN in layout.columns else colour_cells(layout)[str(first["cell"])]
+def _draw_trials(panels: list[Axes], layout: TableLayout, numbered_rows: list[tuple[Row, CellNumber]]) -> None:
+    """Draw the trials that compete for one winner."""
+    left = panels[0]
+    first, _ = numbered_rows[0]
+    colour = colour_cells(layout)[str(first["cell"])]
     if len(layout.axes) == 1:
         places = set_up_setting_axis(left, [row[layout.axes[0]] for row, _ in numbered_rows])
         _draw_scores(left, places, [number for _, number in numbered_rows], colour)
-        for right in others:
-            rung_lines = _draw_rungs(right, layout, places, [row for row, _ in numbered_rows], colour)
-        for panel in (left, *others):
-            panel.set_xlabel(plain_text(layout.columns[layout.axes[0]]))
-            panel.grid(True)
+        left.set_xlabel(plain_text(layout.columns[layout.axes[0]]))
+        left.grid(True)
     else:
         scored_rows = [(row, number.ours) for row, number in numbered_rows]
         _draw_best_so_far(left, scored_rows, colour)
         for row, number in numbered_rows:
             draw_marks(left, int(str(row[TRIAL_COLUMN])), number)
         left.set_xlabel(plain_text(layout.columns[TRIAL_COLUMN]))
-        _draw_parallel_coordinates(others[0], layout, scored_rows, colour)
+        _draw_parallel_coordinates(panels[1], layout, scored_rows, colour)
     method = f"{plain_text(str(first[METHOD_COLUMN]))}\n" if first.get(GROUP_KEY) else ""
     left.set_ylabel(method + plain_text(layout.metric_title(layout.validation_metric)))
-    return rung_lines
 
 
 def _draw_scores(axes: Axes, places: list[float], numbers: list[CellNumber], colour: str) -> None:
@@ -144,23 +116,6 @@ def _draw_scores(axes: Axes, places: list[float], numbers: list[CellNumber], col
     axes.plot([x for x, _ in points], [number.ours or 0.0 for _, number in points], "o", color=colour, markersize=4)
     for x, number in points:
         draw_marks(axes, x, number)
-
-
-def _draw_rungs(axes: Axes, layout: TableLayout, places: list[float], rows: list[Row], colour: str) -> list[Line2D]:
-    """Draw the accuracies at each rung against the value of the only setting; return the entries of the legend."""
-    entries = []
-    for rung, column in enumerate(layout.rung_columns):
-        style: dict[str, Any] = {"color": colour, "marker": MARKERS[rung + 1]}
-        style |= {"markersize": 4, "markeredgewidth": 0.8, "linestyle": "none"}
-        reached = [(x, row) for x, row in zip(places, rows, strict=True) if column in row]
-        for x, row in reached:
-            is_last = not any(later in row for later in layout.rung_columns[rung + 1 :])
-            face = "white" if is_last and row.get(STOPPED_COLUMN) is not None else style["color"]
-            axes.plot([x], [float(str(row[column]))], markerfacecolor=face, **style)
-        if reached:
-            entries.append(Line2D([], [], label=plain_text(layout.columns[column]), **(style | {"color": GREY})))
-    axes.set_ylabel("kNN accuracy, validation")
-    return entries
 
 
 def _draw_best_so_far(axes: Axes, scored_rows: list[tuple[Row, float | None]], colour: str) -> None:
@@ -178,7 +133,7 @@ def _draw_parallel_coordinates(
 ) -> None:
     """Draw a line for each combination, which crosses an axis for each setting at the setting's value.
 
-    The darker a line, the better the score. Trainings without a score, which were stopped, are grey.
+    The darker a line, the better the score. Trials without a score are grey.
     """
     used = (axis for axis in layout.axes if any(row[axis] is not None for row, _ in scored_rows))
     heights = {axis: _heights([row[axis] for row, _ in scored_rows]) for axis in used}
@@ -188,7 +143,7 @@ def _draw_parallel_coordinates(
     for number in order:
         score = scored_rows[number][1]
         share = 1.0 if high == low or score is None else (score - low) / (high - low)
-        shade = STOPPED_GREY if score is None else shade_colour(colour)(0.25 + 0.75 * share)
+        shade = UNSCORED_GREY if score is None else shade_colour(colour)(0.25 + 0.75 * share)
         ys = [places[number] for places, _ in heights.values()]
         axes.plot(range(len(ys)), ys, "-" if ys[1:] else "o", color=shade, linewidth=0.8 if score is None else 1.4)
     for place, (_, ticks) in enumerate(heights.values()):

@@ -50,7 +50,7 @@ def plan_sweep_figure(table: Table) -> Drawing | None:
     layout = table.layout
     if layout.has_paper or layout.cell_metrics:  # the paper has its own figures; other metrics share no axis
         return None
-    if layout.search is not None:
+    if layout.best_table:
         return plan_search_figure(table, layout)
     rows = [row for row in layout.rows if row["cell"] not in layout.baseline_cells]
     numbers = [table.numbers[str(row["cell"]), layout.metrics[0]] for row in rows]

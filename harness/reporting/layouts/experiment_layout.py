@@ -23,16 +23,13 @@ from harness.config.labels import (
     value_to_label,
 )
 from harness.config.profile import LENGTH_RULES
-from harness.config.search import RUNG_FRACTIONS, RUNG_METRICS, SearchConfig, find_rung_accuracies
 from harness.core.from_dict import unknown_name_message
 from harness.core.wording import join_words
-from harness.reporting.frame import list_hidden_cells, score_cells, score_trials
+from harness.reporting.frame import list_hidden_cells, score_cells
 from harness.reporting.layouts.custom_rows import add_custom_rows
 from harness.reporting.layouts.table_layout import (
     COLLAPSE_METRIC,
     GROUP_KEY,
-    MEAN_COLUMN,
-    STOPPED_COLUMN,
     TRIAL_COLUMN,
     BoldRule,
     PaperNumber,
@@ -43,8 +40,6 @@ from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.layouts.tuning_caption import describe_tuning
 from harness.specs.metrics import METRICS, is_test_metric
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.record import FINISHED_STATES
-from harness.tracking.results import Results
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -163,17 +158,14 @@ def _derive_layout(expansion: ExpandedTable) -> TableLayout:
     if len({cell.row for cell in cells}) > 1 or cells[0].imported or not titles or experiment.labels.keys() & values:
         titles = {METHOD_COLUMN: "Encoder" if all(cell.imported for cell in cells) else "Method", **titles}
     rows: list[Row] = [{"cell": cell, **row} for cell, row in values.items()]
-    axes, rungs = (*experiment.grid, *list(experiment.paired)[:1]), _title_rungs(search)
+    axes = (*experiment.grid, *list(experiment.paired)[:1])
     varies_several = len(expansion.group_cells("row")) > 1
     if search:
-        stopped = {one.cell: expansion.stopped_trainings.get(one.encoder_key) for one in expansion.replicates}
         for row, cell in zip(rows, cells, strict=True):
-            row.update({TRIAL_COLUMN: cell.trial or None, STOPPED_COLUMN: stopped[cell.name]})
-            row[GROUP_KEY] = cell.row if varies_several and not search.shared else None
-        axes, titles = tuple(experiment.paired), {TRIAL_COLUMN: "Trial", **titles, **rungs}
-        # without rungs, only the end of the budget stops a training
-        titles |= {STOPPED_COLUMN: "Stopped at update"} if rungs or expansion.stopped_trainings else {}
-        titles |= {MEAN_COLUMN: "Mean of the trial"} if varies_several and search.shared else {}
+            row[TRIAL_COLUMN] = cell.trial or None
+            row[GROUP_KEY] = cell.row if varies_several else None
+        axes = tuple(search.over)
+        titles = {TRIAL_COLUMN: "Trial", **titles}
     elif varies_several and axes:
         axes = (METHOD_COLUMN, *axes)
     names, untrained = expansion.name_all_cells(), tuple(filter(is_before_training, expansion.cells))
@@ -203,9 +195,7 @@ def _derive_layout(expansion: ExpandedTable) -> TableLayout:
         axes=axes,
         baseline_cells=(*(cell.name for cell in cells if axes and not cell.trial), *untrained),
         validation_metric=validated[0] if len(validated) == 1 else "",
-        search=search,
         best_table=name_best(experiment.name) if search else "",
-        rung_columns=tuple(rungs),
     )
 
 
@@ -232,55 +222,10 @@ def rank_rows(layout: TableLayout, expansion: ExpandedTable, frame: pd.DataFrame
     # the untrained encoder is no candidate, so it is last whatever its score
     untrained = [row for row in layout.rows if is_before_training(row["cell"])]
     rows = [row for row in layout.rows if row not in untrained]
-    if MEAN_COLUMN in layout.columns:
-        scores = score_trials(expansion, frame)
-        rows = [
-            {**row, MEAN_COLUMN: round(scores[cell], 2) if (cell := str(row["cell"])) in scores else None}
-            for row in rows
-        ]
-
-    def rank(row: Row) -> tuple[object, ...]:
-        if (score := scores.get(str(row["cell"]))) is not None:
-            return (score,)
-        # without a score, the trainings that a search has stopped last are the best
-        at_rungs = [row[column] for column in reversed(layout.rung_columns) if column in row]
-        return -math.inf, len(at_rungs), at_rungs, row.get(STOPPED_COLUMN) is None, row.get(STOPPED_COLUMN) or 0
-
     groups = list(dict.fromkeys(row.get(GROUP_KEY) for row in rows))
-    rows.sort(key=lambda row: (-groups.index(row.get(GROUP_KEY)), rank(row)), reverse=True)
-    is_decided = not layout.search and all(row["cell"] in scores for row in rows)
+    rows.sort(key=lambda row: (groups.index(row.get(GROUP_KEY)), -scores.get(str(row["cell"]), -math.inf)))
+    is_decided = not layout.best_table and all(row["cell"] in scores for row in rows)
     return replace(layout, rows=(*rows, *untrained), best_cell=str(rows[0]["cell"]) if is_decided else "")
-
-
-def add_rung_scores(layout: TableLayout, expansion: ExpandedTable, results: Results) -> TableLayout:
-    """Return the layout with the accuracy of each training at each rung; that of any other table is unchanged.
-
-    Only trainings that are finished or stopped have accuracies, because the curves of others may be outdated. If
-    another table has continued a stopped training, the search has never seen the later accuracies, which are left out.
-    """
-    if layout.search is None:
-        return layout
-    name, scores = RUNG_METRICS[layout.search.metric], {}
-    stored = results.find(expansion.encoders())
-    for replicate in expansion.replicates:
-        key, stopped_at = replicate.encoder_key, expansion.stopped_trainings.get(replicate.encoder_key)
-        is_finished = key in stored and stored[key].state in FINISHED_STATES
-        if replicate.pretraining is None or (stopped_at is None and not is_finished):
-            continue
-        points = [(point.step, point.metrics[name]) for point in results.curve(key) if name in point.metrics]
-        reached = find_rung_accuracies(points, int(replicate.pretraining.updates), layout.search)
-        seen = [round(accuracy, 1) for update, accuracy in reached if stopped_at is None or update <= stopped_at]
-        scores[replicate.cell] = dict(zip(layout.rung_columns, seen, strict=False))
-    return replace(layout, rows=tuple({**row, **scores.get(str(row["cell"]), {})} for row in layout.rows))
-
-
-def _title_rungs(search: SearchConfig | None) -> dict[str, str]:
-    """Return the columns for the rungs of a search, with their headings."""
-    if search is None:
-        return {}
-    accuracy = "kNN top-5" if search.metric.endswith("top5") else "kNN"
-    parts = enumerate(RUNG_FRACTIONS[search.scheduler], 1)
-    return {f"rung{number}": f"{accuracy} at {100 * fraction:.0f} %" for number, fraction in parts}
 
 
 def _find_released_numbers(expansion: ExpandedTable) -> tuple[dict[str, dict[str, PaperNumber]], str]:

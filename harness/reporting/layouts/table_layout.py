@@ -7,15 +7,13 @@ from dataclasses import dataclass, field
 
 from harness.config.custom_rows import CUSTOM_PREFIX
 from harness.config.labels import describe_values
-from harness.config.search import SearchConfig
 from harness.specs.metrics import METRICS, is_test_metric
 
 LabelValue = bool | int | float | str | None
 Row = dict[str, LabelValue | dict[str, str]]
 COLLAPSE_METRIC = "pretrain.spread"
 NO_GROUP = ""  # used in place of the name of a group in tables that have no groups
-# the columns that only the table of a search has; the mean is that of the scores of a trial's recipes
-TRIAL_COLUMN, STOPPED_COLUMN, MEAN_COLUMN = "trial", "stopped", "mean"
+TRIAL_COLUMN = "trial"  # only the table of a search has it
 GROUP_KEY = "competitors"  # is not shown; the rows of a search with the same value compete for one winner
 
 
@@ -115,8 +113,7 @@ class TableLayout:
         validation_metric: the metric by which rows are sorted, the best first; empty if they keep their order.
         hidden_cells: the cells whose test results are not shown.
         best_cell: the cell with the best validation score; empty until every cell has its score, and in a search.
-        search, best_table, rung_columns: how a search has chosen the cells, the table that tests the best of them,
-            and the columns with the accuracies by which its trainings were compared.
+        best_table: in the table of a search, the name of the table that tests its winners; empty in all others.
 
     """
 
@@ -152,9 +149,7 @@ class TableLayout:
     validation_metric: str = ""
     hidden_cells: tuple[str, ...] = ()
     best_cell: str = ""
-    search: SearchConfig | None = None
     best_table: str = ""
-    rung_columns: tuple[str, ...] = ()
 
     @property
     def has_paper(self) -> bool:
@@ -177,12 +172,6 @@ class TableLayout:
         """Return whether the table shows our result for a cell and one of its metrics."""
         return metric in self.cell_metrics.get(cell, [metric]) and not (
             cell in self.hidden_cells and is_test_metric(metric)
-        )
-
-    def expects_result(self, cell: str) -> bool:
-        """Return whether a cell without a result will get one, so that the notes name it as missing."""
-        return not (
-            self.search and any(row["cell"] == cell and row.get(STOPPED_COLUMN) is not None for row in self.rows)
         )
 
     def metric_title(self, metric: str) -> str:

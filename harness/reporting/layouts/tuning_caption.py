@@ -10,9 +10,6 @@ from harness.config.labels import METHOD_COLUMN, lower_heading, title_settings
 from harness.config.search import SearchRange, Tuning, parse_search_space
 from harness.core.wording import join_words, pluralize
 
-_ALGORITHMS = {"random": "quasi-random search", "optuna": "search with Optuna"}
-_SCHEDULERS = {"asha": "early stopping by ASHA", "median": "early stopping by the median rule", "none": ""}
-
 
 def describe_tuning(expansion: ExpandedTable, tuning: Tuning) -> str:
     """Return how many trials each method has had, from which ranges, and how the winners were chosen."""
@@ -26,9 +23,9 @@ def describe_tuning(expansion: ExpandedTable, tuning: Tuning) -> str:
         budget = pluralize(next(iter(methods)), "trial") + " per method" * has_several
     space, titles = parse_search_space(search.over), title_settings(experiment, experiment.varied)
     ranges = (_describe_range(lower_heading(title), space[name]) for name, title in titles.items() if name in space)
-    details = "; ".join(filter(None, (_ALGORITHMS[search.algorithm], *ranges, _SCHEDULERS[search.scheduler])))
-    winner = "The trial with the best mean of all methods" if search.shared else "Each method's best trial"
-    choice = f"{winner if has_several else 'The best trial'} on the validation split was repeated with new seeds"
+    details = "; ".join(("quasi-random search", *ranges))
+    winner = "Each method's best trial" if has_several else "The best trial"
+    choice = f"{winner} on the validation split was repeated with new seeds"
     return f"Budget: {budget} ({details}). {choice}"
 
 

@@ -96,8 +96,6 @@ def _difference_lines(table: Table) -> Iterator[str]:
 def _label_lines(table: Table) -> Iterator[str]:
     if any(map(table.layout.is_diagnostic, table.layout.metrics)):
         yield f"Spread: of the projections, from 0 (all equal) to 1; below {COLLAPSED_BELOW_SPREAD} is a collapse."
-    if table.layout.rung_columns:
-        yield "kNN at x %: validation accuracy after x % of the updates, which decided whether to stop."
     if table.used_values:
         yield "(here X) our runs use X instead."
     if any(replacements_without_column(table, cell) for cell in table.cells):
@@ -109,7 +107,7 @@ def _label_lines(table: Table) -> Iterator[str]:
 
 def _absence_lines(table: Table, ours: list[CellNumber], of_paper: list[CellNumber]) -> Iterator[str]:
     """Yield what a dash and an empty cell mean in this table, and where a search has its test result."""
-    reasons = [_describe_absence(table, one) for one in ours if one.ours is None and one.status != "quoted"]
+    reasons = [_describe_absence(one) for one in ours if one.ours is None and one.status != "quoted"]
     if any(number.paper is None for number in of_paper):
         reasons.append("not published")
     if reasons:
@@ -118,13 +116,11 @@ def _absence_lines(table: Table, ours: list[CellNumber], of_paper: list[CellNumb
         yield "Blank: not measured by us."
     if table.layout.hidden_cells and any(is_test_metric(number.metric) for number in ours):
         yield "Blank: only a method's best validation score shows its test result."
-    if table.layout.search is not None:
+    if table.layout.best_table:
         yield f"The test result of each method's winner is in the table {table.layout.best_table}."
 
 
-def _describe_absence(table: Table, number: CellNumber) -> str:
-    if not table.layout.expects_result(number.cell):
-        return "stopped early"
+def _describe_absence(number: CellNumber) -> str:
     if number.status in ("failed", "outdated", "diverged"):
         return number.status
     return "data not prepared" if number.commands or not number.seeds_required else "no result yet"

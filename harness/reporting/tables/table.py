@@ -75,8 +75,7 @@ class Table:
     @property
     def expected_numbers(self) -> list[CellNumber]:
         """Return the numbers that have a result of ours once the table is finished."""
-        numbers = self.numbers.values()
-        return [number for number in numbers if number.status != "quoted" and self.layout.expects_result(number.cell)]
+        return [number for number in self.numbers.values() if number.status != "quoted"]
 
     @property
     def has_results(self) -> bool:

@@ -8,7 +8,6 @@ from dataclasses import replace
 import pytest
 from matplotlib.text import Text
 
-from harness.config.search import SearchConfig
 from harness.reporting.figures.drawing import Drawing
 from harness.reporting.figures.style import PALETTE, render_drawing
 from harness.reporting.figures.sweep_figure import plan_sweep_figure
@@ -33,7 +32,7 @@ def plan_as_sweep(table: Table, form: str, label: str) -> Drawing:
         source="",
         axes=("a",) if form == "line" else ("a", "b"),
         validation_metric=TOP1,
-        search=SearchConfig(over={}, trials=8) if form == "search" else None,
+        best_table="mine-best" if form == "search" else "",
     )
     return plan_sweep_figure(replace(table, layout=layout))
 

@@ -11,25 +11,16 @@ from matplotlib.figure import Figure
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.experiment import saved_names
-from harness.config.search_state import stopped_trainings_path
-from harness.core.atomic_write import write_json
 from harness.monitoring.progress import run_title
-from harness.planning.site import read_site
 from harness.reporting.figures.style import GREY, PALETTE
+from harness.reporting.tables.number_text import MISSING_TEXT
 from harness.study.study import Study
-from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from tests.support.sweeps import declare, finish, saved_file
 
 pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray")
 SWEEP = ["sweep", "byol_r50_300ep", "--name", "mine"]
 TAU = ["--grid", "objective.tau_base=0.9,0.99"]
-SEARCH = """
-name: mine
-recipe: byol_r50_300ep
-paired: {optimizer.base_lr: [0.1, 0.3, 3.0]}
-search: {over: {optimizer.base_lr: "log:0.1:3"}, trials: 3}
-"""
 
 
 @pytest.fixture
@@ -174,33 +165,20 @@ def test_mistakes_in_labels(capsys: pytest.CaptureFixture[str]) -> None:
     assert saved_file("mine").read_text() == before
 
 
-def test_a_search_shows_the_scores_that_decided(write: Callable[..., Record], drawn: list[Figure]) -> None:
-    """Check the accuracies at the rungs, without those after a stop, and that scores are drawn against values."""
-    saved_file("mine").parent.mkdir(parents=True)
-    saved_file("mine").write_text(SEARCH)
-    finish(write, "mine", {"base_lr0.3": 80.0})
-    trials, stops = expand_table("mine", "laptop").replicates[:3], {}
-    for number, (trial, stopped_tenth) in enumerate(zip(trials, (2, None, 6), strict=True)):
-        assert trial.pretraining is not None
-        folder, updates = read_site().runs.attempt_folder(trial.encoder_key), int(trial.pretraining.updates)
-        folder.mkdir(parents=True, exist_ok=True)
-        for tenth in range(1, 11):
-            MetricLog(folder / "spool.jsonl").append(
-                updates * tenth // 10, {"pretrain.knn_valid": 10.0 * tenth + number}
-            )
-        if stopped_tenth:
-            stops[trial.encoder_key] = updates * stopped_tenth // 10
-    write_json(stopped_trainings_path("mine", "laptop"), stops)
-    assert [row[:4] for row in report_rows()[1][:4]] == [
-        ["Trial", "Base learning rate", "kNN at 20 %", "kNN at 60 %"],
-        ["2", "0.3", "21.0", "61.0"],
-        ["3", "3.0", "22.0", "62.0"],
-        ["1", "0.1", "20.0", ""],
+def test_a_search_ranks_and_draws_its_trials_without_test_results(
+    write: Callable[..., Record], drawn: list[Figure]
+) -> None:
+    declare(["search", *SWEEP[1:], "--over", "optimizer.base_lr=0.1,0.3,3.0"])
+    finish(write, "mine", {"base_lr0.1": 70.0, "base_lr0.3": 80.0})
+    assert [row[1:] for row in report_rows()[1][:4]] == [
+        ["Base learning rate", "Top-1, validation"],
+        ["0.3", "80.0"],
+        ["0.1", "70.0"],
+        ["3.0", MISSING_TEXT],
     ]
-    scores, rungs = drawn[0].axes
-    assert (scores.get_xscale(), scores.lines[0].get_xydata().tolist()) == ("log", [[0.3, 80]])
-    hollow = [line.get_xydata().tolist() for line in rungs.lines if line.get_markerfacecolor() == "white"]
-    assert hollow == [[[0.1, 20]], [[3, 62]]]
+    (panel,) = drawn[0].axes
+    assert panel.get_xscale() == "log"
+    assert sorted(panel.lines[0].get_xydata().tolist()) == [[0.1, 70], [0.3, 80]]
 
 
 @pytest.mark.usefixtures("drawn")
