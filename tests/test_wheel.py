@@ -131,7 +131,7 @@ def test_the_extra_all_installs_what_the_package_imports() -> None:
         for module in modules - sys.stdlib_module_names - {"harness"}
         if available.isdisjoint(map(canonicalize_name, providers.get(module, ())))
     }
-    assert missing == {"ffcv", "optuna"}, "only these have extras of their own"
+    assert missing == {"ffcv"}, "only this has an extra of its own"
 
 
 @pytest.mark.slow

@@ -10,7 +10,7 @@ resolve() {
 }
 
 resolve pyproject.toml --extra data --extra ffcv --extra cluster --extra tracking --extra postgres --extra transformers \
-  --extra search --output-file requirements.lock
+  --output-file requirements.lock
 
 locked=$(sed -nE 's/^([^ ].*) \\$/\1/p' requirements.lock)
 mapfile -t left_out < <(sed -E 's/==.*//; s/^/--no-emit-package=/' <<<"$locked")
