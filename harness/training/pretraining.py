@@ -48,9 +48,8 @@ class OnlineKnn(NamedTuple):
     times: int = KNN_MEASUREMENTS
 
     def measure_metrics(self, encoder: Encoder) -> dict[str, float]:
-        """Return the accuracies under the names that they have in a pretraining's reports."""
-        accuracies = self.measure(encoder)
-        return {"knn_valid": accuracies["top1"], "knn_valid_top5": accuracies["top5"]}
+        """Return the top-1 accuracy under the name that it has in a pretraining's reports."""
+        return {"knn_valid": self.measure(encoder)["top1"]}
 
 
 def build_pretraining_state(

@@ -41,7 +41,6 @@ def test_the_training_stays_the_same(digits: Dataset, tmp_path: Path) -> None:
     measured = {step: report.pop("pretrain.knn_valid") for step, report in watched.items() if step % 2 == 0}
     assert list(measured) == list(range(2, 21, 2))
     assert all(0 < top1 <= 100 for top1 in measured.values())
-    assert all(watched[step].pop("pretrain.knn_valid_top5") > top1 for step, top1 in measured.items())
     assert watched == alone
     assert all(map(torch.equal, found, expected))
 
