@@ -107,8 +107,7 @@ class CellEncoder(NamedTuple):
         replaced: the settings that the profile replaced.
         image_sizes: the sizes of evaluations that follow the encoder. An untrained encoder has the sizes of the recipe,
             and an imported encoder has its own size at every profile.
-        pretraining_size: the size of the images on which the encoder was trained; None if it is untrained, or if an
-            imported file does not say.
+        pretraining_size: the size of the images on which the encoder was trained; None if it is untrained.
 
     """
 
@@ -197,9 +196,7 @@ def _read_imported_encoder(cell: DeclaredCell, context: ExpansionContext) -> Cel
     at_paper_scale = replace(context, experiment=replace(context.experiment, values="recipe"))
     unchanged_recipe = replace(cell, recipe=cell.recipe or _RECIPE_FOR_IMPORTED, recipe_changes={})
     paper_size = _build_pretraining(unchanged_recipe, at_paper_scale).here.data.image_size
-    return CellEncoder(
-        spec, (), ImageSizes(paper_size, pretraining_size or paper_size, is_imported=True), pretraining_size
-    )
+    return CellEncoder(spec, (), ImageSizes(paper_size, pretraining_size, is_imported=True), pretraining_size)
 
 
 def _build_pretraining(cell: DeclaredCell, context: ExpansionContext) -> _Scaled[PretrainSpec]:

@@ -39,14 +39,14 @@ class EncoderDescription:
     """An imported encoder.
 
     Attributes:
-        image_size: the side in pixels of the images that it was made for; None in files of earlier versions.
+        image_size: the side in pixels of the images that it was made for.
         source: facts about its files: `file`, `origin`, `sha256`, and `word`, the reference that named them.
         title: what tables call it.
 
     """
 
     spec: ImportedEncoderSpec
-    image_size: int | None
+    image_size: int
     source: Mapping[str, str]
     title: str
 
@@ -57,7 +57,7 @@ def read_description(name: str, where: str | None = None) -> EncoderDescription:
     settings = {"kind": "imported", **document.data}
     size, source = settings.pop("pretraining_size", None), settings.pop("source", {})
     exported_title = settings.pop("title", None)
-    if not isinstance(size, int | None):
+    if not isinstance(size, int):
         raise document.error("pretraining_size", f"must be a number of pixels, not {size!r}")
     if not isinstance(source, dict):
         raise document.error("source", "must be a mapping, such as {file: resnet50.pth}")

@@ -109,8 +109,7 @@ MARKS = (
         "¶",
         r"$\mathparagraph$",
         "not recorded by a run",
-        "found in MLflow, but nothing shows that a run recorded it: it was edited there, logged by hand, or sent by an "
-        "earlier version",
+        "found in MLflow, but nothing shows that a run recorded it: it was edited there, or logged by hand",
         lambda result, _: result.state in FINISHED_STATES and not result.intact,
     ),
     Mark(

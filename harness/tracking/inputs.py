@@ -83,8 +83,7 @@ def dataset_digests(manifest: Mapping[str, Any]) -> dict[str, str]:
 
     The names of images and classes do not count, because no result depends on them.
     """
-    # manifests of earlier versions have only the hash of the whole file
-    files = {name: file.get("content", file["sha256"]) for name, file in manifest["files"].items()}
+    files = {name: file["content"] for name, file in manifest["files"].items() if name.endswith(".beton")}
     lists = {name: listed["sha256"] for name, listed in manifest["lists"].items()}
     training = _digest([files["train.beton"], lists.pop("train"), lists.pop("valid")])
     testing = _digest([files.get("test.beton", ""), lists.pop("test")])  # images without labels have no test file

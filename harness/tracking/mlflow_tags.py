@@ -117,9 +117,8 @@ def _digest(run: Record | TrackedRun) -> str:
     """Return a hash of all values that reports use, by which a report notices if numbers were changed in MLflow."""
     # adding 0.0 turns -0.0 into 0.0, so that both give the same hash
     numbers = sorted((name, repr(_restore_infinity(value) + 0.0)) for name, value in run.results.items())
-    # runs of earlier versions have none
-    digests = (sorted(run.inputs.items()), run.output) if run.inputs or run.output else ()
-    return text_digest(repr((run.state, numbers, sorted(run.flags.items()), *digests)) + _join_caveats(run))
+    values = (run.state, numbers, sorted(run.flags.items()), sorted(run.inputs.items()), run.output)
+    return text_digest(repr(values) + _join_caveats(run))
 
 
 def text_digest(text: str) -> str:

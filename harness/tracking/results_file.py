@@ -216,7 +216,6 @@ def _read_checked(path: Path) -> dict[str, Any]:
             f"{where} has format {raw['form']}, but this harness reads format {FORMAT_VERSION};"
             " use the version that wrote it"
         )
-    raw.setdefault("definitions", {})  # files of earlier versions have none
     for name, kind in _HEADER_FIELDS.items():
         if not isinstance(raw.get(name), kind):
             raise ConfigError(f"{where}: {name}: is missing or damaged; export the results again")

@@ -231,8 +231,7 @@ class Pretraining:
     def load_state_dict(self, state: dict[str, Any]) -> None:
         self.state.load_state_dict(state)
         self.history, self._sums = list(state["history"]), dict(state["sums"])
-        if "directions" in state:  # checkpoints of earlier versions have none
-            self.directions.load_state_dict(state["directions"])
+        self.directions.load_state_dict(state["directions"])
         if self._classifier is not None and "classifier" in state:  # the run may have begun without the classifier
             self._classifier.state.load_state_dict(state["classifier"])
 

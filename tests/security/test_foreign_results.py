@@ -14,7 +14,7 @@ from harness.tracking.results_file import FORMAT_VERSION, ResultsFile, _digest
 from harness.tracking.runs_folder import RunsFolder
 
 KEY = "a" * 16
-HEAD = {"form": FORMAT_VERSION, "commit": "c", "uri": "sqlite:///x"}
+HEAD = {"form": FORMAT_VERSION, "commit": "c", "uri": "sqlite:///x", "definitions": {}}
 
 
 def written(path: Path, run: Any) -> Path:

@@ -181,10 +181,8 @@ def test_definitions_travel_in_the_file(live: LiveResults, tmp_path: Path) -> No
             ResultsFile(path)
 
 
-def test_a_file_of_an_earlier_version() -> None:
-    """Check a file without definitions, in which tags are named `labels`, and dead processes `losses`."""
+def test_the_finished_runs_of_an_earlier_version_are_read() -> None:
     old = ResultsFile(Path(__file__).parents[2] / "docs/results/caltech101.json.gz")
-    assert old.definitions() == {}
     assert {record.deaths_in_a_row for key in old.find(old.keys()) if (record := old.record(key))} == {0}
 
 
