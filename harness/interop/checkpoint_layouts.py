@@ -19,7 +19,6 @@ from torch import Tensor
 
 from harness.core.errors import ConfigError
 from harness.core.redaction import escape_controls
-from harness.core.restricted_pickle import Skipped
 from harness.interop.checkpoint_architecture import (
     Architecture,
     ArchitectureOption,
@@ -29,7 +28,7 @@ from harness.interop.checkpoint_architecture import (
     describe_vit,
     list_timm_tensors,
 )
-from harness.interop.torch_files import INFLATED, is_inflated
+from harness.interop.torch_files import Skipped, is_dense_tensor
 
 WHOLE_FILE = "."  # the name of the part that has neither keys nor a prefix
 _MAX_PATH_LENGTH, _MAX_PARTS = 200, 32  # a hostile file could nest without end, or repeat an encoder's first layer
@@ -166,8 +165,6 @@ def find_encoder(checkpoint: Any, part: str | None = None, architecture: str | N
     }
     needed = set(timm_names)
     tensors = {name: tensor for name, tensor in renamed.items() if name in needed or not _HEADS.match(name)}
-    if is_inflated(tensors.values()):
-        raise ConfigError(INFLATED)
     others = tuple(other.name for other in parts if other is not chosen)
     return FoundEncoder(tensors, chosen.describe(tensors), chosen.name, others)
 
@@ -181,7 +178,7 @@ def _find_states(checkpoint: Any) -> Iterator[tuple[str, dict[str, Tensor]]]:
             continue
         state = {}
         for key, value in container.items() if isinstance(container, dict) else enumerate(container):
-            if isinstance(value, Tensor) and isinstance(key, str) and len(key) <= _MAX_PATH_LENGTH:
+            if is_dense_tensor(value) and isinstance(key, str) and len(key) <= _MAX_PATH_LENGTH:
                 state[key] = value
             elif isinstance(value, dict | list | tuple) and id(value) not in seen:  # a pickle can contain itself
                 seen.add(id(value))

@@ -12,16 +12,7 @@ import torch
 from torch import Tensor
 
 from harness.core.errors import ConfigError
-from harness.core.restricted_pickle import (
-    NUMPY_SUBSTITUTES,
-    ByteBudget,
-    ForbiddenPickleError,
-    LazyArray,
-    PickleError,
-    Substitute,
-    named_tuple_substitute,
-    read_pickle,
-)
+from harness.core.restricted_pickle import NUMPY_STAND_INS, ForbiddenPickleError, PickleError, RawArray, read_pickle
 
 _HEADS = ("projector/", "predictor/", "classifier")
 _BLOCK = re.compile(r"block_group_(\d+)/~/block_(\d+)/~/(?:(conv|batchnorm)_(\d+)|shortcut_(conv|batchnorm))")
@@ -35,7 +26,7 @@ class DeepMindCheckpointError(ConfigError):
 def read_deepmind_checkpoint(path: Path) -> dict[str, Tensor]:
     """Return the online encoder of a checkpoint, with torchvision's names for its tensors."""
     try:
-        checkpoint = read_pickle(path, _ALLOWED_GLOBALS)
+        checkpoint = read_pickle(path, _STAND_INS)
     except ForbiddenPickleError as error:
         raise DeepMindCheckpointError(
             f"{path} {error}, which no BYOL checkpoint needs; refused, and none of its code was run"
@@ -95,35 +86,48 @@ def _tensor(tree: Mapping[str, Any], module: str, name: str) -> Tensor:
     leaf = tree.get(module, {}).get(name)
     if leaf is None:
         raise ValueError(f"{module} has no {name}")
-    array = leaf.numpy("f[248]") if isinstance(leaf, LazyArray) else np.asarray(leaf)
+    array = leaf.numpy("f[248]") if isinstance(leaf, RawArray) else np.asarray(leaf)
     if array.ndim != 4:
         raise ValueError(f"{module}: {name} has {array.ndim} dimensions, not 4")
     return torch.from_numpy(array.astype(np.float32))
 
 
-def _array(budget: ByteBudget, _make: Any, _arguments: Any, state: Any, _attributes: Any = None) -> LazyArray:
-    """Create an array, in place of the function _create_array of the library dill."""
-    array = LazyArray(budget)
+def _create_array(_make: Any, _arguments: Any, state: Any, _attributes: Any = None) -> RawArray:
+    """Stand in for the function by which the library dill stores arrays."""
+    array = RawArray()
     array.state = state
     return array
 
 
-def _mapping(_budget: ByteBudget, items: Any) -> Any:
-    """Replace haiku's immutable mappings by the dictionaries inside them."""
-    return items
+def _create_named_tuple(_name: str, fields: Any, *_: Any) -> type:
+    """Return a stand-in for a class of named tuples, which builds dictionaries."""
+
+    class Fields:
+        def __new__(cls, *values: Any) -> Any:
+            return dict(zip(fields, values, strict=True))
+
+    return Fields
 
 
-_STATE = named_tuple_substitute(("online_params", "target_params", "online_state", "target_state", "opt_state"))
-_SCALAR = Substitute(
-    lambda _budget, _kind, _data: None
-)  # single numbers are ignored, because weights are always arrays
-_ALLOWED_GLOBALS = NUMPY_SUBSTITUTES | {
-    "numpy.core.multiarray.scalar": _SCALAR,
-    "numpy._core.multiarray.scalar": _SCALAR,
-    "dill._dill._create_array": Substitute(_array),
-    "dill._dill._create_namedtuple": Substitute(lambda _budget, _name, fields, *_: named_tuple_substitute(fields)),
-    "haiku._src.data_structures.FlatMapping": Substitute(_mapping),
-    "haiku._src.data_structures.frozendict": Substitute(_mapping),
+class _HaikuMapping:
+    """Stands in for haiku's immutable mappings, and gives the dictionaries inside them."""
+
+    def __new__(cls, items: Any) -> Any:
+        return items
+
+
+def _skip_scalar(_kind: Any, _data: Any) -> None:
+    """Stand in for numpy's single numbers; weights are always arrays."""
+
+
+_STATE = _create_named_tuple("state", ("online_params", "target_params", "online_state", "target_state", "opt_state"))
+_STAND_INS = NUMPY_STAND_INS | {
+    "numpy.core.multiarray.scalar": _skip_scalar,
+    "numpy._core.multiarray.scalar": _skip_scalar,
+    "dill._dill._create_array": _create_array,
+    "dill._dill._create_namedtuple": _create_named_tuple,
+    "haiku._src.data_structures.FlatMapping": _HaikuMapping,
+    "haiku._src.data_structures.frozendict": _HaikuMapping,
     "byol.byol_experiment._ByolExperimentState": _STATE,
     "__main__._ByolExperimentState": _STATE,
 }

@@ -1,65 +1,55 @@
 """Read files of torch.save and safetensors files, without running their code.
 
-A file of torch.save is a pickle whose tensors are views of storages; the numbers of the storages lie outside of the
-pickle. Since torch 1.6, pickle and storages are members of a zip archive. Before, they followed each other in one
-stream. torch's own restricted reader is not used: it refuses a whole checkpoint for one object with settings, limits
-neither time nor memory, and no longer reads the older format.
+`torch.load(weights_only=True)` reads the tensors. By itself, it would refuse a whole checkpoint for one object with
+settings, so it is given a stand-in for every class that the file names. Its newest versions also refuse the format
+before torch 1.6, in which MoCo was released, so such a file is repacked first.
 """
 
 from __future__ import annotations
 
 import io
 import json
-import mmap
+import pickle
+import pickletools
 import re
+import warnings
 import zipfile
-import zlib
-from collections.abc import Collection
-from math import prod
+from _compat_pickle import IMPORT_MAPPING, NAME_MAPPING
+from collections import OrderedDict
 from pathlib import Path
-from typing import Any
+from typing import IO, Any, ClassVar
 
 import torch
 from safetensors import SafetensorError
 from torch import Tensor
-from torch.serialization import MAGIC_NUMBER
+from torch.serialization import MAGIC_NUMBER, safe_globals
 
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict
 from harness.core.redaction import escape_controls
-from harness.core.restricted_pickle import (
-    ByteBudget,
-    ForbiddenPickleError,
-    PickleError,
-    Skipped,
-    Substitute,
-    build_dictionary,
-    skim_pickle,
-)
+from harness.core.restricted_pickle import ForbiddenPickleError, StandInUnpickler
 from harness.interop.conventions import EncoderConventions
 from harness.models.tensor_files import open_tensor_file
 
-INFLATED = "claims more numbers than it holds; save the model's state_dict() alone"
 _ZIP_START = b"PK\x03\x04"
-_MAX_DIMENSIONS = 16
-_STORAGE_TYPES = {
-    "Double": torch.float64,
-    "Float": torch.float32,
-    "Half": torch.float16,
-    "BFloat16": torch.bfloat16,
-    "Long": torch.int64,
-    "Int": torch.int32,
-    "Short": torch.int16,
-    "Char": torch.int8,
-    "Byte": torch.uint8,
-    "Bool": torch.bool,
+# Names by which a pickle would run programs or code. Safety does not rest on this list, because they would only get a
+# stand-in; but a person should learn that a file is an attack before opening it with another program.
+_HOSTILE = re.compile(
+    r"(.*\.)?(os|posix|nt|subprocess|sys|socket|shutil|runpy|pty|importlib|ctypes|webbrowser|_?pickle|marshal)\..*"
+    r"|builtins\.(eval|exec|execfile|compile|open|__import__|breakpoint)|torch\.(serialization\.)?load"
+)
+_BYTES_PER_NUMBER = {
+    "DoubleStorage": 8,
+    "FloatStorage": 4,
+    "HalfStorage": 2,
+    "BFloat16Storage": 2,
+    "LongStorage": 8,
+    "IntStorage": 4,
+    "ShortStorage": 2,
+    "CharStorage": 1,
+    "ByteStorage": 1,
+    "BoolStorage": 1,
 }
-# what zipfile and torch raise for damaged archives and for views that do not fit their storage
-_DAMAGE = (ValueError, LookupError, TypeError, ArithmeticError, RuntimeError, EOFError, OSError, zipfile.BadZipFile)
-
-
-class _OversizedError(PickleError):
-    """Raised if a tensor has more numbers than its file, which it can if it repeats them."""
 
 
 def is_torch_file(start: bytes) -> bool:
@@ -73,146 +63,158 @@ def is_safetensors_file(start: bytes) -> bool:
 
 
 def read_checkpoint(path: Path) -> Any:
-    """Return the content of a file of torch.save: plain values and tensors in dictionaries, lists and tuples.
+    """Return the content of a file of torch.save, with `Skipped` in place of the objects that torch does not build.
 
-    Every other object is replaced by `Skipped`, and its class is not imported. The storages take at most twice the size
-    of the file. Raises ConfigError if the file is damaged, or tries to run a program.
+    Raises ConfigError if the file is damaged, or tries to run a program.
     """
     try:
-        with path.open("rb") as file, mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
-            storages = _Storages(len(content))
-            return _read_archive(path, storages) if content[:4] == _ZIP_START else _read_stream(content, storages)
+        with path.open("rb") as file:
+            is_archive = file.read(4) == _ZIP_START
+            file.seek(0)
+            return _load_archive(file if is_archive else _repack_as_archive(file))
     except ForbiddenPickleError as error:
-        problem = f"{escape_controls(error)}, which no checkpoint needs; refused, and none of its code was run"
-    except _OversizedError:
-        problem = INFLATED
-    except (*_DAMAGE, zlib.error) as error:
-        problem = f"is truncated or not a file of torch.save ({type(error).__name__}); fetch it again"
-        raise ConfigError(f"{path} {problem}") from error  # `retry_read` looks whether the storage is the cause
-    raise ConfigError(f"{path} {problem}")
+        problem = f"{path} {escape_controls(error)}, which no checkpoint needs"
+        raise ConfigError(problem, "refused, and none of its code was run") from None
+    except pickle.UnpicklingError:
+        problem = f"{path} holds objects or has a pickle protocol that torch cannot read safely"
+        raise ConfigError(problem, "save the model's state_dict() alone, with the defaults of torch.save") from None
+    except Exception as error:  # a damaged file can raise any exception
+        problem = f"{path} is truncated or not a file of torch.save ({type(error).__name__})"
+        raise ConfigError(problem, "fetch it again") from error  # `retry_read` looks whether the storage is the cause
 
 
 def read_state_dict(path: Path) -> dict[str, Tensor]:
     """Read a file of torch.save that holds nothing but named tensors."""
     state = read_checkpoint(path)
-    if not isinstance(state, dict) or not all(isinstance(k, str) and isinstance(v, Tensor) for k, v in state.items()):
+    if not isinstance(state, dict) or not all(isinstance(k, str) and is_dense_tensor(v) for k, v in state.items()):
         raise ConfigError(f"{path} is not a plain state dict (names to tensors); save the model's state_dict() alone")
-    if is_inflated(state.values()):
-        raise ConfigError(f"{path} {INFLATED}")
     return state
 
 
-def is_inflated(tensors: Collection[Tensor]) -> bool:
-    """Return whether tensors share so much memory that copies of them would be far larger than their file."""
-    storages = {tensor.untyped_storage().data_ptr(): tensor.untyped_storage().nbytes() for tensor in tensors}
-    return sum(tensor.nbytes for tensor in tensors) > 2 * sum(storages.values())
+def is_dense_tensor(value: Any) -> bool:
+    """Return whether a value is an ordinary tensor, and not one that is sparse, nested or without numbers."""
+    return isinstance(value, Tensor) and value.layout == torch.strided and not value.is_nested and not value.is_meta
 
 
-class _Storages:
-    """Allocates the storages that the pickle of a file names; the reader of the format fills them afterwards."""
+class Skipped:
+    """Stands in for a class or function that a checkpoint names; each name gets a subclass.
 
-    def __init__(self, file_bytes: int) -> None:
-        self.budget = ByteBudget(2 * file_bytes)
-        self.by_key: dict[str, Tensor] = {}
-        self._file_bytes = file_bytes
-        tensor = Substitute(self._rebuild_tensor)
-        self._admitted = _ADMITTED | {"torch._utils._rebuild_tensor": tensor, "torch._utils._rebuild_tensor_v2": tensor}
+    Attributes:
+        name: Such as `argparse.Namespace`.
+        container: What is built instead, once the file has added entries to such an object; torch adds them only to
+            its own dictionaries and lists.
+        is_tensor: Whether the file uses it as a subclass of Tensor.
 
-    def read_pickle(self, content: mmap.mmap | io.BytesIO) -> Any:
-        return skim_pickle(content, self._admitted, self.budget, self._look_up)
+    """
 
-    def fill(self, key: str, data: bytes) -> None:
-        """Copy the numbers of a storage into it; raise ValueError if they are too few or too many."""
-        self.by_key[key].view(torch.uint8).numpy().data[:] = data
+    name: ClassVar[str]
+    container: ClassVar[type | None] = None
+    is_tensor: ClassVar[bool] = False
 
-    def _look_up(self, reference: Any) -> Tensor | Skipped:
-        if reference[0] != "storage" or not isinstance(reference[1], torch.dtype):
-            return Skipped("storage")
-        _, dtype, key, _device, count = reference[:5]
-        if not (isinstance(key, str) and len(key) < 100 and _are_sizes((count,))):
-            raise PickleError("has a storage without a name or a size")
-        if key not in self.by_key:
-            self.budget.spend(count * dtype.itemsize)
-            self.by_key[key] = torch.empty(count, dtype=dtype)
-        if len(reference) > 5 and reference[5] is not None:  # before torch 0.4, a storage could be a part of another
-            _, offset, length = reference[5]
-            return self.by_key[key].narrow(0, offset, length)
-        return self.by_key[key]
+    def __new__(cls, *_: Any) -> Any:
+        if cls.container is not None:
+            return cls.container()
+        return super().__new__(cls)
 
-    def _rebuild_tensor(
-        self, _budget: ByteBudget, storage: Any, offset: Any, shape: Any, stride: Any, *_: Any
-    ) -> Tensor | Skipped:
-        if not isinstance(storage, Tensor):
-            return Skipped("tensor")
-        if not (_are_sizes(shape) and _are_sizes(stride) and _are_sizes((offset,))):
-            raise PickleError("has a tensor without a shape")
-        if prod(shape) * storage.element_size() > self._file_bytes:
-            raise _OversizedError
-        return storage.as_strided(shape, stride, storage.storage_offset() + offset)  # torch checks the bounds
+    def __setstate__(self, _state: Any) -> None:
+        """Drop the attributes."""
+
+    def __setitem__(self, _key: Any, _value: Any) -> None:
+        type(self).container = OrderedDict  # unlike a dict, it can take attributes too
+
+    def extend(self, _items: Any) -> None:
+        type(self).container = list
 
 
-def _read_archive(path: Path, storages: _Storages) -> Any:
+class _Survey(StandInUnpickler):
+    """A first reading of a checkpoint's pickle, which builds nothing, but finds the stand-ins that it needs."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        special = {"builtins.getattr": self._find_attribute, "torch._tensor._rebuild_from_type_v2": _mark_tensor}
+        super().__init__(file, special)
+        self.storage_types: dict[str, str] = {}
+
+    def find_class(self, module: str, name: str) -> Any:
+        # Protocol 2 has the names of Python 2, of which torch translates only some.
+        modern = ".".join(NAME_MAPPING.get((module, name), (IMPORT_MAPPING.get(module, module), name)))
+        if _HOSTILE.fullmatch(modern):
+            raise ForbiddenPickleError(f"asks for {modern}")
+        if modern not in self.stand_ins:
+            self.stand_ins[modern] = type("Skipped", (Skipped,), {"name": modern})
+        self.stand_ins[f"{module}.{name}"] = self.stand_ins[modern]
+        return self.stand_ins[modern]
+
+    def persistent_load(self, reference: Any) -> Any:
+        _, kind, key, *_ = reference
+        self.storage_types[key] = kind.name.rpartition(".")[2]
+        return kind
+
+    def _find_attribute(self, owner: Any, name: str) -> Any:
+        """Stand in for getattr, by which protocol 2 names a class inside another."""
+        return self.find_class(getattr(owner, "name", ""), name)
+
+
+def _mark_tensor(_rebuild: Any, kind: type[Skipped], *_: Any) -> None:
+    kind.is_tensor = True
+
+
+def _load_archive(file: IO[bytes]) -> Any:
     """Read the format since torch 1.6: a zip archive of FOLDER/data.pkl, and FOLDER/data/KEY for each storage."""
-    with zipfile.ZipFile(path) as archive:
+    with zipfile.ZipFile(file) as archive:
+        if archive.testzip() is not None:  # torch does not compare the checksums
+            raise zipfile.BadZipFile
         folder = archive.namelist()[0].partition("/")[0]
-
-        def read_member(name: str, most_bytes: int) -> bytes:
-            member = archive.getinfo(f"{folder}/{name}")
-            # zipfile can limit the output only of this compression
-            if member.compress_type not in (zipfile.ZIP_STORED, zipfile.ZIP_DEFLATED) or member.file_size > most_bytes:
-                raise PickleError(f"has too many bytes in {name}")
-            with archive.open(member) as opened:
-                return opened.read(member.file_size)
-
-        if f"{folder}/byteorder" in archive.namelist() and read_member("byteorder", 10) != b"little":
-            raise PickleError("has another byte order")
-        checkpoint = storages.read_pickle(io.BytesIO(read_member("data.pkl", storages.budget.left)))
-        for key, storage in storages.by_key.items():
-            storages.fill(key, read_member(f"data/{key}", storage.nbytes))
-    return checkpoint
-
-
-def _read_stream(content: mmap.mmap, storages: _Storages) -> Any:
-    """Read the format before torch 1.6: five pickles, then the length and the numbers of each storage."""
-    if storages.read_pickle(content) != MAGIC_NUMBER:
-        raise PickleError("does not begin like a file of torch.save")
-    _version, _system, checkpoint, keys = (storages.read_pickle(content) for _ in range(4))
-    if not all(isinstance(key, str) for key in keys) or sorted(keys) != sorted(storages.by_key):
-        raise PickleError("lists other storages than its tensors use")
-    for key in keys:
-        if int.from_bytes(content.read(8), "little") != len(storages.by_key[key]):
-            raise PickleError("has a storage of the wrong length")
-        storages.fill(key, content.read(storages.by_key[key].nbytes))
-    return checkpoint
+        if f"{folder}/constants.pkl" in archive.namelist():
+            raise pickle.UnpicklingError("a whole model in TorchScript")
+        survey = _Survey(io.BytesIO(archive.read(f"{folder}/data.pkl")))
+    survey.load()
+    # for the names that torch allows by itself, it ignores these stand-ins
+    allowed: list[Any] = []
+    for name, stand_in in survey.stand_ins.items():
+        if getattr(stand_in, "is_tensor", False):
+            allowed.append((Tensor, name))
+        else:
+            allowed.append((stand_in, name))
+    file.seek(0)
+    with safe_globals(allowed), warnings.catch_warnings(action="ignore"):  # torch's warnings are for programmers
+        return torch.load(file, map_location="cpu", weights_only=True, encoding="latin1")
 
 
-def _are_sizes(values: Any) -> bool:
-    short = isinstance(values, tuple) and len(values) <= _MAX_DIMENSIONS
-    return short and all(isinstance(value, int) and 0 <= value < 1 << 63 for value in values)
+def _repack_as_archive(file: IO[bytes]) -> IO[bytes]:
+    """Convert the format before torch 1.6: five pickles, then the length and the numbers of each storage."""
+    for _ in ("magic number", "version", "system"):
+        _Survey(file).load()
+    start = file.tell()
+    survey = _Survey(file)
+    survey.load()
+    end = file.tell()
+    file.seek(start)
+    content = file.read(end - start)
+    keys = _Survey(file).load()
+
+    packed = io.BytesIO()
+    with zipfile.ZipFile(packed, "w") as archive:
+        archive.writestr("archive/version", "3")
+        archive.writestr("archive/data.pkl", _shorten_storage_references(content))
+        for key in keys:
+            count = int.from_bytes(file.read(8), "little")
+            size = count * _BYTES_PER_NUMBER[survey.storage_types[key]]
+            archive.writestr(f"archive/data/{key}", file.read(size))  # torch notices if it is too short
+    return packed
 
 
-def _build_ordered_dict(budget: ByteBudget, pairs: Any = ()) -> dict[Any, Any]:
-    """Replace OrderedDict; Python 2 passed the entries as an argument, and Python 3 adds them afterwards."""
-    budget.spend(len(pairs))
-    if not all(isinstance(pair, list | tuple) for pair in pairs):
-        raise PickleError("has a dictionary without entries")
-    return build_dictionary([key for key, _ in pairs], [value for _, value in pairs])
-
-
-def _rebuild_subclass(budget: ByteBudget, rebuild: Any, _class: Any, arguments: Any, _attributes: Any) -> Any:
-    """Return the plain tensor in a tensor that has attributes or a class of its own."""
-    return rebuild.make(budget, *arguments[:4]) if isinstance(rebuild, Substitute) else Skipped("tensor")
-
-
-_PARAMETER = Substitute(lambda _budget, tensor, *_: tensor)
-_ADMITTED: dict[str, object] = {
-    "collections.OrderedDict": Substitute(_build_ordered_dict),
-    "torch._utils._rebuild_parameter": _PARAMETER,
-    "torch._utils._rebuild_parameter_with_state": _PARAMETER,
-    "torch.nn.parameter.Parameter": _PARAMETER,
-    "torch._tensor._rebuild_from_type_v2": Substitute(_rebuild_subclass),
-    **{f"{home}.{name}Storage": dtype for home in ("torch", "torch.cuda") for name, dtype in _STORAGE_TYPES.items()},
-}
+def _shorten_storage_references(content: bytes) -> bytes:
+    """Remove the None at the end of each tuple that refers to a storage, which only the older format has."""
+    names, positions = [], []
+    for opcode, _, position in pickletools.genops(content):
+        if not opcode.name.endswith("PUT"):
+            names.append(opcode.name)
+            positions.append(position or 0)
+    shortened = bytearray(content)
+    for index in reversed(range(len(names))):
+        if names[index : index + 3] == ["NONE", "TUPLE", "BINPERSID"]:
+            del shortened[positions[index]]
+    return bytes(shortened)
 
 
 def read_safetensors(path: Path) -> tuple[dict[str, Tensor], EncoderConventions]:

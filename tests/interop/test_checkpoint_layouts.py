@@ -24,7 +24,6 @@ from torch import Tensor, nn
 from torchvision.models.resnet import BasicBlock, Bottleneck, ResNet
 
 from harness.core.errors import ConfigError
-from harness.core.restricted_pickle import Skipped
 from harness.evaluation.frozen_encoder import prepare_for_inference
 from harness.execution.encoders import load_encoder
 from harness.interop.checkpoint_layouts import find_encoder
@@ -231,6 +230,13 @@ def test_any_network_of_timm(check: Check, tmp_path: Path) -> None:
     check(path, network, architecture="test_convnext")
 
 
+@pytest.mark.parametrize("zipped", [True, False], ids=["zip", "before 1.6"])
+def test_a_whole_model_is_explained(zipped: bool, check: Check, tmp_path: Path) -> None:
+    path = saved(tmp_path / "whole.pth", nn.Linear(1, 1), _use_new_zipfile_serialization=zipped)
+    with pytest.raises(ConfigError, match=r"whole\.pth holds .*; save the model's state_dict"):
+        check(path, resnet(0))
+
+
 def test_what_cannot_be_an_encoder_is_explained() -> None:
     """Check the sentence for each wrong option and unusable content, and that foreign keys are escaped."""
     state = dict(resnet(0).state_dict())
@@ -238,8 +244,9 @@ def test_what_cannot_be_an_encoder_is_explained() -> None:
     for checkpoint, architecture, message in (
         ({"\x1b[2J\n": torch.ones(1)}, None, r"but the tensors \\x1b\[2J\\n;"),
         ({"epoch": 3, "state_dict": {}}, None, "but the keys epoch, state_dict without named tensors"),
-        (Skipped("mine.Net"), None, r"holds a whole mine\.Net, .*; save the model's state_dict"),
         ([torch.zeros(1)], None, "but no named tensors"),
+        ({name: tensor.to("meta") for name, tensor in state.items()}, None, "without named tensors"),
+        ({"layer1.0.conv1.weight": torch.ones(1).to_sparse()}, None, "without named tensors"),
         ({f"w{i}": torch.ones(1) for i in range(99)}, None, "w10, w11 and more;"),
         (under("backbone.", without_relu), None, "without a ReLU before its first stage; build it in a .py file"),
         (state, "convnext_tny", "which timm does not have; try convnext_tiny"),

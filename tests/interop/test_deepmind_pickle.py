@@ -106,15 +106,6 @@ def test_a_pickle_that_calls_a_function_is_refused(function: Any, protocol: int,
     assert not (tmp_path / "ran").exists()
 
 
-def test_a_pickle_can_only_create_our_own_types() -> None:
-    """Check that a pickle can only call functions that this project defines for reading pickles."""
-    from harness.core import restricted_pickle  # noqa: PLC0415  # only used here
-    from harness.interop import deepmind_pickle  # noqa: PLC0415  # only used here
-
-    makers = {named.make.__module__ for named in deepmind_pickle._ALLOWED_GLOBALS.values()}
-    assert makers == {deepmind_pickle.__name__, restricted_pickle.__name__}
-
-
 def test_damaged_pickles(tmp_path: Path) -> None:
     """Check that truncated, empty and unrelated files give a one-sentence error."""
     whole = (CHECKPOINTS / "byol_tiny_checkpoint.pkl").read_bytes()

@@ -23,6 +23,7 @@ from harness.core.errors import ConfigError
 from harness.execution.encoders import load_encoder
 from harness.interop.conventions import EncoderConventions, Padding
 from harness.interop.infer_architecture import build_imported_encoder, match_resnet
+from harness.interop.torch_files import read_checkpoint
 from harness.planning.site import Site
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.run_key import run_key
@@ -85,7 +86,7 @@ def test_the_option_is_refused_for_a_network_of_another_library(imported: Import
 def test_images_from_0_to_1_are_padded_with_black(padding: Padding) -> None:
     plain = build_imported_encoder(TINY, 1, EncoderConventions(padding, "normalised")).double().eval()
     unit = build_imported_encoder(TINY, 1, EncoderConventions(padding, "unit")).double().eval()
-    _, _, state = match_resnet(torch.load(V1, weights_only=True)["state_dict"])
+    _, _, state = match_resnet(read_checkpoint(V1)["state_dict"])
     plain.load_state_dict(state)
     unit.load_state_dict(state)
     images = torch.rand(2, 3, 40, 40, dtype=torch.float64)

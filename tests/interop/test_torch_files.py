@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import os
+import pickle
 import sys
+import zipfile
 from argparse import Namespace
-from collections import OrderedDict, defaultdict
+from collections import OrderedDict, defaultdict, deque
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
@@ -17,10 +20,9 @@ from safetensors.torch import save_file
 from torch import nn
 
 from harness.core.errors import ConfigError
-from harness.core.restricted_pickle import Skipped
 from harness.interop.conventions import TORCH_CONVENTIONS
 from harness.interop.infer_architecture import build_imported_encoder, match_resnet
-from harness.interop.torch_files import read_checkpoint, read_safetensors, read_state_dict
+from harness.interop.torch_files import Skipped, read_checkpoint, read_safetensors, read_state_dict
 
 
 @pytest.mark.parametrize(("encoder", "form"), [("resnet18", "safetensors"), ("resnet50", "pth")])
@@ -62,15 +64,26 @@ class Asks:
         return self.call
 
 
+class Weights(torch.Tensor):
+    pass
+
+
+class Settings(dict[str, Any]):
+    """Like Lightning's AttributeDict, or EasyDict."""
+
+    class Inner:
+        pass
+
+
+def is_skipped(value: Any) -> bool:
+    return isinstance(value, Skipped) or (isinstance(value, type) and issubclass(value, Skipped))
+
+
 FORMATS = pytest.mark.parametrize("zipped", [True, False], ids=["zip", "before 1.6"])
 
 
 @FORMATS
-@pytest.mark.parametrize("protocol", [2, 5])
-def test_tensors_are_read_as_they_were_saved(
-    zipped: bool, protocol: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Check every type and kind of view in both formats, without torch.load, whose newest version refuses the older."""
+def test_tensors_are_read_as_they_were_saved(zipped: bool, tmp_path: Path) -> None:
     numbers = torch.arange(24.0).reshape(2, 3, 4)
     kinds = (
         torch.float64,
@@ -91,33 +104,43 @@ def test_tensors_are_read_as_they_were_saved(
         "empty": torch.zeros(0, 3),
         "parameter": nn.Parameter(numbers + 1),
         "with an attribute": labelled,
+        "of a subclass": numbers.as_subclass(Weights),
     }
-    torch.save(OrderedDict(saved), tmp_path / "x", pickle_protocol=protocol, _use_new_zipfile_serialization=zipped)
-    monkeypatch.delattr(torch, "load")
+    torch.save(OrderedDict(saved), tmp_path / "x", _use_new_zipfile_serialization=zipped)
     torch.testing.assert_close(read_checkpoint(tmp_path / "x"), saved, rtol=0, atol=0)
 
 
 @FORMATS
-@pytest.mark.parametrize("protocol", [2, 5])
-def test_other_objects_are_skipped_without_being_built(zipped: bool, protocol: int, tmp_path: Path) -> None:
+def test_other_objects_are_skipped_without_being_built(zipped: bool, tmp_path: Path) -> None:
     """Check that settings and other objects do not hinder the reading, and that no function of theirs is called."""
     objects = {
         "arguments": Namespace(lr=0.1, layers={1, 2}, frozen=frozenset([3]), by_shape={(1, 2): 3, None: 4}),
         "path": tmp_path,
         "array": np.arange(3),
-        "counts": defaultdict(list, a=[1], b=[2]),
-        "network": nn.Linear(1, 1),
+        "best": np.float64(0.5),
+        "member of an enum": HTTPStatus.OK,
+        "of an inner class": Settings.Inner(),
         "call": Asks(Path.touch, tmp_path / "ran"),
     }
-    plain = {"epoch": 3, "groups": [{"lr": 0.5, "betas": (0.9, None)}]}
+    if zipped:
+        objects["network"] = nn.Linear(1, 1)
+    settings = Settings(lr=0.1)
+    vars(settings).update(settings)
+    plain = {
+        "epoch": 3,
+        "groups": [{"lr": 0.5, "betas": (0.9, None)}],
+        "counts": defaultdict(list, a=[1], b=[2]),
+        "settings": settings,
+    }
     path = tmp_path / "last.ckpt"
-    saved = objects | plain | {"w": torch.ones(2)}
-    torch.save(saved, path, pickle_protocol=protocol, _use_new_zipfile_serialization=zipped)
+    saved = objects | plain | {"w": torch.ones(2), "losses": deque([1, 2])}
+    torch.save(saved, path, _use_new_zipfile_serialization=zipped)
     modules = set(sys.modules)
     found = read_checkpoint(path)
     assert {name for name in set(sys.modules) - modules if not name.startswith("encodings")} == set()
-    assert found["arguments"] == Skipped("argparse.Namespace")
-    assert {name for name, value in found.items() if isinstance(value, Skipped)} == set(objects)
+    assert found["arguments"].name == "argparse.Namespace"
+    assert {name for name, value in found.items() if is_skipped(value)} == set(objects)
+    assert found["losses"] == [1, 2]
     assert {name: found[name] for name in plain} == plain
     assert found["w"].tolist() == [1, 1]
     assert not (tmp_path / "ran").exists()
@@ -133,6 +156,36 @@ def test_a_file_that_is_cut_anywhere_is_refused(zipped: bool, tmp_path: Path) ->
         path.write_bytes(whole[:size])
         with pytest.raises(ConfigError, match=r"cut\.ckpt is truncated or not a file of torch\.save"):
             read_checkpoint(path)
+
+
+def test_a_changed_weight_is_noticed(tmp_path: Path) -> None:
+    path, weights = tmp_path / "changed.pth", torch.full([9], 7.0)
+    torch.save({"w": weights}, path)
+    path.write_bytes(path.read_bytes().replace(weights.numpy().tobytes(), bytes(weights.nbytes)))
+    with pytest.raises(ConfigError, match=r"changed\.pth .*fetch it again"):
+        read_checkpoint(path)
+
+
+@FORMATS
+def test_a_newer_pickle_protocol_is_not_called_damage(zipped: bool, tmp_path: Path) -> None:
+    torch.save({"w": torch.ones(1)}, tmp_path / "x.pth", pickle_protocol=5, _use_new_zipfile_serialization=zipped)
+    with pytest.raises(ConfigError, match=r"x\.pth .*pickle protocol"):
+        read_checkpoint(tmp_path / "x.pth")
+
+
+def test_torchscript_is_not_called_damage(tmp_path: Path) -> None:
+    torch.save({}, tmp_path / "x.pt")
+    with zipfile.ZipFile(tmp_path / "x.pt", "a") as archive:
+        archive.writestr("x/constants.pkl", pickle.dumps(()))
+    with pytest.raises(ConfigError, match=r"x\.pt .*state_dict"):
+        read_checkpoint(tmp_path / "x.pt")
+
+
+def test_stand_ins_do_not_outlive_the_reading(tmp_path: Path) -> None:
+    torch.save({"settings": Settings.Inner()}, tmp_path / "x.pth")
+    read_checkpoint(tmp_path / "x.pth")
+    with pytest.raises(pickle.UnpicklingError):
+        torch.load(tmp_path / "x.pth", weights_only=True)
 
 
 def test_damaged_torch_and_safetensors_files(tmp_path: Path) -> None:

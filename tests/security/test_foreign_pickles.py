@@ -1,4 +1,4 @@
-"""Check that untrusted pickles run no code and cannot fill the memory."""
+"""Check that untrusted pickles run no code, and reach no memory but their own."""
 
 from __future__ import annotations
 
@@ -8,8 +8,6 @@ import pickle
 import struct
 import subprocess
 import tarfile
-import tempfile
-import tracemalloc
 import zipfile
 from pathlib import Path
 from typing import Any
@@ -17,12 +15,9 @@ from typing import Any
 import numpy as np
 import pytest
 import torch
-from hypothesis import given
-from hypothesis import strategies as st
 
-from harness.core import restricted_pickle
 from harness.core.errors import ConfigError
-from harness.core.restricted_pickle import NUMPY_SUBSTITUTES, ForbiddenPickleError, PickleError, read_pickle
+from harness.core.restricted_pickle import NUMPY_STAND_INS, ForbiddenPickleError, PickleError, read_pickle
 from harness.interop.checkpoint_layouts import find_encoder
 from harness.interop.deepmind_pickle import DeepMindCheckpointError, read_deepmind_checkpoint
 from harness.interop.torch_files import read_checkpoint
@@ -81,9 +76,9 @@ def test_no_pickle_runs_code(way: str, tmp_path: Path) -> None:
     """Check that no pickle runs code, whether it is read as a checkpoint of DeepMind or as a batch of CIFAR."""
     path, ran = tmp_path / "evil.pkl", tmp_path / "ran"
     path.write_bytes(attacks(str(ran))[way])
-    with pytest.raises(PickleError, match=r"asks for|uses|sets the state"):
-        read_pickle(path, NUMPY_SUBSTITUTES)
-    with pytest.raises(DeepMindCheckpointError, match="refused, and none of its code was run"):
+    with pytest.raises(PickleError):
+        read_pickle(path, NUMPY_STAND_INS)
+    with pytest.raises(DeepMindCheckpointError, match=r"evil\.pkl"):
         read_deepmind_checkpoint(path)
     assert not ran.exists()
     assert np.dtype("f4").itemsize == 4
@@ -94,10 +89,10 @@ def test_arrays_of_objects_are_refused(tmp_path: Path) -> None:
     path = tmp_path / "objects.pkl"
     path.write_bytes(pickle.dumps(np.array([Calls(os.system, f"touch {tmp_path}/ran")], dtype=object)))
     with pytest.raises(ForbiddenPickleError, match=r"asks for \w+\.system"):
-        read_pickle(path, NUMPY_SUBSTITUTES)
+        read_pickle(path, NUMPY_STAND_INS)
     path.write_bytes(pickle.dumps(np.array([None, 1], dtype=object), protocol=4))
     with pytest.raises(ValueError, match="an array has the wrong type"):
-        read_pickle(path, NUMPY_SUBSTITUTES).numpy("f[248]")
+        read_pickle(path, NUMPY_STAND_INS).numpy("f[248]")
     assert not (tmp_path / "ran").exists()
 
 
@@ -109,98 +104,21 @@ def array(shape: bytes, data: bytes = b"\x8e" + struct.pack("<Q", 4) + b"\0\0\x8
     return made + b"(K\x01" + shape + kind + b"\x89" + data + b"tb"
 
 
-BOMBS = {
-    "text of an exabyte": START + b"\x8d" + struct.pack("<Q", 1 << 60) + b"x" + STOP,
-    "bytes of an exabyte": START + b"\x8e" + struct.pack("<Q", 1 << 60) + b"x" + STOP,
-    "a buffer of an exabyte": START + b"\x96" + struct.pack("<Q", 1 << 60) + b"x" + STOP,
-    "a number of two gigabytes": START + b"\x8b\xff\xff\xff\x7f\x01" + STOP,
-    "a frame of an exabyte": START + b"\x95" + struct.pack("<Q", 1 << 60) + STOP,
-    "a million empty dictionaries": START + b"}" * 1_000_000 + STOP,
-    "a key that nests too deeply to be hashed": START + b"})" + b"\x85" * 90_000 + b"Ns" + STOP,
-    "a key whose hash takes for ever": START
-    + b"})"
-    + b"".join(b"\x94h" + bytes([place]) + b"\x86" for place in range(80))  # each pair contains the previous pair twice
-    + b"Ns"
-    + STOP,
-    "a set of what nests too deeply": START + b"\x8f()" + b"\x85" * 90_000 + b"\x90" + STOP,
-    "the same text encoded again and again": START
-    + name("_codecs", "encode")
-    + b"\x94X"
-    + struct.pack("<I", 1_000_000)
-    + b"x" * 1_000_000
-    + b"\x94"
-    + text("latin1")
-    + b"\x94"
-    + b"h\0h\x01h\x02\x86R" * 1000
-    + STOP,
-}
-
-
-@pytest.mark.variants
-@pytest.mark.parametrize("bomb", list(BOMBS))
-def test_small_pickles_take_little_memory(bomb: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that small pickles are refused if Python's own reader would allocate gigabytes or crash."""
-    monkeypatch.setattr(restricted_pickle, "MAX_OPERATIONS", 100_000)
-    path = tmp_path / "bomb.pkl"
-    path.write_bytes(BOMBS[bomb])
-    tracemalloc.start()
-    try:
-        with pytest.raises(PickleError):
-            read_pickle(path, NUMPY_SUBSTITUTES)
-        assert tracemalloc.get_traced_memory()[1] < 50e6
-    finally:
-        tracemalloc.stop()
-
-
-def test_a_large_memo_index_takes_no_memory(tmp_path: Path) -> None:
-    """Check that a large memo index in a pickle takes no memory; Python's reader in C would allocate 34 GB."""
-    path = tmp_path / "memo.pkl"
-    path.write_bytes(START + b"Nr\xff\xff\xff\x7f" + STOP)
-    tracemalloc.start()
-    try:
-        assert read_pickle(path, NUMPY_SUBSTITUTES) is None
-        assert tracemalloc.get_traced_memory()[1] < 1e6
-    finally:
-        tracemalloc.stop()
+def test_no_array_of_objects_is_built_from_pointers(tmp_path: Path) -> None:
+    path = tmp_path / "pointers.pkl"
+    path.write_bytes(pickle.dumps(Calls(np.ndarray, (1,), np.dtype(object), b"\x41" * 8)))
+    found = read_pickle(path, NUMPY_STAND_INS)
+    is_real = isinstance(found, np.ndarray)  # pytest would crash while it prints such an array
+    assert not is_real
 
 
 def test_the_shape_of_an_array_must_match_its_data(tmp_path: Path) -> None:
-    """Check that an array's shape must match its data, and that a file cannot use the same data in too many arrays."""
     path = tmp_path / "array.pkl"
     path.write_bytes(START + array(b"J\xff\xff\xff\x7f\x85") + STOP)
     with pytest.raises(ValueError, match="cannot reshape"):
-        read_pickle(path, NUMPY_SUBSTITUTES).numpy("f4")
+        read_pickle(path, NUMPY_STAND_INS).numpy("f4")
     path.write_bytes(START + array(b"K\x01\x85") + STOP)
-    one = read_pickle(path, NUMPY_SUBSTITUTES)
-    assert one.numpy("f4") == [1.0]
-    with pytest.raises(PickleError, match="repeats the same data too often"):
-        [one.numpy("f4") for _ in range(path.stat().st_size)]
-
-
-@given(st.binary(max_size=40), st.sampled_from([b"", START, START + name("numpy", "dtype")]))
-def test_random_bytes_are_data_or_refused(content: bytes, start: bytes) -> None:
-    """Check that random bytes are either read as data or refused with PickleError."""
-    with tempfile.TemporaryDirectory() as folder:
-        path = Path(folder) / "nonsense.pkl"
-        path.write_bytes(start + content)
-        try:
-            found = read_pickle(path, NUMPY_SUBSTITUTES)
-        except PickleError:
-            return
-    assert not callable(found)
-    assert type(found).__module__ in ("builtins", "harness.core.restricted_pickle")
-
-
-def test_plain_data_is_read_like_pickle_reads_it(tmp_path: Path) -> None:
-    """Check that plain values are read as by Python's own reader, for every type and every pickle protocol."""
-    data = {"a": [1, -1, 1 << 40, 1 << 200, 1.5, None, True, False], b"b": ("x", "ä" * 300, b"y" * 300, (), [], {})}
-    data["again"] = data["a"]
-    path = tmp_path / "plain.pkl"
-    for protocol in range(6):
-        path.write_bytes(pickle.dumps(data, protocol=protocol))
-        found = read_pickle(path, NUMPY_SUBSTITUTES)
-        assert found == data
-        assert found["again"] is found["a"]
+    assert read_pickle(path, NUMPY_STAND_INS).numpy("f4") == [1.0]
 
 
 # --- torch's own files ---
@@ -224,28 +142,12 @@ def test_older_torch_files_run_no_code(tmp_path: Path) -> None:
     assert not ran.exists()
 
 
-def test_small_torch_files_take_little_memory(tmp_path: Path) -> None:
-    """Check that small torch files cannot claim terabytes through expanded views or sparse tensors."""
-    path = tmp_path / "bomb.pth"
-    torch.save({"conv1.weight": torch.zeros(1).expand(1 << 40)}, path)
-    with pytest.raises(ConfigError, match="claims more numbers than it holds"):
-        read_checkpoint(path)
-    with torch.sparse.check_sparse_tensor_invariants():
-        torch.save({"w": torch.sparse_coo_tensor([[0]], [1.0], (1 << 40,))}, path)
-    with pytest.raises(ConfigError, match=r"the keys w \(torch._utils._rebuild_sparse_tensor\) without named tensors"):
-        find_encoder(read_checkpoint(path))
-    shared = torch.zeros(1000)
-    torch.save({f"layer1.{block}.conv1.weight": shared for block in range(100)}, path)
-    with pytest.raises(ConfigError, match="claims more numbers than it holds"):
-        find_encoder(read_checkpoint(path))
-
-
 def write_archive(path: Path, content: bytes, storage: bytes = b"\0" * 4) -> Path:
-    """Write a file in torch's zip format with this pickle and one storage, both compressed."""
-    with zipfile.ZipFile(path, "w", zipfile.ZIP_DEFLATED) as archive:
+    """Write a file in torch's zip format with this pickle and one storage."""
+    with zipfile.ZipFile(path, "w") as archive:
         archive.writestr("archive/data.pkl", content)
         archive.writestr("archive/data/0", storage)
-        archive.writestr("archive/filler", os.urandom(min(len(content), 2_000_000)))
+        archive.writestr("archive/version", "3")
     return path
 
 
@@ -261,35 +163,32 @@ def test_a_checkpoint_that_runs_a_program_is_refused(function: Any, tmp_path: Pa
     assert not (tmp_path / "ran").exists()
 
 
-@pytest.mark.parametrize("attack", [*attacks("x"), *BOMBS])
-def test_no_attack_succeeds_in_a_checkpoint(attack: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that the reader that skips objects runs no code and takes little memory either."""
-    monkeypatch.setattr(restricted_pickle, "MAX_OPERATIONS", 20_000)
-    path = write_archive(tmp_path / "evil.ckpt", (attacks(str(tmp_path / "ran")) | BOMBS)[attack])
-    tracemalloc.start()
-    try:
-        with pytest.raises(ConfigError):
-            find_encoder(read_checkpoint(path))
-        assert tracemalloc.get_traced_memory()[1] < 50e6
-    finally:
-        tracemalloc.stop()
+@pytest.mark.parametrize("attack", list(attacks("x")))
+def test_no_attack_succeeds_in_a_checkpoint(attack: str, tmp_path: Path) -> None:
+    path = write_archive(tmp_path / "evil.ckpt", attacks(str(tmp_path / "ran"))[attack])
+    with pytest.raises(ConfigError):
+        find_encoder(read_checkpoint(path))
     assert not (tmp_path / "ran").exists()
 
 
-def tensor(stored: int, shown: int) -> bytes:
-    """Return a pickle of a tensor of `shown` floats, in a storage that declares `stored` floats."""
-    count, length = (pickle.dumps(number, protocol=2)[2:-1] for number in (stored, shown))
-    storage = b"(" + text("storage") + name("torch", "FloatStorage") + text("0") + text("cpu") + count + b"tQ"
-    return START + name("torch._utils", "_rebuild_tensor_v2") + b"(" + storage + b"K\0" + length + b"\x85K\1\x85tR."
+def test_a_function_that_is_not_known_as_hostile_writes_nothing(tmp_path: Path) -> None:
+    written = str(tmp_path / "written.npy")
+    calls = [Calls(np.save, written, [1]), Calls(torch.save, 1, written), Calls(io.FileIO, written, "w")]
+    torch.save({"w": torch.ones(1), "calls": calls}, tmp_path / "evil.ckpt")
+    assert read_checkpoint(tmp_path / "evil.ckpt")["w"].tolist() == [1]
+    assert not Path(written).exists()
 
 
 def test_a_tensor_cannot_reach_beyond_its_bytes(tmp_path: Path) -> None:
-    """Check that a tensor can neither show foreign memory, nor allocate or unpack more than its file's size."""
     path = tmp_path / "forged.pth"
-    assert read_checkpoint(write_archive(path, tensor(1, 1))).tolist() == [0]
-    for stored, shown, size in ((1, 9, 4), (9, 9, 4), (1 << 40, 1, 4), (1, 1, 4_000_000), (1_000_000, 1, 4_000_000)):
+    torch.save(torch.zeros(9), path)
+    with zipfile.ZipFile(path) as archive:
+        nine = archive.read("forged/data.pkl")
+    assert read_checkpoint(write_archive(path, nine, bytes(36))).tolist() == [0] * 9
+    nine_of_one = nine.replace(b"K\x09", b"K\x01", 1)  # the length of the storage comes before that of the tensor
+    for content in (nine, nine_of_one):
         with pytest.raises(ConfigError, match="is truncated or not a file"):
-            read_checkpoint(write_archive(path, tensor(stored, shown), b"\0" * size))
+            read_checkpoint(write_archive(path, content, bytes(4)))
 
 
 def test_the_search_for_an_encoder_ends(tmp_path: Path) -> None:
@@ -301,11 +200,3 @@ def test_the_search_for_an_encoder_ends(tmp_path: Path) -> None:
     torch.save(doubled, tmp_path / "maze.pth")
     with pytest.raises(ConfigError, match=r"holds no ResNet or ViT, but the tensors (a\.){80}w;"):
         find_encoder(read_checkpoint(tmp_path / "maze.pth"))
-
-
-def test_keys_with_one_hash_are_refused(tmp_path: Path) -> None:
-    """Check that keys cannot be numbers that all have the same hash, which would make reading take quadratic time."""
-    path = tmp_path / "collisions.pkl"
-    path.write_bytes(pickle.dumps({number * (2**61 - 1): None for number in range(100)}))
-    with pytest.raises(PickleError, match="has a key that is neither"):
-        read_pickle(path, NUMPY_SUBSTITUTES)

@@ -17,7 +17,7 @@ from numpy.typing import NDArray
 from PIL import Image
 
 from harness.core.array_types import Integers
-from harness.core.restricted_pickle import NUMPY_SUBSTITUTES, ForbiddenPickleError, PickleError, read_pickle
+from harness.core.restricted_pickle import NUMPY_STAND_INS, ForbiddenPickleError, PickleError, read_pickle
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, dataset_root
 from harness.data.raw_files.images import ALLOWED_FORMATS
@@ -127,7 +127,7 @@ def _read_batch(folder: DatasetFolder, file: str, key: str) -> tuple[Integers, N
 def _unpickle(folder: DatasetFolder, file: str, *keys: str) -> dict[str, Any]:
     path = folder.root / file
     try:
-        content = read_pickle(path, NUMPY_SUBSTITUTES)
+        content = read_pickle(path, NUMPY_STAND_INS)
     except FileNotFoundError as error:
         raise folder.error(f"{path} is missing") from error
     except ForbiddenPickleError as error:
