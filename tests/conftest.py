@@ -23,7 +23,6 @@ from hypothesis.internal.conjecture import providers
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.core import storage_failures
-from harness.data.preparation import prepare_command
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.execution import active_run
@@ -237,12 +236,6 @@ def write(runs: RunsFolder) -> Callable[..., Record]:
 
 
 @pytest.fixture
-def read_here(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let `harness prepare` read files in this process, because a child process would not see patched objects."""
-    monkeypatch.setattr(prepare_command, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments))
-
-
-@pytest.fixture
 def hold(runs: RunsFolder) -> Iterator[Callable[[str], Attempt]]:
     """Return a function that reserves a run, as a process that executes the run does, until the end of the test."""
     held = []
@@ -350,13 +343,6 @@ def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def without_ray(monkeypatch: pytest.MonkeyPatch) -> None:
     """Execute the runs of commands in this process, as with `--debug`."""
     monkeypatch.setattr(running, "_execute_with_ray", running._execute_here)
-
-
-@pytest.fixture
-def without_children(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Read images and encoders in this process, because a child process takes seconds to start."""
-    for module in ("data.preparation.prepare_command", "study.encoders"):
-        monkeypatch.setattr(f"harness.{module}.run_with_memory_limit", lambda work, *arguments, **_: work(*arguments))
 
 
 @pytest.fixture

@@ -12,10 +12,10 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any, Literal
 
-from harness.core.bounded_read import read_bounded
-from harness.core.custom_code import MAX_CODE_BYTES, is_saved_copy, read_code
+from harness.core.custom_code import is_saved_copy, read_code
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict, unknown_name_message
+from harness.core.storage_failures import read_file
 from harness.specs.custom_method import METHOD_RECIPE_KEY, METHOD_SETTINGS_KEY, Range, range_limits
 
 # This number is part of the key of every run with a custom method. If methods get other arguments, or if the same
@@ -135,8 +135,8 @@ def _complete_recipe(declared: _DecoratorArguments, fixed: Collection[str], wher
 def read_method_copy(path: Path, sha256: str) -> bytes:
     """Return the code of a method from its file or a run's copy; raise ConfigError if it is not the planned file."""
     try:
-        source = read_bounded(path, MAX_CODE_BYTES)
-    except (OSError, ValueError) as error:
+        source = read_file(path)
+    except OSError as error:
         raise ConfigError(f"{path}, the method of this run, cannot be read: {error}") from None
     if hashlib.sha256(source).hexdigest() != sha256:  # only a copy holds its modules
         source = read_code(path, str(path))

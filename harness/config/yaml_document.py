@@ -10,13 +10,11 @@ from typing import Any, TypeVar
 
 import yaml
 
-from harness.core.bounded_read import TooLargeError, read_bounded
 from harness.core.errors import ConfigError, first_line
 from harness.core.from_dict import StructureError, from_dict
 from harness.core.paths import display_path
+from harness.core.storage_failures import read_file
 
-# the largest allowed file size in bytes, almost thirty times the size of the project's longest YAML file
-MAX_YAML_BYTES = 1_000_000
 # the largest allowed number of values in a file; values that are used again through an alias count each time
 _MAX_VALUES = 100_000
 # the deepest allowed nesting; some tens of thousands of levels would crash PyYAML's C code
@@ -55,17 +53,15 @@ class YamlDocument:
 
 
 def read_yaml(path: Path, text: str | None = None) -> YamlDocument:
-    """Read a YAML file that contains a mapping; raise ConfigError if the file is missing, too large or invalid.
+    """Read a YAML file that contains a mapping; raise ConfigError if the file is missing or invalid.
 
     If `text` is given, it is used as the content of the file, which need not exist. A key that occurs twice is an
     error, whereas PyYAML would silently keep the last value.
     """
     try:
-        return _parse_yaml(path, read_bounded(path, MAX_YAML_BYTES).decode("utf-8") if text is None else text)
+        return _parse_yaml(path, read_file(path).decode("utf-8") if text is None else text)
     except FileNotFoundError:
         raise ConfigError(f"{display_path(path)} does not exist") from None
-    except TooLargeError as error:
-        raise ConfigError(f"{display_path(path)} {error}; shorten it, or split it up") from None
     except yaml.MarkedYAMLError as error:
         line = error.problem_mark.line + 1 if error.problem_mark else 1
         raise ConfigError(f"{display_path(path)}:{line}: not valid YAML: {error.problem}") from None

@@ -22,11 +22,11 @@ from importlib.util import decode_source
 from pathlib import Path
 from types import ModuleType
 
-from harness.core.bounded_read import TooLargeError, read_bounded
 from harness.core.errors import ConfigError, CustomCodeError
 from harness.core.from_dict import from_dict
+from harness.core.storage_failures import read_file
 
-MAX_FILE_BYTES, MAX_CODE_BYTES = 1_000_000, 20_000_000
+MAX_CODE_BYTES = 20_000_000  # every run keeps a copy
 IMPORTED_MODULES = "__imported_modules__"  # the global of an executed file that has its modules, by their files
 _COMMENT = b"\n# harness imports these copies instead of the modules on disk: "
 _OURS = {"harness", "__main__", *sys.stdlib_module_names}
@@ -36,9 +36,7 @@ _NEVER_COPIED = {"torch", "torchvision", *_OURS}  # even if they are built from 
 def read_code(path: Path, display_name: str) -> bytes:
     """Return the code of a file, without executing anything; a copy that holds its modules is returned as it is."""
     try:
-        code = read_bounded(path, MAX_CODE_BYTES)
-        if len(code.partition(_COMMENT)[0] + code.partition(_COMMENT)[2].partition(b"\n")[2]) > MAX_FILE_BYTES:
-            raise TooLargeError(MAX_FILE_BYTES)
+        code = read_file(path)
         if not _unpack_modules(code) and not is_saved_copy(path) and (files := find_imported_files(code, path)):
             modules = {name: _read_module(file) for name, file in files.items()}
             code += _COMMENT + json.dumps(modules, sort_keys=True).encode() + b"\n"
@@ -66,7 +64,7 @@ def _read_module(file: Path) -> str:
     if file.suffix != ".py":
         raise ConfigError(f"{file} is compiled, so runs cannot copy it", "install its package without --editable")
     try:
-        return decode_source(read_bounded(file, MAX_FILE_BYTES))
+        return decode_source(read_file(file))
     except (OSError, SyntaxError, ValueError) as error:
         raise ConfigError(f"the imported module {file} cannot be read ({error})") from None
 

@@ -10,8 +10,8 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Any, Literal
 
-from harness.core.bounded_read import TooLargeError, read_bounded
 from harness.core.errors import ConfigError, first_line
+from harness.core.storage_failures import read_file
 
 CONFIG_FILE, PREPROCESSOR_FILE = "config.json", "preprocessor_config.json"
 # in the order of preference; an index lists the files over which the weights of a large model are spread
@@ -22,7 +22,6 @@ WEIGHTS_FILES = (
     "pytorch_model.bin.index.json",
 )
 _FILE_NAME = re.compile(r"[^/\0\ud800-\udfff]{1,255}")
-MAX_JSON_BYTES = 20_000_000  # a configuration may name the 21,843 classes of ImageNet-21k
 # Settings by which transformers would load another model, a file or a kernel. `attribute_map` gives settings other
 # names, and the last two are passed on to timm.
 _LOADING_SETTINGS = re.compile(r".*(backbone|quantization).*|attribute_map|architecture|model_args")
@@ -46,8 +45,8 @@ def with_its_folder(path: Path) -> Path:
 def read_json_object(path: Path, reference: str) -> dict[str, Any]:
     """Return the content of a JSON file of the model that the user has called `reference`."""
     try:
-        content = json.loads(read_bounded(path, MAX_JSON_BYTES))
-    except (OSError, RecursionError, TooLargeError, ValueError) as error:
+        content = json.loads(read_file(path))
+    except (OSError, RecursionError, ValueError) as error:
         raise ConfigError(
             f"{reference}: its {path.name} cannot be read ({first_line(error)})", "fetch it again"
         ) from None

@@ -20,9 +20,7 @@ from harness.config.experiment_files import experiment_file_names, folder_for_ki
 from harness.config.grid import vary_rows
 from harness.core.atomic_write import write_user_file
 from harness.core.errors import ConfigError, UserError
-from harness.core.limited_process import memory_limit_for, run_with_memory_limit
 from harness.core.notice import print_notice
-from harness.core.parallel_map import usable_cores
 from harness.core.storage_failures import (
     make_folder,
     path_exists,
@@ -47,9 +45,6 @@ ENCODER_HELP = (
     "a model on the hub such as timm/resnet50.tv_in1k, a folder of timm or transformers, a checkpoint, a .py file, a "
     "cell such as table5b:byol, a sweep, or a name from `harness import --as`"
 )
-# The memory that timm or transformers may need themselves, and for two images. The libraries that they load reserve a
-# stack and buffers for each core, which count towards the limit even if they are never used.
-LIBRARY_BYTES, LIBRARY_BYTES_PER_CORE = 1_500_000_000, 100_000_000
 _RUN_KEY = re.compile(r"[0-9a-f]{1,16}")
 
 
@@ -155,20 +150,6 @@ def import_reference(
 
 
 def _import_path(
-    path: Path, name: str | None, options: ImportOptions, say: Callable[[str], None], reference: str
-) -> str:
-    if path.suffix == ".py":  # the user's own code, which may load weights of any size
-        return _import_in_this_process(path, name, options, say, reference)
-    # any checkpoint may turn out to hold a network of timm
-    limit = memory_limit_for(path) + LIBRARY_BYTES + LIBRARY_BYTES_PER_CORE * usable_cores()
-    # import the module before memory is limited, so that torch's own memory does not count towards the limit
-    module, arguments = "harness.interop.importing", (path, name, options, say, reference)
-    return run_with_memory_limit(
-        _import_in_this_process, *arguments, limit_bytes=limit, files=reference, preload=module
-    )
-
-
-def _import_in_this_process(
     path: Path, name: str | None, options: ImportOptions, say: Callable[[str], None], reference: str
 ) -> str:
     from harness.interop import importing  # noqa: PLC0415  # imports torch

@@ -15,7 +15,7 @@ from harness.core.notice import Say, print_notice
 from harness.data.preparation.prepare_command import (
     PrepareOptions,
     generate_missing_datasets,
-    prepare_within_memory_limit,
+    prepare_with_progress,
 )
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
@@ -87,7 +87,7 @@ def _open_images(
         skip_broken=True,
         no_labels=no_labels,
     )
-    name = prepare_within_memory_limit(_name_dataset(source), options, directory, say, may_rename=True)
+    name = prepare_with_progress(_name_dataset(source), options, directory, say, may_rename=True)
     return open_dataset(name, directory)
 
 

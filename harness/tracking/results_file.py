@@ -35,10 +35,7 @@ _NOT_FINITE = "not_finite"  # this key marks NaN and infinite numbers, which JSO
 
 
 class ResultsFile:
-    """The results in an exported file. The data of each run is parsed when it is first requested.
-
-    Because anybody may have made the file, commands read it through `run_with_memory_limit`.
-    """
+    """The results in an exported file. The data of each run is parsed when it is first requested."""
 
     def __init__(self, path: Path) -> None:
         self._path = path

@@ -33,7 +33,6 @@ from harness.evaluation.embedding import Embedder
 from harness.evaluation.embedding_file import WRITERS, Embeddings
 from harness.evaluation.folder_embedding import FolderEmbedding
 from harness.models.encoder import Encoder
-from harness.study import encoders
 from tests.support.checkout import Checkout, checkout_with_golden_home
 from tests.support.foreign_encoders import IMAGE_SIZE, TIMM_MODELS, write_timm_folder
 from tests.support.processes import Child
@@ -126,7 +125,6 @@ def interrupt_before_the_file(network: Encoder, monkeypatch: pytest.MonkeyPatch)
 )
 def test_vectors_are_those_of_timm(family: str, checkout: Checkout, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check command and function against timm's own forward, with the model's own size, mean and deviation."""
-    monkeypatch.setattr(encoders, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments))
     model: Any = write_timm_folder(Path("theirs"), family)
     mean, std = (torch.tensor(TIMM_MODELS[family][2][name]) for name in ("mean", "std"))
     centres = torch.from_numpy(np.stack([draw_pixels(seed)[:, 5:-5] for seed in range(len(NAMES))]))

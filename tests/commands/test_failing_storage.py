@@ -17,7 +17,7 @@ from harness.core.atomic_write import write_atomically
 from harness.models.resnet import ResNet
 from tests.support.failing_storage import STAT, failing
 
-pytestmark = pytest.mark.usefixtures("checkout", "without_ray", "without_children")
+pytestmark = pytest.mark.usefixtures("checkout", "without_ray")
 
 
 @pytest.fixture(autouse=True)

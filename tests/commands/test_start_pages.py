@@ -76,7 +76,7 @@ def clone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.slow
 @pytest.mark.timeout(900)
-@pytest.mark.usefixtures("clone", "only_public_datasets", "without_children", "without_ray")
+@pytest.mark.usefixtures("clone", "only_public_datasets", "without_ray")
 @pytest.mark.parametrize("page", PAGES)
 def test_a_page_can_be_followed(page: str, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that every command succeeds and prints the lines of the page, and that the files which it names exist."""

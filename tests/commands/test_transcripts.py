@@ -113,7 +113,7 @@ def transcribe(command: str, folder: Path) -> str:
     )
 
 
-@pytest.mark.usefixtures("without_children", "only_public_datasets")
+@pytest.mark.usefixtures("only_public_datasets")
 @pytest.mark.parametrize("verb", VERBS)
 def test_what_a_verb_prints(verb: str, working_folder: Path) -> None:
     path = TRANSCRIPTS / f"{verb}.txt"

@@ -289,7 +289,7 @@ def test_wrong_counts_in_a_parquet_file_never_shift_labels(claimed: int, tmp_pat
     for place in (place for place, byte in enumerate(whole) if byte == 2 * 7):  # parquet stores a count n as 2n
         file.write_bytes(whole[:place] + bytes([2 * claimed]) + whole[place + 1 :])
         try:
-            rows = ParquetImages([file, file], 100, DataError)
+            rows = ParquetImages([file, file], DataError)
             labels = [label for column in rows.columns for label in column.to_pylist()]
             assert [rows.read_image(row)[0] for row in range(len(labels))] == labels
         except DataError:
@@ -310,7 +310,6 @@ cells:
 """
 
 
-@pytest.mark.usefixtures("read_here")
 def test_tables_can_name_custom_datasets(
     own_checkout: Path, folder: Path, capsys: pytest.CaptureFixture[str], write: Callable[..., Record], runs: RunsFolder
 ) -> None:

@@ -1,30 +1,31 @@
 """Damage files of every format, and check that each file is either read or refused with a clear message.
 
 The corpus is a fixed set of damaged files. Hypothesis adds thousands more, which are new each time with
-`pytest --hypothesis-profile=search`, and atheris searches for damage that reaches new code.
+`pytest --hypothesis-profile=search`.
 """
 
 from __future__ import annotations
 
 import contextlib
 import gzip
-import importlib.util
 import io
 import json
 import os
 import random
 import re
+import resource
 import shutil
 import struct
-import subprocess
-import sys
 import tarfile
 import tempfile
 import zipfile
 from collections import Counter
 from collections.abc import Callable, Iterator
+from concurrent.futures import ProcessPoolExecutor
 from functools import partial
+from multiprocessing import get_context
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import pyarrow as pa
@@ -37,7 +38,6 @@ from PIL import Image
 from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import read_experiment
 from harness.core.errors import UserError
-from harness.core.limited_process import BASE_LIMIT_BYTES, run_with_memory_limit
 from harness.data.preparation.catalogue import READERS, find_reader
 from harness.data.preparation.check_source import check_source
 from harness.data.preparation.convert import ImageConverter
@@ -54,6 +54,7 @@ from tests.support.imagenet_parquet import write_stand_in_parquet
 
 Write = Read = Callable[[Path], object]
 
+CHILD_BYTES = 4_000_000_000 + 100_000_000 * (os.cpu_count() or 1)  # libraries reserve memory for each core
 FEW = 3  # how many images are read from each dataset; damaged images are tested separately
 
 
@@ -316,12 +317,16 @@ def _read_damaged(read: Read, folder: Path, files: list[Path], examples: int, se
     return refused
 
 
+def call_in_child(work: Callable[..., Any], *arguments: Any) -> Any:
+    """Return what `work` returns in a process with limited memory, because a damaged length can ask for all of it."""
+    limit = (resource.RLIMIT_DATA, (CHILD_BYTES, CHILD_BYTES))
+    with ProcessPoolExecutor(1, get_context("spawn"), resource.setrlimit, limit) as pool:
+        return pool.submit(work, *arguments).result()
+
+
 @pytest.mark.slow
 def test_the_corpus_causes_no_traceback(tmp_path: Path) -> None:
-    """Check a fixed set of damaged files of every kind, all in one child process, whose start takes seconds."""
-    refused, known = run_with_memory_limit(
-        read_corpus, list(KINDS), tmp_path, limit_bytes=2 * BASE_LIMIT_BYTES, files="corpus", preload="torch"
-    )
+    refused, known = call_in_child(read_corpus, list(KINDS), tmp_path)
     assert [kind for kind in KINDS if not refused[kind]] == [], "the damage was never noticed"
     assert known == {new for changes in KNOWN_DAMAGE.values() for _, new in changes}
 
@@ -335,20 +340,4 @@ def test_damaged_files_cause_no_traceback(kind: str, tmp_path: Path) -> None:
     MemoryError.
     """
     search = not settings.default.derandomize
-    preload = "torch" if kind == "encoders" else "numpy"
-    refused = run_with_memory_limit(
-        read_damaged, kind, tmp_path, search, limit_bytes=2 * BASE_LIMIT_BYTES, files=kind, preload=preload
-    )
-    assert refused > 0, "the damage was never noticed"
-
-
-@pytest.mark.soak
-@pytest.mark.timeout(600)
-@pytest.mark.parametrize("kind", list(KINDS))
-def test_atheris_finds_no_traceback(kind: str, tmp_path: Path) -> None:
-    """Search for five seconds for damage that causes a traceback, if atheris is installed."""
-    if importlib.util.find_spec("atheris") is None:
-        pytest.skip("no atheris here")
-    command = [sys.executable, "-m", "tests.security.fuzz", kind, "5", str(tmp_path)]
-    done = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, errors="replace", check=False)
-    assert done.returncode == 0, done.stdout + done.stderr[-1000:]
+    assert call_in_child(read_damaged, kind, tmp_path, search) > 0, "the damage was never noticed"

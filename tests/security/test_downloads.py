@@ -28,7 +28,7 @@ from tests.support.programs.dataset_server import DatasetServer
 from tests.support.programs.slurm import FakeSlurm
 from tests.support.small_disk import mount_small_disk
 
-pytestmark = pytest.mark.usefixtures("read_here", "only_public_datasets")
+pytestmark = pytest.mark.usefixtures("only_public_datasets")
 Captured = pytest.CaptureFixture[str]
 # the two files of a dataset from its owner, and of one from Hugging Face
 FILES = {
@@ -213,7 +213,7 @@ def test_a_submitted_job_needs_no_network(
 
 @pytest.mark.slow
 def test_hf_endpoint_names_a_mirror(server: DatasetServer, tmp_path: Path) -> None:
-    """Check the command with nothing patched, and with its child process, on a copy with all 196 classes of Cars."""
+    """Check the command with nothing patched, on a copy with all 196 classes of Cars."""
     rows = iter(range(1000))
     copy = write_copy(tmp_path / "copy", {"train": 392, "test": 10}, to_label=lambda _: next(rows) % 196)
     server.add_repository(*HUB_COPIES["cars"], read_shards(copy))

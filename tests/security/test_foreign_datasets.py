@@ -1,4 +1,4 @@
-"""Check untrusted datasets: files that refer to other files, expand when read, or try to run code."""
+"""Check untrusted datasets: files that refer to other files, crash a library, or try to run code."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from harness.core.errors import DataError
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits
 from harness.data.raw_files.images import encode_image
 from harness.data.raw_files.matlab import read_matlab
-from harness.data.raw_files.parquet import ParquetDataset, ParquetImages
+from harness.data.raw_files.parquet import ParquetDataset
 from harness.data.raw_files.voc import CLASSES
 from harness.data.readers.nyu_depth import _read_array
 from harness.data.readers.voc2007_boxes import _read_boxes
@@ -55,7 +55,7 @@ def test_a_list_cannot_name_files_outside_the_dataset(name: str, folder: Dataset
 
 
 def hostile_h5(path: Path, way: str) -> None:
-    """Write an HDF5 file whose array `rgb` is stored in another file, or is too large for any memory."""
+    """Write an HDF5 file whose array `rgb` is not an array that is stored in the file itself."""
     other = path.with_name("other.h5")
     with h5py.File(other, "w") as file:
         file["private"] = np.zeros((3, 2, 2), "u1")
@@ -72,12 +72,8 @@ def hostile_h5(path: Path, way: str) -> None:
             layout = h5py.VirtualLayout((3, 2, 2), "u1")
             layout[:] = h5py.VirtualSource(str(other), "private", (3, 2, 2))
             file.create_virtual_dataset("rgb", layout)
-        elif way == "group":
-            file.create_group("rgb")
-        elif way == "a piece of gigabytes":
-            file.create_dataset("rgb", (3, 2, 2), "u1", chunks=(3, 26_000, 26_000), maxshape=(None, None, None))
         else:
-            file.create_dataset("rgb", (3, 1_000_000, 1_000_000), "u1", chunks=(1, 100, 100))
+            file.create_group("rgb")
 
 
 @pytest.mark.parametrize(
@@ -88,12 +84,10 @@ def hostile_h5(path: Path, way: str) -> None:
         ("external storage", "rgb is not an array stored in the file"),
         ("virtual", "rgb is not an array stored in the file"),
         ("group", "rgb is not an array stored in the file"),
-        ("a piece of gigabytes", "an array claims 2028 MB"),
-        ("three terabytes", "an array claims 3000000 MB"),
     ],
 )
 def test_arrays_in_other_files_are_refused(way: str, words: str, folder: DatasetFolder) -> None:
-    """Check that HDF5 arrays stored in other files, or of impossible size, are refused."""
+    """Check that HDF5 arrays stored in other files are refused."""
     hostile_h5(folder.root / "00001.h5", way)
     with pytest.raises(DataError, match=words):
         _read_array(folder, "00001.h5", "rgb")
@@ -164,14 +158,6 @@ def test_annotations_with_a_document_type_are_refused(declared: str, encoding: s
         _read_boxes(folder.root, ["Annotations/1.xml"], CLASSES, 0)
 
 
-def test_large_annotations_are_refused(folder: DatasetFolder) -> None:
-    """Check that an annotation above the size limit is refused."""
-    (folder.root / "Annotations").mkdir()
-    (folder.root / "Annotations" / "1.xml").write_text("<annotation>" + "<object/>" * 200_000 + "</annotation>")
-    with pytest.raises(DataError, match=r"1\.xml cannot be read \(is larger than 1 MB"):
-        _read_boxes(folder.root, ["Annotations/1.xml"], CLASSES, 0)
-
-
 # --- images ---
 
 
@@ -227,57 +213,10 @@ def test_a_parquet_file_runs_no_code(folder: DatasetFolder, tmp_path: Path, monk
     assert not (tmp_path / "ran").exists()
 
 
-def test_a_parquet_file_with_too_many_rows_is_refused(folder: DatasetFolder) -> None:
-    """Check that a parquet file with more rows than the dataset has images is refused."""
-    image = pa.array([None], pa.struct([("bytes", pa.binary()), ("path", pa.string())]))
-    many = pa.table(
-        {
-            "image": pa.chunked_array([image]).take(pa.array(np.zeros(1_000_000, "i8"))),
-            "label": np.zeros(1_000_000, "i8"),
-        }
-    )
-    pq.write_table(many, folder.root / "train.parquet")
-    with pytest.raises(DataError, match=r"train\.parquet has 1000000 rows, but the dataset only \d+"):
+def test_a_column_of_lists_is_not_taken_for_labels(folder: DatasetFolder) -> None:
+    pq.write_table(pa.table({"image": [b"x"], "label": [[0, 1]]}), folder.root / "train.parquet")
+    with pytest.raises(DataError, match=r"train\.parquet: its column label"):
         ParquetDataset(folder, {"train": "train.parquet"})
-
-
-def expanding_columns(way: str) -> dict[str, Any]:
-    """Return the columns of a parquet file of at most a few kilobytes, whose values take up to 200 MB."""
-    rows = {"rows": 2_000_000, "a list": 1, "one value": 1, "wide nulls": 20}.get(way, 40)
-    long = pa.DictionaryArray.from_arrays(np.zeros(rows, "i4"), pa.array(["x" * 5_000_000]))
-    image, label = pa.repeat(b"x", rows), pa.repeat(0, rows)
-    if way == "a list":
-        label = pa.ListArray.from_arrays([0, 5_000_000], pa.repeat(0, 5_000_000))
-    elif way == "wide nulls":
-        label = pa.nulls(rows, pa.binary(1_000_000))
-    elif way == "one value":
-        image = pa.array([bytes(50_000_000)])
-    elif way == "images":
-        image = long.cast(pa.dictionary(pa.int32(), pa.binary()))
-    elif way == "paths":
-        image = pa.StructArray.from_arrays([image, long], ["bytes", "path"])
-    elif way != "rows":
-        label = long
-    return {"image": image, "label": label}
-
-
-@pytest.mark.variants
-@pytest.mark.parametrize(
-    ("way", "words"),
-    [
-        ("rows", "bytes cannot hold 2000000 images"),
-        ("a list", "its column label has the type list"),
-        ("wide nulls", "its column label has the type fixed_size_binary"),
-        *((way, "unpack to more than") for way in ("one value", "images", "paths", "labels", "coded labels")),
-    ],
-)
-def test_a_parquet_file_that_expands_is_refused_early(way: str, words: str, tmp_path: Path) -> None:
-    """Check that the reader itself refuses such a file, instead of running into the memory limit of its process."""
-    file = tmp_path / "train.parquet"
-    pq.write_table(pa.table(expanding_columns(way)), file, compression="zstd", store_schema=way == "coded labels")
-    assert file.stat().st_size < 20_000
-    with pytest.raises(DataError, match=rf"train\.parquet cannot be read .*{words}"):
-        ParquetImages([file], 2_000_000, DataError).read_image(0)
 
 
 def test_files_of_a_public_dataset_must_agree_on_its_classes(folder: DatasetFolder) -> None:

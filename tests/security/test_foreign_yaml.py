@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 
-from harness.config import yaml_document
 from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
 from harness.reporting.claims.claims_yaml import read_claims
@@ -55,8 +54,6 @@ def test_tags_are_refused(content: str, words: str, tmp_path: Path, monkeypatch:
 @pytest.mark.parametrize(
     ("content", "words"),
     [
-        ("a: " + "x" * 10_000_000, "file.yaml is larger than 1 MB, the limit for such files; shorten it"),
-        ("a: [" + "1, " * 3_400_000 + "]", "file.yaml is larger than 1 MB"),
         (LAUGHS, "holds more than 100000 values; shorten it, or use fewer aliases"),
         ("a: " + "[" * 400_000, "file.yaml: nests too deeply"),
         ("a: " + "{a: " * 200_000, "file.yaml: nests too deeply"),
@@ -68,20 +65,11 @@ def test_tags_are_refused(content: str, words: str, tmp_path: Path, monkeypatch:
         ("a: 1" + ":10" * 300_000, "file.yaml:1: a: is too long for a number"),
         ("a: {" + ", ".join(f"k{i}: 1" for i in range(5_000)) + ", k7: 1}", "'k7' is repeated in this mapping"),
     ],
-    ids=["10 MB on one line", "a list of 10 MB", "billion laughs", *"[{-?&", "1", "0x", "1:10", "many keys"],
+    ids=["billion laughs", *"[{-?&", "1", "0x", "1:10", "many keys"],
 )
 def test_large_and_deeply_nested_files_are_refused(content: str, words: str, tmp_path: Path) -> None:
-    """Check that YAML is refused if it is too large, has too many values, or nests deeply enough to crash PyYAML."""
+    """Check that YAML is refused if it has too many values, or nests deeply enough to crash PyYAML."""
     assert words in said(tmp_path / "file.yaml", content)
-
-
-def test_our_own_files_are_far_below_the_limits() -> None:
-    """Check that the largest YAML file of this repository is below a tenth of the size limit."""
-    sizes = {
-        path: path.stat().st_size for part in ("experiments", "tables") for path in (CHECKOUT / part).rglob("*.yaml")
-    }
-    assert len(sizes) > 90
-    assert max(sizes.values()) < yaml_document.MAX_YAML_BYTES / 10
 
 
 def test_aliases_can_be_used(tmp_path: Path) -> None:
@@ -97,9 +85,6 @@ def test_the_claims_file_has_the_same_limits(tmp_path: Path, monkeypatch: pytest
     (tmp_path / "tables").mkdir()
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     claims = tmp_path / "tables" / "claims.yaml"
-    claims.write_text("claims: " + "x" * 10_000_000)
-    with pytest.raises(ConfigError, match=r"claims\.yaml is larger than 1 MB"):
-        read_claims()
     claims.write_text(LAUGHS)
     with pytest.raises(ConfigError, match=r"claims\.yaml:\d+: holds more than 100000 values"):
         read_claims()

@@ -101,7 +101,7 @@ def test_no_verb_is_forgotten() -> None:
 
 
 def test_python_m_harness(tmp_path: Path) -> None:
-    """Check `python -m`, which puts the working folder first on the path, with a verb that starts a child process."""
+    """Check `python -m`, which puts the working folder first on the path."""
     checkout = Checkout(tmp_path)
     evidence = plant_modules(checkout.elsewhere)
     (checkout.elsewhere / "results.json").write_text("{}")

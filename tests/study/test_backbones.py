@@ -46,7 +46,7 @@ from tests.support.runs.task_checks import bitwise_equal
 from tests.support.sweeps import declare, finish
 
 SHORT = ("schedule.epochs=1", "schedule.warmup_epochs=0", "schedule.update_batch=256", "schedule.statistics_batch=256")
-pytestmark = pytest.mark.usefixtures("elsewhere", "without_children")
+pytestmark = pytest.mark.usefixtures("elsewhere")
 
 
 def sweep_command(*settings: str) -> list[str]:

@@ -23,7 +23,7 @@ from tests.support.table_notes import note_lines
 
 pytestmark = [
     pytest.mark.slow,
-    pytest.mark.usefixtures("only_public_datasets", "without_children", "without_ray", "garden"),
+    pytest.mark.usefixtures("only_public_datasets", "without_ray", "garden"),
 ]
 SHORT = "--image-size 16 --batch 30 --epochs 2"
 

@@ -25,7 +25,7 @@ CHECKING = "checking mine.py with a few updates on noise\n"
 
 
 @pytest.fixture(autouse=True)
-def _start_nothing(elsewhere: Path, without_children: None, monkeypatch: pytest.MonkeyPatch) -> None:
+def _start_nothing(elsewhere: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("harness.study.study.execute_missing", Mock(return_value=[]))
     monkeypatch.setattr(Study, "report", lambda _: Report({}))
     monkeypatch.setattr("harness.study.rehearsal.ensure_datasets", lambda *_: pytest.fail("it went on"))

@@ -26,8 +26,6 @@ from harness.tracking.spec_file import write_spec
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.sweeps import declare, saved_file
 
-pytestmark = pytest.mark.usefixtures("without_children")
-
 
 def test_imported_encoders_are_compared(
     own_checkout: Path, write: Callable[..., Record], capfd: pytest.CaptureFixture[str]

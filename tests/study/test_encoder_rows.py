@@ -49,7 +49,7 @@ Finish = Callable[[str, str, str, dict[str, float]], str]
 
 
 @pytest.fixture(autouse=True)
-def _imported(own_checkout: Path, without_children: None, capfd: pytest.CaptureFixture[str]) -> None:
+def _imported(own_checkout: Path, capfd: pytest.CaptureFixture[str]) -> None:
     """Import two encoders, one of them under the name of a cell of the paper."""
     for size, name in (("tiny", "mine"), ("small", "byol")):
         assert main(["import", str(GOLDEN_FOLDER / "checkpoints" / f"byol_{size}_checkpoint.pkl"), "--as", name]) == 0

@@ -22,10 +22,8 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.experiment_files import experiment_file_names
 from harness.execution.encoders import load_encoder
-from harness.interop.import_options import NO_OPTIONS
 from harness.models.resnet import ResNet
 from harness.planning.site import read_site
-from harness.study import encoders
 from harness.study.encoders import resolve_encoder
 from harness.tracking.spec_file import write_spec
 from harness.training.checkpoint import save_encoder
@@ -35,9 +33,8 @@ from tests.support.sweeps import declare
 
 @pytest.fixture(autouse=True)
 def in_a_checkout(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Work in a checkout of the test's own, and import without a child process, which saves seconds."""
+    """Work in a checkout of the test's own."""
     monkeypatch.chdir(own_checkout)
-    monkeypatch.setattr(encoders, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments))
 
 
 def hub_error(kind: Any, status: int) -> Exception:
@@ -128,14 +125,6 @@ def test_no_network_is_reported_at_once(monkeypatch: pytest.MonkeyPatch, capsys:
     assert "refused" in line
     assert not waits
     assert not any(path.is_file() for path in read_site().home.rglob("*"))
-
-
-def test_the_memory_of_an_import_grows_with_the_cores(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that there is room for the stack (8 MB) and OpenBLAS's buffer (32 MB) of each thread of a large machine."""
-    monkeypatch.setattr(encoders, "usable_cores", lambda: 256)
-    monkeypatch.setattr(encoders, "run_with_memory_limit", lambda *_, limit_bytes, **__: limit_bytes)
-    Path("last.pth").touch()
-    assert int(encoders.import_reference("last.pth", None, "laptop", NO_OPTIONS, print)) > 256 * 40e6
 
 
 def test_two_files_with_one_name_get_a_row_each() -> None:

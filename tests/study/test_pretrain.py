@@ -34,7 +34,7 @@ from tests.data.test_custom_images import FILES, by_hash
 from tests.support import CHECKOUT
 from tests.support.sweeps import declare
 
-pytestmark = pytest.mark.usefixtures("elsewhere", "only_public_datasets", "without_children", "photos")
+pytestmark = pytest.mark.usefixtures("elsewhere", "only_public_datasets", "photos")
 TINY = ["--encoder", "resnet_tiny", "--image-size", "16", "--batch", "30", "--epochs", "2"]
 Declare = Callable[..., PretrainSpec]
 

@@ -34,7 +34,6 @@ def test_classification_takes_a_foreign_encoder(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Check the way from a library's folder to test results, in the home of a rehearsal and at the encoder's size."""
-    monkeypatch.setattr(encoders, "run_with_memory_limit", lambda work, *arguments, **_: work(*arguments))
     write_folder(own_checkout / "theirs", family)
     name, real = encoders.resolve_encoder(str(own_checkout / "theirs"), "laptop").name, read_site()
     context = RunContext(runs=str(real.rehearsal.runs.path), data=str(data), commit="test")

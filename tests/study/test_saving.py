@@ -24,7 +24,7 @@ TAU = "--grid=objective.tau_base="
 
 
 @pytest.fixture(autouse=True)
-def _here(own_checkout: Path, without_children: None, without_ray: None, monkeypatch: pytest.MonkeyPatch) -> None:
+def _here(own_checkout: Path, without_ray: None, monkeypatch: pytest.MonkeyPatch) -> None:
     """Run each test in a checkout that contains mine.yaml and two different methods, one/loss.py and other/loss.py."""
     monkeypatch.chdir(own_checkout)
     Path("mine.yaml").write_text("recipe: byol_r50_300ep\n")

@@ -177,7 +177,7 @@ def test_a_users_files_run_and_outlive_their_folder(monkeypatch: pytest.MonkeyPa
         assert render_csv(Study("mine", source=source).report().tables["mine"]) == table
 
 
-@pytest.mark.usefixtures("without_children", "only_public_datasets")
+@pytest.mark.usefixtures("only_public_datasets")
 def test_a_results_file_brings_encoders_methods_and_datasets(
     write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -290,7 +290,6 @@ def test_every_row_of_another_papers_table_trains() -> None:
     assert study.results().query("metric == 'pretrain.loss'")["value"].nunique() == 4
 
 
-@pytest.mark.usefixtures("without_children")
 def test_a_mistake_in_an_encoders_forward_is_blamed_on_its_line() -> None:
     """Check an error that the import cannot see; the driver retries no CustomCodeError."""
     Path("net.py").write_text(

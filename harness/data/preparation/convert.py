@@ -100,8 +100,6 @@ class ImageConverter:
         label = int(self.source.labels[number])
         try:
             encoded, target = retry_read(lambda: self._read(number), self.source.names[number])
-        except MemoryError as error:  # running out of memory does not mean that this image is broken
-            raise MemoryError(f"the last image was {self.source.names[number]}") from error
         except (DataError, OSError) as error:
             if is_storage_failure(error):
                 raise

@@ -102,7 +102,7 @@ def prepare_dataset(
         return manifest
     require_source_folder(name, source)
     with lock_dataset(name, directory, say) as staging:
-        register_custom_datasets(directory)  # a child process knows no copy yet, and another may have just made one
+        register_custom_datasets(directory)  # another process may have just made a copy
         manifest = _existing_manifest(name, directory, say)
         if manifest:
             return manifest

@@ -7,8 +7,6 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 from harness.core.errors import ConfigError, DataError
-from harness.core.limited_process import BASE_LIMIT_BYTES, run_with_memory_limit
-from harness.core.parallel_map import usable_cores
 from harness.core.progress_bar import ProgressBar
 from harness.data.preparation.catalogue import READERS, original_name
 from harness.data.preparation.prepare import (
@@ -21,8 +19,7 @@ from harness.data.preparation.prepare import (
 from harness.data.preparation.staging import PrintLine
 from harness.data.preparation.verify import verify_dataset
 from harness.data.readers import digits
-from harness.data.readers.custom import count_possible_images
-from harness.data.readers.parquet_copy import find_parquet_files
+from harness.data.readers.custom import find_matching_files
 from harness.data.storage.dataset_names import (
     check_custom_name,
     dataset_facts,
@@ -33,14 +30,6 @@ from harness.data.storage.dataset_names import (
 from harness.data.storage.manifest import MANIFEST_FILE
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.specs.datasets import DATASETS, ORIGINALS, register_custom_datasets
-
-# The memory limit for preparing a dataset from its original files is the sum of three parts. BASE_MEMORY_BYTES is
-# enough to decode the largest allowed image. The memory limit grows by BYTES_PER_CORE for each CPU core, because all
-# cores decode images at the same time. The memory limit grows by BYTES_PER_IMAGE for each image, to store the image's
-# name.
-BASE_MEMORY_BYTES, BYTES_PER_CORE, BYTES_PER_IMAGE = 1_500_000_000, 100_000_000, 1_500
-# A row group of large photographs may fill its file, and several groups are kept or being read at the same time.
-PARQUET_FILES_IN_MEMORY = 8
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -71,12 +60,9 @@ def run_prepare_command(dataset: str | None, options: PrepareOptions, directory:
     name = name_dataset(dataset, options)
     if options.check:
         return _verify_with_progress(name, directory, say)
-    prepare_within_memory_limit(name, options, directory, say)
+    prepare_with_progress(name, options, directory, say)
     for title, file in options.lists:
-        memory_bytes = BASE_LIMIT_BYTES + BYTES_PER_IMAGE * dataset_facts(name).images("train+valid+test")
-        run_with_memory_limit(
-            _add_list_in_child, name, directory, title, file, say, limit_bytes=memory_bytes, files=file
-        )
+        add_image_list(name, directory, title, file, say)
     return 0
 
 
@@ -100,7 +86,8 @@ def check_sources(
             raise DataError(f"there is no {path}")
     if options.images:
         check_custom_name(name)
-        count_possible_images(options.images)
+        if options.parquet:
+            find_matching_files(options.parquet)
         return True
     images = dataset_facts(name).images("train+valid+test")
     if options.check:
@@ -113,26 +100,21 @@ def check_sources(
     return True
 
 
-def prepare_within_memory_limit(
+def prepare_with_progress(
     name: str, options: PrepareOptions, directory: Path, say: PrintLine, may_rename: bool = False
 ) -> str:
-    """Prepare a dataset, in a child process if its files come from elsewhere, and return the name that it has got."""
-    files, arguments = options.images or options.source, (name, options, directory, say, may_rename)
-    if files is None:
-        return _prepare_with_progress(*arguments)
-    images = count_possible_images(options.images) if options.images else dataset_facts(name).images("train+valid+test")
-    memory_bytes = BASE_MEMORY_BYTES + BYTES_PER_CORE * usable_cores() + BYTES_PER_IMAGE * images
-    if options.source and name in ORIGINALS:
-        parts = find_parquet_files(options.source).values()
-        memory_bytes += PARQUET_FILES_IN_MEMORY * max((file.stat().st_size for one in parts for file in one), default=0)
-    name = run_with_memory_limit(_prepare_with_progress, *arguments, limit_bytes=memory_bytes, files=files)
+    """Prepare a dataset, and return the name that it has got."""
+    with ProgressBar(name, say) as bar:
+        if options.images:
+            choices = ImageChoices(options.longest_side, options.no_labels, may_rename)
+            manifest = prepare_custom_dataset(
+                name, directory, say, options.images, choices, skip_broken=options.skip_broken, progress=bar
+            )
+            name = manifest.dataset
+        else:
+            prepare_dataset(name, directory, say, source=options.source, skip_broken=options.skip_broken, progress=bar)
     register_custom_datasets(directory)
     return name
-
-
-def _add_list_in_child(name: str, directory: Path, title: str, file: Path, say: PrintLine) -> None:
-    register_custom_datasets(directory)  # a child process does not know custom datasets yet
-    add_image_list(name, directory, title, file, say)
 
 
 def generate_missing_datasets(names: Iterable[str], directory: Path, say: PrintLine) -> None:
@@ -148,19 +130,6 @@ def _is_prepared(name: str, directory: Path) -> bool:
     except DataError:
         return False
     return True
-
-
-def _prepare_with_progress(
-    name: str, options: PrepareOptions, directory: Path, say: PrintLine, may_rename: bool
-) -> str:
-    with ProgressBar(name, say) as bar:
-        if not options.images:
-            prepare_dataset(name, directory, say, source=options.source, skip_broken=options.skip_broken, progress=bar)
-            return name
-        choices, skips = ImageChoices(options.longest_side, options.no_labels, may_rename), options.skip_broken
-        return prepare_custom_dataset(
-            name, directory, say, options.images, choices, skip_broken=skips, progress=bar
-        ).dataset
 
 
 def _verify_with_progress(name: str, directory: Path, say: PrintLine) -> int:

@@ -136,8 +136,6 @@ class DatasetFolder:
             return np.atleast_1d(read_matlab(path, variable))
         except KeyError as error:
             raise self.error(f"{path} has no variable {variable}") from error
-        except MemoryError as error:
-            raise MemoryError(str(path)) from error
         except Exception as error:  # a damaged file can raise any exception
             raise self.error(f"{path} cannot be read ({type(error).__name__}: {error})") from error
 

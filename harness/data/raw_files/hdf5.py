@@ -2,11 +2,7 @@
 
 from __future__ import annotations
 
-from math import prod
 from typing import Any
-
-# the largest allowed number of bytes of an image with its depths, about 30 times as many as real images have
-MAX_FRAME_BYTES = 64_000_000
 
 
 def open_array(file: Any, field: str) -> Any:
@@ -26,10 +22,3 @@ def open_array(file: Any, field: str) -> Any:
     if not isinstance(array, h5py.Dataset) or array.external or array.is_virtual:
         raise ValueError(f"{field} is not an array stored in the file")
     return array
-
-
-def check_array_size(array: Any, count: int = 1) -> None:
-    """Raise ValueError if an array is too large for `count` images: a tiny file can claim to contain a huge array."""
-    claimed = max(array.nbytes, prod(array.chunks or ()) * array.dtype.itemsize)  # a chunk can be larger than the array
-    if claimed > count * MAX_FRAME_BYTES:
-        raise ValueError(f"an array claims {claimed / 1e6:.0f} MB, more than the limit for its images")

@@ -23,7 +23,6 @@ from harness.core.errors import DataError, first_line
 from harness.data.storage import source
 
 JPEG_QUALITY = 95
-MIN_IMAGE_BYTES = 10  # real images take more space than this in a file, however well it is compressed
 # A file may have any of these formats, whatever its name is.
 # No other formats are allowed, because PIL would run Ghostscript to read PostScript.
 ALLOWED_FORMATS = ("JPEG", "PNG", "GIF", "BMP", "TIFF", "WEBP", "PPM")

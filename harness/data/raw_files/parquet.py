@@ -18,19 +18,14 @@ import pyarrow.parquet as pq
 from harness.core.errors import DataError, first_line
 from harness.core.storage_failures import retry_read
 from harness.data.raw_files.folders import DatasetFolder
-from harness.data.raw_files.images import MIN_IMAGE_BYTES
-from harness.data.storage.source import SPLITS
 
 # names that the columns of images and of labels may have
 IMAGE_COLUMNS, LABEL_COLUMNS = ("image", "img"), ("label", "labels", "fine_label")
-LABEL_LIST_COLUMN = "classes"  # for images with several classes; only the limit on memory bounds one of its rows
+LABEL_LIST_COLUMN = "classes"  # for images with several classes
 CACHED_ROW_GROUPS = 4  # number of row groups that are kept in memory; a row group of ImageNet takes about 11 MB
-# The values that are read at once may take this many times the size of their file, plus a fixed amount.
-UNPACKED_BYTES_PER_FILE_BYTE, BASE_UNPACKED_BYTES = 100, 20_000_000
-MAX_BATCH_ROWS = 4096
+BATCH_ROWS = 100  # pyarrow cannot read more than 2 GB of a struct at once, and a row group may be larger
 BINARY_TYPES = (pa.binary(), pa.large_binary())
-# With these types and with numbers, a row cannot be larger than the unpacked pages of its row group. A list can repeat
-# a value billions of times, and a missing value of a fixed width takes its whole width.
+# the types that a column may have, besides numbers
 FLAT_TYPES = (*BINARY_TYPES, pa.string(), pa.large_string(), pa.string_view(), pa.null())
 
 
@@ -50,18 +45,17 @@ class ParquetImages:
     def __init__(
         self,
         files: Iterable[Path],
-        max_rows: int,
         make_error: Callable[[str], DataError],
         needs_labels: bool = True,
         label_columns: Sequence[str] = LABEL_COLUMNS,
     ) -> None:
         """Read the paths and labels of all rows.
 
-        A file must not have more than `max_rows` rows. `make_error` turns the description of a problem into an error.
+        `make_error` turns the description of a problem into an error.
         Unless it `needs_labels`, a file may lack their column, and then has the label None in each row.
         The labels are in the first of `label_columns` that a file has.
         """
-        self._max_rows, self._make_error, self._needs_labels = max_rows, make_error, needs_labels
+        self._make_error, self._needs_labels = make_error, needs_labels
         self._label_columns = label_columns
         self._groups: list[tuple[pq.FileMetaData, Path, int]] = []
         self._starts = [0]  # the number of the first row of each row group, and at the end the total number of rows
@@ -104,12 +98,6 @@ class ParquetImages:
             if content is None or (label is None and self._needs_labels):
                 wanted = "image and label" if self._needs_labels else "image"
                 raise self._make_error(f"{file} has the columns {opened.schema_arrow.names}, but no {wanted}")
-            if opened.metadata.num_rows > self._max_rows:  # a file of a few bytes can claim to have billions of rows
-                raise self._make_error(
-                    f"{file} has {opened.metadata.num_rows} rows, but the dataset only {self._max_rows}"
-                )
-            if opened.metadata.num_rows * MIN_IMAGE_BYTES > (file_bytes := file.stat().st_size):
-                raise self._refusal(file, f"{file_bytes} bytes cannot hold {opened.metadata.num_rows} images")
             sizes = [opened.metadata.row_group(group).num_rows for group in range(opened.num_row_groups)]
             self._check_count(file, sum(sizes), opened.metadata.num_rows)
             path = f"{content.removesuffix('.bytes')}.path"
@@ -127,30 +115,19 @@ class ParquetImages:
         return table[label]
 
     def _read_columns(self, file: Path, opened: pq.ParquetFile, groups: Iterable[int], columns: list[str]) -> pa.Table:
-        """Return columns of some row groups, and stop as soon as they take far more memory than the file's size.
-
-        Parquet stores a repeated value only once, so the sizes in a file's footer bound the size of one row, but not of
-        all rows. Therefore, only as many rows are read at once as would fit if each of them had this size.
-        """
-        limit = BASE_UNPACKED_BYTES + UNPACKED_BYTES_PER_FILE_BYTE * file.stat().st_size
-        too_large = f"its values unpack to more than {limit / 1e6:.0f} MB"
-        parts, unpacked = [_to_plain_columns(opened.read_row_groups([], columns=columns))], 0
+        """Return columns of some row groups."""
+        parts = [_to_plain_columns(opened.read_row_groups([], columns=columns))]
         for field in parts[0].schema:
             is_list = field.name == LABEL_LIST_COLUMN and pa.types.is_list(field.type)
             kind = field.type.value_type if is_list else field.type
             if not (pa.types.is_primitive(kind) or kind in FLAT_TYPES):
-                raise self._refusal(file, f"its column {field.name} has the type {field.type}, not a number or a text")
+                raise self._make_error(f"{file}: its column {field.name} has the type {field.type}, not number or text")
         for group in groups:
-            declared, rows = opened.metadata.row_group(group), 0
-            rows_at_once = limit // max(declared.total_byte_size, 1)
-            if not rows_at_once:
-                raise self._refusal(file, too_large)
-            for batch in opened.iter_batches(min(rows_at_once, MAX_BATCH_ROWS), [group], columns, use_threads=False):
+            rows = 0
+            for batch in opened.iter_batches(BATCH_ROWS, [group], columns, use_threads=False):
                 parts.append(_to_plain_columns(pa.Table.from_batches([batch])))
-                rows, unpacked = rows + len(batch), unpacked + parts[-1].get_total_buffer_size()
-                if unpacked > limit:
-                    raise self._refusal(file, too_large)
-            self._check_count(file, rows, declared.num_rows)
+                rows += len(batch)
+            self._check_count(file, rows, opened.metadata.row_group(group).num_rows)
         return pa.concat_tables(parts)
 
     def _cached_group(self, number: int) -> pa.ChunkedArray:
@@ -189,16 +166,11 @@ class ParquetImages:
         """Turn the errors of pyarrow into errors that name the file."""
         try:
             yield
-        except pa.ArrowMemoryError as error:
-            raise MemoryError(str(file)) from error
         except (pa.ArrowException, OSError, UnicodeDecodeError) as error:  # the last is for a damaged column name
             raise self._damage_error(file, first_line(error)) from error
 
     def _damage_error(self, file: Path, reason: str) -> DataError:
         return self._make_error(f"{file} is damaged or incomplete ({reason})")
-
-    def _refusal(self, file: Path, reason: str) -> DataError:
-        return self._make_error(f"{file} cannot be read ({reason})")
 
 
 class ParquetDataset(ParquetImages):
@@ -211,7 +183,7 @@ class ParquetDataset(ParquetImages):
             if not files[split]:
                 raise folder.error(f"{folder.root} holds no file {pattern}")
         every = [file for part in files.values() for file in part]
-        super().__init__(every, sum(folder.facts.images(split) for split in SPLITS), folder.error)
+        super().__init__(every, folder.error)
         if differing := self.describe_differing_classes():
             raise folder.error(differing)
         labels = [column.fill_null(-1).to_numpy() for column in self.columns]

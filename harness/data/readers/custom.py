@@ -33,14 +33,13 @@ from harness.data.raw_files.class_folders import (
 )
 from harness.data.raw_files.custom_images import ImageSurvey, hash_pixels, refuse_blank_images, show_image, survey_image
 from harness.data.raw_files.folders import read_image_file
-from harness.data.raw_files.images import MIN_IMAGE_BYTES, decode_image
+from harness.data.raw_files.images import decode_image
 from harness.data.storage.source import SPLITS, SourceDataset
 from harness.specs.datasets import CUSTOM_SPLIT_PREFIX, DatasetFacts
 
 if TYPE_CHECKING:
     from harness.data.raw_files.parquet import ParquetImages
 
-MAX_IMAGES = 2_000_000  # the largest number of images in a dataset, because their names are kept in memory
 SPLIT_SHARE = 0.1  # of each class's training images, for a split that the user does not provide
 NO_LABEL = -1  # as in the files of Hugging Face
 
@@ -62,14 +61,6 @@ class _Inspection(NamedTuple):
     file: str
     pixels: str
     survey: ImageSurvey
-
-
-def count_possible_images(images: Path | Sequence[str]) -> int:
-    """Return how many images a folder or parquet files may contain, without opening any file."""
-    if isinstance(images, Path):
-        return MAX_IMAGES
-    size = sum(file.stat().st_size for file in _find_files(images) if file.is_file())
-    return min(MAX_IMAGES, size // MIN_IMAGE_BYTES)
 
 
 def read_custom_images(
@@ -185,7 +176,7 @@ def _list_folder(root: Path, say: Callable[[str], None], no_labels: bool) -> _Im
     return _ImageListing(names, labels, classes, [part for part, _, _ in rows], partial(read_image_file, root, names))
 
 
-def _find_files(patterns: Sequence[str]) -> list[Path]:
+def find_matching_files(patterns: Sequence[str]) -> list[Path]:
     """Return the files that patterns match, where an existing path means itself; raise DataError if one has none."""
     matches = {pattern: [pattern] if os.path.exists(pattern) else glob(pattern, recursive=True) for pattern in patterns}
     if unmatched := [pattern for pattern, files in matches.items() if not files]:
@@ -196,8 +187,8 @@ def _find_files(patterns: Sequence[str]) -> list[Path]:
 def _list_parquet(patterns: Sequence[str], say: Callable[[str], None], no_labels: bool) -> _ImageListing:
     from harness.data.raw_files.parquet import ParquetImages  # noqa: PLC0415 - pyarrow is slow to import
 
-    files = _find_files(patterns)
-    rows = ParquetImages(files, MAX_IMAGES, DataError, needs_labels=False)
+    files = find_matching_files(patterns)
+    rows = ParquetImages(files, DataError, needs_labels=False)
     labels: list[Any] = [label for column in rows.columns for label in column.to_pylist()]
     places = [(file, row) for file, column in zip(files, rows.columns, strict=True) for row in range(len(column))]
     names = [f"{file}/{row}" for file, row in places]

@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 from harness.core.errors import DataError
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
-from harness.data.raw_files.hdf5 import check_array_size, open_array
+from harness.data.raw_files.hdf5 import open_array
 from harness.data.raw_files.synthetic import generate_picture, stand_in_samples
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_random
@@ -114,8 +114,6 @@ def _read_array(folder: DatasetFolder, name: str, field: str) -> NDArray[Any]:
 
     try:
         with h5py.File(folder.root / name) as file:
-            array = open_array(file, field)
-            check_array_size(array)
-            return np.asarray(array)
+            return np.asarray(open_array(file, field))
     except (OSError, KeyError, ValueError, RuntimeError) as error:
         raise DataError(f"{field} in {folder.root / name} cannot be read ({error})") from error

@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 
 from harness.core.array_types import Integers
 from harness.data.raw_files.folders import DatasetFolder
-from harness.data.raw_files.hdf5 import check_array_size, open_array
+from harness.data.raw_files.hdf5 import open_array
 from harness.data.raw_files.synthetic import generate_picture, stand_in_samples
 from harness.data.storage.source import SPLITS, SourceDataset
 from harness.data.storage.splits import hold_out_random
@@ -84,7 +84,6 @@ def _check_shapes(folder: DatasetFolder, count: int) -> None:
         size = open_array(file, "images").shape[-2:]
         for field, kind, shape in (("images", "uint8", (count, 3, *size)), ("depths", "float32", (count, *size))):
             array = open_array(file, field)
-            check_array_size(array, count)
             if (array.dtype, array.shape) != (kind, shape):
                 path = folder.root / FRAMES_FILE
                 raise folder.error(f"{field} in {path} is {array.dtype} {array.shape}, not {kind} {shape}")

@@ -28,7 +28,6 @@ if TYPE_CHECKING:
 FILE_PATTERNS = {"train": "train*.parquet", "valid": "val*.parquet", "test": "test*.parquet"}
 # Copies of FGVC-Aircraft and Birdsnap have several columns of classes, of which the paper uses these.
 FINE_LABEL_COLUMNS = ("variant", "common")
-MAX_SIZE_FACTOR = 3  # a copy may have more images than the paper uses: all of SUN397 is 2.7 times as large
 
 
 def find_parquet_files(source: Path) -> dict[str, list[Path]]:
@@ -54,8 +53,7 @@ def read_parquet_copy(files: Mapping[str, Sequence[Path]], original: DatasetFact
             raise _make_error(f"{every[0].parent} holds no file {FILE_PATTERNS[split]}")
     is_multi_label = original.record == "labels"
     columns = (parquet.LABEL_LIST_COLUMN,) if is_multi_label else (*FINE_LABEL_COLUMNS, *parquet.LABEL_COLUMNS)
-    most_rows = MAX_SIZE_FACTOR * original.images("train+valid+test")
-    rows = parquet.ParquetImages(every, most_rows, _make_error, label_columns=columns)
+    rows = parquet.ParquetImages(every, _make_error, label_columns=columns)
     classes, labels_by_row = _read_labels(rows)
     if len(classes) != original.classes:
         raise _make_error(f"the parquet files in {every[0].parent} have {len(classes)} classes, not {original.classes}")

@@ -10,8 +10,8 @@ from xml.etree import ElementTree
 
 import numpy as np
 
-from harness.core.bounded_read import read_bounded
 from harness.core.errors import DataError
+from harness.core.storage_failures import read_file
 from harness.data.raw_files.voc import CLASSES, OFFICIAL_SPLITS, VOC2007_FOLDER, VOC_WHERE, open_voc2007
 from harness.data.raw_files.voc_synthetic import write_voc2007
 from harness.data.storage.source import SourceDataset
@@ -21,8 +21,6 @@ from harness.specs.datasets import DatasetFacts
 TITLE = "PASCAL VOC 2007, boxes"
 LAYOUT = "VOCdevkit/VOC2007, or VOCtrainval_06-Nov-2007.tar and VOCtest_06-Nov-2007.tar"
 WHERE = VOC_WHERE
-# the largest allowed annotation file in bytes; the real files have a few thousand bytes
-MAX_ANNOTATION_BYTES = 1_000_000
 
 
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
@@ -44,7 +42,7 @@ def _read_boxes(root: Path, files: Sequence[str], classes: Sequence[str], number
     path = root / files[number]
     try:
         parser = ElementTree.XMLParser(target=_NoDoctypeBuilder())  # noqa: S314  # the builder rejects entities
-        parser.feed(read_bounded(path, MAX_ANNOTATION_BYTES))
+        parser.feed(read_file(path))
         boxes = [_parse_box(each, classes) for each in parser.close().findall("object")]
         return encode_boxes(np.array(boxes, dtype=np.int32))
     except (OSError, ElementTree.ParseError, ValueError, OverflowError) as error:

@@ -16,10 +16,8 @@ from pathlib import Path
 import numpy as np
 
 from harness.core.array_types import Integers
-from harness.core.bounded_read import TooLargeError, read_bounded
 from harness.core.errors import DataError
-
-SPARE_BYTES = 1_000_000  # room for spaces and empty lines in a list of images
+from harness.core.storage_failures import read_file
 
 
 def hold_out_random(names: Sequence[str], numbers: Integers, count: int, salt: str) -> tuple[Integers, Integers]:
@@ -73,14 +71,10 @@ def balanced_subset(names: Sequence[str], labels: Integers, numbers: Integers, p
 def read_image_list(path: Path, names: Sequence[str], numbers: Integers) -> Integers:
     """Return the images named in a text file with one name per line, such as SimCLR's list of 1 % of ImageNet.
 
-    Raises DataError if the file names an unknown image, names an image twice, is empty, or is far larger than a list of
-    all images.
+    Raises DataError if the file names an unknown image, names an image twice, or is empty.
     """
-    limit = SPARE_BYTES + sum(len(f"{name}\r\n".encode()) for name in names)
     try:
-        lines = read_bounded(path, limit).decode().splitlines()
-    except TooLargeError as error:
-        raise DataError(f"the list of images {path} {error}", "write one file name per line") from None
+        lines = read_file(path).decode().splitlines()
     except (OSError, UnicodeDecodeError) as error:
         raise DataError(f"the list of images {path} cannot be read ({error})") from error
     known = {names[number]: number for number in numbers}

@@ -10,7 +10,6 @@ import pytest
 from harness.cli import main
 from harness.data.preparation.catalogue import READERS
 from harness.data.preparation.prepare_command import generate_missing_datasets
-from harness.data.storage.prepared_dataset import open_dataset
 from harness.planning.site import Site, read_site
 from harness.specs.datasets import DATASETS, REAL_DATASETS
 
@@ -23,7 +22,6 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
     return read_site()
 
 
-@pytest.mark.usefixtures("read_here")
 def test_prepare_with_every_option(here: Site, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that a single command can prepare a smaller copy of ImageNet with a user's own list of images."""
     facts = DATASETS["imagenet-stand-in"]
@@ -76,14 +74,3 @@ def test_a_sweep_generates_only_stand_ins(here: Site) -> None:
     """Check that a sweep generates small stand-in datasets itself, and leaves a real one to the user."""
     generate_missing_datasets({"flowers", "flowers-stand-in"}, here.data, lambda _: None)
     assert [path.parent.name for path in here.data.glob("*/manifest.json")] == ["flowers-stand-in"]
-
-
-@pytest.mark.slow
-def test_an_endless_list_is_refused(here: Site, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that the child process that reads lists accepts a valid list, and refuses a file without an end."""
-    assert main(["prepare", "digits"]) == 0
-    few, number = here.data / "few.txt", open_dataset("digits", here.data).image_numbers("train")[0]
-    few.write_text((here.data / "digits" / "names.txt").read_text().splitlines()[number])
-    assert main(["prepare", "digits", "--list", f"few={few}", "--list", "endless=/dev/zero"]) == 2
-    assert "/dev/zero is larger than" in capsys.readouterr().err
-    assert (here.data / "digits" / "lists" / "few.npy").exists()

@@ -47,9 +47,7 @@ def official(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 
 @pytest.fixture
-def prepared(
-    official: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, read_here: None
-) -> Callable[[str, str, Damage], int]:
+def prepared(official: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[[str, str, Damage], int]:
     """Return a function that damages a file of a dataset, prepares the dataset and returns the exit code.
 
     The dataset is a small generated one, but it is prepared under the name of the real dataset.

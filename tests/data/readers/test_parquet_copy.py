@@ -27,7 +27,7 @@ from tests.support import GOLDEN_FOLDER
 from tests.support.parquet_copies import ORIGINAL_SIZES, shrink_dataset, write_copy
 from tests.support.sweeps import declare
 
-pytestmark = pytest.mark.usefixtures("read_here", "only_public_datasets")
+pytestmark = pytest.mark.usefixtures("only_public_datasets")
 FEWER = {"train": 25, "test": 10}
 # the columns from which MTEB's tasks read the classes
 COLUMNS = {"birdsnap": "common", "aircraft": "variant", "voc2007": "classes"}
@@ -111,7 +111,6 @@ def test_each_copy_has_keys_of_its_own(here: Site, tmp_path: Path, monkeypatch: 
     assert list_cells() == papers
 
 
-@pytest.mark.usefixtures("without_children")
 def test_the_table_tells_of_a_copy(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check the way from a copy to the note on its table, also from a results file where the copy is not prepared."""
     monkeypatch.setattr("harness.interop.importing.DEEPMIND_IMAGE_SIZE", 16)

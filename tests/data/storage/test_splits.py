@@ -166,10 +166,3 @@ def test_a_missing_list_is_named(tmp_path: Path) -> None:
     """Check the error for a missing list of images."""
     with pytest.raises(DataError, match=r"list of images .*/10percent.txt cannot be read"):
         read_image_list(tmp_path / "10percent.txt", NAMES, EVERYTHING)
-
-
-def test_a_list_far_longer_than_the_dataset_is_not_read(tmp_path: Path) -> None:
-    """Check that the size of a list is limited, so that no file can fill the memory."""
-    (tmp_path / "list.txt").write_text("a.jpg" + "\n" * 2_000_000)
-    with pytest.raises(DataError, match=r"list\.txt is larger than"):
-        read_image_list(tmp_path / "list.txt", ["a.jpg"], np.arange(1))
