@@ -90,7 +90,7 @@ def test_the_installation_asks_for_what_it_lacks(notebook: dict[str, Any], monke
     assert install[-1] == ".[all]"
 
 
-@pytest.mark.parametrize(("installed", "kept"), [("2.6.0+cu124", False), ("2.8.0+cu126", True), ("2.10.0", True)])
+@pytest.mark.parametrize(("installed", "kept"), [("2.9.1+cu126", False), ("2.10.0+cu128", True), ("2.11.0", True)])
 def test_an_old_torch_is_replaced_by_one_for_old_drivers(
     notebook: dict[str, Any], installed: str, kept: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
