@@ -60,7 +60,7 @@ rehearse-table% rehearse-figure%: .venv/ready ## execute a few updates of each f
 
 # Only a PROFILE on the command line counts: an exported one is meant for the tables.
 accept: .venv/ready ## train BYOL on ImageNet for 40 epochs, and compare it with the published result
-	@$(HARNESS) accept $(if $(call typed,PROFILE),--profile $(PROFILE)) $(if $(SEEDS),--seeds $(SEEDS)) $(JOB)
+	@$(HARNESS) run experiments/accept.yaml --profile $(or $(call typed,PROFILE),imagenet) $(if $(SEEDS),--seeds $(SEEDS)) $(JOB)
 
 plan: .venv/ready ## list what tables cost [GPU=h100] [GPUS=64]; starts nothing
 	@$(HARNESS) plan $(or $(TABLES),tables) $(OPTIONS) $(PLANNING)

@@ -64,7 +64,6 @@ VERB_GROUPS = {
         "config": Verb("list a recipe's or this site's settings, or saved experiments", "settings byol_r50_300ep lr"),
         "mlflow": Verb("open MLflow's web interface, or send it all runs", "ui --port 5001"),
         "clean": Verb("delete caches and named runs, after confirmation, or retire a run", "table5b:byol"),
-        "accept": Verb("train BYOL once, and compare it with a published number", "--profile imagenet-short"),
     },
 }
 VERBS = {name: verb for group in VERB_GROUPS.values() for name, verb in group.items()}

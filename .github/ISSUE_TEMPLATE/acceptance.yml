@@ -1,18 +1,17 @@
 name: Result of make accept
-description: Send in what `make accept` found on your GPUs, whatever its verdict.
+description: Send in what `make accept` found on your GPUs, whatever the result.
 title: "make accept on "
 body:
   - type: markdown
     attributes:
       value: >-
-        `make accept` trains BYOL on ImageNet for 40 epochs and compares it with a published number. A run that fails or is rejected
-        helps as much as one that is accepted, and the speeds in the file show how good the predicted costs are.
-  - type: dropdown
-    id: verdict
+        `make accept` trains BYOL on ImageNet for 40 epochs and compares it with a published number. A run that fails or misses the
+        number helps as much as one that reaches it, and the speeds in the file show how good the predicted costs are.
+  - type: textarea
+    id: table
     attributes:
-      label: Verdict
-      description: The first word of the line before the one that names the file.
-      options: [accepted, undecided, rejected, unfinished, finished]
+      label: The table
+      description: Paste the table that the command ended with, or its last lines if it failed.
     validations:
       required: true
   - type: textarea
@@ -20,9 +19,8 @@ body:
     attributes:
       label: The file
       description: >-
-        Drag `tables/built/imagenet-short/acceptance.json` into this box; with another profile, the folder has that profile's name.
-        The file holds the settings, commit, hardware, speeds and learning curves of the runs. Passwords, tokens and your folders are
-        replaced in it, but messages may still name a server or a node. It is public as soon as you drop it here.
+        Run `harness export results`, and drag `results.json.gz` into this box. The file holds the settings, commit, hardware, speeds
+        and learning curves of all your runs, and its messages may name your folders and machines. It is public as soon as you drop it here.
     validations:
       required: true
   - type: textarea

@@ -1,17 +1,13 @@
 # The preset for 40 epochs of DeepMind's released code (byol/configs/byol.py), on ImageNet with ResNet-50: base learning
-# rate 0.45, weight decay 1e-6, tau 0.97, and still ten epochs of warm-up. `make accept` compares BYOL's result with the
-# one that an author reports for this preset. Because that number comes from the released code, three things follow the
-# code instead of the paper: residual blocks start with a scale of 0, the target network starts with random weights of
-# its own, and the linear evaluation is that of byol/configs/eval.py. docs/imagenet.md says why other differences remain.
+# rate 0.45, weight decay 1e-6, tau 0.97, and still ten epochs of warm-up. An author has reported BYOL's result for this
+# preset (see ../accept.yaml). Because that number comes from the released code, three things follow the code instead of
+# the paper: residual blocks start with a scale of 0, the target network starts with random weights of its own, and the
+# linear evaluation is that of byol/configs/eval.py. docs/imagenet.md says why other differences remain.
 # No GPU has executed this profile yet. The release has no preset for other methods than BYOL; they get the same values.
 profile: imagenet-short
 description: ImageNet and ResNet-50 for 40 epochs, as in the released code
 machine: h100
 tuned_on: []
-published:
-  top1: 61.5
-  half_range: 0.5
-  source: an author of BYOL, for the released code (github.com/google-deepmind/deepmind-research/issues/76)
 notes:
   5b: An author of BYOL reports a top-1 of 61.5 ± 0.5 for BYOL with these settings and the released code.
 pretrain:

@@ -59,15 +59,6 @@ class SettingConversion:
 
 
 @dataclass(frozen=True, kw_only=True)
-class PublishedResult:
-    """The top-1 accuracy in percent that somebody has published for BYOL with the settings of a profile."""
-
-    top1: float
-    half_range: float
-    source: str
-
-
-@dataclass(frozen=True, kw_only=True)
 class ProfileFile:
     """The content of experiments/profiles/<name>.yaml, which defines the scale at which recipes are executed.
 
@@ -81,7 +72,6 @@ class ProfileFile:
         tuned_on: the tables by whose results the settings were chosen; empty if they are untuned, None if they
             are those of the paper or were chosen on validation images.
         notes: for some tables, a sentence that is added to the table's notes at this profile only.
-        published: the result with which `harness accept` compares the row BYOL of Table 5b.
 
     """
 
@@ -94,7 +84,6 @@ class ProfileFile:
     stand_ins: bool = False
     tuned_on: tuple[str, ...] | None = None
     notes: dict[str, str] = field(default_factory=dict)
-    published: PublishedResult | None = None
 
     def section(self, kind: str) -> dict[str, SettingConversion]:
         """Return how the profile converts the settings of a kind of run, by dotted key."""

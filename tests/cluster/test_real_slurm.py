@@ -139,7 +139,7 @@ def test_a_sweep_on_two_nodes(slurm: RealSlurm) -> None:
 
 @pytest.mark.usefixtures("table_log")
 @pytest.mark.parametrize(
-    ("command", "outcome"), [("doctor", " 0 fail"), ("rehearse", "0 problems"), ("accept", "acceptance.json")]
+    ("command", "outcome"), [("doctor", " 0 fail"), ("rehearse", "0 problems"), ("accept", "61.5")]
 )
 def test_the_steps_before_a_table(slurm: RealSlurm, command: str, outcome: str) -> None:
     job = slurm.submit(f"{documented(f'make {command}')} HARNESS_HOME=/shared/table CELL=byol")

@@ -43,7 +43,7 @@ def queued(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
         ("search byol_r50_300ep --over optimizer.base_lr=log:0.1:1 --trials 3", "3 pretrainings"),
         ("rehearse 5b", "hours"),
         ("doctor 5b --profile imagenet", "submitted"),
-        ("accept --profile laptop", "1 pretraining"),
+        (f"run {CHECKOUT / 'experiments' / 'accept.yaml'}", "1 pretraining"),
         ("prepare digits", "1797 images"),
     ],
 )

@@ -80,7 +80,6 @@ def any_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "harness.scheduling.driver", SimpleNamespace(execute_plan=invent_results))
     monkeypatch.setattr(all_checks, "list_checks", list_invented_checks)
     monkeypatch.setattr("harness.study.study._check_mlflow", lambda _uri: ok_result("mlflow", "what was found"))
-    monkeypatch.setattr("harness.commands.accept.run_doctor", lambda *_: [])
     monkeypatch.setattr("harness.core.progress_bar.LINE_INTERVAL_S", float("inf"))
 
 

@@ -54,7 +54,6 @@ COMMANDS: dict[str, tuple[str, int, dict[str, str]]] = {
     "sweep": ("byol_r50_300ep --method barlow_twins.py --name own", 0, {"HARNESS_WORKERS": "2"}),
     "run": ("table5b --seeds 1", 2, NO_RAY),
     "rehearse": ("table5b", 2, NO_RAY),
-    "accept": ("--profile laptop", 2, NO_RAY),
     "search": ("byol_r50_300ep --over optimizer.base_lr=log:0.1:1 --trials 2", 2, NO_RAY),
     "pretrain": ("images --epochs 1 --batch 16 --encoder resnet_tiny", 2, NO_RAY),
     "evaluate": ("theirs", 2, NO_RAY),
@@ -149,7 +148,7 @@ def test_every_verb(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         assert evidence.read_text() == ""
     assert process.returncode == 0, said.read_text()
     without_ray = sum(variables is NO_RAY for *_, variables in commands)
-    assert said.read_text().count("no Ray answers there") == without_ray + 1  # `accept` first prints doctor's findings
+    assert said.read_text().count("no Ray answers there") == without_ray
 
 
 def test_the_functions_for_notebooks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,17 @@
+# `make accept`: BYOL with the preset for 40 epochs of DeepMind's released code, beside the top-1 that an author reports.
+# At the profile imagenet, these are the runs that the cell table5b:byol has at imagenet-short, so each serves the other.
+name: accept
+caption: BYOL with the short preset of the released code
+recipe: byol_r50_300ep
+cells:
+  - id: byol
+    set:
+      model.residual_scale: 0.0
+      model.target_start: random
+      objective.tau_base: 0.97
+      optimizer.base_lr: 0.45
+      schedule.epochs: 40
+    evaluate: {learning_rates: [0.2], batch: 4096}
+labels: {byol: BYOL}
+published: {byol: 61.5}
+source: an author of BYOL, who reports 61.5 ± 0.5 (github.com/google-deepmind/deepmind-research/issues/76)
