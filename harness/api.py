@@ -1,22 +1,20 @@
 """Functions for notebooks and scripts, such as `harness.results`; docs/python.md shows how to use them.
 
-They read the runs in HARNESS_HOME. Only `pretrain`, `sweep`, `search` and `evaluate` start runs.
+They read the runs in HARNESS_HOME. Only `sweep`, `search` and `evaluate` start runs.
 """
 
 from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING, Any, Unpack
 
 import pandas as pd
 
 from harness.config.experiment import Experiment
 from harness.core.errors import ConfigError
-from harness.core.notice import print_line, print_notice
+from harness.core.notice import print_line
 from harness.core.working_folder import hide_working_folder
-from harness.data.raw_files.class_folders import list_image_names
 from harness.planning.site import read_site
 from harness.study.addresses import (
     address_with_seed,
@@ -25,37 +23,15 @@ from harness.study.addresses import (
     suggest_missing_run,
     warn_if_outdated,
 )
-from harness.study.encoders import load_embedder
+from harness.study.encoders import load_named_encoder
 from harness.study.modifiers import Modifiers, Reference, import_inputs, modify_experiment, parse_modifiers, to_plain
-from harness.study.pretrain import PretrainOptions, run_pretraining
 from harness.study.selection import Target, read_targets
 from harness.study.study import RunsFailedError, Study
 
 __all__ = ["ConfigError", "Experiment", "RunsFailedError", "Study"]  # besides the functions of this module
 
 if TYPE_CHECKING:
-    from harness.evaluation.embedding import Embedder
-
-
-@hide_working_folder()
-def pretrain(images: str | os.PathLike[str], **options: Any) -> Embedder:
-    """Train an encoder on images without labels, as `harness pretrain` does, and return it.
-
-    If you call this function again, it continues the training or returns its result. If `evaluate_on` shows that the
-    training has not improved the given `encoder`, this is said, and the given one is returned.
-
-    Args:
-        images: a folder, a pattern of parquet files, or the name of a dataset.
-        options: `encoder`, `from_scratch`, `method`, `epochs`, `batch`, `image_size`, `evaluate_on`, `name` and
-            `anyway` as for the command, and `set`, a mapping from settings to values.
-
-    """
-    plain = {name: to_plain(value, name) for name, value in options.items()}
-    chosen = PretrainOptions(images=os.fspath(images), plan=False, **plain)
-    key = run_pretraining(chosen, print_line)
-    if key is None:
-        raise ConfigError(f"the training on {chosen.images} has diverged", "try a lower optimizer.base_lr")
-    return load_encoder(key, profile=chosen.profile)
+    from torch import nn
 
 
 @hide_working_folder()
@@ -125,23 +101,19 @@ def curves(address: str, seed: int | None = None, profile: str = "laptop") -> pd
 
 
 @hide_working_folder()
-def load_encoder(
-    encoder: str | os.PathLike[str], seed: int | None = None, profile: str = "laptop", image_size: int | None = None
-) -> Embedder:
-    """Return an encoder that computes the features of images.
+def load_encoder(encoder: str | os.PathLike[str], seed: int | None = None, profile: str = "laptop") -> nn.Module:
+    """Return an encoder as a torch module, in eval mode on the CPU.
+
+    It maps images (N, 3, H, W) to features (N, features). Every encoder, also one from elsewhere, expects RGB values
+    that are normalised with the mean and standard deviation of ImageNet.
 
     Args:
-        encoder: a cell such as `table5b:byol`, the name of a `harness pretrain`, the first characters of a run key, or
-            an encoder from elsewhere, such as `timm/resnet50.tv_in1k` or a file. The key of an evaluation stands for
-            the encoder that it evaluates.
+        encoder: a cell such as `table5b:byol`, an experiment with one cell, the first characters of a run key, or an
+            encoder from elsewhere, such as `timm/resnet50.tv_in1k` or a file. The key of an evaluation stands for the
+            encoder that it evaluates.
         seed: the seed of the cell; by default, its first seed.
         profile: the scale of the experiments.
-        image_size: the height and width in pixels to which images are resized; by default, the encoder's own size.
 
     """
-    return load_embedder(address_with_seed(to_plain(encoder, "encoder"), seed), profile, image_size, "image_size=224")
-
-
-def list_images(folder: str | os.PathLike[str]) -> list[Path]:
-    """Return the images in a folder and its subfolders, in the order of the rows of `encoder.embed(folder)`."""
-    return [Path(folder, name) for name in list_image_names(Path(folder), print_notice)]
+    reference = address_with_seed(to_plain(encoder, "encoder"), seed)
+    return load_named_encoder(reference, profile).eval()

@@ -52,10 +52,6 @@ VERB_GROUPS = {
     "Aliases of run": RUN_ALIASES,
     "Data and encoders": {
         "prepare": Verb("prepare datasets; without a name, list all of them", "table3 --download"),
-        "pretrain": Verb("self-supervised pretraining on a folder of images", "photos --evaluate-on labelled"),
-        "embed": Verb(
-            "write the features of the images in a folder", "timm/resnet50.tv_in1k photos --out features.parquet"
-        ),
         "import": Verb("import an encoder from another project, so that tables can use it", "resnet50.pth --as theirs"),
         "export": Verb("write an encoder, or all results, for use elsewhere", "results --out results.json.gz"),
     },

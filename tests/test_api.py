@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import io
 import re
-import runpy
 import subprocess
 import sys
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import numpy as np
 import pandas as pd
 import pytest
 import torch
 from PIL import Image
-from torchvision.transforms.functional import to_tensor
+from safetensors.torch import load_file
 
 import harness
 from harness.core.errors import ConfigError
@@ -89,8 +89,11 @@ def test_curves_contain_every_report(home: Path) -> None:
     assert len(harness.curves(INTERRUPTED)) == 12, "the curves of an unfinished run must be available"
 
 
-def test_features_are_those_of_evaluations(home: Path, tmp_path: Path) -> None:
-    """Check that `embed` and the transfer evaluations compute the same features of photos with different shapes."""
+def read_examples() -> list[str]:
+    return re.findall(r"```python\n(.+?)```", (CHECKOUT / "docs" / "python.md").read_text(), re.DOTALL)
+
+
+def test_the_documented_preprocessing_gives_the_features_of_evaluations(home: Path, tmp_path: Path) -> None:
     prepare_dataset("flowers-stand-in", tmp_path, lambda _: None)
     flowers = open_dataset("flowers-stand-in", tmp_path)
     network = encoders.load_encoder(RunsFolder(home / "runs"), ENCODER)
@@ -101,35 +104,21 @@ def test_features_are_those_of_evaluations(home: Path, tmp_path: Path) -> None:
         Image.open(io.BytesIO(beton.image_bytes(int(position)).tobytes())) for position in flowers.positions("valid")
     ]
     assert len({photo.size for photo in photos}) > 1
-    found = harness.load_encoder("table5b:byol", image_size=32).embed(photos)
-    # the libraries that decode JPEG files may differ by 1 in the value of a pixel
-    torch.testing.assert_close(found, store.read("valid").values, rtol=1e-2, atol=1e-2)
+    (example,) = (example for example in read_examples() if "load_encoder" in example)
+    names: dict[str, Any] = {}
+    exec(example, names)
+    found = names["encoder"](torch.stack([names["preprocess"](photo, 32) for photo in photos]))
+    expected = store.read("valid").values
+    # torch's bicubic kernel has a = -3/4, and that of the released code -1/2; a crop that is off by a pixel gives 0.06
+    assert (found - expected).norm() / expected.norm() < 0.02
 
 
-def test_every_form_of_images_gives_the_same_features(request: pytest.FixtureRequest, home: Path) -> None:
-    """Check that arrays, tensors and PIL images give the same features, also on a GPU, unless they are normalised."""
+def test_an_evaluation_stands_for_its_encoder_which_is_an_ordinary_module(home: Path) -> None:
     encoder = harness.load_encoder(EVALUATION)
-    pixels = np.random.default_rng(0).integers(0, 256, (300, 20, 24, 3), np.uint8)
-    found = encoder.embed(pixels)
-    assert (encoder.image_size, encoder.training, found.requires_grad) == (16, False, False)
-    assert found.shape == (300, encoder.features)
-    torch.testing.assert_close(encoder.embed(torch.from_numpy(pixels).permute(0, 3, 1, 2)), found)
-    torch.testing.assert_close(encoder.embed([Image.fromarray(one) for one in pixels[:3]]), found[:3])
-    torch.testing.assert_close(encoder.embed(Image.fromarray(pixels[0])), found[:1])
-    torch.testing.assert_close(encoder(encoder.preprocess(pixels[:3])), found[:3])
-    torch.testing.assert_close(encoder.embed([pixels[0], torch.from_numpy(pixels[1]).permute(2, 0, 1)]), found[:2])
-    torch.testing.assert_close(encoder.embed(pixels[0, ..., ::-1].copy()[..., ::-1]), found[:1])
-    assert encoder.embed([]).shape == (0, encoder.features)
-    device = "cuda" if torch.cuda.is_available() else request.getfixturevalue("accelerator").NAME
-    torch.testing.assert_close(encoder.to(device).embed(pixels[:3]).cpu(), found[:3], rtol=1e-4, atol=1e-4)
-    floats = torch.stack([to_tensor(one) for one in pixels[:3]]).requires_grad_()
-    assert torch.equal(encoder.preprocess(floats), encoder.preprocess(pixels[:3]))
-    torch.testing.assert_close(encoder.embed(floats[0]), found[:1], rtol=1e-4, atol=1e-4)
-    for wrong in (encoder.preprocess(floats), floats * 255, floats * torch.nan):
-        with pytest.raises(ValueError, match="must be from 0 to 1"):
-            encoder.embed(wrong)
-    with pytest.raises(ValueError, match=r"not int64 of shape \(2, 3, 16, 16\)"):
-        encoder.embed(torch.zeros(2, 3, 16, 16, dtype=torch.int64))
+    assert not any(module.training for module in encoder.modules())
+    assert all(parameter.requires_grad for parameter in encoder.parameters())
+    saved = load_file(RunsFolder(home / "runs").attempt_folder(ENCODER) / "encoder.safetensors")
+    torch.testing.assert_close(dict(encoder.state_dict()), saved, rtol=0, atol=0)
 
 
 @pytest.mark.parametrize(
@@ -141,7 +130,6 @@ def test_every_form_of_images_gives_the_same_features(request: pytest.FixtureReq
         (lambda: harness.load_encoder("5b:simclr"), "no encoder yet; `harness run 5b --cell simclr --profile laptop`"),
         (lambda: harness.load_encoder(INTERRUPTED), "no encoder yet; `harness status` shows its progress"),
         (lambda: harness.load_encoder(ENCODER, seed=0), "is not a cell, such as table5b:byol; leave out the seed"),
-        (lambda: harness.load_encoder("extras:random_encoder"), "give the size of its images, such as image_size=224"),
     ],
 )
 def test_errors_say_what_to_do(home: Path, call: Callable[[], object], said: str) -> None:
@@ -226,14 +214,10 @@ def test_a_failed_sweep_raises(home: Path, monkeypatch: pytest.MonkeyPatch) -> N
 @pytest.mark.slow
 @pytest.mark.usefixtures("finishing")
 def test_the_examples_work(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that the examples in docs/python.md and examples/ run as they are written."""
+    """Check that the examples in docs/python.md run as they are written."""
     monkeypatch.setenv("MPLBACKEND", "agg")
-    examples = re.findall(r"```python\n(.+?)```", (CHECKOUT / "docs" / "python.md").read_text(), re.DOTALL)
+    examples = read_examples()
     assert len(examples) >= 4
     for example in examples:
         exec(example, {})
     assert "torch.Size([2, 64])" in capsys.readouterr().out
-    runpy.run_path(str(CHECKOUT / "examples" / "embeddings.py"), run_name="__main__")
-    said = re.fullmatch(r"1797 images, 64 features, nearest neighbour: (.+) % correct\n", capsys.readouterr().out)
-    assert said is not None
-    assert float(said[1]) > 70

@@ -39,7 +39,7 @@ class _AddLabel(Action):
         options.labels = {**(options.labels or {}), name.strip(): text.strip()}
 
 
-class AddSetting(Action):
+class _AddSetting(Action):
     """Collects the value of each setting for `--set`, and otherwise its values or a range such as `log:0.01:1:5`."""
 
     def __call__(self, _parser: ArgumentParser, options: Namespace, typed: object, option: str | None = None) -> None:
@@ -79,17 +79,17 @@ def add_study_arguments(parser: ArgumentParser) -> None:
     add = parser.add_argument_group("modifiers, which change any target").add_argument
     add(
         "--set",
-        action=AddSetting,
+        action=_AddSetting,
         metavar="SETTING=VALUE",
         help="a new value for all runs, such as schedule.epochs=100 or evaluate.epochs=20",
     )
     add(
         "--grid",
-        action=AddSetting,
+        action=_AddSetting,
         metavar="SETTING=VALUES",
         help="values to try, such as 0.9,0.99 or log:0.1:1:5; several give all combinations",
     )
-    add("--paired", action=AddSetting, metavar="SETTING=VALUES", help="values that belong together, in order")
+    add("--paired", action=_AddSetting, metavar="SETTING=VALUES", help="values that belong together, in order")
     add("--method", action=_AddRow, help="a row for byol, simclr, a recipe or a .py file (docs/methods.md); repeatable")
     add("--encoder", action=_AddRow, help="a row for a trained encoder, such as facebook/dinov2-small; repeatable")
     add("--data", metavar="FOLDER|DATASET", help="the images for training and evaluation")
@@ -121,7 +121,7 @@ def add_study_arguments(parser: ArgumentParser) -> None:
     add = parser.add_argument_group("modifiers that search for the best values").add_argument
     add(
         "--over",
-        action=AddSetting,
+        action=_AddSetting,
         metavar="SETTING=RANGE",
         help="such as log:0.05:1, linear:0:0.5, int:10:50, 1-log:0.001:0.1, or a list of values",
     )

@@ -67,7 +67,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         metavar="LIST=FILE",
         help="add a list of training images, from a file with their names",
     )
-    add_submit_arguments(parser, Submission(check_job, most_gpus=0))
+    add_submit_arguments(parser, Submission(check_job, uses_gpus=False))
     parser.set_defaults(command=prepare)
 
 

@@ -45,13 +45,13 @@ class Submission:
     Attributes:
         check: gets the job's GPUs, as the arguments `gpus` and `gpu` of `Study.plan`, and then the command's arguments.
             It raises the errors that can be found before the queue, prints the cost, and returns whether work is left.
-        most_gpus: for a verb that works on one node, how many of the site's GPUs it can use.
+        uses_gpus: False for a verb that works on the cores of one node.
         typed: the options of the job on the command line.
 
     """
 
     check: Callable[..., bool]
-    most_gpus: int | None = None
+    uses_gpus: bool = True
     typed: Mapping[str, str] = field(default_factory=dict)
 
     def submit(self, words: Sequence[str], arguments: Mapping[str, Any]) -> int:
@@ -67,7 +67,7 @@ class Submission:
             raise ConfigError("--submit: there is no sbatch here", "use a login node of a SLURM cluster")
         site = read_site()
         of_site = _parse_options(site.sbatch or "", "`sbatch` of the site")
-        options = choose_options(of_site, _parse_options(typed.pop("sbatch", ""), "--sbatch") | typed, self.most_gpus)
+        options = choose_options(of_site, _parse_options(typed.pop("sbatch", ""), "--sbatch") | typed, self.uses_gpus)
         environment = {**os.environ, "PATH": f"{sysconfig.get_path('scripts')}{os.pathsep}{os.environ['PATH']}"}
         environment[SITE_VARIABLES["launcher"]] = site.launcher or ""
         if site.launcher and output_root() == project_root():  # a container has its own code, and trusts no checkout
@@ -120,12 +120,12 @@ def _parse_options(text: str, origin: str) -> dict[str, str]:
     return {name: value for name, _, value in (word[2:].partition("=") for word in words)}
 
 
-def choose_options(of_site: Mapping[str, str], typed: Mapping[str, str], most_gpus: int | None) -> dict[str, str]:
+def choose_options(of_site: Mapping[str, str], typed: Mapping[str, str], uses_gpus: bool) -> dict[str, str]:
     """Return the options for sbatch. A job without GPUs gets the cores and the memory that the site gives one GPU."""
     options = dict(of_site)
-    limits = {} if most_gpus is None else {"nodes": "1"}
-    if most_gpus is not None and (count_gpus(of_site)["gpus"] or 0) > most_gpus:
-        limits["gpus-per-node"] = str(most_gpus)
+    limits = {} if uses_gpus else {"nodes": "1"}
+    if not uses_gpus and count_gpus(of_site)["gpus"]:
+        limits["gpus-per-node"] = "0"
     for changes in (limits, typed):
         replaced = {name for group in ALTERNATIVES if changes.keys() & group for name in group}
         replaced |= {"nodes"} if "gpus" in changes else set()

@@ -17,8 +17,20 @@ from harness.specs.pretraining_checks import BACKBONE_INITIALISATION, ENCODER_NA
 from harness.specs.run_key import to_json_value
 
 ENCODER, WEIGHTS, DEFINITION = "model.encoder", "model.weights", "model.definition"
+CALIBRATE_NORMS = "model.calibrate_norms"
 # stands before the name of an import that is also the name of one of our ResNets, as that of a file resnet18.py is
 IMPORT_PREFIX = "imported/"
+
+
+def calibrate_by_default(config: LayeredConfig) -> LayeredConfig:
+    """Let a recipe calibrate the batch norms of given weights, unless it says otherwise.
+
+    The default of the spec's field has to stay False, because the keys of finished runs depend on it. Without given
+    weights, the spec drops this setting.
+    """
+    if config.has(ENCODER) and not config.has(CALIBRATE_NORMS):
+        config.add(CALIBRATE_NORMS, True)
+    return config
 
 
 def resolve_backbone(config: LayeredConfig, changes: Mapping[str, SettingChange]) -> LayeredConfig:

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, fields, replace
 from typing import Any, Generic, NamedTuple, TypeVar
 
-from harness.config.backbone_settings import resolve_backbone
+from harness.config.backbone_settings import calibrate_by_default, resolve_backbone
 from harness.config.cells import DeclaredCell, SettingChange
 from harness.config.custom_recipe import (
     adapt_conversions,
@@ -203,7 +203,8 @@ def _build_pretraining(cell: DeclaredCell, context: ExpansionContext) -> _Scaled
     """Return the specs of a cell's pretraining at the paper's scale and at the profile's scale."""
     if cell.recipe not in context.recipes:
         base, recipe, inherited = read_extended_file("recipes", cell.recipe, cell.recipe_where)
-        config = with_defaults(resolve_pretraining_views(LayeredConfig(recipe)), PretrainSpec)
+        config = resolve_pretraining_views(LayeredConfig(recipe))
+        config = with_defaults(calibrate_by_default(config), PretrainSpec)
         context.recipes[cell.recipe] = base, config, inherited
     base, unchanged, inherited = context.recipes[cell.recipe]
     # this seed is only a placeholder, which the seeds of the table replace later

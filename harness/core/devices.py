@@ -15,7 +15,6 @@ from torch import Tensor
 
 from harness.core.errors import ConfigError, first_line
 from harness.core.gpu_driver import read_driver_version, suggest_gpu_remedy
-from harness.core.notice import print_notice
 
 ALIGNMENT_BYTES = 8  # a tensor of any dtype may start at a memory address that is a multiple of this number of bytes
 COMPILER_REMEDY = "install a C compiler and Python's headers on the machine with the GPU (Debian: gcc python3-dev)"
@@ -24,23 +23,6 @@ COMPILER_REMEDY = "install a C compiler and Python's headers on the machine with
 def is_accelerator(device: torch.device) -> bool:
     """Return whether the device is an accelerator with its own memory, rather than the CPU."""
     return device.type != "cpu"
-
-
-def choose_device(name: str | None) -> torch.device:
-    """Return the device of this name, or raise ConfigError; without a name, a GPU that works, or else the CPU."""
-    if not name:
-        try:  # torch also counts GPUs whose driver is too old for it
-            return choose_device("cuda" if torch.cuda.device_count() else "cpu")
-        except ConfigError as error:
-            print_notice(f"using the CPU, which is slower: {error}")
-            return torch.device("cpu")
-    try:
-        device = torch.device(name)
-    except RuntimeError:
-        raise ConfigError(f"there is no device '{name}'", "give cpu, cuda or cuda:1") from None
-    if is_accelerator(device):
-        require_gpu(str(device))
-    return device
 
 
 def require_gpu(device: str) -> None:

@@ -114,7 +114,7 @@ class Plan:
         return {**self.encoders, **{run.key: run.spec for run in self.runs}}
 
     def list_full_size_runs(self) -> list[PlannedRun]:
-        """Return the missing runs whose networks no profile shrinks: those of `pretrain`, and of imported encoders."""
+        """Return the missing runs whose networks no profile shrinks: of `values: recipe`, and of imported encoders."""
         keys = {
             key
             for expansion in self.expansions

@@ -82,7 +82,8 @@ class ModelSpec:
         weights: the encoder from whose weights the training continues, such as `timm/resnet50.tv_in1k` or a file; it
             implies the architecture. None for random weights.
         calibrate_norms: whether the batch norms of these weights are first rewritten for the statistics of the training
-            images, so that the encoder gives the same features in training mode as in eval mode.
+            images, so that the encoder gives the same features in training mode as in eval mode. They are, unless a
+            recipe or `--set` says false.
         arguments: the arguments with which timm builds the encoder, by name, such as `drop_path_rate`.
         definition: the identity of the imported encoder that `encoder` names, which is filled in automatically.
         width: a factor on the number of channels in the encoder.

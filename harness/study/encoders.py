@@ -34,12 +34,12 @@ from harness.specs.base import ENCODER_FILE, EncoderSpec, find_encoder_key
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.study.addresses import resolve_cell, resolve_run_key, suggest_missing_run, warn_if_outdated
+from harness.study.addresses import resolve_run_key, suggest_missing_run, warn_if_outdated
 from harness.tracking.git_commit import current_commit
 from harness.tracking.spec_file import read_spec
 
 if TYPE_CHECKING:
-    from harness.evaluation.embedding import Embedder
+    from harness.models.encoder import Encoder
 
 ENCODER_HELP = (
     "a model on the hub such as timm/resnet50.tv_in1k, a folder of timm or transformers, a checkpoint, a .py file, a "
@@ -247,35 +247,19 @@ def _unknown_reference(reference: str) -> ConfigError:
     return ConfigError(f"ENCODER: there is no file and no encoder '{reference}'", remedy)
 
 
-def load_embedder(reference: str, profile: str, image_size: int | None, size_example: str) -> Embedder:
-    """Return the encoder that a reference names, with its preprocessing; `size_example` shows how to give a size.
-
-    The runs of this home are read as they are; any other encoder is imported first.
-    """
-    from harness.evaluation.embedding import Embedder  # noqa: PLC0415  # imports torch
+def load_named_encoder(reference: str, profile: str) -> Encoder:
+    """Return the network that a reference names; an encoder that is no run of this home is imported first."""
     from harness.execution.encoders import load_encoder  # noqa: PLC0415  # imports torch
 
     runs = read_site().runs
-    if names_run(reference):
-        key = find_named_run(reference, profile)
-        own_size = resolve_cell(reference, profile).replicates[0].pretraining_size if ":" in reference else None
-    else:
-        named = resolve_encoder(reference, profile)
-        key, own_size = named.key, named.image_size
+    key = find_named_run(reference, profile) if names_run(reference) else resolve_encoder(reference, profile).key
     try:
         key = find_encoder_key(read_spec(runs, key)) or key
-        spec, network = read_spec(runs, key, EncoderSpec), load_encoder(runs, key)
+        network = load_encoder(runs, key)
     except FileNotFoundError:
         record = runs.read(key)
         if record is not None and record.state == "diverged":
             raise ConfigError(f"{reference} has no encoder, because its pretraining diverged") from None
         raise ConfigError(f"{reference} has no encoder yet", suggest_missing_run(reference, profile)) from None
-    if own_size is None and isinstance(spec, ImportedEncoderSpec):
-        own_size = find_image_size(spec)
-    size = image_size or (spec.data.image_size if isinstance(spec, PretrainSpec) else own_size)
-    if size is None:
-        raise ConfigError(
-            f"{reference} was not pretrained here", f"give the size of its images, such as {size_example}"
-        )
     warn_if_outdated(key, runs)
-    return Embedder(network, key, size)
+    return network

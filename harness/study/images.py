@@ -1,4 +1,4 @@
-"""Prepare the folders of images that `--data` and `harness pretrain` name."""
+"""Prepare the folders of images that `--data` and `--evaluate-on` name."""
 
 from __future__ import annotations
 
@@ -8,8 +8,6 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import NamedTuple
 
-import numpy as np
-
 from harness.core.errors import DataError
 from harness.core.notice import Say, print_notice
 from harness.data.preparation.prepare_command import (
@@ -17,22 +15,19 @@ from harness.data.preparation.prepare_command import (
     generate_missing_datasets,
     prepare_with_progress,
 )
-from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.specs.datasets import DATASETS, STAND_IN_SUFFIX, register_custom_datasets
 
 # For views of 224 pixels, images are stored about as large as those of ImageNet. Decoding a photograph of a camera
 # for every view would keep the GPU waiting.
 STORED_SIDE = 500
-LARGEST_SIZE = 224  # of views, in pixels
 
 
 class PreparedImages(NamedTuple):
-    """The datasets for pretraining and for evaluation, with the median shorter side of the former."""
+    """The datasets for pretraining and for evaluation."""
 
     dataset: str
     labelled: str | None
-    shorter_side: float
 
 
 def list_named_datasets(directory: Path) -> set[str]:
@@ -42,7 +37,7 @@ def list_named_datasets(directory: Path) -> set[str]:
 
 
 def prepare_images(
-    images: str, labelled: str | None, view_size: int | None, directory: Path, say: Say, datasets: Collection[str] = ()
+    images: str, labelled: str | None, directory: Path, say: Say, datasets: Collection[str]
 ) -> PreparedImages:
     """Prepare both sets of images; if they are the same, the test images are left out of the pretraining.
 
@@ -53,8 +48,7 @@ def prepare_images(
         if not (os.path.isdir(source) or source.endswith(".parquet") or source in DATASETS):
             remedy = "name a folder of images, parquet files, or a dataset that `harness prepare` lists"
             raise DataError(f"there is no folder and no dataset {source}", remedy)
-    side = STORED_SIDE * max(view_size or 0, LARGEST_SIZE) // LARGEST_SIZE
-    tested = _open_images(labelled, side, directory, say, datasets, no_labels=False) if labelled else None
+    tested = _open_images(labelled, directory, say, datasets, no_labels=False) if labelled else None
     if tested and not tested.classes:
         raise DataError(
             f"{labelled}: these images have no labels to evaluate on",
@@ -63,18 +57,14 @@ def prepare_images(
     if tested and labelled and os.path.realpath(labelled) == os.path.realpath(images):
         trained = tested
     else:
-        trained = _open_images(images, side, directory, say, datasets, no_labels=True)
-    training = Beton(trained.beton_path("train"))
+        trained = _open_images(images, directory, say, datasets, no_labels=True)
     if tested and tested is not trained and (seen := tested.count_test_images_in(trained, "train+valid")):
         problem = f"{seen} test images of {labelled} are also in {images}, so the encoder sees them, without labels"
         print_notice(f"{problem}; name the same folder twice to leave them out")
-    shorter_side = float(np.median(np.minimum(training.heights, training.widths)))
-    return PreparedImages(trained.manifest.dataset, tested.manifest.dataset if tested else None, shorter_side)
+    return PreparedImages(trained.manifest.dataset, tested.manifest.dataset if tested else None)
 
 
-def _open_images(
-    source: str, side: int, directory: Path, say: Say, datasets: Collection[str], no_labels: bool
-) -> Dataset:
+def _open_images(source: str, directory: Path, say: Say, datasets: Collection[str], no_labels: bool) -> Dataset:
     """Open the dataset that a folder, a pattern of parquet files or a name stands for, after preparing it."""
     is_folder = os.path.isdir(source) and source not in datasets
     if not is_folder and source in DATASETS:
@@ -83,7 +73,7 @@ def _open_images(
     options = PrepareOptions(
         imagefolder=Path(source) if is_folder else None,
         parquet=None if is_folder else [source],
-        longest_side=side,
+        longest_side=STORED_SIDE,
         skip_broken=True,
         no_labels=no_labels,
     )

@@ -165,7 +165,7 @@ def import_inputs(data: Mapping[str, Any], profile: str, say: Say) -> dict[str, 
         if {images, labelled} - {None} <= (datasets := list_named_datasets(data_folder())):
             return resolved
         tested = labelled or (None if data.get("evaluate") == NO_EVALUATION else images)
-        prepared = prepare_images(images or str(labelled), tested, None, data_folder(), say, datasets)
+        prepared = prepare_images(images or str(labelled), tested, data_folder(), say, datasets)
         resolved |= ({"data": prepared.dataset} if images else {}) | (
             {"evaluate_on": prepared.labelled} if labelled else {}
         )

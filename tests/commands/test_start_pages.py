@@ -1,4 +1,4 @@
-"""Execute the commands of the three pages for newcomers, with short trainings, and compare what they print.
+"""Execute the commands of the two pages for newcomers, with short trainings, and compare what they print.
 
 On these pages, a block of `python` is a file whose first line names it, a block of `bash` is one command, and a block
 of `text` is a part of that command's output, in which `...` stands for anything.
@@ -7,7 +7,6 @@ of `text` is a part of that command's output, in which `...` stands for anything
 from __future__ import annotations
 
 import re
-import runpy
 import shlex
 import shutil
 from pathlib import Path
@@ -19,7 +18,7 @@ from tests.support import CHECKOUT, copy_declarations
 from tests.support.foreign_encoders import write_timm_folder
 from tests.support.yaml_files import edit_yaml
 
-PAGES = ("reproduce.md", "evaluate.md", "pretrain.md")
+PAGES = ("reproduce.md", "evaluate.md")
 BLOCK = re.compile(r"^```(\w*)\n(.+?)^```$", re.MULTILINE | re.DOTALL)
 REAL_SCALE = "\n## At the real scale\n"
 # Only Ray's driver prints these lines; tests/chain/test_chain.py starts it.
@@ -38,7 +37,6 @@ def split_command(command: str) -> list[str]:
 
 def mask_results(line: str) -> str:
     """Return a line without what depends on the length of a training or on the machine."""
-    line = re.sub(r"^(verdict|collapse check): .+", r"\1", line)
     line = re.sub(r"\b[0-9a-f]{16}\b|-?\d+(?:[.,:]\d+)*", "N", line)
     line = re.sub(r"\|[ *]+N[^|]*", "| N ", line)  # bold type and marks in a table
     return re.sub(r"[ -]+", " ", line).strip()
@@ -63,9 +61,8 @@ def clone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with edit_yaml(tmp_path / "experiments" / "profiles" / "laptop.yaml") as profile:
         profile["pretrain"] |= {"schedule.epochs": {"value": 2}, "schedule.warmup_epochs": {"value": 0}}
         profile["linear"]["epochs"] = {"value": 2}
-    for name in ("transfer_linear", "logistic_probe"):
-        with edit_yaml(tmp_path / "experiments" / "evaluations" / f"{name}.yaml") as evaluation:
-            evaluation["strengths"] = {"count": 3, "low": 0.1, "high": 10.0}
+    with edit_yaml(tmp_path / "experiments" / "evaluations" / "transfer_linear.yaml") as evaluation:
+        evaluation["strengths"] = {"count": 3, "low": 0.1, "high": 10.0}
     write_timm_folder(tmp_path / "timm" / "resnet18.tv_in1k", "resnet")
     for name in ("HARNESS_HOME", "HARNESS_DATA", "HARNESS_EXPERIMENTS", "PROFILE"):
         monkeypatch.delenv(name, raising=False)
@@ -88,10 +85,8 @@ def test_a_page_can_be_followed(page: str, capsys: pytest.CaptureFixture[str]) -
             Path(block.splitlines()[0].removeprefix("# ")).write_text(block, encoding="utf-8")
         elif language == "text":
             assert not find_unprinted_lines(block, printed), printed
-        elif block.startswith("python "):
-            runpy.run_path(split_command(block)[1], run_name="__main__")
         else:
-            program, *arguments = split_command(re.sub(r"--epochs \d+", "--epochs 2", block))
+            program, *arguments = split_command(block)
             assert (program, main(arguments)) == ("harness", 0)
             printed = capsys.readouterr().out
     for path in re.findall(r"`((?:\.harness|tables/built)/[^`]+)`", text):

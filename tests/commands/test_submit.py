@@ -75,8 +75,7 @@ def test_the_job_gets_the_command(queued: Path, command: str, said: str, capsys:
         ("doctor 5b --cell byl --submit", "byl"),
         ("prepare imagenet --source nowhere --submit", "nowhere"),
         ("prepare mine --parquet nowhere.parquet --submit", "nowhere"),
-        ("pretrain nowhere --submit", "nowhere"),
-        ("embed resnet50 nowhere --out x.npz --submit", "nowhere"),
+        ("run byol_r50_300ep --data ./nowhere --submit", "nowhere"),
     ],
 )
 def test_a_mistake_is_not_queued(queued: Path, command: str, problem: str, capsys: pytest.CaptureFixture[str]) -> None:
@@ -112,19 +111,18 @@ def test_finished_work_needs_no_job(queued: Path, data: Path, monkeypatch: pytes
 
 
 @pytest.mark.parametrize(
-    ("typed", "most_gpus", "expected", "gpus"),
+    ("typed", "uses_gpus", "expected", "gpus"),
     [
-        ({"nodes": "2"}, None, SITE | {"nodes": "2"}, (16, None)),
-        ({"gpus": "h100:3", "mem": "0"}, None, {"gpus": "h100:3", "mem": "0", "cpus-per-gpu": "12"}, (3, "h100")),
-        ({}, 1, SITE | {"nodes": "1", "gpus-per-node": "1"}, (1, None)),
-        ({}, 0, {"nodes": "1", "cpus-per-task": "12", "mem": "48G"}, (None, None)),
-        ({"gpus-per-node": "1"}, 0, SITE | {"nodes": "1", "gpus-per-node": "1"}, (1, None)),
+        ({"nodes": "2"}, True, SITE | {"nodes": "2"}, (16, None)),
+        ({"gpus": "h100:3", "mem": "0"}, True, {"gpus": "h100:3", "mem": "0", "cpus-per-gpu": "12"}, (3, "h100")),
+        ({}, False, {"nodes": "1", "cpus-per-task": "12", "mem": "48G"}, (None, None)),
+        ({"gpus-per-node": "1"}, False, SITE | {"nodes": "1", "gpus-per-node": "1"}, (1, None)),
     ],
 )
 def test_options_never_contradict_each_other(
-    typed: dict[str, str], most_gpus: int | None, expected: dict[str, str], gpus: tuple[object, object]
+    typed: dict[str, str], uses_gpus: bool, expected: dict[str, str], gpus: tuple[object, object]
 ) -> None:
-    assert choose_options(SITE, typed, most_gpus) == expected
+    assert choose_options(SITE, typed, uses_gpus) == expected
     assert tuple(count_gpus(expected).values()) == gpus
 
 

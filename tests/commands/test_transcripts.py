@@ -37,8 +37,8 @@ from tests.support.checkout import CELLS, checkout_with_golden_home
 from tests.support.yaml_files import edit_yaml
 
 TRANSCRIPTS, PROMPT = GOLDEN_FOLDER / "transcripts", "$ harness "
-# a time, the free space, and the key of a training on `photos`, whose bytes depend on the libraries for images
-VARYING = re.compile(r"\d+(?= s data)|[\d.]+ \w?B(?= are free)|\w{16}(?=/encoder\.)|(?<=harness export )\w{16}")
+# a time, and the free space
+VARYING = re.compile(r"\d+(?= s data)|[\d.]+ \w?B(?= are free)")
 DIAGNOSTICS = {"pretrain.loss": 0.5, "pretrain.spread": 0.9, "pretrain.effective_rank": 12.0}
 
 

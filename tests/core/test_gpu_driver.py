@@ -2,15 +2,9 @@
 
 from __future__ import annotations
 
-import re
-from pathlib import Path
-
 import pytest
 
-from harness.core.devices import choose_device
-from harness.core.errors import ConfigError
 from harness.core.gpu_driver import suggest_gpu_remedy
-from tests.support.old_driver import OLD_DRIVER_MESSAGE, install_old_driver
 
 
 @pytest.mark.parametrize(
@@ -30,14 +24,3 @@ from tests.support.old_driver import OLD_DRIVER_MESSAGE, install_old_driver
 def test_the_remedy_fits_the_driver(driver: str | None, build: str | None, beginning: str) -> None:
     """Check that another torch is advised only where it helps, and another driver only where it is too old."""
     assert suggest_gpu_remedy(driver, build).startswith(beginning)
-
-
-def test_an_old_driver_leaves_the_cpu_unless_a_gpu_was_requested(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Check that the user of `harness embed` learns the reason and the remedy in both cases."""
-    install_old_driver(tmp_path, monkeypatch)
-    assert choose_device(None).type == "cpu"
-    assert re.search(OLD_DRIVER_MESSAGE, capsys.readouterr().err)
-    with pytest.raises(ConfigError, match=OLD_DRIVER_MESSAGE):
-        choose_device("cuda")

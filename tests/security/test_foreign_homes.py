@@ -17,7 +17,7 @@ from harness.cli import main
 from harness.config.site_settings import SITE_VARIABLES, home_folder
 from harness.core import paths
 from harness.core.errors import ConfigError
-from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
+from harness.data.raw_files.synthetic import write_file
 from harness.study.encoders import resolve_encoder
 from tests.support import copy_declarations
 from tests.support.foreign_encoders import PYTHON_ENCODER, write_python_encoder
@@ -49,18 +49,17 @@ def test_a_home_that_maps_a_hub_name_to_code(folder: Path, capsys: pytest.Captur
     evidence = plant_encoder(folder)
     note = Path(".harness/encoders/words") / hashlib.sha256(f"{HUB_NAME} hub".encode()).hexdigest()[:32]
     write_file(note, resolve_encoder("evil.py", "laptop").name.encode())
-    write_file(folder / "images" / "0.jpg", encode_jpeg(generate_picture(0, 0)))
     subprocess.run("tar -c --posix -f home.tar --remove-files .harness && tar -xf home.tar", shell=True, check=True)
     evidence.unlink()
     capsys.readouterr()
 
-    embed = ["embed", HUB_NAME, "images", "--out", "features.parquet"]
-    assert (main(embed), evidence.exists()) == (2, False)
+    evaluate = ["evaluate", HUB_NAME, "--data", "digits", "--evaluate", "transfer_knn", "--debug"]
+    assert (main(evaluate), evidence.exists()) == (2, False)
     assert capsys.readouterr().err == (
         f"harness: {folder}/.harness can contain code, and is not known to be yours; if you trust it, run "
         "`harness config trust` once, or else set HARNESS_HOME to the folder that you want\n"
     )
-    assert (main(["config", "trust"]), main(embed), evidence.exists()) == (0, 0, True)
+    assert (main(["config", "trust"]), main(evaluate), evidence.exists()) == (0, 0, True)
 
 
 def test_a_checkout_whose_table_names_code(

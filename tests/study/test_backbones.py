@@ -78,7 +78,7 @@ def save_resnet(path: str) -> dict[str, torch.Tensor]:
 def test_a_continued_training_starts_with_the_weights_and_shows_them_as_a_row(digits: Dataset) -> None:
     """Check both networks against the file, and that before and after differ only in the encoder."""
     tensors = save_resnet("start.pth")
-    expansion = expand(*SHORT, "model.weights=start.pth")
+    expansion = expand(*SHORT, "model.weights=start.pth", "model.calibrate_norms=false")
     after, before = expansion.replicates
     assert after.pretraining is not None
     with closing(begin(after.pretraining, digits)) as task:
@@ -93,7 +93,7 @@ def test_both_networks_start_with_calibrated_norms(digits: Dataset, accelerator:
     """Check on a device that training mode gives the file's features, and that random weights ignore the setting."""
     given = ResNet("resnet_tiny").eval()
     given.load_state_dict(save_resnet("start.pth"))
-    spec = pretraining("model.weights=start.pth", "model.calibrate_norms=true")
+    spec = pretraining("model.weights=start.pth")
     ranks = Ranks.join(256, 256, accelerator.DEVICE)
     views = load_calibration_views(spec, digits, ranks)
     with closing(Pretraining(spec, digits, ranks, runs=read_site().runs)) as task, torch.no_grad():

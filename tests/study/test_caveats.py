@@ -19,13 +19,17 @@ from harness.tracking.local_store import open_tracking_store
 from harness.tracking.results import LiveResults
 from harness.tracking.results_file import ResultsFile, write_results_file
 from tests.data.test_custom_images import FILES, by_hash
+from tests.support import CHECKOUT
 from tests.support.table_notes import note_lines
 
 pytestmark = [
     pytest.mark.slow,
     pytest.mark.usefixtures("only_public_datasets", "without_ray", "garden"),
 ]
-SHORT = "--image-size 16 --batch 30 --epochs 2"
+SHORT = (
+    "--set data.image_size=16 --set schedule.epochs=2 --set schedule.update_batch=30 --set schedule.statistics_batch=30"
+)
+TINY = "--set model.encoder=resnet_tiny --set precision=float32"
 
 
 @pytest.fixture
@@ -40,6 +44,10 @@ def garden(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def execute(command: str) -> None:
     assert main(command.split()) == 0
+
+
+def pretrain(options: str) -> None:
+    assert main(["run", str(CHECKOUT / "examples" / "photographs.yaml"), *SHORT.split(), *options.split()]) == 0
 
 
 def find_notes(experiment: str, words: str) -> list[str]:
@@ -57,7 +65,7 @@ def find_notes(experiment: str, words: str) -> list[str]:
 def test_assumed_heads_are_noted_until_they_are_given() -> None:
     """Check the row of an imported ViT, that of a training which continues from it, and that of a copy of this."""
     torch.save(VisionTransformer(16, 8, num_classes=0, embed_dim=16, depth=1, num_heads=1).state_dict(), "vit.pth")
-    execute(f"pretrain garden {SHORT} --encoder vit.pth --evaluate-on garden --name mine")
+    pretrain("--data garden --set precision=float32 --set model.weights=vit.pth --name mine")
     before, after = sorted(find_notes("mine", "num_heads"), key=str.lower)
     assert before.startswith("Before: vit.pth: assumed --architecture num_heads=1,")
     assert after.startswith("BYOL: for its first weights, assumed --architecture num_heads=1,")
@@ -74,24 +82,23 @@ def test_updates_that_float16_skipped_are_noted(monkeypatch: pytest.MonkeyPatch)
     ):
         monkeypatch.setattr("harness.training.loss_scaling.INITIAL_SCALE", scale)
         settings = f"--set precision=float16 --set optimizer.base_lr={0.1 if expected else 0.2}"
-        execute(f"pretrain garden {SHORT} --encoder resnet_tiny {settings} --name {name}")
+        pretrain(f"--data garden --evaluate none --set model.encoder=resnet_tiny {settings} --name {name}")
         assert find_notes(name, "skipped") == expected
 
 
-def test_test_images_that_the_encoder_has_seen_are_noted(capsys: pytest.CaptureFixture[str]) -> None:
+def test_test_images_that_the_encoder_has_seen_are_noted() -> None:
     """Check datasets that were prepared apart at different sizes, and later evaluations of the same encoder."""
     unseen, *seen = (name for name in FILES if by_hash(name) == "test")
     shutil.copytree("garden", "photos")
     Path("photos", unseen).unlink()
     execute("prepare small --imagefolder photos --no-labels --longest-side 40")
     execute("prepare medium --imagefolder garden --longest-side 50")
-    execute(f"pretrain small {SHORT} --encoder resnet_tiny --evaluate-on medium --name mine")
-    assert f"{len(seen)} test images of medium are also in small" in capsys.readouterr().err
+    pretrain(f"--data small {TINY} --evaluate-on medium --name mine")
     note = f"{len(seen)} of the {len(seen) + 1} test images of {{}} are also in small, on which it was pretrained."
     assert find_notes("mine", "test images") == [f"BYOL: {note.format('medium')}"]
 
-    execute(f"pretrain medium {SHORT} --encoder resnet_tiny --evaluate-on medium --name clean")
-    execute(f"pretrain medium {SHORT} --encoder mine --name continued")
+    pretrain(f"--data medium {TINY} --name clean")
+    pretrain("--data medium --evaluate none --set precision=float32 --set model.weights=mine --name continued")
     execute("evaluate mine clean continued --data garden --name later")
     ((names, said),) = (line.split(": ") for line in find_notes("later", "test images"))
     assert (set(names.split("; ")), said) == ({"mine", "continued"}, note.format("garden"))

@@ -17,7 +17,6 @@ from huggingface_hub import errors
 from safetensors.torch import load_file
 from torchvision.transforms.functional import normalize
 
-import harness
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.experiment_files import experiment_file_names
@@ -167,11 +166,6 @@ def test_a_plain_name_belongs_to_the_first_encoder_for_good(capsys: pytest.Captu
     assert "already names another encoder" in capsys.readouterr().err
     declare(["sweep", "saved"])
     assert [replicate.encoder_key for replicate in expand_table("saved", "laptop").replicates] == [old.key]
-
-
-def test_the_key_of_an_import_brings_its_size() -> None:
-    write_timm_folder(Path("model"), "resnet")
-    assert harness.load_encoder(resolve_encoder("model", "laptop").key).image_size == 32
 
 
 def test_the_file_of_a_sweep_and_export_take_words() -> None:

@@ -22,7 +22,6 @@ EXAMPLE_RECIPE = "byol_r50_300ep"
 # the classes that public functions return, and those of their members that are meant for users
 RETURNED_CLASSES = {
     "harness.study.plans.Estimate": "device_hours, wall_hours, first_table_hours, notes",
-    "harness.evaluation.embedding.Embedder": "embed, preprocess, forward",
 }
 
 

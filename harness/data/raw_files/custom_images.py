@@ -9,7 +9,7 @@ import sys
 from collections import Counter
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Any, BinaryIO
+from typing import Any
 
 import numpy as np
 from numpy.typing import NDArray
@@ -19,7 +19,7 @@ from harness.core.errors import DataError
 from harness.core.wording import pluralize
 from harness.data.raw_files.images import load_pixels, open_image, refuse_undecodable
 
-ImageFile = bytes | BinaryIO | Image.Image
+ImageFile = bytes | Image.Image
 TURNED, FLATTENED, SCALED = "turned by the EXIF orientation", "with transparency put on white", "with more than 8 bits"
 OUTLIERS = 0.001  # this share of an image's values at each end does not count for its range: hot and dead pixels
 HASHED_ROWS = 256  # pixels are hashed in strips, so that a large image is not in memory twice

@@ -12,7 +12,6 @@ import io
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass
-from typing import BinaryIO
 
 import numpy as np
 from numpy.typing import NDArray
@@ -71,7 +70,7 @@ def encode_image(
     return EncodedImage(image, picture.height, picture.width, grey=picture.mode == "L")
 
 
-def decode_image(image: bytes | BinaryIO | Pictures.Image) -> NDArray[np.uint8]:
+def decode_image(image: bytes | Pictures.Image) -> NDArray[np.uint8]:
     """Return the RGB pixels (height, width, 3) of a file or picture; raise DataError if it cannot be decoded."""
     return np.array(_to_rgb(load_pixels(image if isinstance(image, Pictures.Image) else open_image(image))))
 
@@ -88,9 +87,9 @@ def find_jpeg_problem(data: bytes, height: int, width: int) -> str | None:
     return f"it is a {kind}" if kind else None
 
 
-def open_image(data: bytes | BinaryIO) -> ImageFile.ImageFile:
+def open_image(data: bytes) -> ImageFile.ImageFile:
     try:
-        return Pictures.open(io.BytesIO(data) if isinstance(data, bytes) else data, formats=ALLOWED_FORMATS)
+        return Pictures.open(io.BytesIO(data), formats=ALLOWED_FORMATS)
     except MemoryError:  # running out of memory does not mean that this image is broken
         raise
     except UnidentifiedImageError as error:  # its message has only the address of a Python object

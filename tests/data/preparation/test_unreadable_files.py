@@ -14,9 +14,6 @@ from PIL import Image
 from harness.core.errors import DataError
 from harness.data.preparation import journal
 from harness.data.preparation.prepare import prepare_custom_dataset, prepare_dataset
-from harness.evaluation.embedding import Embedder
-from harness.evaluation.folder_embedding import FolderEmbedding
-from harness.models.resnet import ResNet
 from harness.specs.datasets import register_custom_datasets
 from tests.support.failing_storage import failing
 
@@ -71,12 +68,3 @@ def test_an_image_is_not_skipped_as_broken(tmp_path: Path) -> None:
     """Check that --skip-broken leaves out only images that are broken."""
     with failing("*1.jpg"), pytest.raises(OSError, match=r"Input/output error: .*1\.jpg"):
         prepare_dataset("flowers-stand-in", tmp_path, print, skip_broken=True)
-
-
-def test_an_image_is_not_left_out_of_embeddings(images: Path, tmp_path: Path) -> None:
-    """Check that `harness embed` waits for an image, or fails."""
-    work = FolderEmbedding(Embedder(ResNet("resnet_tiny", 1, "batch"), "key", 16), images, tmp_path / "out.npz", print)
-    with failing("*/1.png"), pytest.raises(OSError, match="Input/output error"):
-        work.write(["0.png", "1.png"], "tiny")
-    with failing("*/1.png", times=2):
-        assert work.write(["0.png", "1.png"], "tiny") == 2

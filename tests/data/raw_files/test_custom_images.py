@@ -1,4 +1,4 @@
-"""Check that a user's images arrive as a viewer shows them, in a prepared dataset and in `embed`."""
+"""Check that a user's images arrive as a viewer shows them in a prepared dataset."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from typing import Any
 
 import numpy as np
 import pytest
-import torch
 from PIL import ExifTags, Image
 
 from harness.core.errors import DataError
@@ -20,9 +19,6 @@ from harness.data.raw_files.images import decode_image, encode_image
 from harness.data.raw_files.synthetic import write_file
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.evaluation.embedding import Embedder
-from harness.evaluation.folder_embedding import FolderEmbedding
-from tests.support.runs.logistic_evaluations import untrained_encoder
 
 pytestmark = pytest.mark.usefixtures("only_public_datasets")
 RAMP = np.arange(256, dtype=np.uint8).reshape(8, 32)
@@ -85,15 +81,13 @@ def test_every_orientation(orientation: int, form: str) -> None:
 
 
 @pytest.mark.parametrize("name", FILES)
-def test_a_dataset_and_embed_get_all_grey_levels(name: str, tmp_path: Path) -> None:
+def test_a_dataset_gets_all_grey_levels(name: str, tmp_path: Path) -> None:
     write_file(tmp_path / "images" / name, FILES[name])
     said: list[str] = []
     prepare_custom_dataset("mine", tmp_path, said.append, tmp_path / "images")
     assert sum(line.startswith("mine: 1 image ") for line in said) == 1
     stored = Beton(open_dataset("mine", tmp_path).beton_path("train")).image_bytes(0).tobytes()
     np.testing.assert_allclose(decode_image(stored)[..., 0].astype(int), RAMP, atol=2)  # it is a JPEG file
-    embedder = Embedder(untrained_encoder(), "", 16)
-    assert torch.equal(embedder.embed(tmp_path / "images"), embedder.embed(np.dstack([RAMP] * 3)))
 
 
 def test_a_dark_image_stays_darker_than_the_others() -> None:
@@ -124,6 +118,4 @@ def test_blank_images_are_refused(tmp_path: Path) -> None:
         write_file(folder / name, save(np.dstack([0 * RAMP + 255] * 3 + [alpha])))
     with pytest.raises(DataError, match="blank"):
         prepare_custom_dataset("mine", tmp_path, print, folder)
-    with pytest.raises(DataError, match="blank"):
-        FolderEmbedding(Embedder(untrained_encoder(), "", 16), folder, tmp_path / "out.npz", print).write(names, "")
     assert list(tmp_path.iterdir()) == [folder]

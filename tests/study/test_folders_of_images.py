@@ -1,0 +1,225 @@
+"""Test experiments on folders of images, with and without labels, mostly through the example for photographs."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+import torch
+
+import harness
+from harness.cli import main
+from harness.config.expand import expand_experiment, expand_table
+from harness.config.experiment import saved_names
+from harness.config.site_settings import experiments_folder
+from harness.data.raw_files.synthetic import write_file
+from harness.data.storage.prepared_dataset import Dataset
+from harness.execution.context import RunContext
+from harness.execution.run import execute_run
+from harness.planning.plan import Plan
+from harness.planning.site import Site
+from harness.scheduling.driver_base import DriverOutcome, find_labelled_datasets
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import to_json_value
+from harness.tracking.metric_log import MetricLog
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.spec_file import write_spec
+from harness.training.loop import Stopped
+from tests.data.test_custom_images import FILES, by_hash
+from tests.support import CHECKOUT
+from tests.support.sweeps import declare
+
+pytestmark = pytest.mark.usefixtures("elsewhere", "only_public_datasets", "photos")
+EXAMPLE = str(CHECKOUT / "examples" / "photographs.yaml")
+CHECKPOINT = str(CHECKOUT / "tests/golden/checkpoints/byol_tiny_checkpoint.pkl")
+SMALL = {
+    "data.image_size": 16,
+    "schedule.update_batch": 30,
+    "schedule.statistics_batch": 30,
+    "schedule.epochs": 2,
+    "precision": "float32",
+}
+TINY = SMALL | {"model.encoder": "resnet_tiny"}
+
+
+@pytest.fixture
+def photos(elsewhere: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Write 60 images to a flat folder and to one with classes, on a machine without a GPU."""
+    for name, content in FILES.items():
+        write_file(elsewhere / "photos" / name.replace("/", "-"), content)
+        write_file(elsewhere / "garden" / name, content)
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
+    monkeypatch.delenv("HARNESS_DATA", raising=False)
+
+
+def make_command(verb: str, options: str, settings: Mapping[str, object] = TINY) -> list[str]:
+    words = [verb, EXAMPLE, "--name", "mine", *options.split()]
+    for name, value in settings.items():
+        words += ["--set", f"{name}={value}"]
+    return words
+
+
+def find_pretraining(experiment: harness.Experiment, profile: str = "laptop") -> PretrainSpec:
+    spec = expand_experiment(experiment, profile).replicates[0].pretraining
+    assert spec is not None
+    return spec
+
+
+@pytest.mark.slow
+def test_from_a_flat_folder_to_an_encoder(capsys: pytest.CaptureFixture[str]) -> None:
+    write_file(Path("photos/broken.jpg"), b"text")
+    assert main(make_command("run", "--data photos --evaluate none --debug")) == 0
+    assert "broken.jpg" in capsys.readouterr().out
+    loss = harness.results("mine").query("metric == 'pretrain.loss'")
+    assert list(loss["state"]) == ["done"]
+    assert 0 < loss["value"].item() < 8
+    assert harness.load_encoder("mine")(torch.randn(2, 3, 16, 16)).shape == (2, 64)
+
+
+@pytest.mark.slow
+def test_given_weights_are_evaluated_before_and_after() -> None:
+    settings = SMALL | {"model.weights": CHECKPOINT, "optimizer.base_lr": 0.2}
+    assert main(make_command("run", "--data photos --evaluate-on garden --debug", settings)) == 0
+    scores = harness.results("mine").query("metric == 'transfer.valid.top1'").set_index("cell")
+    assert sorted(scores.index) == ["byol_r18", "untrained"]
+    assert list(scores["state"]) == ["done", "done"]
+    assert scores["encoder_key"].nunique() == 2
+    page = (experiments_folder() / "mine" / "report" / "index.html").read_text()
+    assert f"<strong>{scores['value'].max():.1f}</strong>" in page
+
+
+@pytest.mark.slow
+def test_knn_follows_a_training_without_labels(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check kNN on the images of `--evaluate-on`: from update 0, once despite a resume, and without any effect."""
+    planned, splits, positions = list[tuple[Plan, Site]](), set[tuple[str, str]](), Dataset.positions
+
+    def interrupt(plan: Plan, site: Site, *_: object) -> DriverOutcome:
+        planned.append((plan, site))
+        raise Stopped(0)
+
+    def note_split(dataset: Dataset, split: str) -> object:
+        splits.add((dataset.manifest.dataset, split))
+        return positions(dataset, split)
+
+    monkeypatch.setattr("harness.study.running._execute_with_ray", interrupt)
+    with pytest.raises(Stopped):
+        harness.Study(EXAMPLE, data="photos", evaluate_on="garden", set=TINY).run()
+    ((plan, site),) = planned
+    ((key, labelled),) = find_labelled_datasets(plan).items()
+    assert labelled == "garden"
+    monkeypatch.setattr(Dataset, "positions", note_split)
+    watched, lacking = RunsFolder(tmp_path / "watched"), RunsFolder(tmp_path / "lacking")
+    for runs in (watched, lacking):
+        write_spec(runs, plan.specs[key])
+    context = RunContext(runs=str(watched.path), data=str(site.data), commit="test", evaluated_on={key: labelled})
+    with pytest.raises(Stopped):
+        execute_run(key, context, stop_requested=lambda: True)
+    record = execute_run(key, context)
+    points = MetricLog(watched.attempt_folder(key) / "spool.jsonl").read()
+    assert [point.step for point in points if "pretrain.knn_valid" in point.metrics] == [0, 2, 4]
+    assert {split for name, split in splits if name == labelled} == {"train", "valid"}
+
+    (site.data / labelled / "train.beton").unlink()
+    alone = execute_run(key, replace(context, runs=str(lacking.path)))
+    assert (alone.state, alone.output, alone.results) == ("done", record.output, record.results)
+    assert [note.partition(":")[0] for note in alone.notes] == ["the training goes on without kNN accuracy on garden"]
+
+
+def test_no_profile_shrinks_the_example() -> None:
+    experiment = harness.experiment(EXAMPLE, data="cifar10")
+    spec = find_pretraining(experiment, "laptop")
+    assert (spec.model.encoder, spec.model.projector, spec.data.image_size) == ("resnet18", (4096, 256), 224)
+    assert (spec.schedule.epochs, spec.update_batch, spec.optimizer.base_lr) == (300, 256, 2.0)
+    assert find_pretraining(experiment, "imagenet") == spec
+
+
+def test_given_weights_are_calibrated_unless_a_setting_or_a_recipe_says_otherwise() -> None:
+    weights = {"model.weights": CHECKPOINT}
+    Path("recipe.yaml").write_text("extends: byol_r50_300ep\nmodel: {calibrate_norms: false}\n")
+    by_default = find_pretraining(harness.experiment("byol_r50_300ep", set=weights))
+    by_setting = find_pretraining(harness.experiment("byol_r50_300ep", set=weights | {"model.calibrate_norms": False}))
+    by_recipe = find_pretraining(harness.experiment("recipe.yaml", set=weights))
+    assert by_default.model.calibrate_norms
+    assert not by_recipe.model.calibrate_norms
+    assert "calibrate_norms" not in to_json_value(by_setting)["model"], "as in the keys of earlier runs"
+
+
+def test_test_images_are_left_out_or_named(capsys: pytest.CaptureFixture[str]) -> None:
+    tested = sum(by_hash(name) == "test" for name in FILES)
+    apart = harness.experiment(EXAMPLE, data="photos", evaluate_on="garden", set=TINY)
+    assert f"{tested} test images of garden are also in photos" in capsys.readouterr().err
+    assert find_pretraining(apart).images == len(FILES)
+    evaluations = {one.cell: one.evaluation.data.dataset for one in expand_experiment(apart, "laptop").replicates}
+    assert evaluations == {"byol_r18": "garden", "untrained": "garden"}
+
+    together = harness.experiment(EXAMPLE, data="garden", evaluate_on="./garden", set=TINY)
+    assert find_pretraining(together).images == len(FILES) - tested
+
+
+def test_a_namesake_in_the_working_folder_is_not_trained_on() -> None:
+    for name, content in list(FILES.items())[:40]:
+        write_file(Path("other/photos", name.replace("/", "-")), content)
+    assert find_pretraining(harness.experiment(EXAMPLE, data="other/photos", evaluate="none", set=TINY)).images == 40
+
+
+def test_data_follows_a_folder_unless_a_dataset_has_its_name() -> None:
+    """Check that `--data` notices a change of its folder, and that a folder does not hide a public dataset."""
+    before = harness.experiment("byol_r50_300ep", data="photos", evaluate="none").data
+    Path("photos/rose-1.jpg").unlink()
+    Path("garden").rename("digits")
+    after = harness.experiment("byol_r50_300ep", data="photos", evaluate_on="digits")
+    assert (before, after.data != before, after.evaluate_on) == ("photos", True, "digits")
+    Path("digits").rename("imagenet")
+    assert harness.experiment("byol_r50_300ep", data="imagenet").data == "imagenet"
+
+
+@pytest.mark.parametrize(
+    ("arguments", "words"),
+    [
+        ("sweep byol_r50_300ep --data bare --evaluate none", "bare has 60 images to train on, fewer than a batch"),
+        ("run byol_r50_300ep --data ./fotos", "there is no folder and no dataset ./fotos"),
+        ("run byol_r50_300ep --data garden --evaluate-on photos", "photos: these images have no labels"),
+        ("sweep byol_r50_300ep --data bare", "bare has no labels to evaluate on; name a dataset with labels by"),
+        ("sweep byol_r50_300ep --evaluate none --evaluate-on digits", "none leaves no score"),
+    ],
+)
+def test_bad_input(arguments: str, words: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that bad input ends in one sentence before a sweep is saved."""
+    assert main(["prepare", "bare", "--imagefolder", "garden", "--no-labels"]) == 0
+    assert main(arguments.split()) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert words in line
+    assert saved_names() == []
+
+
+def test_a_sweep_on_images_without_labels() -> None:
+    """Check that a sweep pretrains on one dataset and evaluates on another, or on none, with the same pretraining."""
+    assert main(["prepare", "photos", "--imagefolder", "photos"]) == 0
+    sweep = "sweep byol_r50_300ep --data photos --set schedule.update_batch=30 --set schedule.statistics_batch=30"
+    declare([*sweep.split(), "--evaluate-on", "digits", "--name", "other"])
+    declare([*sweep.split(), "--evaluate", "none", "--name", "alone"])
+    other, (alone,) = expand_table("other", "laptop").replicates[0], expand_table("alone", "laptop").replicates
+    assert (other.evaluation.data.dataset, alone.evaluation.data.dataset) == ("digits", "photos")
+    assert alone.keys == (other.encoder_key,)
+
+
+def test_the_report_is_not_named_after_a_profile() -> None:
+    declare(make_command("run", "--data photos --evaluate none"))
+    for profile in ("laptop", "imagenet"):
+        assert main(["report", "mine", "--profile", profile]) == 0
+    assert [path.parent.name for path in experiments_folder().glob("mine/*/mine.md")] == ["report"]
+
+
+@pytest.mark.parametrize("flag", ["avx512_bf16", "avx512f"])
+def test_bfloat16_is_suggested_and_not_chosen(
+    flag: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    write_file(Path("cpuinfo"), f"flags : fpu {flag} sse")
+    monkeypatch.setattr("harness.planning.gpus.CPU_INFO", Path("cpuinfo"))
+    monkeypatch.setattr("harness.study.running._execute_with_ray", Mock(side_effect=InterruptedError))
+    with pytest.raises(InterruptedError):
+        main(make_command("run", "--data photos --evaluate none"))
+    assert ("--set precision=bfloat16" in capsys.readouterr().out) == flag.endswith("bf16")
