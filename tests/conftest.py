@@ -44,9 +44,8 @@ from harness.tracking.store import SQLITE_PREFIX
 from tests.support import CHECKOUT, copy_declarations, python_path
 from tests.support.checkout import Checkout, checkout_with_golden_home
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
-from tests.support.torch_versions import CAN_SIMULATE, NO_SIMULATION
 
-if CAN_SIMULATE:
+if not torch.cuda.is_available():
     # Import the simulated GPU now, because torch counts devices only once, at the first backward pass of a process.
     import tests.support.accelerator  # noqa: F401
 os.environ |= RAY_TEST_ENVIRONMENT  # tests and the processes that they start use these settings of Ray
@@ -93,8 +92,8 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 @pytest.fixture
 def accelerator() -> ModuleType:
     """Return the simulated accelerator, or skip the test where there is none."""
-    if not CAN_SIMULATE:
-        pytest.skip(NO_SIMULATION)
+    if torch.cuda.is_available():
+        pytest.skip("the simulated accelerator would replace CUDA")
     return sys.modules["tests.support.accelerator"]
 
 

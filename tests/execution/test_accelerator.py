@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 import pytest
+import torch
 from safetensors.torch import load_file
 
 from harness.config.expand import expand_table
@@ -30,10 +31,9 @@ from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
 from tests.support.ranks import run_on_two_ranks
-from tests.support.torch_versions import CAN_SIMULATE, NO_SIMULATION
 
-if not CAN_SIMULATE:
-    pytest.skip(NO_SIMULATION, allow_module_level=True)
+if torch.cuda.is_available():
+    pytest.skip("the simulated accelerator would replace CUDA", allow_module_level=True)
 
 PRETRAININGS = ("byol", "simclr", "constant target", "stop-gradient target", "raft", "batch-normalised", "supervised")
 SUBJECT = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)

@@ -33,7 +33,6 @@ from harness.training.loop import Stopped, TrainingProgress
 from harness.training.pretraining import Pretraining
 from harness.training.schedules import total_updates
 from tests.support.ranks import pretend_rank0, run_on_two_ranks
-from tests.support.torch_versions import CAN_SIMULATE, NO_SIMULATION
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 HANGS_S = 16.0  # seconds for which a rank hangs, four times the timeout of the other rank
@@ -236,7 +235,7 @@ def _exchange_from_the_cpu(_rank: int, context: RunContext, key: str) -> str | N
     return None
 
 
-@pytest.mark.skipif(not CAN_SIMULATE, reason=NO_SIMULATION)
+@pytest.mark.skipif(torch.cuda.is_available(), reason="the simulated accelerator would replace CUDA")
 @pytest.mark.slow
 def test_a_collective_on_the_wrong_device_is_found(runs: RunsFolder, rehearsal: RunContext, tiny: Tiny) -> None:
     """Check that a rehearsal finds tensors exchanged on a wrong device; a real run would fail after its last update."""
