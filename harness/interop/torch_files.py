@@ -2,7 +2,7 @@
 
 `torch.load(weights_only=True)` reads the tensors. By itself, it would refuse a whole checkpoint for one object with
 settings, so it is given a stand-in for every class that the file names. Its newest versions also refuse the format
-before torch 1.6, in which MoCo was released, so such a file is repacked first.
+before torch 1.6, in which MoCo was released, and all refuse newer protocols of pickle, so such a file is repacked.
 """
 
 from __future__ import annotations
@@ -50,6 +50,17 @@ _BYTES_PER_NUMBER = {
     "ByteStorage": 1,
     "BoolStorage": 1,
 }
+_OLDER_OPCODES = {
+    "PROTO": pickle.PROTO + b"\x02",
+    "SHORT_BINBYTES": pickle.NONE,
+    "BINBYTES": pickle.NONE,
+    "BINBYTES8": pickle.NONE,
+    "BYTEARRAY8": pickle.NONE,
+    "EMPTY_SET": pickle.EMPTY_LIST,
+    "ADDITEMS": pickle.APPENDS,
+    "FROZENSET": pickle.TUPLE,
+    "NEWOBJ_EX": pickle.TUPLE2 + pickle.REDUCE,
+}
 
 
 def is_torch_file(start: bytes) -> bool:
@@ -76,8 +87,8 @@ def read_checkpoint(path: Path) -> Any:
         problem = f"{path} {escape_controls(error)}, which no checkpoint needs"
         raise ConfigError(problem, "refused, and none of its code was run") from None
     except pickle.UnpicklingError:
-        problem = f"{path} holds objects or has a pickle protocol that torch cannot read safely"
-        raise ConfigError(problem, "save the model's state_dict() alone, with the defaults of torch.save") from None
+        problem = f"{path} holds objects that torch cannot read safely"
+        raise ConfigError(problem, "save the model's state_dict() alone") from None
     except Exception as error:  # a damaged file can raise any exception
         problem = f"{path} is truncated or not a file of torch.save ({type(error).__name__})"
         raise ConfigError(problem, "fetch it again") from error  # `retry_read` looks whether the storage is the cause
@@ -166,7 +177,11 @@ def _load_archive(file: IO[bytes]) -> Any:
         folder = archive.namelist()[0].partition("/")[0]
         if f"{folder}/constants.pkl" in archive.namelist():
             raise pickle.UnpicklingError("a whole model in TorchScript")
-        survey = _Survey(io.BytesIO(archive.read(f"{folder}/data.pkl")))
+        content = archive.read(f"{folder}/data.pkl")
+        if _has_newer_protocol(content):
+            content = _lower_protocol(content)
+            file = _replace_member(archive, f"{folder}/data.pkl", content)
+    survey = _Survey(io.BytesIO(content))
     survey.load()
     # for the names that torch allows by itself, it ignores these stand-ins
     allowed: list[Any] = []
@@ -191,6 +206,8 @@ def _repack_as_archive(file: IO[bytes]) -> IO[bytes]:
     file.seek(start)
     content = file.read(end - start)
     keys = _Survey(file).load()
+    if _has_newer_protocol(content):
+        content = _lower_protocol(content)
 
     packed = io.BytesIO()
     with zipfile.ZipFile(packed, "w") as archive:
@@ -201,6 +218,48 @@ def _repack_as_archive(file: IO[bytes]) -> IO[bytes]:
             size = count * _BYTES_PER_NUMBER[survey.storage_types[key]]
             archive.writestr(f"archive/data/{key}", file.read(size))  # torch notices if it is too short
     return packed
+
+
+def _replace_member(archive: zipfile.ZipFile, name: str, content: bytes) -> IO[bytes]:
+    packed = io.BytesIO()
+    with zipfile.ZipFile(packed, "w") as copy:
+        for member in archive.namelist():
+            copy.writestr(member, content if member == name else archive.read(member))
+    return packed
+
+
+def _has_newer_protocol(content: bytes) -> bool:
+    return content[:1] == pickle.PROTO and content[1] > 2
+
+
+def _lower_protocol(content: bytes) -> bytes:
+    """Write a pickle with the opcodes of protocol 2; bytes become None, and sets become lists or tuples."""
+    opcodes = list(pickletools.genops(content))
+    ends = [position for _, _, position in opcodes[1:]] + [len(content)]
+    written: list[bytes | str] = []  # a text is encoded last, because it may turn out to name a class
+    memo: list[str | None] = []  # texts are repeated where they are needed, for the same reason
+    for (opcode, argument, start), end in zip(opcodes, ends, strict=True):
+        if opcode.name.endswith(("UNICODE", "UNICODE8")):
+            written.append(str(argument))
+        elif opcode.name == "MEMOIZE" and isinstance(written[-1], str):
+            memo.append(written[-1])
+        elif opcode.name == "MEMOIZE":
+            written.append(pickle.LONG_BINPUT + len(memo).to_bytes(4, "little"))
+            memo.append(None)
+        elif opcode.name.endswith("GET") and memo and (text := memo[int(str(argument))]) is not None:
+            written.append(text)
+        elif opcode.name == "STACK_GLOBAL":
+            written[-2:] = [pickle.GLOBAL + "\n".join([*map(str, written[-2:]), ""]).encode()]
+        elif opcode.name != "FRAME":
+            written.append(_OLDER_OPCODES.get(opcode.name, content[start:end]))
+    return b"".join(map(_encode_opcode, written))
+
+
+def _encode_opcode(opcode: bytes | str) -> bytes:
+    if isinstance(opcode, bytes):
+        return opcode
+    text = opcode.encode(errors="surrogatepass")
+    return pickle.BINUNICODE + len(text).to_bytes(4, "little") + text
 
 
 def _shorten_storage_references(content: bytes) -> bytes:

@@ -111,7 +111,8 @@ def test_tensors_are_read_as_they_were_saved(zipped: bool, tmp_path: Path) -> No
 
 
 @FORMATS
-def test_other_objects_are_skipped_without_being_built(zipped: bool, tmp_path: Path) -> None:
+@pytest.mark.parametrize("protocol", [2, 3, 4, 5])
+def test_other_objects_are_skipped_without_being_built(zipped: bool, protocol: int, tmp_path: Path) -> None:
     """Check that settings and other objects do not hinder the reading, and that no function of theirs is called."""
     objects = {
         "arguments": Namespace(lr=0.1, layers={1, 2}, frozen=frozenset([3]), by_shape={(1, 2): 3, None: 4}),
@@ -134,7 +135,7 @@ def test_other_objects_are_skipped_without_being_built(zipped: bool, tmp_path: P
     }
     path = tmp_path / "last.ckpt"
     saved = objects | plain | {"w": torch.ones(2), "losses": deque([1, 2])}
-    torch.save(saved, path, _use_new_zipfile_serialization=zipped)
+    torch.save(saved, path, pickle_protocol=protocol, _use_new_zipfile_serialization=zipped)
     modules = set(sys.modules)
     found = read_checkpoint(path)
     assert {name for name in set(sys.modules) - modules if not name.startswith("encodings")} == set()
@@ -164,13 +165,6 @@ def test_a_changed_weight_is_noticed(tmp_path: Path) -> None:
     path.write_bytes(path.read_bytes().replace(weights.numpy().tobytes(), bytes(weights.nbytes)))
     with pytest.raises(ConfigError, match=r"changed\.pth .*fetch it again"):
         read_checkpoint(path)
-
-
-@FORMATS
-def test_a_newer_pickle_protocol_is_not_called_damage(zipped: bool, tmp_path: Path) -> None:
-    torch.save({"w": torch.ones(1)}, tmp_path / "x.pth", pickle_protocol=5, _use_new_zipfile_serialization=zipped)
-    with pytest.raises(ConfigError, match=r"x\.pth .*pickle protocol"):
-        read_checkpoint(tmp_path / "x.pth")
 
 
 def test_torchscript_is_not_called_damage(tmp_path: Path) -> None:
