@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any, Literal
+from typing import Any
 
 from harness.config.cells import DeclaredCell, is_before_training
 from harness.config.custom_rows import CustomCell
@@ -187,12 +187,12 @@ class ExpandedTable:
         """Return a name for each cell that can be understood without the table."""
         return name_cells(self.experiment, [self.declared[cell] for cell in self.cell_settings], self.row_values)
 
-    def group_cells(self, by: Literal["row", "trial"]) -> list[list[str]]:
-        """Return the ids of the varied cells, with a list for each row or for each combination of values."""
-        groups: dict[object, list[str]] = {}
+    def group_cells_by_row(self) -> list[list[str]]:
+        """Return the ids of the varied cells, with a list for each row."""
+        groups: dict[str, list[str]] = {}
         for cell in self.declared.values():
             if cell.trial:
-                groups.setdefault(getattr(cell, by), []).append(cell.name)
+                groups.setdefault(cell.row, []).append(cell.name)
         return list(groups.values())
 
     def runs(self) -> dict[str, RunSpec]:

@@ -93,7 +93,7 @@ def list_hidden_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> set[str]
     if experiment.test == "all" or not experiment.varied:
         return set()
     scores, hidden = score_cells(expansion, frame), set()
-    for cells in expansion.group_cells("row"):
+    for cells in expansion.group_cells_by_row():
         is_decided = scores.keys() >= set(cells)
         hidden |= set(cells) - {max(cells, key=scores.__getitem__) if is_decided else ""}
     return hidden

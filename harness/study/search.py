@@ -60,7 +60,7 @@ def _choose_winners(expansion: ExpandedTable, results: Results) -> dict[str, dic
     first = list_combinations(expansion.experiment)[0]  # stays for a row whose trials were all the same run
     trained = (expansion.declared[one.cell] for one in expansion.replicates if one.pretraining)
     winners = {cell.row: first for cell in trained if cell.varied}
-    for cells in expansion.group_cells("row"):
+    for cells in expansion.group_cells_by_row():
         row = expansion.declared[cells[0]].row
         if not (scored := [cell for cell in cells if cell in scores]):
             problem = f"no trial of {row} in the search '{expansion.name}' has a result"

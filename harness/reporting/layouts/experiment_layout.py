@@ -159,7 +159,7 @@ def _derive_layout(expansion: ExpandedTable) -> TableLayout:
         titles = {METHOD_COLUMN: "Encoder" if all(cell.imported for cell in cells) else "Method", **titles}
     rows: list[Row] = [{"cell": cell, **row} for cell, row in values.items()]
     axes = (*experiment.grid, *list(experiment.paired)[:1])
-    varies_several = len(expansion.group_cells("row")) > 1
+    varies_several = len(expansion.group_cells_by_row()) > 1
     if search:
         for row, cell in zip(rows, cells, strict=True):
             row[TRIAL_COLUMN] = cell.trial or None
@@ -268,7 +268,7 @@ def _write_caption(expansion: ExpandedTable) -> str:
         setting
         for setting in LENGTH_RULES.values()
         if not any(f"{setting}.".startswith(f"{name}.") for name in experiment.varied)
-        if any(len({used[cell].get(setting) for cell in row} - {None}) > 1 for row in expansion.group_cells("row"))
+        if any(len({used[cell].get(setting) for cell in row} - {None}) > 1 for row in expansion.group_cells_by_row())
     ]:
         setup.append(f"{_join_titles(experiment, followers)} adapted to the number of updates")
 
