@@ -46,32 +46,34 @@ def undisturbed(project: Path) -> tuple[bytes, object]:
         return read_outcome()
 
 
-def run_until_signal(number: int, environment: dict[str, str]) -> None:
+def run_until_signal(number: int, at_update: int, environment: dict[str, str]) -> None:
     os.environ.clear()
     os.environ.update(environment)  # a fork server has the variables of the test that started it
 
     def send_when_due(update: int) -> None:
-        if update == 2:
+        if update == at_update:
             os.kill(os.getpid(), number)
 
     with watch_updates(send_when_due):
         sys.exit(main(["run", *COMMAND, "--debug"]))
 
 
-def interrupt_command(number: int) -> int | None:
-    """Return the exit code of the command in a process that gets a signal at its second update."""
-    process = preloaded_process_context().Process(target=run_until_signal, args=(number, dict(os.environ)))
+def interrupt_command(number: int, at_update: int) -> int | None:
+    """Return the exit code of the command in a process that gets a signal at one of its updates."""
+    arguments = (number, at_update, dict(os.environ))
+    process = preloaded_process_context().Process(target=run_until_signal, args=arguments)
     process.start()
     process.join()
     return process.exitcode
 
 
 def test_a_preemption_a_kill_and_read_errors_change_no_bit(undisturbed: tuple[bytes, object]) -> None:
-    assert interrupt_command(signal.SIGTERM) == 143
-    assert interrupt_command(signal.SIGKILL) == -signal.SIGKILL
+    # A run looks for a request to stop after its first update, and then only once a second.
+    assert interrupt_command(signal.SIGTERM, at_update=1) == 143
+    assert interrupt_command(signal.SIGKILL, at_update=3) == -signal.SIGKILL
     with failing("*/home/runs/*", times=1), watch_updates() as updates:
         run_here(*COMMAND)
-    assert 0 < len(updates) <= SHORT_UPDATES - 2, "the updates before the preemption must not be repeated"
+    assert 0 < len(updates) < SHORT_UPDATES, "the update before the preemption must not be repeated"
     assert read_outcome() == undisturbed
 
 
