@@ -21,7 +21,7 @@ from tests.support.yaml_files import edit_yaml
 PAGES = ("reproduce.md", "evaluate.md")
 BLOCK = re.compile(r"^```(\w*)\n(.+?)^```$", re.MULTILINE | re.DOTALL)
 REAL_SCALE = "\n## At the real scale\n"
-# Only Ray's driver prints these lines; tests/chain/test_chain.py starts it.
+# Only Ray's driver prints these lines; tests/promises/test_whole_table.py starts it.
 PROGRESS = re.compile(r"starting Ray |\d+ of \d+ runs finished; |done: ")
 
 
