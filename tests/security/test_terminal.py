@@ -54,7 +54,9 @@ def test_every_way_to_the_terminal(capsys: pytest.CaptureFixture[str], tmp_path:
 def test_a_report_shows_no_commands_of_a_results_file(own_checkout: Path, capfd: pytest.CaptureFixture[str]) -> None:
     """Check that control characters in a results file reach neither the output of `harness report` nor its tables."""
     path = own_checkout / "results.json"
-    path.write_text(json.dumps({"form": FORMAT_VERSION, "commit": f"{CLEARS}\nab", "uri": "", "runs": {}}))
+    path.write_text(
+        json.dumps({"form": FORMAT_VERSION, "commit": f"{CLEARS}\nab", "uri": "", "definitions": {}, "runs": {}})
+    )
     assert main(["report", "5b", "--from", str(path)]) == 0
     told = capfd.readouterr()
     written = (own_checkout / "tables/built/laptop-from-results/table5b.notes.md").read_text()

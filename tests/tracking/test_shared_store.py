@@ -95,7 +95,8 @@ def test_which_copy_counts_without_a_home(
     """Check that retiring a run revives no earlier result, and that a later unfinished run hides none."""
     store, runs, key = open_tracking_store(database), RunsFolder(tmp_path), "-".join(states)
     for number, state in enumerate(states):
-        runs.write(record(key, state=state, started_unix_s=number + 1.0, results={"top1": 52.8 - number}))
+        times = {"started_unix_s": number + 1.0, "ended_unix_s": None if state == "running" else number + 1.5}
+        runs.write(record(key, state=state, results={"top1": 52.8 - number}, **times))
         sync_runs(runs, store, [key])
     found = LiveResults(store, None).find([key])[key]
     assert (found.state, found.results) == (states[shown], {"top1": 52.8 - shown})
