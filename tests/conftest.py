@@ -348,7 +348,7 @@ def without_ray(monkeypatch: pytest.MonkeyPatch) -> None:
 def home_with_garbage(
     runs: RunsFolder, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> tuple[Path, Path]:
-    """Make two folders for `harness clean`: checkpoints of a finished run, and a run that no table needs."""
+    """Make two folders for `harness clean`: checkpoints of a finished run, and a run that goes only if named."""
     shutil.copytree(CHECKOUT / "experiments", tmp_path / "experiments")
     for table in (tmp_path / "experiments" / "tables").iterdir():
         if table.name != "table5b.yaml":

@@ -54,14 +54,14 @@ class NamedEncoder(NamedTuple):
     Attributes:
         name: the name of its description, by which a cell refers to it; it can be part of a cell's id.
         key: the key of the run that holds its weights.
-        image_size: the side in pixels of the images that it was made for; None if nothing tells.
+        image_size: the side in pixels of the images that it was made for.
         title: what tables call it.
 
     """
 
     name: str
     key: str
-    image_size: int | None
+    image_size: int
     title: str
 
 

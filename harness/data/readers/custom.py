@@ -93,7 +93,7 @@ def read_custom_images(
     source, facts = (
         _split_labelled(listing, digests, pixels, say) if listing.classes else _collect_unlabelled(listing, digests)
     )
-    if survey.conversions:  # version 0.1 has stored other pixels for the same files
+    if survey.conversions:  # the keys of finished runs depend on this ending
         source, facts = (
             replace(source, show=partial(show_image, survey=survey)),
             replace(facts, split_id=f"{facts.split_id}-shown"),
