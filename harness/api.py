@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Unpack
 import pandas as pd
 
 from harness.config.experiment import Experiment
+from harness.config.experiment_files import is_file_name
 from harness.core.errors import ConfigError
 from harness.core.notice import print_line
 from harness.core.working_folder import hide_working_folder
@@ -24,7 +25,8 @@ from harness.study.addresses import (
     warn_if_outdated,
 )
 from harness.study.encoders import load_named_encoder
-from harness.study.modifiers import Modifiers, Reference, import_inputs, modify_experiment, parse_modifiers, to_plain
+from harness.study.inputs import Importer
+from harness.study.modifiers import Modifiers, Reference, modify_experiment, parse_modifiers, to_plain
 from harness.study.selection import Target, read_targets
 from harness.study.study import RunsFailedError, Study
 
@@ -40,12 +42,13 @@ def experiment(target: Target | None = None, **modifiers: Unpack[Modifiers]) -> 
 
     Nothing is saved. `Study` plans and runs the experiment, and checks its settings at its profile.
     """
-    found, figures, _ = read_targets([target or Experiment()], "laptop", print_line)
+    importer = Importer("laptop", print_line, executes=not is_file_name(str(target)))
+    found, figures, _ = read_targets([target or Experiment()], importer)
     if len(found) != 1 or figures:
         raise ConfigError(
             f"{target} is not a single experiment", "pass it to harness.Study, which takes the same modifiers"
         )
-    return modify_experiment(found[0], import_inputs(parse_modifiers(modifiers), "laptop", print_line))
+    return modify_experiment(found[0], importer.import_inputs(parse_modifiers(modifiers)))
 
 
 def sweep(

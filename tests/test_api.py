@@ -195,12 +195,10 @@ def test_a_sweep_hides_test_results(test: str, tested: set[str]) -> None:
 @pytest.mark.usefixtures("finishing")
 def test_a_sweep_with_other_values() -> None:
     """Check that a notebook's cell can be edited and run again, and always returns the results of its own values."""
-    first = "byol_r50_300ep-tau_base"
-    for values, name in (([0.5], first), ([0.5, 0.75], first), ([0.25], f"{first}-2")):
+    name = "byol_r50_300ep-tau_base"
+    for values in ([0.5], [0.5, 0.75], [0.25]):
         found = harness.sweep("byol_r50_300ep", {"objective.tau_base": values}).query("metric == @VALIDATION")
         assert (list(found["objective.tau_base"].dropna()), set(found["experiment"])) == (values, {name})
-    with pytest.raises(ConfigError, match="differs in grid"):
-        harness.sweep("byol_r50_300ep", {"objective.tau_base": [0.1]}, name=first)
 
 
 def test_a_failed_sweep_raises(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -15,7 +15,7 @@ from rich.text import Text
 from harness.commands.arguments import add_json
 from harness.commands.grammar import add_study_arguments, make_study
 from harness.commands.output import print_json
-from harness.commands.submit import Submission, add_submit_arguments
+from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.core.check_result import CheckResult
 from harness.study.study import check_site_answers
 
@@ -57,8 +57,8 @@ def _print_results(results: Iterable[CheckResult]) -> Iterator[CheckResult]:
     console.print(", ".join(f"{states[state]} {state}" for state in STATE_COLOURS))
 
 
-def check_job(_gpus: dict[str, Any], **arguments: Any) -> bool:
+def check_job(_gpus: dict[str, Any], words: list[str], /, **arguments: Any) -> JobCommand:
     """Find only the mistakes in the command; everything else is for the doctor to report."""
     del arguments["json"]
     make_study(arguments).status()
-    return True
+    return JobCommand(words)

@@ -103,7 +103,6 @@ def add_study_arguments(parser: ArgumentParser) -> None:
     add(
         "--first-seed", type=int, metavar="N", help="count seeds from N, to choose settings on seeds that no table uses"
     )
-    add("--paper-scale", dest="values", action="store_const", const="paper", help="let the profile convert your values")
     add("--test", choices=["chosen", "all"], help="test results of each method's best cell (default), or of all")
     add("--name", help="of the experiment (default: made from the other arguments)")
     add(

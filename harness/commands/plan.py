@@ -50,7 +50,7 @@ def plan(json: bool, yaml: bool, runs: bool, **arguments: Any) -> int:
     if json:
         return print_json(describe_estimate(estimate))
     print_estimate(estimate, every_run=runs or len(estimate.plan.expansions) == 1)
-    print_lines(f"with `run`, {opening}" for opening in study.selection.openings)
+    print_lines(f"with `run`, {opening}" for opening in study.describe_saving())
     advise_on_stand_ins(estimate.plan.expansions, print_line)
     return 0
 

@@ -9,7 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from harness.commands.arguments import positive_int
-from harness.commands.submit import Submission, add_submit_arguments
+from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.config.experiment import saved_names
 from harness.config.experiment_files import PAPER_PROFILE, is_file_name
 from harness.core.errors import ConfigError, DataError
@@ -17,6 +17,7 @@ from harness.core.notice import print_line
 from harness.planning.site import check_site_writable, read_site
 from harness.specs.datasets import DATASETS, register_custom_datasets
 from harness.study.datasets import table10_datasets
+from harness.study.inputs import Importer
 from harness.study.selection import select_experiments
 
 if TYPE_CHECKING:
@@ -90,7 +91,9 @@ def prepare(targets: Sequence[str], profile: str, download: str | None, **option
     return download_command.DownloadCommand(names, download, directory, print_line).prepare(chosen)
 
 
-def check_job(_gpus: object, targets: Sequence[str], profile: str, download: str | None, **options: Any) -> bool:
+def check_job(
+    _gpus: object, words: list[str], /, targets: Sequence[str], profile: str, download: str | None, **options: Any
+) -> JobCommand | None:
     """Check the command, and download its files here, because the nodes of a cluster often have no network."""
     from harness.data.preparation import download_command, prepare_command  # noqa: PLC0415  # imports the readers
 
@@ -108,7 +111,7 @@ def check_job(_gpus: object, targets: Sequence[str], profile: str, download: str
     ]
     if not to_do and at_hand != names:
         raise DataError("no job was submitted, because none of the missing datasets could be downloaded")
-    return bool(to_do)
+    return JobCommand(words) if to_do else None
 
 
 def _list_datasets(
@@ -122,7 +125,7 @@ def _list_datasets(
         if options.images or target in DATASETS or not is_experiment:
             datasets.append(target)
     if tables := [target for target in targets if target not in datasets]:
-        selection = select_experiments(tables, {}, profile, print_line)
+        selection = select_experiments(tables, {}, Importer(profile, print_line))
         needed = [spec.data.dataset for one in selection.requested for spec in one.runs().values()]
         needed += table10_datasets(selection.tables, profile).values()
         if not needed:

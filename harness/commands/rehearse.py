@@ -8,7 +8,7 @@ from typing import Any
 from harness.commands.grammar import add_study_arguments, make_study
 from harness.commands.output import print_lines, print_table, text_table
 from harness.commands.plan_text import print_cost
-from harness.commands.submit import Submission, add_submit_arguments
+from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.core.notice import print_line
 from harness.core.wording import pluralize
 from harness.monitoring.progress import run_title
@@ -60,8 +60,7 @@ def _speed_row(run: PlannedRun, record: Record | None) -> list[str]:
     ]
 
 
-def check_job(gpus: dict[str, Any], **arguments: Any) -> bool:
-    study = make_study(arguments, print_line)
-    study.check()
-    print_line(f"a rehearsal executes a few updates of each form of run; the full runs are {study.plan(**gpus)}")
-    return True
+def check_job(gpus: dict[str, Any], words: list[str], /, **arguments: Any) -> JobCommand:
+    estimate = make_study(arguments, print_line).check(**gpus)
+    print_line(f"a rehearsal executes a few updates of each form of run; the full runs are {estimate}")
+    return JobCommand(words)

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import shutil
 from argparse import ArgumentParser
+from collections.abc import Callable
 from functools import partial
+from pathlib import Path
 from typing import Any
 
 from harness.commands.grammar import add_study_arguments, has_target, make_study
 from harness.commands.output import confirm, print_lines
 from harness.commands.plan_text import print_cost
-from harness.commands.submit import Submission, add_submit_arguments
+from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.core.errors import ConfigError
 from harness.core.notice import print_line
+from harness.study.job import open_job, write_job
 from harness.study.study import RunsFailedError, Study
 
 
@@ -20,37 +24,56 @@ def add_arguments(parser: ArgumentParser) -> None:
     parser.add_argument("--debug", action="store_true", help="run in this process, where print and breakpoint() work")
     parser.add_argument("--redo-changed", action="store_true", help="repeat finished runs if their code has changed")
     parser.add_argument("--yes", action="store_true", help="with --redo-changed, do not ask first")
+    parser.add_argument("--job", type=Path, metavar="FOLDER", help="run the copy that --submit has made")
     add_submit_arguments(parser, Submission(check_job))
     parser.set_defaults(command=run, verb=parser.prog.split()[-1])
 
 
-def run(verb: str, debug: bool, redo_changed: bool, yes: bool, **arguments: Any) -> int:
+def run(verb: str, debug: bool, redo_changed: bool, yes: bool, job: Path | None, **arguments: Any) -> int:
     """Run a study and print its tables; return 1 if a run has failed or lacks its data."""
-    study = _select_study(verb, arguments)
+    if job is None:
+        return _run_study(_select_study(verb, arguments), debug, redo_changed, yes)
+    if any(value for name, value in arguments.items() if name != "profile"):
+        raise ConfigError("--job: the job has its own targets and modifiers", "leave out the others")
+    with open_job(job) as saved:
+        return _run_study(Study(saved.request, profile=saved.profile, cell=saved.cells), debug, redo_changed, yes)
+
+
+def _run_study(study: Study, debug: bool, redo_changed: bool, yes: bool) -> int:
+    redo: bool | Callable[[], bool] = redo_changed
+    if redo_changed and not yes:
+        redo = partial(confirm, "Repeat them? [y/N] ")
     try:
-        print_lines(
-            study.run(debug=debug, redo_changed=redo_changed and (yes or partial(confirm, "Repeat them? [y/N] "))).lines
-        )
+        print_lines(study.run(debug=debug, redo_changed=redo).lines)
     except RunsFailedError as error:
         print_lines(error.report.lines)
         return 1
     return 0
 
 
-def check_job(gpus: dict[str, Any], verb: str, redo_changed: bool, yes: bool, **arguments: Any) -> bool:
+def check_job(
+    gpus: dict[str, Any], words: list[str], /, verb: str, redo_changed: bool, yes: bool, **arguments: Any
+) -> JobCommand | None:
     """Find the mistakes that `run` would find, and print the cost; if all runs have finished, print their tables."""
     if redo_changed and not yes:
         raise ConfigError("--redo-changed: a job cannot ask before it repeats runs", "add --yes")
     if arguments.pop("debug"):
         raise ConfigError("--debug needs a terminal, which a job has not", "leave out --debug or --submit")
+    if arguments.pop("job"):  # it was checked when it was first submitted
+        return JobCommand(words)
     study = _select_study(verb, arguments)
-    study.check()
-    estimate = study.plan(**gpus)
-    if not (estimate.todo or redo_changed or any(experiment.search for experiment in study.experiments)):
-        print_lines(study.report().lines)
-        return False
+    estimate = study.check(**gpus)
+    if not (estimate.todo or estimate.later_runs or redo_changed):
+        print_lines(study.run().lines)
+        return None
     print_cost(estimate)
-    return True
+    folder = write_job(study.selection, study.site.home)
+    options = ["--redo-changed", "--yes"] if redo_changed else []
+    return JobCommand(
+        ["run", "--job", str(folder), *options],
+        on_accepted=partial(study.save, estimate.plan),
+        on_refused=partial(shutil.rmtree, folder),
+    )
 
 
 def _select_study(verb: str, arguments: dict[str, Any]) -> Study:

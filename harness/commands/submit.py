@@ -39,18 +39,28 @@ WITHOUT_GPUS = {"cpus-per-gpu": "cpus-per-task", "mem-per-gpu": "mem"}
 
 
 @dataclass(frozen=True)
+class JobCommand:
+    """The words that a job executes, and what is done here once SLURM has accepted or refused it."""
+
+    words: Sequence[str]
+    on_accepted: Callable[[], None] = lambda: None
+    on_refused: Callable[[], None] = lambda: None
+
+
+@dataclass(frozen=True)
 class Submission:
     """How the commands of one verb become jobs.
 
     Attributes:
-        check: gets the job's GPUs, as the arguments `gpus` and `gpu` of `Study.plan`, and then the command's arguments.
-            It raises the errors that can be found before the queue, prints the cost, and returns whether work is left.
+        check: gets the job's GPUs, as the arguments `gpus` and `gpu` of `Study.plan`, the words of the command, and
+            its parsed arguments. It raises the errors that can be found before the queue, prints the cost, and returns
+            the job's command, or None if no work is left.
         uses_gpus: False for a verb that works on the cores of one node.
         typed: the options of the job on the command line.
 
     """
 
-    check: Callable[..., bool]
+    check: Callable[..., JobCommand | None]
     uses_gpus: bool = True
     typed: Mapping[str, str] = field(default_factory=dict)
 
@@ -74,17 +84,28 @@ class Submission:
             environment["HARNESS_ROOT"] = str(project_root())
 
         os.environ[SITE_VARIABLES["ray_address"]] = "auto"  # as in the job, so that nothing is planned for this host
-        if not self.check(count_gpus(options), **arguments):
+        checked = self.check(count_gpus(options), command, **arguments)
+        if checked is None:
             print_line("nothing is left to do, so no job was submitted")
             return 0
         if not options.keys() & {*CORE_OPTIONS, "exclusive"}:
             print_notice("the job asks for no cores, so it may get one per node; see the site file in docs/slurm.md")
         flags = [f"--{name}={value}" if value else f"--{name}" for name, value in options.items()]
-        sbatch = ["sbatch", "--parsable", "--export=ALL", *flags, str(project_root() / JOB_SCRIPT), "harness", *command]
+        sbatch = [
+            "sbatch",
+            "--parsable",
+            "--export=ALL",
+            *flags,
+            str(project_root() / JOB_SCRIPT),
+            "harness",
+            *checked.words,
+        ]
         answer = subprocess.run(sbatch, env=environment, capture_output=True, text=True, check=False)
         if answer.returncode:
+            checked.on_refused()
             reason = ", ".join(re.sub(r"sbatch: (error: )?", "", answer.stderr).splitlines())
             raise ConfigError(f"sbatch {shlex.join(flags)}: {reason}", "change these options or the site file")
+        checked.on_accepted()
         job = answer.stdout.split()[-1].partition(";")[0]
         print_line(f"submitted job {job}: {shlex.join(flags) or 'with the defaults of the cluster'}")
         print_line(f"  its place in the queue:  squeue --jobs={job}")

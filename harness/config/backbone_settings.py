@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 
-from harness.config.cells import BEFORE_PREFIX, DeclaredCell, SettingChange
+from harness.config.cells import BEFORE_PREFIX, DeclaredCell, Layer
 from harness.config.encoder_descriptions import read_description
 from harness.config.experiment import Experiment
 from harness.config.experiment_files import experiment_file_names, short_name
 from harness.config.layered_config import LayeredConfig
+from harness.config.names import IMPORT_PREFIX
 from harness.core.errors import ConfigError
 from harness.specs.backbone import TIMM_PREFIX
 from harness.specs.imported import ImportedEncoderSpec
@@ -18,8 +19,6 @@ from harness.specs.run_key import to_json_value
 
 ENCODER, WEIGHTS, DEFINITION = "model.encoder", "model.weights", "model.definition"
 CALIBRATE_NORMS = "model.calibrate_norms"
-# stands before the name of an import that is also the name of one of our ResNets, as that of a file resnet18.py is
-IMPORT_PREFIX = "imported/"
 
 
 def calibrate_by_default(config: LayeredConfig) -> LayeredConfig:
@@ -33,7 +32,7 @@ def calibrate_by_default(config: LayeredConfig) -> LayeredConfig:
     return config
 
 
-def resolve_backbone(config: LayeredConfig, changes: Mapping[str, SettingChange]) -> LayeredConfig:
+def resolve_backbone(config: LayeredConfig, changes: Layer) -> LayeredConfig:
     """Return a recipe whose backbone is identified by content; `changes` are the values that its cell has named."""
     if not (config.has(ENCODER) and config.has(WEIGHTS)):  # the later check of all settings reports this
         return config
@@ -61,11 +60,11 @@ def resolve_backbone(config: LayeredConfig, changes: Mapping[str, SettingChange]
 def varies_backbone(experiment: Experiment, cells: Iterable[DeclaredCell]) -> bool:
     """Return whether no cell starts from the encoder that the table's common settings describe, but from backbones."""
 
-    def has_custom_backbone(changes: Mapping[str, SettingChange]) -> bool:
-        own = (changes[name].value for name in (ENCODER, WEIGHTS) if name in changes and name not in experiment.set)
+    def has_custom_backbone(cell: DeclaredCell) -> bool:
+        own = (cell.find_value(name) for name in (ENCODER, WEIGHTS) if name not in experiment.set)
         return any(reference is not None and reference not in ENCODER_NAMES for reference in own)
 
-    return all(has_custom_backbone(cell.recipe_changes) for cell in cells)
+    return all(has_custom_backbone(cell) for cell in cells)
 
 
 def list_varied_weights(
@@ -74,19 +73,16 @@ def list_varied_weights(
     """Return a copy of the cell `untrained` for each of the weights that only some cells continue from."""
     before: dict[str, DeclaredCell] = {}
     for cell in cells:
-        weights = cell.recipe_changes.get(WEIGHTS)
+        weights = cell.typed.get(WEIGHTS) or cell.changes.get(WEIGHTS)
         if weights is not None and weights.value not in (None, experiment.set.get(WEIGHTS)):
-            name, changes = (
-                f"{BEFORE_PREFIX}{short_name(weights.value)}",
-                {**untrained.recipe_changes, WEIGHTS: weights},
-            )
-            before.setdefault(name, replace(untrained, name=name, row=name, recipe_changes=changes))
+            name = f"{BEFORE_PREFIX}{short_name(weights.value)}"
+            before.setdefault(name, replace(untrained, name=name, row=name, typed=untrained.typed | {WEIGHTS: weights}))
     return list(before.values())
 
 
 def _imply_architecture(
     config: LayeredConfig,
-    changes: Mapping[str, SettingChange],
+    changes: Layer,
     imported: ImportedEncoderSpec,
     reference: str,
     where: str,

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, NamedTuple
 
 from harness.config.experiment import (
     DEFAULT_RECIPE,
@@ -18,56 +18,64 @@ from harness.config.experiment import (
     is_method_file,
 )
 from harness.config.experiment_files import is_file_name, short_name
-from harness.config.method_file import read_method_settings
+from harness.config.method_file import MethodFile, read_method
 from harness.core.errors import ConfigError
-from harness.core.paths import display_path
 
 # the id of the cell that evaluates the untrained encoder; a table must not declare a cell with this id
 UNTRAINED_CELL = "untrained"
 # begins the id of such a cell for one of several weights from which trainings continue; their name follows
 BEFORE_PREFIX = f"{UNTRAINED_CELL}."
+BEST_CELL = "best"  # stands for the cell with the best score on the validation split
 # cell ids appear in file names, in MLflow tags and in addresses such as `table5b:byol`
 _CELL_ID = re.compile(r"[A-Za-z0-9_.+-]+")
 
 
-@dataclass(frozen=True)
-class SettingChange:
-    """The new value of a setting that a cell changes, with the file and line that contain this value.
-
-    Attributes:
-        origin: whether the value comes from the `cell`, from a custom `recipe` or that of a custom method, from a
-            method's linear `probe`, or from the `experiment` as a whole, as with `--set`.
-        replaces: the cell's own change, over which the experiment's takes precedence.
-
-    """
+class Stated(NamedTuple):
+    """The value of a setting, with the file and line, or the option, that state it."""
 
     value: Any
     where: str
-    origin: Literal["cell", "recipe", "probe", "experiment"] = "cell"
-    replaces: SettingChange | None = None
 
 
-@dataclass(frozen=True)
+Layer = dict[str, Stated]  # by dotted key
+
+
+@dataclass(frozen=True, kw_only=True)
 class DeclaredCell:
     """A single cell of a table; a declaration with a grid of values yields one such cell for each combination.
 
-    `recipe_where` and `evaluation_where` are the file and line that name the recipe and the evaluation.
+    The names of settings of the evaluation begin with `evaluate.`.
+
+    Attributes:
+        recipe_where, evaluation_where: the file and line that name the recipe and the evaluation.
+        method: the custom method that changes the recipe, if there is one.
+        changes: the cell's own values, at the paper's scale.
+        typed: the experiment's values, which are literal.
+        row: the id that the cell has without the experiment's grid.
+        trial: the number of the cell's combination, from 1; 0 for a cell that no grid varies.
+
     """
 
     name: str
+    row: str
     recipe: str
     recipe_where: str
-    recipe_changes: dict[str, SettingChange]
     evaluation_name: str
     evaluation_where: str
-    evaluation_changes: dict[str, SettingChange]
+    method: MethodFile | None = None
+    changes: Layer = field(default_factory=dict)
+    typed: Layer = field(default_factory=dict)
     untrained: bool = False
     imported: str | None = None
     seeds: int | None = None
-    row: str = ""  # the id that the cell has without the experiment's grid
     varied: bool = True
-    trial: int = 0  # the number of the cell's combination, from 1; 0 for a cell that no grid varies
+    trial: int = 0
     combination: Mapping[str, Any] = field(default_factory=dict)
+
+    def find_value(self, setting: str) -> Any:
+        """Return the value that the experiment or the cell gives a setting; None if neither does."""
+        stated = self.typed.get(setting) or self.changes.get(setting)
+        return None if stated is None else stated.value
 
 
 def is_before_training(cell: object) -> bool:
@@ -93,7 +101,7 @@ def list_rows(experiment: Experiment) -> Iterator[DeclaredCell]:
         for name, combination in _expand_grid(entry, where):
             if not _CELL_ID.fullmatch(name):
                 raise ConfigError(f"{where}: cell id '{name}' may contain only letters, digits and _ . + -")
-            if name in first_use or is_before_training(name):
+            if name in first_use or name == BEST_CELL or is_before_training(name):
                 first = f"is already used at {first_use[name]}" if name in first_use else "is reserved"
                 remedy = "give each cell its own id" if key.startswith("cells") else "rename a file"
                 raise ConfigError(f"{where}: cell id '{name}' {first}", remedy)
@@ -105,52 +113,35 @@ def _declare_cell(experiment: Experiment, entry: CellEntry, key: str, combinatio
     """Return the cell for one combination of an entry's own grid; `key` is the entry's place in the experiment."""
     recipe = entry.recipe or experiment.recipe or ("" if entry.imported else DEFAULT_RECIPE)
     recipe_key = f"{key}.recipe" if entry.recipe or entry.imported else "recipe"
-    changes: dict[str, SettingChange] = {}
+    method = None
     if entry.method and is_method_file(entry.method):
-        file = display_path(Path(entry.method))
-        changes = {
-            name: SettingChange(new, file) for name, new in read_method_settings(Path(entry.method), file).items()
-        }
-        for name in sorted(changes.keys() & {*entry.set, *combination}):
-            raise experiment.error(f"{key}.set.{name}", f"follows from {file}, and cannot be set here")
+        method = read_method(Path(entry.method))
+        for name in sorted(method.fixed.keys() & {*entry.set, *combination}):
+            raise experiment.error(f"{key}.set.{name}", f"follows from {method.file}, and cannot be set here")
     elif entry.method and entry.method != recipe:
-        recipe, recipe_key = find_recipe(entry.method, recipe), f"{key}.method"
-    for section, prefix, values in (
-        ("set", "", entry.set),
-        ("evaluate", EVALUATION_PREFIX, entry.evaluate),
-        ("grid", "", combination),
-    ):
-        changes |= {
-            prefix + name: SettingChange(new, experiment.where(f"{key}.{section}.{name}"))
-            for name, new in values.items()
-        }
-    cell = DeclaredCell(
-        entry.id,
-        recipe,
-        experiment.where(recipe_key),
-        {},
-        entry.evaluation or experiment.evaluate,
-        experiment.where(f"{key}.evaluation" if entry.evaluation else "evaluate"),
-        {},
-        entry.untrained,
-        entry.imported,
-        entry.seeds,
+        recipe = find_recipe(entry.method, recipe)
+        recipe_key = f"{key}.method"
+    changes = {}
+    for name, value in entry.set.items():
+        changes[name] = Stated(value, experiment.where(f"{key}.set.{name}"))
+    for name, value in entry.evaluate.items():
+        changes[EVALUATION_PREFIX + name] = Stated(value, experiment.where(f"{key}.evaluate.{name}"))
+    for name, value in combination.items():
+        changes[name] = Stated(value, experiment.where(f"{key}.grid.{name}"))
+    return DeclaredCell(
+        name=entry.id,
         row=entry.id,
+        recipe=recipe,
+        recipe_where=experiment.where(recipe_key),
+        evaluation_name=entry.evaluation or experiment.evaluate,
+        evaluation_where=experiment.where(f"{key}.evaluation" if entry.evaluation else "evaluate"),
+        method=method,
+        changes=changes,
+        untrained=entry.untrained,
+        imported=entry.imported,
+        seeds=entry.seeds,
         varied=entry.varied,
     )
-    return change_cell(cell, changes)
-
-
-def change_cell(cell: DeclaredCell, changes: Mapping[str, SettingChange]) -> DeclaredCell:
-    """Return a cell with further changes to its recipe and, if their names begin with `evaluate.`, its evaluation."""
-    of_recipe, of_evaluation = dict(cell.recipe_changes), dict(cell.evaluation_changes)
-    for name, change in changes.items():
-        section, key = (
-            of_evaluation if name.startswith(EVALUATION_PREFIX) else of_recipe,
-            name.removeprefix(EVALUATION_PREFIX),
-        )
-        section[key] = replace(change, replaces=section[key]) if key in section else change
-    return replace(cell, recipe_changes=of_recipe, evaluation_changes=of_evaluation)
 
 
 def _expand_grid(entry: CellEntry, where: str) -> Iterator[tuple[str, dict[str, Any]]]:

@@ -6,61 +6,27 @@ A method's recipe changes BYOL's recipe. What the table fixes or varies comes la
 from __future__ import annotations
 
 import itertools
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import Any
 
-from harness.config.cells import DeclaredCell, SettingChange
+from harness.config.cells import DeclaredCell, Stated
 from harness.config.encoder_descriptions import read_description
-from harness.config.experiment import BUILT_IN_METHODS, Experiment, find_recipe, is_method_file
+from harness.config.experiment import BUILT_IN_METHODS, EVALUATION_PREFIX, Experiment, find_recipe, is_method_file
 from harness.config.experiment_files import short_name
 from harness.config.labels import FILE_TITLES, METHOD_TITLES
-from harness.config.method_file import read_method_settings
+from harness.config.method_file import MethodFile, read_method
 from harness.config.views import read_views
 from harness.core.errors import ConfigError
-from harness.core.paths import display_path
 from harness.core.redaction import escape_controls
-from harness.specs.custom_method import METHOD_RECIPE_KEY
 from harness.specs.run_key import flatten_settings
 
 CUSTOM_PREFIX = "custom."  # stands before a row's name in the id of a cell, because the name may be `byol` or `simclr`
 _FIXED_BY_EVERY_TABLE = ("data.split", "schedule.epochs")  # no method may name a dataset
 _VIEWS = "data.views"
 _UNCHANGED_VIEWS = "byol"  # the augmentations from which the rows of Table 17 remove something
-
-
-@dataclass(frozen=True)
-class RowMethod:
-    """A user's method in one table of the paper.
-
-    Attributes:
-        file: what messages call the method's file.
-        changes: the changes of a cell that follow from the file.
-        overruled: the settings of the method's recipe for which the table keeps its own values.
-
-    """
-
-    file: str
-    changes: Mapping[str, Any]
-    overruled: tuple[str, ...]
-
-    @property
-    def recipe(self) -> Mapping[str, Any]:
-        """Return the new values that the method's recipe gives to settings of BYOL's recipe in this table."""
-        recipe: Mapping[str, Any] = self.changes[METHOD_RECIPE_KEY]["set"]
-        return recipe
-
-    @property
-    def encoder(self) -> str:
-        """Return the encoder that the method's recipe names; empty if it trains the table's."""
-        return escape_controls(str(self.recipe.get("model.weights") or self.recipe.get("model.encoder", "")))
-
-    @property
-    def has_recipe(self) -> bool:
-        """Return whether the training differs from BYOL's in more than the objective and the networks that it needs."""
-        return any(value is not None for value in self.recipe.values())
 
 
 @dataclass(frozen=True)
@@ -73,6 +39,7 @@ class CustomCell:
         column: what tells the cell from others of the same evaluation, such as `dtd`; may be empty.
         is_cheapest: whether no other evaluation of the table is cheaper.
         method: the custom method with which the encoder is trained, if there is one.
+        overruled: the settings of the method's recipe for which the table keeps its own values.
 
     """
 
@@ -81,7 +48,8 @@ class CustomCell:
     label: str
     column: str
     is_cheapest: bool
-    method: RowMethod | None = None
+    method: MethodFile | None = None
+    overruled: tuple[str, ...] = ()
 
     @property
     def title(self) -> str:
@@ -91,7 +59,8 @@ class CustomCell:
 def repeat_cells(experiment: Experiment, cells: Sequence[DeclaredCell]) -> Iterator[tuple[DeclaredCell, CustomCell]]:
     """Yield the cells of the custom rows, the cheapest first; a built-in method that the table has gets none."""
     methods = [method for method in experiment.methods if not list_cells_of(method, cells)]
-    files = {one: _read_row_method(Path(one), experiment) for one in methods if is_method_file(one)}
+    files = {one: read_method(Path(one)) for one in methods if is_method_file(one)}
+    fixed = (*_FIXED_BY_EVERY_TABLE, *experiment.custom_fixed)
     rows = [(one, read_description(one, experiment.where("encoders")).title, True) for one in experiment.encoders]
     rows += [
         (one, METHOD_TITLES.get(one) or FILE_TITLES.get(short_name(one), short_name(one)), False) for one in methods
@@ -106,17 +75,19 @@ def repeat_cells(experiment: Experiment, cells: Sequence[DeclaredCell]) -> Itera
             if name in names:
                 raise experiment.error("methods", f"two rows would be named {row}; rename a file")
             names.add(name)
+            custom = CustomCell(cell.name, row, experiment.labels.get(row, title), rest, rank == 0)
             if is_imported:
-                repeated = replace(cell, imported=reference, recipe_changes={})
+                of_evaluation = {key: one for key, one in cell.changes.items() if key.startswith(EVALUATION_PREFIX)}
+                repeated = replace(cell, imported=reference, changes=of_evaluation)
             elif reference in files:
-                repeated = _substitute_method(cell, files[reference])
+                recipe = files[reference].recipe
+                method = replace(files[reference], recipe={key: recipe[key] for key in recipe if key not in fixed})
+                custom = replace(custom, method=method, overruled=tuple(key for key in recipe if key in fixed))
+                repeated = _substitute_method(cell, method)
             else:
                 repeated = replace(
                     cell, recipe=find_recipe(reference, cell.recipe), recipe_where=experiment.where("methods")
                 )
-            custom = CustomCell(
-                cell.name, row, experiment.labels.get(row, title), rest, rank == 0, files.get(reference)
-            )
             yield replace(repeated, name=name, row=name), custom
 
 
@@ -126,28 +97,22 @@ def list_cells_of(method: str, cells: Iterable[DeclaredCell]) -> list[str]:
     return [cell.name for cell in trained if method in BUILT_IN_METHODS and cell.recipe.startswith(f"{method}_")]
 
 
-def _read_row_method(path: Path, experiment: Experiment) -> RowMethod:
-    """Read what a method changes in a table; raise ConfigError if the file is no method."""
-    file = display_path(path)
-    changes = read_method_settings(path, file)
-    recipe = changes[METHOD_RECIPE_KEY]
-    overruled = tuple(name for name in recipe["set"] if name in (*_FIXED_BY_EVERY_TABLE, *experiment.custom_fixed))
-    kept = {name: value for name, value in recipe["set"].items() if name not in overruled}
-    return RowMethod(file, changes | {METHOD_RECIPE_KEY: recipe | {"set": kept}}, overruled)
+def find_own_encoder(method: MethodFile) -> str:
+    """Return the encoder that a method's recipe names; empty if it trains the table's."""
+    return escape_controls(str(method.recipe.get("model.weights") or method.recipe.get("model.encoder", "")))
 
 
-def _substitute_method(cell: DeclaredCell, method: RowMethod) -> DeclaredCell:
+def _substitute_method(cell: DeclaredCell, method: MethodFile) -> DeclaredCell:
     """Return one of BYOL's cells with the method in BYOL's place."""
-    of_cell = dict(cell.recipe_changes)
-    if method.encoder:  # depths and widths describe the paper's ResNets
-        of_cell = {name: change for name, change in of_cell.items() if not name.startswith("model.")}
-    if views := of_cell.pop(_VIEWS, None):
-        of_cell |= {name: SettingChange(value, views.where) for name, value in _ablate_views(views, method)}
-    of_method = {name: SettingChange(new, method.file) for name, new in method.changes.items()}
-    return replace(cell, recipe_changes=of_method | of_cell)
+    changes = dict(cell.changes)
+    if find_own_encoder(method):  # depths and widths describe the paper's ResNets
+        changes = {name: change for name, change in changes.items() if not name.startswith("model.")}
+    if views := changes.pop(_VIEWS, None):
+        changes |= {name: Stated(value, views.where) for name, value in _ablate_views(views, method)}
+    return replace(cell, method=method, changes=changes)
 
 
-def _ablate_views(ablation: SettingChange, method: RowMethod) -> Iterator[tuple[str, Any]]:
+def _ablate_views(ablation: Stated, method: MethodFile) -> Iterator[tuple[str, Any]]:
     """Yield the settings that change the method's own views as the file that `ablation` names changes BYOL's.
 
     The views of the file would also replace the method's crops, and a row would differ from the baseline in more than

@@ -2,12 +2,14 @@
 
 An encoder that the user has named is described in experiments/imported. All others are described in the home, under the
 name of their file or model. If another encoder has this name, a hash is added, so that no name changes its meaning.
+A later version of the same file is `NAME@HASH`, which tables and macros call NAME too.
 """
 
 from __future__ import annotations
 
 import hashlib
 import json
+import os
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -93,7 +95,7 @@ def check_name_is_free(name: str, spec: ImportedEncoderSpec, image_size: int) ->
 def write_description(name: str | None, spec: ImportedEncoderSpec, image_size: int, source: Mapping[str, str]) -> Path:
     """Describe an encoder under the user's name, or else under the name of its file or model."""
     if name is None:
-        path = unnamed_encoders_folder() / f"{_claim_name(source['word'], spec, image_size)}.yaml"
+        path = unnamed_encoders_folder() / f"{_name_version(source['word'], spec, image_size)}.yaml"
     else:
         path = folder_for_kind("imported") / f"{name}.yaml"
     settings = {key: value for key, value in to_json_value(spec).items() if key != "kind"}
@@ -105,6 +107,21 @@ def write_description(name: str | None, spec: ImportedEncoderSpec, image_size: i
         text = f"{heading}\n{yaml.safe_dump(described, sort_keys=False)}"
         write_user_file(path, text.encode(), "work in a folder, and with a HARNESS_HOME, that you can write to")
     return path
+
+
+def _name_version(reference: str, spec: ImportedEncoderSpec, image_size: int) -> str:
+    """Return the name that a file or model got at its first import, with a hash if it gives another encoder now."""
+    origin = os.path.abspath(reference) if os.path.exists(reference) else reference
+    note = unnamed_encoders_folder() / "origins" / hashlib.sha256(os.fsencode(origin)).hexdigest()[:32]
+    first = note.read_text(encoding="utf-8") if note.is_file() else ""
+    if first not in experiment_file_names("imported"):
+        first = _claim_name(reference, spec, image_size)
+        write_user_file(note, first.encode(), "set HARNESS_HOME to a writable folder")
+        return first
+    described = read_description(first)
+    if (described.spec, described.image_size) == (spec, image_size):
+        return first
+    return f"{first}@{_hash_content(spec, image_size)}"
 
 
 def _claim_name(reference: str, spec: ImportedEncoderSpec, image_size: int) -> str:

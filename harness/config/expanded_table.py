@@ -14,7 +14,6 @@ from harness.config.labels import SettingLabel, name_cells, read_row_values, tit
 from harness.core.redaction import escape_controls
 from harness.core.wording import join_words, pluralize
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
-from harness.specs.custom_method import METHOD_RECIPE_KEY
 from harness.specs.datasets import DATASETS, describe_copy_difference
 from harness.specs.metrics import find_metric, validation_name
 from harness.specs.pretraining import PretrainSpec
@@ -259,19 +258,20 @@ def describe_methods(expansion: ExpandedTable) -> list[str]:
     """Return a line for each custom method with a note, or with another linear probe than BYOL's at this profile."""
     by_file: dict[str, list[CellReplicate]] = {}
     for one in expansion.replicates:
-        if one.pretraining and (recipe := expansion.declared[one.cell].recipe_changes.get(METHOD_RECIPE_KEY)):
-            by_file.setdefault(recipe.where, []).append(one)
+        if one.pretraining and (method := expansion.declared[one.cell].method):
+            by_file.setdefault(method.file, []).append(one)
     lines, custom = [], expansion.custom_cells
     for replicates in by_file.values():
         cells = [expansion.declared[one.cell] for one in replicates]
         labels = {
             custom[one.name].label if one.name in custom else title_row(expansion.experiment, one) for one in cells
         }
-        changes = cells[0].recipe_changes
-        name = labels.pop() if len(labels) == 1 else changes["objective.method"].value["name"]
+        method = cells[0].method
+        assert method is not None, "only cells with a method were collected"
+        name = labels.pop() if len(labels) == 1 else method.name
         probe = ", ".join(dict.fromkeys(_describe_value(each) for one in replicates for each in one.custom_probe))
         parts = (
-            changes[METHOD_RECIPE_KEY].value["note"].removesuffix("."),
+            method.note.removesuffix("."),
             probe and f"its own linear probe ({probe})",
         )
         if any(parts):

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import itertools
 import json
 import os
 import re
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass, field, fields, replace
 from pathlib import Path
 from typing import Any, Literal
@@ -21,23 +20,27 @@ from harness.config.experiment_files import (
     read_experiment_file,
     short_name,
 )
-from harness.config.search import SearchConfig, Tuning
-from harness.config.site_settings import experiments_folder
+from harness.config.names import EXPERIMENT_FILE, check_encoder_word, check_images_word
+from harness.config.search import SearchConfig, list_trials
+from harness.config.site_settings import data_folder, experiments_folder
 from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict, unknown_name_message
 from harness.core.paths import display_path
 from harness.core.redaction import escape_controls
 from harness.core.storage_failures import (
+    read_file,
     shared_path_exists,
 )
+from harness.specs.datasets import DATASETS, DatasetFacts, register_custom_datasets
+from harness.specs.pretraining_checks import ENCODER_NAMES
 
 EVALUATION_PREFIX = "evaluate."  # prefix of settings that belong to the evaluation
 NO_EVALUATION = "none"
 CUSTOM_DATA_EVALUATION = "logistic_probe"
 DEFAULT_RECIPE = "byol_r50_300ep"
 BUILT_IN_METHODS = ("byol", "simclr")
-EXPERIMENT_FILE = "experiment.yaml"  # in the folder of a saved experiment
+DATASETS_FILE = "datasets.json"  # in the folder of a saved experiment, the properties of its custom datasets
 ENCODER_KEYS = ("encoders", "imported", "encoder", "weights")  # the last parts of the keys that name encoders
 STATISTICS_KEYS = ("baseline", "differences", "plus_minus")  # they change neither the runs nor the name of a table
 MAX_SEEDS = 1000  # more can only be a typing mistake
@@ -99,13 +102,12 @@ class Experiment:
         grid: for each setting, a list of values or a range such as `log:0.01:1:5`.
         paired: lists or ranges of the same length, whose first values belong together, and so on.
         row_combinations: by the id of a row, combinations that only this row has, after those of `paired`.
-        values: whether `set`, `grid` and `paired` are used as they are (`profile`), or are converted by the profile
-            (`paper`). With `recipe`, the profile converts nothing at all.
-        test: whether each row shows the test result of only its best combination (`chosen`), or of `all`.
+        values: whether the `profile` converts recipes and cells, or the `recipe` holds as it is.
+        test: whether each row shows the test result of only its best combination (`chosen`), of `all`, or of `none`.
         search: the ranges from which the combinations are drawn, in place of `grid` and `paired`.
-        best_of, tuning: the name and the trials of the search whose winners this experiment tests.
         labels: what tables and figures call settings, values, methods, encoders, cells and metrics.
         caption: what the table shows; the epochs, data and evaluation are always added to it.
+        legend, notes: lines below the table, and in its file of notes.
         baseline: the cell, method or encoder from which all others get their paired differences.
         differences: whether these also get a column in the table.
         plus_minus: whether ± is half the `range` of the seeds, as in the paper, or their standard deviation (`std`).
@@ -116,6 +118,8 @@ class Experiment:
         custom_fixed: the settings that a method's recipe cannot change in them, besides dataset and epochs.
         seed_count: how many seeds are requested this time; it is not part of the file.
         origins: the file and line, or the option, that each dotted key comes from.
+        files: the paths of the person's files that declare it.
+        was_saved: whether it was found by its name.
 
     """
 
@@ -135,16 +139,15 @@ class Experiment:
     grid: dict[str, Any] = field(default_factory=dict)
     paired: dict[str, Any] = field(default_factory=dict)
     row_combinations: dict[str, tuple[dict[str, Any], ...]] = field(default_factory=dict)
-    values: Literal["profile", "paper", "recipe"] = "profile"
-    test: Literal["chosen", "all"] = "chosen"
+    values: Literal["profile", "recipe"] = "profile"
+    test: Literal["chosen", "all", "none"] = "chosen"
     search: SearchConfig | None = None
-    best_of: str | None = None
-    tuning: Tuning | None = None
     labels: dict[str, str] = field(default_factory=dict)
     caption: str = ""
     baseline: str = ""
     differences: bool = False
     plus_minus: Literal["range", "std"] = "range"
+    legend: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
     published: dict[str, float] = field(default_factory=dict)
     source: str = ""
@@ -153,6 +156,8 @@ class Experiment:
     custom_fixed: tuple[str, ...] = ()
     seed_count: int | None = field(default=None, compare=False)
     origins: dict[str, str] = field(default_factory=dict, compare=False, repr=False)
+    files: tuple[str, ...] = field(default=(), compare=False, repr=False)
+    was_saved: bool = field(default=False, compare=False, repr=False)
 
     @property
     def id(self) -> str:
@@ -176,16 +181,34 @@ class Experiment:
 
     @property
     def trained_methods(self) -> tuple[str, ...]:
-        """Return the recipes and Python files that get a row; so does `recipe`, if nothing else builds on it."""
-        methods = [find_recipe(method, self.recipe) for method in self.methods]
-        is_used = not self.recipe or self.cells or self.recipe in methods or any(map(is_method_file, methods))
-        return tuple(dict.fromkeys(methods if is_used else [self.recipe, *methods]))
+        """Return the methods that get a row; so does `recipe`, if nothing else builds on it."""
+        recipes = [find_recipe(method, self.recipe) for method in self.methods]
+        if not self.recipe or self.cells or self.recipe in recipes or any(map(is_method_file, recipes)):
+            return self.methods
+        return (self.recipe, *self.methods)
 
     @property
     def has_protocol(self) -> bool:
         """Return whether the rows stand for published ones, so that every departure from them has to be marked."""
         only_evaluates = not (self.trained_methods or self.set or self.data or self.evaluate_on)
         return bool(self.cells or self.published or only_evaluates) and not self.varied
+
+    def as_sweep(self) -> Experiment:
+        """Return the sweep that makes the trials of a search; any other experiment is returned as it is."""
+        if self.search is None:
+            return self
+        trials = list_trials(self.search)
+        paired = {setting: [trial[setting] for trial in trials] for setting in self.search.over}
+        origins = {f"paired.{setting}": self.where(f"search.over.{setting}") for setting in paired}
+        pointer = f"The test result of each method's winner is in the table {name_best(self.name)}."
+        return replace(
+            self,
+            search=None,
+            paired=paired,
+            test="none",
+            legend=(*self.legend, pointer),
+            origins=self.origins | origins,
+        )
 
     def select_seeds(self, count: int | None) -> tuple[int, ...]:
         """Return the first `count` seeds; if there are fewer, the numbers after the largest follow."""
@@ -207,7 +230,10 @@ class Experiment:
         return ConfigError(": ".join(filter(None, (where, named, problem))))
 
     def extend(self, changes: Mapping[str, Any], origins: Mapping[str, str]) -> Experiment:
-        """Return the experiment with the keys of a file: rows and notes are appended, and mappings are updated."""
+        """Return the experiment with the keys of a file: rows and notes are appended, and mappings are updated.
+
+        A method or encoder replaces one with the same name, and a setting loses the values that it had before.
+        """
         first = len(self.cells)
         moved = {re.sub(r"(?<=^cells\[)\d+", lambda n: str(first + int(n[0])), key): at for key, at in origins.items()}
         blamed, changes = replace(self, origins={**self.origins, **origins}), dict(changes)
@@ -216,19 +242,47 @@ class Experiment:
             raise blamed.error(str(key), unknown_name_message(key, ["extends", *known]))
         if type(changes.get("seeds")) is int:
             changes["seeds"] = list(range(min(changes["seeds"], MAX_SEEDS + 1)))
-        if self.search and isinstance(search := changes.get("search"), dict):
-            changes["search"] = asdict(self.search) | search
+        kept = self._without_settings(_list_settings(changes))
+        if kept.search and isinstance(search := changes.get("search"), dict):
+            over = search.get("over", {})
+            changes["search"] = asdict(kept.search) | search
+            if isinstance(over, dict):
+                changes["search"]["over"] = kept.search.over | over
         try:
             parsed = from_dict(Experiment, changes)
         except StructureError as error:
             raise blamed.error(error.key, error.problem) from None
         merged = {key: getattr(parsed, key) for key in changes}
         for key, new in merged.items():
+            old = getattr(kept, key)
             if isinstance(new, dict):
-                merged[key] = getattr(self, key) | new
-            elif key in ("cells", "methods", "encoders", "notes"):
-                merged[key] = (*getattr(self, key), *(one for one in new if one not in getattr(self, key)))
-        return replace(self, **merged, origins={**self.origins, **moved})
+                merged[key] = old | new
+            elif key in ("methods", "encoders"):
+                replacing = {short_name(row): row for row in new}
+                merged[key] = tuple(dict.fromkeys((*(replacing.get(short_name(one), one) for one in old), *new)))
+            elif key in ("cells", "legend", "notes"):
+                merged[key] = (*old, *(one for one in new if one not in old))
+        return replace(kept, **merged, origins={**self.origins, **moved})
+
+    def _without_settings(self, sections: Mapping[str, str]) -> Experiment:
+        """Return the experiment without the settings that now belong to other sections, such as `grid`."""
+
+        def keep(section: str, values: Mapping[str, Any]) -> dict[str, Any]:
+            return {name: value for name, value in values.items() if sections.get(name, section) == section}
+
+        search = self.search
+        if search is not None:
+            over = keep("search", search.over)
+            search = replace(search, over=over) if over else None
+        by_row = {row: tuple(keep("", one) for one in own) for row, own in self.row_combinations.items()}
+        return replace(
+            self,
+            set=keep("set", self.set),
+            grid=keep("grid", self.grid),
+            paired=keep("paired", self.paired),
+            row_combinations={row: own for row, own in by_row.items() if any(own)},
+            search=search,
+        )
 
     def to_dict(self) -> dict[str, Any]:
         """Return the content of the experiment's file, without what is the default or follows from its table."""
@@ -237,6 +291,18 @@ class Experiment:
         cells = [_differences(cell, CellEntry(id="")) for cell in self.cells[len(base.cells) :]]
         data |= _differences(replace(self, cells=base.cells), base) | ({"cells": cells} if cells else {})
         return dict(json.loads(json.dumps(data, default=asdict)))
+
+
+def _list_settings(changes: Mapping[str, Any]) -> dict[str, str]:
+    """Return the section in which the keys of a file have each setting; their types are checked later."""
+    sections = {section: changes.get(section) for section in ("set", "grid", "paired")}
+    if isinstance(search := changes.get("search"), dict):
+        sections["search"] = search.get("over")
+    found: dict[str, str] = {}
+    for section, values in sections.items():
+        if isinstance(values, dict):
+            found |= dict.fromkeys(values, section)
+    return found
 
 
 def _differences(value: Any, usual: Any) -> dict[str, Any]:
@@ -265,6 +331,7 @@ def check_experiment(experiment: Experiment) -> None:
         raise experiment.error("published", "needs `source`, which says where these numbers are printed")
     texts = {f"labels.{name}": text for name, text in experiment.labels.items()}
     texts |= {"caption": experiment.caption, "source": experiment.source, "notes": " ".join(experiment.notes)}
+    texts["legend"] = " ".join(experiment.legend)
     for key, text in (texts | {"methods": " ".join(experiment.methods)}).items():
         if escape_controls(text) != text or "\n" in text:
             raise experiment.error(key, "must be one line without control characters")
@@ -323,16 +390,27 @@ def read_experiment(path: Path, extending: Collection[Path] = ()) -> Experiment:
         else:
             base = read_experiment(Path(parent), [*extending, document.path])
 
-    def locate(_key: str, reference: str) -> str:
-        file = document.path.parent / reference
-        return display_path(file) if reference and os.path.exists(file) else reference
+    def locate(key: str, word: str) -> str:
+        """Return the path of a file or folder beside the experiment in a spelling that can mean nothing else."""
+        file = document.path.parent / word
+        if not (word and os.path.exists(file)) or (key.endswith("encoder") and word in ENCODER_NAMES):
+            return word
+        where = document.where(next((line for line in document.lines if line.endswith(key)), ""))
+        if key in ("data", "evaluate_on"):
+            check_images_word(word, document.path.parent, where)
+        else:
+            check_encoder_word(word, document.path.parent, where)
+        spelled = display_path(file)
+        is_clear = "/" in spelled or ("." in spelled and file.is_file())
+        return spelled if is_clear else f"./{spelled}"
 
-    if path.parent.parent != experiments_folder():  # a saved experiment has the names of imports and datasets
+    is_saved = path.parent.parent == experiments_folder()
+    if not is_saved:  # a saved experiment has the names of imports and datasets
         data = map_values(data, (*ENCODER_KEYS, "data", "evaluate_on"), locate)
     stem = short_name(path)
     experiment = _extend_by_file(base, {"name": f"my-{stem}" if _is_reserved(stem) else stem, **data}, document)
     check_experiment_name(experiment)
-    return experiment
+    return experiment if is_saved else replace(experiment, files=(*base.files, str(document.path)))
 
 
 def read_table(table: str, where: str | None = None) -> Experiment:
@@ -367,27 +445,34 @@ def find_experiment(name: str) -> Experiment:
 
 def read_saved(name: str) -> Experiment | None:
     """Return the experiment that is saved under a name; its folder may be the copy of another."""
-    path = experiments_folder() / name / EXPERIMENT_FILE
-    is_saved = _NAME.fullmatch(name) and shared_path_exists(path.parent) and shared_path_exists(path)
-    return replace(read_experiment(path), name=name) if is_saved else None
+    folder = experiments_folder() / name
+    if not (_NAME.fullmatch(name) and shared_path_exists(folder) and shared_path_exists(folder / EXPERIMENT_FILE)):
+        return None
+    if datasets := read_saved_datasets(name):  # they are known even if they are not prepared here
+        register_custom_datasets(data_folder())
+        for dataset, facts in datasets.items():
+            DATASETS.setdefault(dataset, facts)
+    return replace(read_experiment(folder / EXPERIMENT_FILE), name=name, was_saved=True)
+
+
+def read_saved_datasets(name: str) -> dict[str, DatasetFacts]:
+    """Return the properties of the custom datasets with which an experiment was saved."""
+    file = experiments_folder() / name / DATASETS_FILE
+    if not shared_path_exists(file):
+        return {}
+    try:
+        return from_dict(dict[str, DatasetFacts], json.loads(read_file(file)))
+    except ValueError as error:
+        raise ConfigError(f"{display_path(file)} is damaged ({error})", "delete it; the next run writes it") from None
 
 
 def saved_names() -> list[str]:
     return sorted(path.parent.name for path in experiments_folder().glob(f"*/{EXPERIMENT_FILE}"))
 
 
-def numbered_names(name: str) -> Iterator[str]:
-    """Yield those of `name`, `name-2`, `name-3` and so on that are saved, and last the first that is not."""
-    saved, stem = saved_names(), name[: MAX_NAME_LENGTH - 5]
-    yield from sorted((one for one in saved if one == name or re.fullmatch(rf"{re.escape(stem)}-\d+", one)), key=len)
-    names = itertools.chain([name], (f"{stem}-{number}" for number in itertools.count(2)))
-    yield next(one for one in names if one not in saved)
-
-
 def name_best(search: str) -> str:
-    """Return the name of the experiment that tests the best combination of a search; it is never another's."""
-    names = numbered_names(f"{search[: MAX_NAME_LENGTH - 10]}-best")
-    return next(name for name in names if (saved := read_saved(name)) is None or saved.best_of == search)
+    """Return the name of the experiment that tests the winners of a search."""
+    return f"{search[: MAX_NAME_LENGTH - 5]}-best"
 
 
 def table_ids() -> list[str]:

@@ -13,7 +13,7 @@ from harness.config.site_settings import home_folder
 from harness.config.yaml_document import YamlDocument, read_yaml
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
-from harness.core.paths import display_path, output_root, project_root
+from harness.core.paths import definitions_root, display_path, output_root
 from harness.core.storage_failures import path_exists
 
 PAPER_PROFILE = "imagenet"  # the profile that converts nothing
@@ -30,6 +30,7 @@ _SINGULAR: dict[FileKind, str] = {
 }
 # the path of a YAML or Python file; `views.yaml.first` names a part of one
 _FILE = re.compile(r"(.+\.(?:ya?ml|py))(\.first|\.second|)")
+_VERSION = re.compile(r"@[0-9a-f]{8}$")  # follows the name of an import from a file that has given another before
 # the last parts of the keys whose values may name such a file
 FILE_KEYS = ("extends", "recipe", "evaluate", "evaluation", "method", "methods", "views", "view")
 
@@ -42,6 +43,7 @@ def short_name(reference: object) -> str:
     """Return a name or a value as a part of a cell's id; of a file, only its stem."""
     file = _FILE.fullmatch(str(reference))
     text = Path(file[1]).stem + file[2] if file else str(reference)
+    text = _VERSION.sub("", text)
     return re.sub(r"[^A-Za-z0-9_.+-]+", "_", text).strip("_") or "none"
 
 
@@ -70,7 +72,7 @@ def locate_files(data: Any, folder: Path) -> Any:
 
 def folder_for_kind(kind: FileKind) -> Path:
     """Return experiments/<kind>; for imported encoders, it is below the folder to which results are written."""
-    return (output_root() if kind == "imported" else project_root()) / "experiments" / kind
+    return (output_root() if kind == "imported" else definitions_root()) / "experiments" / kind
 
 
 def unnamed_encoders_folder() -> Path:

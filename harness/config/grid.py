@@ -6,14 +6,15 @@ import itertools
 import math
 import re
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any
 
-from harness.config.cells import DeclaredCell, SettingChange, change_cell
+from harness.config.cells import DeclaredCell, Layer, Stated
 from harness.config.experiment import EVALUATION_PREFIX, NO_EVALUATION, Experiment
 from harness.config.experiment_files import short_name
-from harness.config.search import NUMBER_PATTERN, list_trials, round_to_three_digits
+from harness.config.search import NUMBER_PATTERN, round_to_three_digits
+from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.specs.custom_method import METHOD_SETTINGS_KEY
 
@@ -22,64 +23,131 @@ MAX_CELLS = 10_000  # a sweep with more cells can only be a typing mistake
 _EVALUATION_DATASET = f"{EVALUATION_PREFIX}data.dataset"
 
 
-def vary_rows(experiment: Experiment, rows: Sequence[DeclaredCell]) -> list[DeclaredCell]:
+Combination = dict[str, Any]  # a value for each varied setting
+
+
+def vary_rows(
+    experiment: Experiment, rows: Sequence[DeclaredCell], find_key: Callable[[DeclaredCell], str]
+) -> list[DeclaredCell]:
     """Return a cell for each combination and row, followed by the rows that are not varied.
 
-    A row is left alone by settings that it does not have, such as those of another method. Raises ConfigError if no
-    row has a setting.
+    A row is not repeated for a setting that has no effect on it, such as τ on SimCLR; `find_key` gives the key of a
+    cell's result, which tells. Raises ConfigError if no row has a setting, or if it has an effect on none.
     """
-    for name in sorted(experiment.row_combinations.keys() - (known := [row.name for row in rows])):
+    known = [row.name for row in rows]
+    for name in sorted(experiment.row_combinations.keys() - known):
         raise experiment.error(f"row_combinations.{name}", unknown_name_message(name, known, "row"))
-    keys = dict.fromkeys(experiment.varied, "row_combinations")
-    keys |= {
-        name: f"{section}.{name}" for section in ("set", "grid", "paired") for name in getattr(experiment, section)
-    }
-    keys |= {name: f"search.over.{name}" for name in (experiment.search.over if experiment.search else ())}
-    for setting, key in keys.items():
-        if all(reasons := [_explain_lack(row, setting) for row in rows]):
-            raise experiment.error(key, reasons[0])
-    rows = [apply_fixed_values(experiment, row) for row in rows]
-    if not experiment.varied:
-        return rows
-    ends = Counter(setting.rpartition(".")[2] for setting in experiment.varied)
-    short = {name: end if ends[end := name.rpartition(".")[2]] == 1 else name for name in experiment.varied}
+    for setting in (*experiment.set, *experiment.varied):
+        reasons = [_explain_lack(row, setting) for row in rows]
+        if all(reasons):
+            raise experiment.error(_find_place(experiment, setting), reasons[0])
+
+    cells, unvaried = [], []
+    idle_everywhere = set(experiment.varied)
+    for plain_row in rows:
+        row = apply_fixed_values(experiment, plain_row)
+        combinations = list_combinations(experiment, row.name) if row.varied else []
+        if not any(combinations):
+            unvaried.append(row)
+            continue
+        idle = [setting for setting in combinations[0] if _is_idle(experiment, row, combinations, setting, find_key)]
+        idle_everywhere -= combinations[0].keys() - idle
+        cells += _repeat_row(experiment, row, combinations, idle)
+    for setting in experiment.varied:
+        if setting in idle_everywhere and cells:
+            problem = "all its values give the same runs; leave it out, or set what it depends on"
+            raise experiment.error(_find_place(experiment, setting), problem)
+    varied = sorted((cell for cell in cells if cell.trial), key=lambda cell: cell.trial)
+    return [*varied, *unvaried, *(cell for cell in cells if not cell.trial)]
+
+
+def _is_idle(
+    experiment: Experiment,
+    row: DeclaredCell,
+    combinations: Sequence[Combination],
+    setting: str,
+    find_key: Callable[[DeclaredCell], str],
+) -> bool:
+    """Return whether a setting has several values, of which the first could replace all without changing a run."""
+    first = combinations[0][setting]
+    others = [combination for combination in combinations if combination[setting] != first]
+    for combination in others:
+        key = find_key(_apply_combination(experiment, row, combination))
+        try:
+            if key != find_key(_apply_combination(experiment, row, combination | {setting: first})):
+                return False
+        except ConfigError:  # paired values may fit only together
+            return False
+    return bool(others)
+
+
+def _repeat_row(
+    experiment: Experiment, row: DeclaredCell, combinations: Sequence[Combination], idle: Sequence[str]
+) -> list[DeclaredCell]:
+    """Return a row's cell for each combination; those that differ only in `idle` settings give one cell."""
     cells: dict[str, DeclaredCell] = {}
-    combinations = {row.name: list(filter(None, list_combinations(experiment, row.name))) for row in rows if row.varied}
-    for row in rows:
-        for trial, combination in enumerate(own := combinations.get(row.name, []), 1):
-            ending = "-".join(f"{short[setting]}{short_name(value)}" for setting, value in combination.items())
-            changes = {
-                name: SettingChange(new, experiment.where(keys[name]), "experiment")
-                for name, new in combination.items()
-            }
-            # the cells of the first method keep their ids when others are added
-            name = ending if row is rows[0] and not (experiment.cells or row.imported) else f"{row.name}-{ending}"
-            if len(own) == 1 and not (experiment.grid or experiment.paired or experiment.search):
-                name = row.name  # a paper that cites the winner of a search still compiles after further trials
-            if name in cells:
-                raise experiment.error(keys[experiment.varied[0]], f"gives the cell {name} twice; list each value once")
-            cells[name] = replace(_apply_changes(row, changes), name=name, trial=trial, combination=combination)
-    return [
-        *sorted(cells.values(), key=lambda cell: cell.trial),
-        *(row for row in rows if not combinations.get(row.name)),
-    ]
+    for trial, combination in enumerate(combinations, 1):
+        effective = {setting: value for setting, value in combination.items() if setting not in idle}
+        name = _name_cell(experiment, row, effective, len(combinations))
+        if name not in cells:
+            cell = _apply_combination(experiment, row, combination)
+            cells[name] = replace(cell, name=name, trial=trial if effective else 0, combination=effective)
+        elif not idle or cells[name].combination != effective:
+            place = _find_place(experiment, experiment.varied[0])
+            raise experiment.error(place, f"gives the cell {name} twice; list each value once")
+    return list(cells.values())
+
+
+def _name_cell(experiment: Experiment, row: DeclaredCell, combination: Combination, count: int) -> str:
+    """Return an id such as `simclr-base_lr0.2`, whatever the other rows and the order of options are."""
+    has_fixed_values = count == 1 and not (experiment.grid or experiment.paired)
+    if has_fixed_values or not combination:  # a paper that cites a search's winner still compiles after more trials
+        return row.name
+    ends = Counter(setting.rpartition(".")[2] for setting in experiment.varied)
+    parts = []
+    for setting, value in sorted(combination.items()):
+        end = setting.rpartition(".")[2]
+        parts.append(f"{end if ends[end] == 1 else setting}{short_name(value)}")
+    # the cells of the recipe that a sweep begins with are named by their values alone
+    is_own_recipe = row.name == short_name(experiment.recipe) and row.recipe == experiment.recipe and not row.method
+    return "-".join(parts if is_own_recipe else [row.name, *parts])
+
+
+def _find_place(experiment: Experiment, setting: str) -> str:
+    """Return the dotted key under which an experiment has a setting."""
+    for section in ("set", "grid", "paired"):
+        if setting in getattr(experiment, section):
+            return f"{section}.{setting}"
+    return "row_combinations"
+
+
+def _apply_combination(experiment: Experiment, row: DeclaredCell, combination: Mapping[str, Any]) -> DeclaredCell:
+    typed = {
+        name: Stated(value, experiment.where(_find_place(experiment, name))) for name, value in combination.items()
+    }
+    return _add_typed(row, typed)
 
 
 def apply_fixed_values(experiment: Experiment, cell: DeclaredCell) -> DeclaredCell:
     """Return a cell with the experiment's `set` and datasets; `data` spares a cell that names its own evaluation's."""
-    datasets = {"data.dataset": "data"}
-    if experiment.evaluate_on or "data.dataset" not in cell.evaluation_changes:
-        datasets[_EVALUATION_DATASET] = "evaluate_on" if experiment.evaluate_on else "data"
-    values = {name: (getattr(experiment, key), key) for name, key in datasets.items() if getattr(experiment, key)}
-    if experiment.data and "data.dataset" in (*experiment.set, *experiment.varied):
-        raise experiment.error("data", "data.dataset is also set; name the dataset once")
-    values |= {name: (value, f"set.{name}") for name, value in experiment.set.items()}
-    changes = {name: SettingChange(new, experiment.where(key), "experiment") for name, (new, key) in values.items()}
-    return _apply_changes(cell, changes) if changes else cell
+    typed = {}
+    if experiment.data:
+        if "data.dataset" in (*experiment.set, *experiment.varied):
+            raise experiment.error("data", "data.dataset is also set; name the dataset once")
+        typed["data.dataset"] = Stated(experiment.data, experiment.where("data"))
+    if experiment.evaluate_on:
+        typed[_EVALUATION_DATASET] = Stated(experiment.evaluate_on, experiment.where("evaluate_on"))
+    elif experiment.data and _EVALUATION_DATASET not in cell.changes:
+        typed[_EVALUATION_DATASET] = typed["data.dataset"]
+    for name, value in experiment.set.items():
+        typed[name] = Stated(value, experiment.where(f"set.{name}"))
+    return _add_typed(cell, typed)
 
 
-def _apply_changes(cell: DeclaredCell, changes: Mapping[str, SettingChange]) -> DeclaredCell:
-    return change_cell(cell, {name: change for name, change in changes.items() if not _explain_lack(cell, name)})
+def _add_typed(cell: DeclaredCell, typed: Layer) -> DeclaredCell:
+    """Return a cell with those of the typed values whose settings it has."""
+    fitting = {name: stated for name, stated in typed.items() if not _explain_lack(cell, name)}
+    return replace(cell, typed=cell.typed | fitting)
 
 
 def _explain_lack(cell: DeclaredCell, setting: str) -> str:
@@ -88,25 +156,21 @@ def _explain_lack(cell: DeclaredCell, setting: str) -> str:
         return f"evaluation '{NO_EVALUATION}' has no settings" if cell.evaluation_name == NO_EVALUATION else ""
     if cell.imported:
         return f"imported encoders are not trained; settings of the evaluation begin with `{EVALUATION_PREFIX}`"
-    method, change = cell.recipe_changes.get(METHOD_SETTINGS_KEY), cell.recipe_changes.get(setting)
     section, _, name = setting.rpartition(".")
-    if section == METHOD_SETTINGS_KEY and name not in (known := method.value if method else ()):
+    known = cell.method.settings if cell.method else {}
+    if section == METHOD_SETTINGS_KEY and name not in known:
         return unknown_name_message(name, known)
-    return (
-        f"follows from {method.where}, and cannot be set here"
-        if method and change and change.where == method.where
-        else ""
-    )
+    if cell.method and setting in cell.method.fixed and setting not in cell.changes:
+        return f"follows from {cell.method.file}, and cannot be set here"
+    return ""
 
 
 def list_combinations(experiment: Experiment, row: str = "") -> list[dict[str, Any]]:
-    """Return the trials of a search, or else all combinations of `grid` with `paired` and with those of `row`."""
+    """Return all combinations of `grid` with `paired` and with those of `row`."""
     for setting in experiment.paired.keys() & experiment.grid.keys():
         raise experiment.error(f"paired.{setting}", "is also in grid; name it once")
     for setting in experiment.set.keys() & experiment.varied:
         raise experiment.error(f"set.{setting}", "also has several values; name it once")
-    if experiment.search:
-        return list_trials(experiment.search)
     grid, paired = (
         {name: _parse_values(values, experiment, f"{key}.{name}") for name, values in getattr(experiment, key).items()}
         for key in ("grid", "paired")

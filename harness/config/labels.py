@@ -10,7 +10,7 @@ from typing import Any
 from harness.config.backbone_settings import DEFINITION, ENCODER, WEIGHTS
 from harness.config.cells import DeclaredCell, is_before_training
 from harness.config.encoder_descriptions import read_description
-from harness.config.experiment import EVALUATION_PREFIX, Experiment, find_recipe
+from harness.config.experiment import EVALUATION_PREFIX, Experiment
 from harness.config.experiment_files import is_file_name, short_name
 
 SettingLabel = bool | int | float | str | None
@@ -57,8 +57,6 @@ def title_row(experiment: Experiment, cell: DeclaredCell) -> str:
     elif method in METHOD_TITLES and (cell.row == cell.recipe or not words):
         variant = " ".join(word for word in words if not _SCALE_WORD.fullmatch(word))
         derived = ", ".join(filter(None, (METHOD_TITLES[method], variant)))
-    if find_recipe(method, experiment.recipe) == cell.row:  # `simclr` stands for this recipe
-        derived = experiment.labels.get(method, derived)
     return experiment.labels.get(cell.row, derived)
 
 
@@ -72,11 +70,7 @@ def read_row_values(
     rows: dict[str, dict[str, SettingLabel]] = {}
     for cell in cells:
         # a setting that names a file, such as `data.views`, is not among the settings of the runs
-        typed = {
-            name: value
-            for name, value in cell.combination.items()
-            if name in cell.recipe_changes or name.startswith(EVALUATION_PREFIX)
-        }
+        typed = {name: value for name, value in cell.combination.items() if name in cell.typed}
         values = {name: value_to_label(used[cell.name].get(name, typed.get(name))) for name in experiment.varied}
         if ENCODER in typed and f"{DEFINITION}.kind" in used[cell.name]:  # two files may build networks of one class
             values[ENCODER] = value_to_label(typed[ENCODER])
@@ -123,7 +117,7 @@ def name_cells(
             method = row[METHOD_COLUMN] if has_several or cell.imported or not values else ""
             names[cell.name] = ", ".join(str(part) for part in (method, values) if part)
         else:
-            weights = cell.recipe_changes[WEIGHTS].value if WEIGHTS in cell.recipe_changes else None
+            weights = cell.find_value(WEIGHTS)
             title = f"Before: {read_description(str(weights)).title}" if weights else "Untrained encoder"
             names[cell.name] = experiment.labels.get(cell.name, title)
     return names

@@ -27,18 +27,20 @@ class LayeredConfig:
     """The values of a YAML file, some of which can be replaced by table cells and profiles.
 
     Error messages name the file and line that set the wrong value. Values are replaced but never modified in place, so
-    a copy can share them with the original.
+    a copy can share them with the original. `literal` has the keys whose values no profile converts.
     """
 
     def __init__(self, document: YamlDocument) -> None:
         self._data = document.data
         self._base = document
         self._where: dict[str, str] = {}
+        self.literal: frozenset[str] = frozenset()
 
     def copy(self) -> LayeredConfig:
         other = LayeredConfig(self._base)
         other._data = self._data
         other._where = dict(self._where)
+        other.literal = self.literal
         return other
 
     def where(self, key: str) -> str:
@@ -91,6 +93,7 @@ class LayeredConfig:
         self._data = _replace_nested(self._data, key.split("."), value)
         self._where = {k: v for k, v in self._where.items() if k != key and not k.startswith(f"{key}.")}
         self._where[key] = where
+        self.literal = frozenset(one for one in self.literal if not f"{one}.".startswith(f"{key}."))
 
     def include(self, key: str, document: YamlDocument, part: str = "") -> None:
         """Replace the value of a key by the content of another file, or by a part of it.

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import ast
-import hashlib
+import json
 import math
 import re
 from collections.abc import Collection, Iterator
@@ -12,16 +12,18 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any, Literal
 
-from harness.core.custom_code import is_saved_copy, read_code
+from harness.core.custom_code import hash_code, is_saved_copy, read_code
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict, unknown_name_message
+from harness.core.paths import display_path
 from harness.core.storage_failures import read_file
-from harness.specs.custom_method import METHOD_RECIPE_KEY, METHOD_SETTINGS_KEY, Range, range_limits
+from harness.specs.custom_method import METHOD_SETTINGS_KEY, Range, range_limits
 
 # This number is part of the key of every run with a custom method. If methods get other arguments, or if the same
 # arguments have another meaning, increase it here and in harness.specs.custom_method.MethodSource.
 METHOD_INTERFACE_VERSION = 1
 METHOD_COPY_NAME = "method.py"  # the name of the copy of the file in the folder of each run, which is executed
+DESCRIPTION_SUFFIX = ".json"
 
 # the code of the methods that this process has read (see core/custom_code.py), by SHA-256
 METHOD_SOURCES: dict[str, bytes] = {}
@@ -54,6 +56,40 @@ class _DecoratorArguments:
         return 4 if self.predictor or self.target != "online" else 2
 
 
+@dataclass(frozen=True, kw_only=True)
+class MethodFile:
+    """The settings that follow from the file of a method, by dotted name; they hold a hash of its code, but no code.
+
+    Attributes:
+        file, line: what messages call the file, and the line of its decorator.
+        name, sha256: the name of the function or class, and the hash of the code.
+        settings: the method's own settings with their defaults.
+        objective: the other settings that follow from the form of the method.
+        recipe, probe: how its pretraining and its linear probe differ from BYOL's, at the paper's scale.
+        note: what stands below every table with the method.
+
+    """
+
+    file: str
+    line: int
+    name: str
+    sha256: str
+    settings: dict[str, Any]
+    objective: dict[str, Any]
+    recipe: dict[str, Any]
+    probe: dict[str, Any]
+    note: str
+
+    @property
+    def where(self) -> str:
+        return f"{self.file}:{self.line}"
+
+    @property
+    def fixed(self) -> dict[str, Any]:
+        """Return the settings that follow from the code, and that neither a recipe nor a cell can change."""
+        return self.objective | {METHOD_SETTINGS_KEY: self.settings}
+
+
 class _MethodFileError(ValueError):
     """Raised if a part of the file does not have the form that a method needs."""
 
@@ -62,14 +98,14 @@ class _MethodFileError(ValueError):
         self.line = getattr(node, "lineno", 1)
 
 
-def read_method_settings(path: Path, display_name: str) -> dict[str, Any]:
-    """Return the changes of a cell that follow from a method's file, by dotted name.
+def read_method(path: Path) -> MethodFile:
+    """Read the file of a method; raise ConfigError, with the line, if it is no method.
 
-    The method's recipe is a single entry, METHOD_RECIPE_KEY, because all other changes of the cell take precedence over
-    it (see custom_recipe.py). The entry also holds the settings of its linear probe, and its note.
-
-    `display_name` names the file in error messages. Raises ConfigError, with the line, if the file is no method.
+    An experiment from a results file or from MLflow has no code, but a description in its place.
     """
+    display_name = display_path(path)
+    if is_saved_copy(path) and not path.exists() and path.with_suffix(DESCRIPTION_SUFFIX).exists():
+        return from_dict(MethodFile, json.loads(read_file(path.with_suffix(DESCRIPTION_SUFFIX))))
     source = read_code(path, display_name)
     try:
         tree = ast.parse(source)
@@ -83,16 +119,15 @@ def read_method_settings(path: Path, display_name: str) -> dict[str, Any]:
         raise ConfigError(f"{display_name}:{error.lineno or 1}: is not valid Python: {error.msg}") from None
     except (ValueError, RecursionError) as error:  # the file is not text, or nests too deeply
         raise ConfigError(f"{display_name}: {error}") from None
-    sha256 = hashlib.sha256(source).hexdigest()
+    sha256 = hash_code(source)
     METHOD_SOURCES[sha256], METHOD_PATHS[sha256] = source, path
     ranges = {"bounds": declared.bounds or {}, "loss_range": declared.loss_range}
     identity = {"interface": METHOD_INTERFACE_VERSION, "name": function.name, "sha256": sha256}
     form = {"is_class": isinstance(function, ast.ClassDef)}
     cost = {"symmetric": declared.symmetric, "extra_values": declared.extra_values}
-    changes = {
+    objective = {
         "objective.name": "own",
         "objective.method": identity | ranges | form | cost,
-        METHOD_SETTINGS_KEY: settings,
         "objective.predictor": declared.predictor,
         "objective.target": declared.target,
         # the settings of the built-in losses get the values that have no effect
@@ -103,15 +138,26 @@ def read_method_settings(path: Path, display_name: str) -> dict[str, Any]:
         "objective.cross_model": None,
         "objective.tangential": False,
     }
-    where = f"{display_name}:{function.decorator_list[0].lineno}"
-    recipe = _complete_recipe(declared, changes, where)
+    line = function.decorator_list[0].lineno
+    where = f"{display_name}:{line}"
+    recipe = _complete_recipe(declared, [*objective, METHOD_SETTINGS_KEY], where)
     note = str(recipe.pop("note", ""))
     for key, value in recipe.items():
-        if re.search(r"\.ya?ml\b", str(value)) and not is_saved_copy(path):  # earlier experiments stay readable
+        if re.search(r"\.ya?ml\b", str(value)):
             problem = f"{where}: recipe: {key}: names a file, which would not be saved with the method"
             raise ConfigError(problem, f"write its settings into the recipe, or give `--set {key}={value}`")
     probe = {key.removeprefix("linear."): recipe.pop(key) for key in _PROBE_KEYS if key in recipe}
-    return changes | {METHOD_RECIPE_KEY: {"where": where, "set": recipe, "probe": probe, "note": note}}
+    return MethodFile(
+        file=display_name,
+        line=line,
+        name=function.name,
+        sha256=sha256,
+        settings=settings,
+        objective=objective,
+        recipe=recipe,
+        probe=probe,
+        note=note,
+    )
 
 
 def _complete_recipe(declared: _DecoratorArguments, fixed: Collection[str], where: str) -> dict[str, Any]:
@@ -127,8 +173,6 @@ def _complete_recipe(declared: _DecoratorArguments, fixed: Collection[str], wher
         if any(f"{key}.".startswith(f"{name}.") or name.startswith(f"{key}.") for name in fixed):
             raise ConfigError(f"{where}: recipe: {key}: follows from the other arguments and from the signature")
     implied: dict[str, Any] = {} if declared.predictor else {"model.predictor": None}
-    if "optimizer.name" in recipe and recipe["optimizer.name"] != "lars":
-        implied["optimizer.trust"] = None
     return implied | recipe
 
 
@@ -138,9 +182,9 @@ def read_method_copy(path: Path, sha256: str) -> bytes:
         source = read_file(path)
     except OSError as error:
         raise ConfigError(f"{path}, the method of this run, cannot be read: {error}") from None
-    if hashlib.sha256(source).hexdigest() != sha256:  # only a copy holds its modules
+    if hash_code(source) != sha256:  # only a copy holds its modules
         source = read_code(path, str(path))
-    if hashlib.sha256(source).hexdigest() != sha256:
+    if hash_code(source) != sha256:
         raise ConfigError(f"{path} is not the file with which this run was planned; edit your own file instead")
     METHOD_SOURCES[sha256] = source
     return source

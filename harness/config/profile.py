@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Hashable, Mapping, Sequence
-from dataclasses import dataclass, field, fields, make_dataclass
+from collections.abc import Hashable, Mapping
+from dataclasses import dataclass, field, fields, make_dataclass, replace
 from functools import cache
-from typing import Any
+from typing import Any, NamedTuple
 
 from harness.config.experiment_files import experiment_file_names, read_experiment_file, read_with_bases
 from harness.config.layered_config import LayeredConfig
@@ -57,6 +57,24 @@ class SettingConversion:
     horizon: float | None = None
     when: dict[str, Any] = field(default_factory=dict)
 
+    @property
+    def follows_length(self) -> bool:
+        """Return whether this conversion needs the final number of updates, and so comes last."""
+        return bool(self.travel or self.horizon)
+
+    def applies_to(self, settings: LayeredConfig) -> bool:
+        return all(settings.get(name) == wanted for name, wanted in self.when.items())
+
+
+class Rule(NamedTuple):
+    """A conversion, with the file and line that state it."""
+
+    conversion: SettingConversion
+    where: str
+
+
+Rules = dict[str, list[Rule]]  # by the dotted key of a setting; the first rule that applies converts it
+
 
 @dataclass(frozen=True, kw_only=True)
 class ProfileFile:
@@ -91,15 +109,45 @@ class ProfileFile:
         return conversions
 
 
+@dataclass(frozen=True)
+class Profile:
+    """The rules of a profile, followed by those of the profiles that it extends.
+
+    Attributes:
+        is_chosen: False for the paper's own scale, to which not even HARNESS_PRECISION applies.
+        only: the only setting that is converted; empty for all.
+
+    """
+
+    files: tuple[tuple[ProfileFile, YamlDocument], ...] = ()
+    is_chosen: bool = True
+    only: str = ""
+
+    @classmethod
+    def read(cls, name: str) -> Profile:
+        return cls(tuple((_parse_profile(document), document) for document in read_with_bases("profiles", name)))
+
+    def select(self, key: str) -> Profile:
+        return replace(self, only=key)
+
+    def list_rules(self, kind: str, name: str) -> Rules:
+        """Return the rules for a recipe or an evaluation; in each file, those for this very one come first."""
+        rules: Rules = {}
+        for file, document in self.files:
+            for section, conversions in ((f"own.{name}", file.own.get(name, {})), (kind, file.section(kind))):
+                for key, conversion in conversions.items():
+                    if self.only in ("", key):
+                        rules.setdefault(key, []).append(Rule(conversion, document.where(f"{section}.{key}")))
+        return rules
+
+
+PAPER_SCALE = Profile(is_chosen=False)
+
+
 def read_profile(name: str) -> tuple[ProfileFile, YamlDocument]:
     """Read a profile, without the profiles that it extends."""
     document = read_experiment_file("profiles", name)
     return _parse_profile(document), document
-
-
-def read_profile_chain(name: str) -> tuple[tuple[ProfileFile, YamlDocument], ...]:
-    """Read a profile, followed by the profile that it extends, by the one that this one extends, and so on."""
-    return tuple((_parse_profile(document), document) for document in read_with_bases("profiles", name))
 
 
 def _parse_profile(document: YamlDocument) -> ProfileFile:
@@ -130,54 +178,45 @@ def _profile_class(kinds: tuple[str, ...]) -> type[ProfileFile]:
     return make_dataclass("Profile", sections, bases=(ProfileFile,), frozen=True, kw_only=True)
 
 
-def apply_profile(
-    config: LayeredConfig,
-    unchanged: LayeredConfig,
-    conversions: Mapping[str, Sequence[tuple[SettingConversion, str]]],
-    kind: str,
-) -> tuple[set[str], dict[str, SettingConversion]]:
-    """Convert each value in `config` to the profile's scale, by the first conversion that applies to the cell.
-
-    Return the keys of the settings whose conversion would not apply without the cell's changes, and the conversions
-    that are left to the caller because they need the final number of updates.
+def choose_rules(rules: Rules, stated: LayeredConfig, base: LayeredConfig, noun: str) -> dict[str, Rule]:
+    """Return the first rule that applies to each setting that is to be converted.
 
     Args:
-        config: the recipe or evaluation with the changes of a cell; its values are replaced by the converted ones.
-        unchanged: the recipe or evaluation without the changes of the cell.
-        conversions: the conversions of each key, each with its file and line.
-        kind: `recipe` or `evaluation`, for use in error messages.
+        rules: those of the profile; a key may stand for several settings.
+        stated: a recipe or an evaluation at the paper's scale, with the changes of a cell.
+        base: the same without these changes.
+        noun: `recipe` or `evaluation`, for error messages.
 
     """
-    at_paper_scale = (
-        config.copy()
-    )  # the conditions in `when` are compared with the paper's values, which this copy keeps
-    tuned, by_length = set(), {}
-    for key, rules in conversions.items():
-        for conversion, where in rules:
-            needed = [*conversion.when] if EVERY_NAME in key else [key, *conversion.when]
-            _check_keys(needed, config, unchanged, where, kind)
-        if (rule := next((rule for rule in rules if _applies(rule[0], at_paper_scale)), None)) is None:
+    chosen = {}
+    for pattern, candidates in rules.items():
+        for conversion, where in candidates:
+            needed = [*conversion.when] if EVERY_NAME in pattern else [pattern, *conversion.when]
+            _check_keys(needed, stated, base, where, noun)
+        applying = [rule for rule in candidates if rule.conversion.applies_to(stated)]
+        keys = _keys_for_every_name(stated, pattern) if EVERY_NAME in pattern else [pattern]
+        for key in keys:
+            if applying and key not in stated.literal and not _is_of_user(key, stated.get(key)):
+                chosen[key] = applying[0]
+    return chosen
+
+
+def convert_settings(stated: LayeredConfig, base: LayeredConfig, rules: Mapping[str, Rule]) -> LayeredConfig:
+    """Return the settings at the profile's scale, except those that follow the length of the training."""
+    converted = stated.copy()
+    for key, (conversion, where) in rules.items():
+        value = stated.get(key)
+        if conversion.follows_length or (value is None and conversion.value is None):
             continue
-        conversion, where = rule
-        if EVERY_NAME in key:
-            for named in _keys_for_every_name(config, key):
-                config.set(named, convert_value(config.get(named), None, conversion, f"{where}: {named}"), where)
-            continue
-        if not _applies(conversion, unchanged):
-            tuned.add(key)
-        if conversion.travel or conversion.horizon:
-            by_length[key] = conversion
-            continue
-        value = config.get(key)
-        if not _is_of_user(key, value) and (value is not None or conversion.value is not None):
-            config.set(key, convert_value(value, unchanged.get(key), conversion, f"{where}: {key}"), where)
-    return tuned, by_length
+        usual = base.get(key) if base.has(key) else None
+        converted.set(key, convert_value(value, usual, conversion, f"{where}: {key}"), where)
+    return converted
 
 
 def _is_of_user(key: str, value: Any) -> bool:
     """Return whether a value is a dataset or a backbone of the user; profiles replace only those of the paper."""
     if key == "data.dataset":
-        return value in DATASETS and DATASETS[value].is_custom
+        return isinstance(value, str) and value in DATASETS and DATASETS[value].is_custom
     return key == "model.encoder" and value not in ENCODER_NAMES
 
 
@@ -209,10 +248,6 @@ def apply_chosen_precision(config: LayeredConfig) -> None:
         raise ConfigError(f"{PRECISION_VARIABLE}={chosen}: must be one of {', '.join(SELECTABLE_PRECISIONS)}")
     if config.has("precision") and config.get("precision") == "bfloat16":
         config.set("precision", chosen, PRECISION_VARIABLE)
-
-
-def _applies(conversion: SettingConversion, values: LayeredConfig) -> bool:
-    return all(values.get(name) == wanted for name, wanted in conversion.when.items())
 
 
 def convert_value(value: Any, baseline: Any, conversion: SettingConversion, where: str) -> Any:

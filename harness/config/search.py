@@ -34,14 +34,6 @@ class SearchConfig:
 
 
 @dataclass(frozen=True)
-class Tuning:
-    """A finished search, and how many different trials each row has really had in it, by the row's id."""
-
-    search: SearchConfig
-    trials: dict[str, int]
-
-
-@dataclass(frozen=True)
 class SearchRange:
     """A range from which the values of a setting are drawn.
 

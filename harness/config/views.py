@@ -5,10 +5,11 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from harness.config.experiment_files import read_with_bases
+from harness.config.experiment_files import is_file_name, read_with_bases
 from harness.config.layered_config import LayeredConfig
 from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
+from harness.specs.run_key import flatten_settings
 
 
 @dataclass(frozen=True)
@@ -16,13 +17,14 @@ class _ExtendedDocument(YamlDocument):
     """The settings of a file together with those that it takes over; `chain` begins with the file itself."""
 
     chain: tuple[YamlDocument, ...]
+    own_keys: frozenset[str]  # the dotted keys that a person's files state, as opposed to those in experiments/views
 
     def where(self, key: str) -> str:
         """Return the line of the first file in the chain that sets the value, because this is the value in use."""
         return next((document for document in self.chain if key in document.lines), self.chain[0]).where(key)
 
 
-def read_views(name: str, where: str | None = None) -> YamlDocument:
+def read_views(name: str, where: str | None = None) -> _ExtendedDocument:
     """Read experiments/views/<name>.yaml, with all settings that it takes over from the file that it extends.
 
     `where` is the file and line that contain the name.
@@ -33,7 +35,11 @@ def read_views(name: str, where: str | None = None) -> YamlDocument:
         views = _merge_settings(views, document.data)
     views.pop("extends", None)
     lines = {key: line for document in reversed(chain) for key, line in document.lines.items()}
-    return _ExtendedDocument(chain[0].path, views, lines, chain)
+    own_keys: set[str] = set()
+    for reference, document in zip((name, *(one.data.get("extends") for one in chain)), chain, strict=False):
+        if is_file_name(reference):
+            own_keys.update(key for key, _ in flatten_settings(document.data))
+    return _ExtendedDocument(chain[0].path, views, lines, chain, frozenset(own_keys))
 
 
 def _merge_settings(inherited: Any, own: Any) -> Any:
@@ -42,16 +48,17 @@ def _merge_settings(inherited: Any, own: Any) -> Any:
     return inherited | {name: _merge_settings(inherited.get(name), value) for name, value in own.items()}
 
 
-def resolve_pretraining_views(config: LayeredConfig) -> LayeredConfig:
+def resolve_pretraining_views(config: LayeredConfig) -> None:
     """Replace the name of a file, as in `views: byol`, by the settings in the file, so that the spec contains them."""
     if config.has("data.views") and isinstance(name := config.get("data.views"), str):
-        config.include("data.views", read_views(name, config.where("data.views")))
+        document = read_views(name, config.where("data.views"))
+        config.include("data.views", document)
+        config.literal |= {f"data.views.{key}" for key in document.own_keys}
         if not config.has("data.views.further"):  # so that a later change can set it
             config.add("data.views.further", {})
-    return config
 
 
-def resolve_evaluation_view(config: LayeredConfig) -> LayeredConfig:
+def resolve_evaluation_view(config: LayeredConfig) -> None:
     """Replace a name such as `byol.first` by the settings under `first` in the file experiments/views/byol.yaml."""
     if isinstance(text := config.get("data.view"), str):
         where = config.where("data.view")
@@ -60,4 +67,5 @@ def resolve_evaluation_view(config: LayeredConfig) -> LayeredConfig:
         if part not in document.data:
             raise ConfigError(f"{where}: data.view: must be {name}.first or {name}.second, not '{text}'")
         config.include("data.view", document, part)
-    return config
+        own_keys = [key for key in document.own_keys if key.startswith(f"{part}.")]
+        config.literal |= {f"data.view{key.removeprefix(part)}" for key in own_keys}

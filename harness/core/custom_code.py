@@ -25,6 +25,7 @@ from types import ModuleType
 from harness.core.errors import ConfigError, CustomCodeError
 from harness.core.from_dict import from_dict
 from harness.core.storage_failures import read_file
+from harness.core.syntax_tree import hash_syntax
 
 MAX_CODE_BYTES = 20_000_000  # every run keeps a copy
 IMPORTED_MODULES = "__imported_modules__"  # the global of an executed file that has its modules, by their files
@@ -48,6 +49,21 @@ def read_code(path: Path, display_name: str) -> bytes:
         problem = f"{display_name} imports more than {MAX_CODE_BYTES / 1e6:g} MB of source"
         raise ConfigError(problem, "install the largest package without --editable")
     return code
+
+
+@cache
+def hash_code(code: bytes) -> str:
+    """Return the identity of some code and its modules, of which comments and formatting are no part."""
+    hashes = {name: _hash_module(text.encode()) for name, text in _unpack_modules(code).items()}
+    hashes[""] = _hash_module(code)
+    return hashlib.sha256(json.dumps(hashes, sort_keys=True).encode()).hexdigest()
+
+
+def _hash_module(source: bytes) -> str:
+    try:
+        return hash_syntax(source)
+    except (SyntaxError, ValueError, RecursionError):  # it is reported with its line when the module is used
+        return hashlib.sha256(source).hexdigest()
 
 
 def is_saved_copy(path: Path) -> bool:

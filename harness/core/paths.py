@@ -16,6 +16,7 @@ from harness.core.trust import HOME_NAME, has_unused_home, is_owned, is_trusted,
 PACKAGE_FOLDER = Path(__file__).resolve().parents[1]
 # within `postpone_home`, the folders that had no home when it was first looked for
 _WITHOUT_HOME: ContextVar[set[Path] | None] = ContextVar("without_home", default=None)
+_DEFINITIONS: list[Path] = []  # the folders of `use_definitions`
 
 
 def project_root() -> Path:
@@ -28,6 +29,21 @@ def project_root() -> Path:
     if root is None:
         raise ConfigError(f"{PACKAGE_FOLDER} has no experiments/ folder; run in a checkout or set HARNESS_ROOT to one")
     return root
+
+
+def definitions_root() -> Path:
+    """Return the folder whose experiments/ and tables/ are in use: those of the project, or a job's copies of them."""
+    return _DEFINITIONS[-1] if _DEFINITIONS else project_root()
+
+
+@contextmanager
+def use_definitions(folder: Path) -> Iterator[None]:
+    """Let all threads of this process read experiments/ and tables/ in a folder, until the `with` block ends."""
+    _DEFINITIONS.append(folder.resolve())
+    try:
+        yield
+    finally:
+        _DEFINITIONS.pop()
 
 
 def output_root() -> Path:

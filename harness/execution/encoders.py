@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import torch
 
+from harness.core.errors import DataError
 from harness.interop.backbones import IMPORT_AGAIN, build_backbone
+from harness.interop.fingerprint import has_fingerprint
 from harness.models.encoder import Encoder
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import load_tensors
@@ -29,6 +31,9 @@ def load_encoder(runs: RunsFolder, key: str) -> Encoder:
         record = runs.read(key)
         sha256 = record.output if record is not None else ""
     encoder.load_state_dict(load_tensors(runs.attempt_folder(key) / ENCODER_FILE, remedy, sha256))
+    if isinstance(spec, ImportedEncoderSpec) and spec.fingerprint and not has_fingerprint(encoder, spec.fingerprint):
+        problem = f"the encoder {key} computes other features than when it was imported, perhaps by another package"
+        raise DataError(problem, "name its Python file again, which gives another encoder")
     return encoder
 
 

@@ -15,6 +15,7 @@ from torch import Tensor, nn
 from harness.core.errors import ConfigError
 from harness.interop.backbones import define_backbone
 from harness.interop.conventions import EncoderConventions
+from harness.interop.fingerprint import draw_noise_images, take_fingerprint
 from harness.interop.import_options import ImportOptions
 from harness.interop.infer_architecture import ArchitectureMismatchError, build_imported_encoder, match_resnet
 from harness.interop.library_encoders import build_library_encoder, errors_of_network, wrap_network
@@ -68,7 +69,7 @@ def check_resnet(
     with torch.device("meta"):
         network = build_imported_encoder(encoder, width)
     network.load_state_dict(state, assign=True)
-    _compute_features(network, _draw_images(_SMALL_IMAGE_SIZE), reference)  # finite weights may still overflow
+    _compute_features(network, draw_noise_images(_SMALL_IMAGE_SIZE), reference)  # finite weights may still overflow
     mean, std = _choose_normalisation(conventions.mean, conventions.std, options, reference)
     spec = ImportedEncoderSpec(
         kind="imported",
@@ -103,7 +104,7 @@ def check_library_model(model: LibraryModel, options: ImportOptions, reference: 
         mean=mean,
         std=std,
     )
-    images = _draw_images(size or ASSUMED_IMAGE_SIZE)
+    images = draw_noise_images(size or ASSUMED_IMAGE_SIZE)
     encoder = wrap_network(model.network.float().cpu(), spec)
     features = _compute_features(encoder, images, reference)
     notes = model.notes if model.mean is not None or options.mean else (*model.notes, ASSUMED_NORMALISATION)
@@ -119,11 +120,9 @@ def check_library_model(model: LibraryModel, options: ImportOptions, reference: 
     if not _are_same(_compute_features(rebuilt, images, reference), features):
         problem = f"{reference} gives other features when it is built again from its state_dict"
         raise ConfigError(problem, "keep all its tensors in parameters or buffers, and draw nothing in eval mode")
+    if model.library == "python":
+        spec = replace(spec, fingerprint=take_fingerprint(rebuilt, images.shape[-1]))
     return CheckedEncoder(spec, state, size, model.definition, notes)
-
-
-def _draw_images(side: int) -> Tensor:
-    return torch.randn(2, 3, side, side, generator=torch.Generator().manual_seed(0))
 
 
 def _compute_features(encoder: nn.Module, images: Tensor, reference: str) -> Tensor:
@@ -183,7 +182,8 @@ def copy_run_encoder(spec: EncoderSpec, state: dict[str, Tensor], size: int | No
     """Return the encoder of one of our runs as an imported one."""
     if backbone := find_backbone(spec):
         imported, definition = define_backbone(backbone, runs)
-        return CheckedEncoder(replace(imported, tensors_sha256=tensors_sha256(state)), state, size, definition)
+        trained = replace(imported, tensors_sha256=tensors_sha256(state), fingerprint=())
+        return CheckedEncoder(trained, state, size, definition)
     encoder, width, norm = spec.architecture
     imported = ImportedEncoderSpec(
         kind="imported", encoder=encoder, width=width, padding="torch", tensors_sha256=tensors_sha256(state), norm=norm

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from harness.config.yaml_document import document_to_dataclass, read_yaml
-from harness.core.paths import project_root
+from harness.core.paths import definitions_root
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -53,7 +53,7 @@ class ReleasedFile:
 
 
 def read_deviations_by_topic() -> dict[str, tuple[Deviation, ...]]:
-    return document_to_dataclass(DeviationsFile, read_yaml(project_root() / "tables" / "deviations.yaml")).topics
+    return document_to_dataclass(DeviationsFile, read_yaml(definitions_root() / "tables" / "deviations.yaml")).topics
 
 
 def read_deviations() -> tuple[Deviation, ...]:
@@ -61,12 +61,12 @@ def read_deviations() -> tuple[Deviation, ...]:
 
 
 def read_released_settings() -> ReleasedFile:
-    return document_to_dataclass(ReleasedFile, read_yaml(project_root() / "tables" / "released.yaml"))
+    return document_to_dataclass(ReleasedFile, read_yaml(definitions_root() / "tables" / "released.yaml"))
 
 
 def our_value(setting: ReleasedSetting) -> Any:
     """Return the value of a setting in experiments/; raise ConfigError if the file does not contain the setting."""
-    document = read_yaml(project_root() / "experiments" / f"{setting.of}.yaml")
+    document = read_yaml(definitions_root() / "experiments" / f"{setting.of}.yaml")
     value: Any = document.data
     for name in setting.field.split("."):
         if not isinstance(value, dict) or name not in value:

@@ -84,11 +84,10 @@ def score_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> dict[str, floa
 def list_hidden_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> set[str]:
     """Return the cells whose test results are not shown, because a choice by them would make the result too good.
 
-    Each row shows only its winner: the combination with the best validation score, once all have one. A search shows
-    none, because its winner is tested with other seeds.
+    Each row shows only its winner: the combination with the best validation score, once all have one.
     """
     experiment = expansion.experiment
-    if experiment.search:
+    if experiment.test == "none":
         return set(expansion.cells)
     if experiment.test == "all" or not experiment.varied:
         return set()

@@ -49,7 +49,6 @@ def method(
 
 
 METHOD_SETTINGS_KEY = "objective.settings"  # the setting that contains the values of the loss function's own parameters
-METHOD_RECIPE_KEY = "method_recipe"  # among the changes of a cell, the one that holds the recipe of its method
 TERM_PREFIX = "term_"  # what precedes the name of a term of the loss in the learning curves
 
 

@@ -26,6 +26,8 @@ class ImportedEncoderSpec(EncoderSpec):
             Python file with the source that it imports. The folder of the run has a copy.
         mean, std: by which the encoder normalises red, green and blue from 0 to 1; None if `inputs` says so.
         features: the length of the vectors of a network that another library builds.
+        fingerprint: for a Python file, an image size followed by a few numbers that its features of noise give. Its
+            code and weights do not tell all, because the packages that it imports may change.
         norm: the normalisation layers of a ResNet that this project builds.
 
     """
@@ -42,6 +44,7 @@ class ImportedEncoderSpec(EncoderSpec):
     std: tuple[float, ...] | None = neutral(None)
     features: int = neutral(0)
     norm: NormType = neutral("batch")
+    fingerprint: tuple[float, ...] = neutral(())
 
     is_imported: ClassVar[bool] = True
 

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 from dataclasses import replace
 
+from harness.config.cells import BEST_CELL
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment import saved_names, table_ids
+from harness.config.experiment import find_experiment, saved_names, table_ids
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.core.notice import print_notice
+from harness.planning.site import read_site
 from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.reporting.winners import find_winners, read_scores
 from harness.tracking.inputs import InputCheck
+from harness.tracking.results import Results, read_results
 from harness.tracking.runs_folder import RunsFolder
 
 
@@ -39,17 +43,31 @@ def resolve_cell(address: str, profile: str) -> ExpandedTable:
         raise ConfigError(unknown_name_message(name, known_names, "table"))
     if name not in known_names:
         raise ConfigError(f"no runs are declared for table {name}; its numbers come from the paper or from datasets")
+    cell = rest[0]
+    if cell == BEST_CELL or find_experiment(name).varied:
+        whole = expand_table(name, profile)
+        if cell not in whole.cells and cell in (BEST_CELL, *(one.row for one in whole.declared.values())):
+            cell = find_best_cell(whole, cell, read_results(read_site().runs, (), warn=print_notice))
     if len(rest) == 1:
-        return expand_table(name, profile, None, rest[0])
+        return expand_table(name, profile, None, cell)
     if not rest[1].isdigit():
         raise ConfigError(f"'{address}': the seed must be a number, such as table5b:byol:1")
     seed = int(rest[1])
-    expansion = expand_table(name, profile, None, rest[0], also=(seed,))
+    expansion = expand_table(name, profile, None, cell, also=(seed,))
     replicates = tuple(replicate for replicate in expansion.replicates if replicate.seed == seed)
     if not replicates:
         known = ", ".join(str(replicate.seed) for replicate in expansion.replicates)
         raise ConfigError(f"'{address}': the seeds of this cell are {known}")
     return replace(expansion, replicates=replicates)
+
+
+def find_best_cell(expansion: ExpandedTable, among: str, results: Results) -> str:
+    """Return the cell with the best validation score, `among` those of a row, or of all if that is `best`."""
+    winners = find_winners(expansion, read_scores(expansion, results))
+    if among not in winners:
+        problem = f"{expansion.name}:{among} is not known until all its cells have a score on the validation split"
+        raise ConfigError(problem, f"`harness run {expansion.name} --profile {expansion.profile}` executes them")
+    return winners[among]
 
 
 def resolve_run_key(address: str, profile: str, runs: RunsFolder) -> str:

@@ -7,18 +7,20 @@ import hashlib
 import os
 import re
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
-from harness.config.cells import list_rows
-from harness.config.encoder_descriptions import FILE_ENDINGS, EncoderDescription, find_image_size, read_description
-from harness.config.experiment import find_experiment, saved_names
+from harness.config.cells import BEST_CELL, is_before_training
+from harness.config.encoder_descriptions import FILE_ENDINGS, find_image_size, read_description
+from harness.config.expand import expand_table
+from harness.config.experiment import saved_names
 from harness.config.experiment_files import experiment_file_names, folder_for_kind, unnamed_encoders_folder
-from harness.config.grid import vary_rows
+from harness.config.names import IMPORT_PREFIX, check_encoder_word
 from harness.core.atomic_write import write_user_file
+from harness.core.custom_code import hash_code, read_code
 from harness.core.errors import ConfigError, UserError
 from harness.core.notice import print_notice
 from harness.core.storage_failures import (
@@ -48,6 +50,10 @@ ENCODER_HELP = (
 _RUN_KEY = re.compile(r"[0-9a-f]{1,16}")
 
 
+class NotImportedError(ConfigError):
+    """Raised if an encoder is unknown because its Python file may not be executed."""
+
+
 class NamedEncoder(NamedTuple):
     """An imported encoder.
 
@@ -70,13 +76,14 @@ def resolve_encoder(reference: str, profile: str) -> NamedEncoder:
 
     The home remembers which encoder a model of the hub, or files with a certain content, have given.
     """
+    check_encoder_word(reference, Path(), "ENCODER")
     if _names_import(reference):
-        name = reference
-        _warn_if_source_changed(name, read_description(name))
+        name = reference.removeprefix(IMPORT_PREFIX)
+        warn_if_source_changed(name)
     else:
         note = _find_note(reference, profile)
-        name = note.read_text(encoding="utf-8") if note is not None and note.is_file() else ""
-        if name not in experiment_file_names("imported") or not _is_stored(read_description(name).spec):
+        name = _read_note(note)
+        if not name:
             name = import_reference(reference, None, profile, NO_OPTIONS, print_notice)
             if note is not None and note == _find_note(reference, profile):  # a training may be writing the file
                 write_user_file(note, name.encode(), "set HARNESS_HOME to a writable folder")
@@ -84,15 +91,16 @@ def resolve_encoder(reference: str, profile: str) -> NamedEncoder:
     return NamedEncoder(name, run_key(described.spec), described.image_size, described.title)
 
 
-def resolve_encoders(references: Sequence[str], profile: str) -> dict[str, NamedEncoder]:
-    """Return the encoder of each reference; mistakes in local ones are reported before any download."""
-    resolved = {
-        reference: resolve_encoder(reference, profile) for reference in sorted(references, key=_has_form_of_hub_name)
-    }
-    return {reference: resolved[reference] for reference in references}
+def recall_python_encoder(reference: str) -> str:
+    """Return the name of the last import of a Python file with its present content, without executing it."""
+    name = _read_note(_python_note(Path(reference)))
+    if not name:
+        problem = f"{reference} has not been imported as it is now, and this command executes no code"
+        raise NotImportedError(problem, "if you trust the file, `harness run` executes it")
+    return name
 
 
-def _has_form_of_hub_name(reference: str) -> bool:
+def has_form_of_hub_name(reference: str) -> bool:
     return bool(HUB_NAME.fullmatch(reference)) and not FILE_ENDINGS.search(reference)
 
 
@@ -103,10 +111,9 @@ def names_run(reference: str) -> bool:
 
 def _names_import(reference: str) -> bool:
     """Return whether a reference names an import; a name that the user has not chosen hides no file and no run."""
-    if reference not in experiment_file_names("imported"):
+    if reference.removeprefix(IMPORT_PREFIX) not in experiment_file_names("imported") or os.path.exists(reference):
         return False
-    means_more = os.path.exists(reference) or _has_form_of_run(reference)
-    return not means_more or (folder_for_kind("imported") / f"{reference}.yaml").exists()
+    return not _has_form_of_run(reference) or (folder_for_kind("imported") / f"{reference}.yaml").exists()
 
 
 def _has_form_of_run(reference: str) -> bool:
@@ -118,16 +125,18 @@ def _has_form_of_run(reference: str) -> bool:
 def find_named_run(reference: str, profile: str) -> str:
     """Return the key of the run that a cell, a sweep of one cell, or the beginning of a key names."""
     return resolve_run_key(
-        address_only_cell(reference) if reference in saved_names() else reference, profile, read_site().runs
+        address_only_cell(reference, profile) if reference in saved_names() else reference, profile, read_site().runs
     )
 
 
-def address_only_cell(sweep: str) -> str:
+def address_only_cell(sweep: str, profile: str) -> str:
     """Return the address of a sweep's cell; raise ConfigError if it has several."""
-    experiment = find_experiment(sweep)
-    first, *others = (cell.name for cell in vary_rows(experiment, list(list_rows(experiment))))
+    first, *others = (cell for cell in expand_table(sweep, profile).cells if not is_before_training(cell))
     if others:
-        raise ConfigError(f"the sweep {sweep} has {1 + len(others)} cells", f"name one, such as {sweep}:{first}")
+        raise ConfigError(
+            f"the sweep {sweep} has {1 + len(others)} cells",
+            f"name {sweep}:{BEST_CELL}, or one such as {sweep}:{first}",
+        )
     return f"{sweep}:{first}"
 
 
@@ -139,8 +148,12 @@ def import_reference(
     if names_run(reference):
         return _import_run(reference, name, profile, options, say)
     if path_exists(path):
-        return _import_path(path, name, options, say, reference)
-    if not _has_form_of_hub_name(reference):
+        imported = _import_path(path, name, options, say, reference)
+        if path.suffix == ".py":  # commands that execute nothing find it by this note
+            note = _python_note(path)
+            write_user_file(note, imported.encode(), "set HARNESS_HOME to a writable folder")
+        return imported
+    if not has_form_of_hub_name(reference):
         raise _unknown_reference(reference)
     make_folder(unnamed_encoders_folder())
     with tempfile.TemporaryDirectory(prefix="fetching-", dir=unnamed_encoders_folder()) as folder:
@@ -202,9 +215,27 @@ def _find_note(reference: str, profile: str) -> Path | None:
         content = None if path.suffix == ".py" else _content_sha256(path, reference)
     else:
         content = "hub" if HUB_NAME.fullmatch(reference) else None
-    if content is None:
-        return None
+    return None if content is None else _note_file(reference, content)
+
+
+def _note_file(reference: str, content: str) -> Path:
     return unnamed_encoders_folder() / "words" / hashlib.sha256(os.fsencode(f"{reference} {content}")).hexdigest()[:32]
+
+
+def _read_note(note: Path | None) -> str:
+    """Return the name of the import that a note has; empty if there is no note, or the import is gone."""
+    name = note.read_text(encoding="utf-8") if note is not None and note.is_file() else ""
+    is_there = name in experiment_file_names("imported") and _is_stored(read_description(name).spec)
+    return name if is_there else ""
+
+
+def _recall_spec(path: Path) -> ImportedEncoderSpec | None:
+    name = _read_note(_python_note(path))
+    return read_description(name).spec if name else None
+
+
+def _python_note(path: Path) -> Path:
+    return _note_file(os.path.abspath(path), hash_code(read_code(path, str(path))))
 
 
 def _content_sha256(path: Path, reference: str) -> str | None:
@@ -220,17 +251,19 @@ def _is_stored(spec: ImportedEncoderSpec) -> bool:
     return record is not None and record.state == "done" and shared_path_exists(runs.attempt_folder(key) / ENCODER_FILE)
 
 
-def _warn_if_source_changed(name: str, described: EncoderDescription) -> None:
+def warn_if_source_changed(name: str) -> None:
     """Tell the user if the file from which a name was imported holds something else now."""
-    reference = str(described.source.get("word", ""))
+    source = read_description(name).source
+    reference = str(source.get("word", ""))
     with suppress(UserError):  # the encoder does not need its source any more
-        if reference and _content_sha256(with_its_folder(Path(reference)), reference) not in (
-            None,
-            described.source.get("sha256"),
-        ):
-            print_notice(
-                f"{reference} has changed since it was imported; {name} means the old weights, {reference} the new"
-            )
+        path = with_its_folder(Path(reference))
+        if path.suffix == ".py":  # the note also depends on the modules that it imports
+            has_changed = path.exists() and read_description(name).spec != _recall_spec(path)
+        else:
+            has_changed = bool(reference) and _content_sha256(path, reference) not in (None, source.get("sha256"))
+        if has_changed:
+            problem = f"{reference} has changed since it was imported"
+            print_notice(f"{problem}; {IMPORT_PREFIX}{name} means the old weights, {reference} the new")
 
 
 def _unknown_reference(reference: str) -> ConfigError:

@@ -5,12 +5,11 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-from harness.config.expand import expand_experiment
-from harness.config.experiment_files import profile_names
+from harness.config.experiment import saved_names
 from harness.core.errors import ConfigError
 from harness.core.notice import print_notice
 from harness.planning.site import read_site
-from harness.study.saving import list_started, pack_definitions
+from harness.study.definitions import pack_definitions
 from harness.tracking.git_commit import current_commit
 from harness.tracking.local_store import open_tracking_store
 from harness.tracking.record import RecordError
@@ -23,8 +22,7 @@ def export_results(file: Path) -> int:
     site = read_site()
     if not (keys := site.runs.keys()):
         raise ConfigError(f"{site.home} has no runs to export", "set HARNESS_HOME to the home that has them")
-    started = (expand_experiment(one, profile) for profile in profile_names() for one in list_started(profile))
-    definitions = pack_definitions(started)
+    definitions = pack_definitions(saved_names())
     results = read_results(site.runs, keys, open_tracking_store(site.tracking_uri), warn=print_notice)
     for key in (key for key in keys if results.record(key) is None):
         with suppress(RecordError):  # damage has been warned of, and would never pass

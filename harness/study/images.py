@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Collection
 from pathlib import Path
 from typing import NamedTuple
 
+from harness.config.names import DATASET_PREFIX, remember_source
 from harness.core.errors import DataError
 from harness.core.notice import Say, print_notice
 from harness.data.preparation.prepare_command import (
@@ -30,25 +30,16 @@ class PreparedImages(NamedTuple):
     labelled: str | None
 
 
-def list_named_datasets(directory: Path) -> set[str]:
-    """Return the datasets that `--data` prefers to a folder of the same name: all but our own copies of folders."""
-    register_custom_datasets(directory)
-    return {name for name, one in DATASETS.items() if not one.is_custom or one.store != f"longest-side-{STORED_SIDE}"}
-
-
-def prepare_images(
-    images: str, labelled: str | None, directory: Path, say: Say, datasets: Collection[str]
-) -> PreparedImages:
-    """Prepare both sets of images; if they are the same, the test images are left out of the pretraining.
-
-    A name in `datasets` never means a folder.
-    """
+def prepare_images(images: str, labelled: str | None, directory: Path, say: Say) -> PreparedImages:
+    """Prepare both sets of images; if they are the same, the test images are left out of the pretraining."""
     register_custom_datasets(directory)
     for source in filter(None, (images, labelled)):
-        if not (os.path.isdir(source) or source.endswith(".parquet") or source in DATASETS):
+        if not (
+            os.path.isdir(source) or source.endswith(".parquet") or source.removeprefix(DATASET_PREFIX) in DATASETS
+        ):
             remedy = "name a folder of images, parquet files, or a dataset that `harness prepare` lists"
             raise DataError(f"there is no folder and no dataset {source}", remedy)
-    tested = _open_images(labelled, directory, say, datasets, no_labels=False) if labelled else None
+    tested = _open_images(labelled, directory, say, no_labels=False) if labelled else None
     if tested and not tested.classes:
         raise DataError(
             f"{labelled}: these images have no labels to evaluate on",
@@ -57,19 +48,19 @@ def prepare_images(
     if tested and labelled and os.path.realpath(labelled) == os.path.realpath(images):
         trained = tested
     else:
-        trained = _open_images(images, directory, say, datasets, no_labels=True)
+        trained = _open_images(images, directory, say, no_labels=True)
     if tested and tested is not trained and (seen := tested.count_test_images_in(trained, "train+valid")):
         problem = f"{seen} test images of {labelled} are also in {images}, so the encoder sees them, without labels"
         print_notice(f"{problem}; name the same folder twice to leave them out")
     return PreparedImages(trained.manifest.dataset, tested.manifest.dataset if tested else None)
 
 
-def _open_images(source: str, directory: Path, say: Say, datasets: Collection[str], no_labels: bool) -> Dataset:
+def _open_images(source: str, directory: Path, say: Say, no_labels: bool) -> Dataset:
     """Open the dataset that a folder, a pattern of parquet files or a name stands for, after preparing it."""
-    is_folder = os.path.isdir(source) and source not in datasets
-    if not is_folder and source in DATASETS:
-        generate_missing_datasets([source], directory, say)
-        return open_dataset(source, directory)
+    is_folder = os.path.isdir(source)
+    if not is_folder and (name := source.removeprefix(DATASET_PREFIX)) in DATASETS:
+        generate_missing_datasets([name], directory, say)
+        return open_dataset(name, directory)
     options = PrepareOptions(
         imagefolder=Path(source) if is_folder else None,
         parquet=None if is_folder else [source],
@@ -78,6 +69,8 @@ def _open_images(source: str, directory: Path, say: Say, datasets: Collection[st
         no_labels=no_labels,
     )
     name = prepare_with_progress(_name_dataset(source), options, directory, say, may_rename=True)
+    if is_folder and name == _name_dataset(source):
+        remember_source(name, Path(source))
     return open_dataset(name, directory)
 
 

@@ -9,18 +9,15 @@ from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Literal, TypedDict
 
-from harness.config.backbone_settings import ENCODER, IMPORT_PREFIX, WEIGHTS
-from harness.config.encoder_descriptions import FILE_ENDINGS
 from harness.config.experiment import (
     BUILT_IN_METHODS,
     CUSTOM_DATA_EVALUATION,
-    ENCODER_KEYS,
     MAX_NAME_LENGTH,
-    NO_EVALUATION,
     STATISTICS_KEYS,
     Experiment,
     check_experiment,
     check_experiment_name,
+    find_recipe,
     is_method_file,
     read_experiment,
 )
@@ -28,7 +25,6 @@ from harness.config.experiment_files import (
     experiment_file_names,
     is_file_name,
     locate_files,
-    map_values,
     read_experiment_file,
     short_name,
 )
@@ -36,15 +32,12 @@ from harness.config.search import parse_search_space
 from harness.config.site_settings import data_folder
 from harness.core.errors import ConfigError
 from harness.core.from_dict import from_dict, unknown_name_message
-from harness.core.notice import Say, print_notice
-from harness.specs.backbone import TIMM_PREFIX
 from harness.specs.datasets import DATASETS, register_custom_datasets
-from harness.specs.pretraining_checks import ENCODER_NAMES
-from harness.study.encoders import names_run, resolve_encoder, resolve_encoders
+from harness.study.inputs import Importer
 
 _SEARCH_KEYS = ("over", "trials")
 _NAMES_LENGTH = 40  # if the names of several rows are longer, the name of their experiment only counts them
-_OPTIONS = {"methods": "--method", "encoders": "--encoder", "labels": "--label", "values": "--paper-scale"}
+_OPTIONS = {"methods": "--method", "encoders": "--encoder", "labels": "--label"}
 _FILES_TO_WRITE = {
     "method": "`@method()` above `class {0}(Method): ...`, both from harness.methods, to mine.py",
     "encoder": "`def build_encoder(): return {0}(...)`, and `def load_weights(encoder): ...` to mine.py",
@@ -66,7 +59,6 @@ class Modifiers(TypedDict, total=False):
     evaluate: Reference
     seeds: int | None
     first_seed: int
-    values: Literal["profile", "paper", "recipe"]
     test: Literal["chosen", "all"]
     name: str
     labels: Mapping[str, str]
@@ -112,7 +104,7 @@ def parse_modifiers(modifiers: Mapping[str, Any]) -> dict[str, Any]:
     return dict(locate_files(changes, Path()))
 
 
-def read_target_file(path: str, profile: str, say: Say) -> Experiment:
+def read_target_file(path: str, importer: Importer) -> Experiment:
     """Return the experiment in a YAML file, or one that trains the recipe in this file."""
     if is_method_file(path):
         raise ConfigError(f"{path} is no target", "name it with --method or --encoder")
@@ -126,66 +118,14 @@ def read_target_file(path: str, profile: str, say: Say) -> Experiment:
             "", "is no experiment and no recipe; it needs `recipe`, `methods`, `encoders`, `cells` or `extends`"
         )
     experiment = read_experiment(Path(path))
-    imported = import_inputs(asdict(replace(experiment, origins={})), profile, say)
+    if not experiment.files:  # an earlier definition of a saved experiment, whose inputs were imported then
+        return experiment
+    imported = importer.import_inputs(asdict(replace(experiment, origins={})))
     return _choose_probe(replace(from_dict(Experiment, imported), origins=experiment.origins))
 
 
-def import_inputs(data: Mapping[str, Any], profile: str, say: Say) -> dict[str, Any]:
-    """Return the keys of an experiment with the names of imports and datasets in place of files and folders.
-
-    Run keys depend on their content, so even a plan has to import them. A later change of a file reaches no experiment.
-    """
-    names = {one: found.name for one, found in resolve_encoders(data.get("encoders", ()), profile).items()}
-    has_weights = any(WEIGHTS in data.get(section, ()) for section in ("set", "grid", "paired"))
-
-    def resolve(key: str, reference: str) -> str:
-        if key not in ("encoders", "imported", ENCODER, WEIGHTS):
-            return reference
-        if key == ENCODER and not _needs_import(reference):
-            if reference.startswith(TIMM_PREFIX) and "." in reference and not has_weights:
-                print_notice(
-                    f"{ENCODER}={reference} starts with random weights; {WEIGHTS}={reference} continues from its own"
-                )
-            return reference
-        name = names[reference] = names.get(reference) or resolve_encoder(reference, profile).name
-        return f"{IMPORT_PREFIX}{name}" if key == ENCODER and name in ENCODER_NAMES else name
-
-    resolved: dict[str, Any] = map_values(data, ENCODER_KEYS, resolve)
-    if "encoders" in data:
-        resolved["encoders"] = list(dict.fromkeys(resolved["encoders"]))
-    by_file = {Path(reference).name: name for reference, name in names.items()} | names
-    if labels := data.get("labels"):
-        resolved["labels"] = {_name_row(key, by_file): text for key, text in labels.items()}
-    if baseline := data.get("baseline"):
-        resolved["baseline"] = _name_row(baseline, by_file)
-    images, labelled = data.get("data"), data.get("evaluate_on")
-    if any(one and (os.path.isdir(one) or "/" in one or one.endswith(".parquet")) for one in (images, labelled)):
-        from harness.study.images import list_named_datasets, prepare_images  # noqa: PLC0415  # imports the readers
-
-        if {images, labelled} - {None} <= (datasets := list_named_datasets(data_folder())):
-            return resolved
-        tested = labelled or (None if data.get("evaluate") == NO_EVALUATION else images)
-        prepared = prepare_images(images or str(labelled), tested, data_folder(), say, datasets)
-        resolved |= ({"data": prepared.dataset} if images else {}) | (
-            {"evaluate_on": prepared.labelled} if labelled else {}
-        )
-    return resolved
-
-
-def _name_row(typed: str, imports: Mapping[str, str]) -> str:
-    return imports.get(typed) or (short_name(typed) if is_file_name(typed) else typed)
-
-
-def _needs_import(reference: str) -> bool:
-    """Return whether a value of `model.encoder` has the form of a file, a model on the hub or one of our runs."""
-    is_path = os.path.exists(reference)
-    if reference in ENCODER_NAMES or (reference.startswith((TIMM_PREFIX, IMPORT_PREFIX)) and not is_path):
-        return False
-    return is_path or "/" in reference or bool(FILE_ENDINGS.search(reference)) or names_run(reference)
-
-
 def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experiment:
-    """Return a target with the result of `parse_modifiers`, under a name that says what has changed."""
+    """Return a target with the result of `parse_modifiers`, under its name if it is saved, and else a new one."""
     changes = dict(changes)
     count, first_seed = changes.pop("seeds", target.seed_count), changes.pop("first_seed", None)
     origins = {}
@@ -200,9 +140,12 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
         if first_seed < 0:
             raise ConfigError(f"--first-seed: must be 0 or more, not {first_seed}")
         changes["seeds"] = [first_seed + seed for seed in range(len(target.seeds))]
-    if target.name and not (target.cells or target.methods) and "methods" in changes:
-        target = replace(target, methods=target.trained_methods)  # a further method takes no row away
+    if target.was_saved and not target.cells and "methods" in changes:
+        added = [find_recipe(method, target.recipe) for method in changes["methods"]]
+        if target.recipe not in added:  # a further method takes no row away
+            target = replace(target, methods=target.trained_methods)
     experiment = target.extend(changes, origins)
+    experiment = replace(experiment, labels={name: text for name, text in experiment.labels.items() if text})
     if search := experiment.search:
         parse_search_space(search.over)
         experiment = replace(experiment, search=replace(search, seeds=count or search.seeds))
@@ -211,7 +154,8 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
         experiment = replace(experiment, seeds=seeds, seed_count=count)
     if changes.keys() - STATISTICS_KEYS or not target.name:
         check_experiment(experiment)
-        experiment = replace(experiment, name=changes.get("name") or _name_experiment(target, experiment))
+        name = target.name if target.was_saved else _name_experiment(target, experiment)
+        experiment = replace(experiment, name=changes.get("name") or name)
         check_experiment_name(experiment)
     return _choose_probe(experiment) if changes.keys() & {"data", "evaluate_on"} else experiment
 

@@ -10,9 +10,10 @@ from importlib.util import find_spec
 
 from harness.config.expand import expand_experiment
 from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_conversions, describe_size_differences
-from harness.config.experiment import read_table, table_ids
+from harness.config.experiment import find_experiment, read_table, saved_names, table_ids
 from harness.config.experiment_files import PAPER_PROFILE, profile_names
 from harness.config.profile import PRECISION_VARIABLE, read_profile
+from harness.core.errors import ConfigError
 from harness.core.notice import Say, print_notice
 from harness.core.units import format_bytes, format_rough_duration
 from harness.core.wording import pluralize
@@ -36,7 +37,8 @@ from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, first_table
 from harness.specs.base import Spec
 from harness.specs.costs import WorkloadShape
 from harness.specs.run_key import flatten_settings, to_json_value
-from harness.study.saving import list_started, pack_definitions
+from harness.study.definitions import pack_definitions
+from harness.study.saving import experiment_folder
 from harness.tracking.code_digest import name_files
 from harness.tracking.local_store import open_tracking_store
 from harness.tracking.record import FINISHED_STATES, Record, RecordError
@@ -53,6 +55,7 @@ class Estimate:
 
     plan: Plan
     cluster: GpuAllocation | None
+    later_runs: tuple[str, ...] = ()  # sentences on runs that depend on results, and so are not counted
 
     @property
     def todo(self) -> tuple[PlannedRun, ...]:
@@ -77,15 +80,11 @@ class Estimate:
     @property
     def notes(self) -> list[str]:
         """Return what the profile has replaced in custom experiments, where image sizes differ, and what follows."""
-        return [
-            f"{one.name}: {note}"
-            for one in self.plan.expansions
-            for note in (
-                *describe_conversions(one, brief=True),
-                *describe_size_differences(one),
-                *_describe_later_runs(one),
-            )
-        ]
+        notes = []
+        for one in self.plan.expansions:
+            sentences = (*describe_conversions(one, brief=True), *describe_size_differences(one))
+            notes += [f"{one.name}: {sentence}" for sentence in sentences]
+        return [*notes, *self.later_runs]
 
     def __repr__(self) -> str:
         plan, (pretrainings, evaluations) = self.plan, count_kinds(self.plan)
@@ -96,15 +95,6 @@ class Estimate:
             f"{count_finished(plan.runs)} finished, {len(plan.missing)} to run: "
             f"{hours} {plan.speeds.machine.device} hours{_speed_basis(plan)}"
         )
-
-
-def _describe_later_runs(expansion: ExpandedTable) -> list[str]:
-    """Return a sentence on the runs of a search that no plan can list, because they depend on its results."""
-    if (search := expansion.experiment.search) is None:
-        return []
-    rows = {expansion.declared[one.cell].row for one in expansion.replicates if one.pretraining}
-    winners = f"{pluralize(len(rows), 'winner')} with {pluralize(search.seeds, 'new seed')}"
-    return [f"Not counted here: the training of {winners}."]
 
 
 def plan_runs(
@@ -174,8 +164,12 @@ def plan_all_tables(site: Site) -> list[Plan]:
     seeds = _recorded_seeds(site.runs)
     plans = []
     for profile in profile_names():
-        experiments = (*map(read_table, table_ids()), *list_started(profile))
-        expansions = [expand_experiment(experiment, profile, also=seeds) for experiment in experiments]
+        expansions = [expand_experiment(read_table(table), profile, also=seeds) for table in table_ids()]
+        for name in saved_names():
+            with suppress(ConfigError):  # its present definition need not fit a profile at which an earlier one ran
+                experiment = find_experiment(name)
+                if experiment_folder(experiment, profile).is_dir():
+                    expansions.append(expand_experiment(experiment, profile, also=seeds))
         plans.append(plan_runs(expansions, profile, site, measured=False))
     return plans
 
@@ -280,7 +274,7 @@ def advise_on_stand_ins(expansions: Sequence[ExpandedTable], say: Say) -> None:
 def collect_tags_and_definitions(plans: Sequence[Plan]) -> tuple[dict[str, dict[str, str]], dict[str, str]]:
     """Return what MLflow gets besides the records: the tags of each run, and the definitions of saved experiments."""
     tags = {key: of_run for plan in plans for key, of_run in plan.mlflow_tags().items()}
-    return tags, pack_definitions(expansion for plan in plans for expansion in plan.expansions)
+    return tags, pack_definitions(expansion.name for plan in plans for expansion in plan.expansions)
 
 
 def read_planned_results(plan: Plan, site: Site, *, sync: bool) -> Results:

@@ -56,7 +56,7 @@ def rehearse_runs(selection: Selection, real: Site, say: Say) -> Rehearsal:
     short = shorten_for_rehearsal(once)
     with hold_lease(site.home / ".lease", partial(_refuse_second_rehearsal, site)):
         plan = _reset_and_plan(short, profile, site, real.runs)
-        check_custom_methods(plan, site, say)
+        check_custom_methods(plan, site, say, {})
         say(f"rehearsing {pluralize(len(plan.runs), 'form')} of run for a few updates each; records in {site.home}")
         runs = RehearsedRuns(plan_runs(selection.requested, profile, real), map_short_to_full_keys(short, once))
         problems, gpus = _execute_short_runs(plan, runs, site, say)

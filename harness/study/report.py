@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from harness.config.expanded_table import ExpandedTable
+from harness.config.site_settings import home_folder
 from harness.core.errors import UserError
 from harness.core.paths import output_root
 from harness.planning.site import check_tables_writable
@@ -27,11 +28,14 @@ from harness.reporting.tables.number_text import format_our_number, format_paper
 from harness.reporting.tables.table import Table
 from harness.reporting.tables.versus import VERSUS_LAYOUT, build_versus_table
 from harness.reporting.tables.write import NOTES_SUFFIX, write_table
+from harness.reporting.winners import resolve_best_baseline
 from harness.study.datasets import join_commands
-from harness.study.saving import experiment_folder
+from harness.study.saving import experiment_folder, is_superseded
 from harness.study.selection import Selection, list_requested_cells
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
+
+UNSAVED_FOLDER = "unsaved"  # in HARNESS_HOME, for the tables of an experiment whose name means another one
 
 
 @dataclass
@@ -64,10 +68,15 @@ def report_folder(name: str) -> Path:
 
 def find_folders(selection: Selection, variant: str) -> dict[str, Path]:
     """Return the folder of each table for a profile; what is named after a paper's table lies beside the original."""
-    return {
-        name: report_folder(variant) if one.name.startswith("table") else experiment_folder(one, variant)
-        for name, one in selection.experiments.items()
-    }
+    folders = {}
+    for name, experiment in selection.experiments.items():
+        if variant == selection.profile and not experiment.is_packaged and is_superseded(experiment):
+            folders[name] = home_folder() / UNSAVED_FOLDER / experiment.name / variant
+        elif experiment.name.startswith("table"):
+            folders[name] = report_folder(variant)
+        else:
+            folders[name] = experiment_folder(experiment, variant)
+    return folders
 
 
 def build_tables(
@@ -98,7 +107,7 @@ def build_tables(
 
 def _shown_runs(selection: Selection, results: Results) -> dict[str, ExpandedTable]:
     """Return the experiments without those cells that nobody has asked for, and for which we have no result."""
-    shown = {expansion.table: expansion for expansion in selection.expansions}
+    shown = {one.table: resolve_best_baseline(one, results) for one in selection.expansions}
     for name, expansion in shown.items():
         if len(cells := list_requested_cells(expansion)) < len(expansion.cells):
             collected = collect_results(expansion, results).items()
@@ -156,7 +165,7 @@ def write_report(
         report.add_files("drawn", files.paths)
     if empty := [layout.figure for layout in layouts if layout not in drawn]:
         report.lines.append(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
-    if selection.everything:
+    if selection.request.everything:
         papers = [name for name in selection.tables if selection.experiments[name].is_packaged]
         _write_papers_page(report, build_page(papers), folders[papers[0]])
     return report
@@ -230,7 +239,7 @@ def write_paper(
 
     profile, expansions = selection.profile, _shown_runs(selection, results)
     finished = summarize_runs(list(expansions.values()), results).finished
-    if not (run := contents.choose_tables(tables.values(), finished, are_named=not selection.everything)):
+    if not (run := contents.choose_tables(tables.values(), finished, are_named=not selection.request.everything)):
         raise UserError(
             f"no run of these tables has finished at the profile {profile}, so there is nothing to report",
             f"make a table first, such as `harness run 5b --profile {profile}`",
@@ -245,7 +254,7 @@ def write_paper(
         profile=profile,
         tables=[table for table in run if table.layout.table in selection.tables],
         figures=contents.choose_figures(selection.figures, tables, run, CurveReader(results, selection.expansions)),
-        missing_tables=[] if selection.everything else [name for name in tables if name not in ids],
+        missing_tables=[] if selection.request.everything else [name for name in tables if name not in ids],
         expansions=shown,
         runs=summarize_runs(shown, results),
         two_columns=two_columns,

@@ -200,27 +200,36 @@ def _find_other_machine(plan: Plan, site: Site) -> Machine | None:
     return find_local_machine() if site.is_local and plan.speeds.machine.memory_gb else None
 
 
-def check_custom_methods(plan: Plan, site: Site, say: Say) -> None:
+def check_custom_methods(plan: Plan, site: Site, say: Say, widths: Mapping[str, int]) -> None:
     """Raise ConfigError if a method that still has to be trained fails the method check, before Ray starts.
 
     Only the first pretraining of each file is checked here, because a grid may have hundreds. The workers check
-    the others, and also a method whose packages are installed only on the cluster.
+    the others, and also a method whose packages are installed only on the cluster. `widths` has the number of workers
+    of runs by their keys, as far as it is known.
     """
     first: dict[str, PretrainSpec] = {}
-    waiting = set()
+    waiting, sharing = set(), set()
     for run in plan.runs:
-        if isinstance(run.spec, PretrainSpec) and run.spec.objective.method is not None:
-            sha256 = run.spec.objective.method.sha256
-            first.setdefault(sha256, run.spec)
+        if isinstance(run.spec, PretrainSpec) and (method := run.spec.objective.method):
+            first.setdefault(method.sha256, run.spec)
             if not run.finished:
-                waiting.add(sha256)
+                waiting.add(method.sha256)
+                if method.is_class and _shares_batch(run.spec, widths.get(run.key) or site.workers or 1):
+                    sharing.add(method.sha256)
     for sha256, spec in first.items():
         if sha256 in waiting and (site.is_local or _has_packages(sha256)):
-            from harness.execution.method_check import check_at_first_use  # noqa: PLC0415  # imports torch
+            from harness.execution import method_check  # noqa: PLC0415  # imports torch
 
             file = Path(display_path(METHOD_PATHS[sha256]))
             announce = partial(say, f"checking {file.name} with a few updates on noise")
-            check_at_first_use(spec, file, site.runs, announce)
+            method_check.check_at_first_use(spec, file, site.runs, announce)
+            if sha256 in sharing:
+                method_check.check_shared_batch(spec, file, site.runs)
+
+
+def _shares_batch(spec: PretrainSpec, workers: int) -> bool:
+    """Return whether there are more workers than batches with statistics of their own, so that they split these."""
+    return workers > spec.schedule.update_batch // spec.schedule.statistics_batch
 
 
 def _has_packages(sha256: str) -> bool:

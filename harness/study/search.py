@@ -1,72 +1,91 @@
-"""Choose the winner of each method in a search on the validation split, and test it with new seeds."""
+"""The second half of a search: take each method's best trial on the validation split, and test it with new seeds.
+
+The first half is an ordinary sweep (`Experiment.as_sweep`), and so is the experiment that tests the winners.
+"""
 
 from __future__ import annotations
 
+import math
+from collections.abc import Mapping
 from dataclasses import replace
 from typing import Any
 
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import Experiment, name_best
-from harness.config.grid import list_combinations
-from harness.config.search import Tuning
+from harness.config.experiment_files import short_name
+from harness.config.labels import lower_heading, title_row, title_settings
+from harness.config.search import SearchConfig, SearchRange, parse_search_space
 from harness.core.errors import ConfigError
-from harness.core.wording import pluralize
-from harness.reporting.frame import score_cells, tabulate_results
-from harness.reporting.seed_results import collect_results
+from harness.core.wording import join_words, pluralize
+from harness.reporting.winners import describe_edges, find_winners, read_scores
 from harness.tracking.results import Results
 
 
-def declare_best(expansion: ExpandedTable, results: Results) -> Experiment:
+def declare_best(experiment: Experiment, trials: ExpandedTable, results: Results) -> Experiment:
     """Return the experiment that tests each method's winner, all with the same seeds, which the search has not used."""
-    experiment = expansion.experiment
-    assert experiment.search is not None, "the caller has a search"
-    winners = _choose_winners(expansion, results)
-    # the other labels name columns and rows that only the table of the search has
-    kept = {
-        *experiment.varied,
-        *experiment.set,
-        *experiment.methods,
-        *(cell.row for cell in expansion.declared.values()),
-    }
-    kept.update(str(value) for values in winners.values() for value in values.values())
+    search = experiment.search
+    assert search is not None, "the caller has a search"
+    winners = _choose_winners(trials, results)
+    combinations = {row: dict(trials.declared[cell].combination) for row, cell in winners.items()}
+    # the other labels name columns and rows that only the table of the trials has
+    labelled = {*experiment.varied, *experiment.set, *(cell.row for cell in trials.declared.values())}
+    for combination in combinations.values():
+        labelled.update(map(short_name, combination.values()))
+    baseline = trials.declared.get(experiment.baseline)
     first_seed = max(experiment.seeds) + 1
     return replace(
         experiment,
         name=name_best(experiment.name),
-        row_combinations={row: (values,) for row, values in winners.items()},
-        best_of=experiment.name,
-        tuning=Tuning(experiment.search, {row: _count_trials(expansion, row) for row in winners}),
         search=None,
-        seeds=tuple(range(first_seed, first_seed + experiment.search.seeds)),
+        row_combinations={row: (combination,) for row, combination in combinations.items()},
+        seeds=tuple(range(first_seed, first_seed + search.seeds)),
         test="all",
-        baseline=trial.row if (trial := expansion.declared.get(experiment.baseline)) else experiment.baseline,
+        baseline=baseline.row if baseline else experiment.baseline,
         caption="",
-        labels={name: text for name, text in experiment.labels.items() if name in kept},
+        legend=(*experiment.legend, _describe_search(search, trials), *describe_edges(trials, winners)),
+        labels={name: text for name, text in experiment.labels.items() if name in labelled},
     )
 
 
-def _count_trials(expansion: ExpandedTable, row: str) -> int:
-    """Return how many trials a row has had; those that differ only in a setting which it lacks are one."""
-    keys = {}  # one for each cell, however many seeds it has
-    for replicate in expansion.replicates:
-        if expansion.declared[replicate.cell].row == row:
-            keys[replicate.cell] = replicate.evaluation_key
-    return len(set(keys.values()))
-
-
-def _choose_winners(expansion: ExpandedTable, results: Results) -> dict[str, dict[str, Any]]:
-    """Return for each searched row the combination with the best validation score; of equal ones, the first."""
-    scores = score_cells(expansion, tabulate_results(expansion, collect_results(expansion, results)))
-    first = list_combinations(expansion.experiment)[0]  # stays for a row whose trials were all the same run
-    trained = (expansion.declared[one.cell] for one in expansion.replicates if one.pretraining)
-    winners = {cell.row: first for cell in trained if cell.varied}
-    for cells in expansion.group_cells_by_row():
-        row = expansion.declared[cells[0]].row
-        if not (scored := [cell for cell in cells if cell in scores]):
-            problem = f"no trial of {row} in the search '{expansion.name}' has a result"
-            raise ConfigError(problem, "add --trials, or try other ranges under another --name")
-        winners[row] = dict(expansion.declared[max(scored, key=scores.__getitem__)].combination)
+def _choose_winners(trials: ExpandedTable, results: Results) -> dict[str, str]:
+    """Return the best cell of each searched row; a trial without a finite score loses."""
+    scores = read_scores(trials, results)
+    found = find_winners(trials, dict.fromkeys(trials.cells, -math.inf) | scores)
+    winners = {}
+    for cells in trials.group_cells_by_row():
+        row = trials.declared[cells[0]].row
+        if found[row] not in scores:
+            raise ConfigError(f"no trial of {row} in '{trials.name}' has a result", "add --trials, or try other ranges")
+        winners[row] = found[row]
     return winners
+
+
+def _describe_search(search: SearchConfig, trials: ExpandedTable) -> str:
+    """Return how many different trials each method has had, from which ranges, and how the winners were chosen."""
+    keys: dict[str, dict[str, str]] = {}  # by method and cell; one for each cell, however many seeds it has
+    for replicate in trials.replicates:
+        cell = trials.declared[replicate.cell]
+        if cell.trial or replicate.pretraining:
+            keys.setdefault(title_row(trials.experiment, cell), {})[cell.name] = replicate.evaluation_key
+    counts = [f"{pluralize(len(set(own.values())), 'trial')} for {method}" for method, own in keys.items()]
+    titles = title_settings(trials.experiment, search.over)
+    ranges = _describe_ranges(parse_search_space(search.over), titles)
+    choice = "the best on the validation split was repeated with new seeds"
+    return f"Quasi-random search with {join_words(counts)} ({'; '.join(ranges)}); {choice}."
+
+
+def _describe_ranges(space: Mapping[str, SearchRange | list[Any]], titles: Mapping[str, str]) -> list[str]:
+    texts = []
+    for setting, options in space.items():
+        title = lower_heading(titles[setting])
+        if isinstance(options, list):
+            texts.append(f"{title} among {join_words(map(short_name, options))}")
+            continue
+        if options.complement:
+            title = f"1 - {title}"
+        scale = " on a log scale" if options.distribution == "log" else ""
+        texts.append(f"{title} from {options.low:g} to {options.high:g}{scale}")
+    return texts
 
 
 def describe_winners(best: ExpandedTable) -> str:
@@ -74,3 +93,12 @@ def describe_winners(best: ExpandedTable) -> str:
     names = [name for cell, name in best.row_names.items() if best.declared[cell].trial]
     test = f"{best.name} tests {'them' if names[1:] else 'it'} with {pluralize(len(best.seeds), 'other seed')}"
     return f"best on the validation split: {'; '.join(names)}; {test}"
+
+
+def describe_later_runs(experiment: Experiment, trials: ExpandedTable) -> list[str]:
+    """Return a sentence on the runs of a search that no plan can list, because they depend on its results."""
+    if experiment.search is None:
+        return []
+    rows = {trials.declared[one.cell].row for one in trials.replicates if one.pretraining}
+    winners = f"{pluralize(len(rows), 'winner')} with {pluralize(experiment.search.seeds, 'new seed')}"
+    return [f"{experiment.name}: Not counted here: the training of {winners}."]

@@ -8,12 +8,13 @@ from dataclasses import dataclass, replace
 from functools import cache, cached_property
 from typing import Any
 
-from harness.config.cells import UNTRAINED_CELL
+from harness.config.cells import BEST_CELL, UNTRAINED_CELL, is_before_training
 from harness.config.custom_rows import list_cells_of
 from harness.config.encoder_descriptions import read_description
 from harness.config.expand import declared_cell_ids, expand_experiment
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import (
+    ENCODER_KEYS,
     STATISTICS_KEYS,
     Experiment,
     find_base,
@@ -23,10 +24,11 @@ from harness.config.experiment import (
     saved_names,
     table_ids,
 )
-from harness.config.experiment_files import PAPER_PROFILE, experiment_file_names, is_file_name
+from harness.config.experiment_files import PAPER_PROFILE, experiment_file_names, is_file_name, map_values, short_name
+from harness.config.names import IMPORT_PREFIX
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
-from harness.core.notice import Say, print_notice
+from harness.core.notice import print_notice
 from harness.core.wording import join_words, pluralize
 from harness.reporting.layouts.custom_rows import add_custom_series
 from harness.reporting.layouts.experiment_layout import build_layout, describe_changes
@@ -37,41 +39,65 @@ from harness.reporting.layouts.table_yaml import read_table_layout, table_layout
 from harness.reporting.tables.difference import match_baseline_rows
 from harness.reporting.tables.versus import VERSUS_LAYOUT
 from harness.specs.datasets import DATASETS
+from harness.specs.pretraining_checks import ENCODER_NAMES
+from harness.study.definitions import Source
+from harness.study.encoders import warn_if_source_changed
+from harness.study.inputs import Importer
 from harness.study.modifiers import (
     Reference,
-    import_inputs,
     modify_experiment,
     parse_modifiers,
     read_target_file,
     to_plain,
 )
-from harness.study.saving import Source, match_saved
+from harness.study.saving import warn_of_changed_files
 
 Target = Reference | Experiment
 
 
 @dataclass(frozen=True, kw_only=True)
-class Selection:
-    """The experiments and figures of a study, with their runs at its profile.
+class Request:
+    """What targets and modifiers stand for; it depends on no name that could get another meaning.
 
     Attributes:
-        experiments: all that are needed, by id, also for figures.
+        experiments: all that are needed, also for figures.
         tables: the ids of those whose tables are requested, in the order in which the user has named them.
-        expansions: the runs of the requested tables, and of those cells of others that the figures show.
-        patterns: the cells that are to be executed, with wildcards as in a shell; empty for all.
+        figures: the ids of the papers' figures that are requested.
+        drawn: the ids of the experiments that figures draw in place of the papers' tables.
         everything: whether all tables and figures of the papers are requested, which then get an HTML page.
-        openings: for each custom experiment, whether it is new, or extends or continues a saved one.
 
     """
 
-    profile: str
-    experiments: dict[str, Experiment]
+    experiments: tuple[Experiment, ...]
     tables: tuple[str, ...]
+    figures: tuple[str, ...] = ()
+    drawn: tuple[str, ...] = ()
+    everything: bool = False
+
+
+@dataclass(frozen=True, kw_only=True)
+class Selection:
+    """A request with its runs at a profile.
+
+    Attributes:
+        expansions: the runs of the requested tables, and of those cells of others that the figures show.
+        patterns: the cells that are to be executed, with wildcards as in a shell; empty for all.
+
+    """
+
+    request: Request
+    profile: str
     figures: tuple[FigureLayout, ...] = ()
     expansions: tuple[ExpandedTable, ...]
     patterns: tuple[str, ...] = ()
-    everything: bool = False
-    openings: tuple[str, ...] = ()
+
+    @cached_property
+    def experiments(self) -> dict[str, Experiment]:
+        return {experiment.id: experiment for experiment in self.request.experiments}
+
+    @property
+    def tables(self) -> tuple[str, ...]:
+        return self.request.tables
 
     @cached_property
     def layouts(self) -> dict[str, TableLayout]:
@@ -95,15 +121,18 @@ class Selection:
             kept.update(matches)
         return [some for one in expansions if (some := one.with_cells(kept) if self.patterns else one).cells]
 
+    def with_definition(self, experiment: Experiment) -> Selection:
+        """Return the selection with another definition of an experiment that gives the same runs."""
+        experiments = self.experiments | {experiment.id: experiment}
+        return replace(self, request=replace(self.request, experiments=tuple(experiments.values())))
+
     def with_experiment(self, experiment: Experiment) -> Selection:
         """Return the selection with a further table, which takes the place of one with the same name."""
         expansions = {one.table: one for one in (*self.expansions, expand_experiment(experiment, self.profile))}
-        return replace(
-            self,
-            experiments=self.experiments | {experiment.id: experiment},
-            tables=tuple(dict.fromkeys((*self.tables, experiment.id))),
-            expansions=tuple(expansions.values()),
-        )
+        experiments = self.experiments | {experiment.id: experiment}
+        tables = tuple(dict.fromkeys((*self.tables, experiment.id)))
+        request = replace(self.request, experiments=tuple(experiments.values()), tables=tables)
+        return replace(self, request=request, expansions=tuple(expansions.values()))
 
 
 def list_requested_cells(expansion: ExpandedTable) -> list[str]:
@@ -117,13 +146,13 @@ def list_requested_cells(expansion: ExpandedTable) -> list[str]:
 
 
 def select_experiments(
-    targets: Sequence[Target], modifiers: Mapping[str, Any], profile: str, say: Say, source: Source | None = None
+    targets: Sequence[Target], modifiers: Mapping[str, Any], importer: Importer, source: Source | None = None
 ) -> Selection:
     """Apply modifiers to targets. One that they do not fit is left out with a warning, unless none would remain."""
     changes = parse_modifiers(modifiers)
     if not targets and changes.keys() & {"methods", "encoders"}:
         targets = [Experiment()]
-    named, figure_names, everything = read_targets(targets, profile, say, source)
+    named, figure_names, everything = read_targets(targets, importer, source)
     is_modified, refusals = bool(changes.keys() - {"seeds", *STATISTICS_KEYS}), dict[str, list[str]]()
     figures = _read_figures(figure_names, changes, refusals)
     of_figures = [
@@ -136,46 +165,85 @@ def select_experiments(
     # imports can take minutes, so they wait until it is clear that some target can use them
     fitting = [(base, keys) for base in bases if (keys := _list_fitting_keys(base, changes, refusals)) is not None]
     refusals = {} if everything else refusals
-    changes = import_inputs(changes, profile, say) if fitting else changes
-    made: list[tuple[Experiment, Experiment, ExpandedTable | None, str]] = []
+    if fitting:
+        changes = importer.import_inputs(changes)
+    made: list[tuple[Experiment, Experiment]] = []  # each target, and what the modifiers have made of it
+    expansions = {}
     for base, keys in fitting:
         try:
             experiment = modify_experiment(base, _fit_encoders(base, {key: changes[key] for key in keys}))
-            made.append((base, *_settle(experiment, profile, source)))
+            if experiment.has_runs:
+                expansions[experiment.id] = _expand_and_check(experiment, importer.profile)
+            made.append((base, experiment))
         except ConfigError as error:
             if not (is_modified and base.is_packaged) or len(bases) == 1:
                 raise
             refusals.setdefault(str(error), []).append(base.name)
+    _say_refusals(refusals, is_any_left=bool(made))
+    _check_baselines(list(expansions.values()))
+    for _, experiment in made:
+        if experiment.was_saved and not (source and experiment.name in source.unpacked):
+            _warn_of_changed_inputs(experiment)
+    request = Request(
+        experiments=_drop_repetitions([experiment for _, experiment in made]),
+        tables=tuple(dict.fromkeys(experiment.id for base, experiment in made if base in named)),
+        figures=tuple(figure.figure for figure in figures),
+        drawn=tuple(experiment.id for base, experiment in made if base.is_packaged and experiment.has_runs),
+        everything=everything and not is_modified,
+    )
+    return _add_figures(request, expansions, importer.profile)
+
+
+def _say_refusals(refusals: Mapping[str, list[str]], is_any_left: bool) -> None:
+    """Say which targets are left out for each reason; raise ConfigError if no target is left."""
     sentences = [f"{', '.join(names)}: {reason}" for reason, names in refusals.items()]
-    if sentences and not made:
+    if sentences and not is_any_left:
         raise ConfigError("; ".join(sentences[-2:]))
     for sentence in sentences:
         print_notice(f"left out of {sentence}")
 
-    experiments = {experiment.id: experiment for _, experiment, _, _ in made}
-    if clashing := [experiment.name for _, experiment, _, _ in made if experiment != experiments[experiment.id]]:
-        raise ConfigError(f"two of these targets are named {clashing[0]}", "give one of them another `name`")
-    tables = tuple(dict.fromkeys(experiment.id for base, experiment, _, _ in made if base in named))
-    expansions = {expansion.table: expansion for _, _, expansion, _ in made if expansion}
-    _check_baselines(list(expansions.values()))
-    by_table = {base.table: expansion for base, _, expansion, _ in made if expansion and base.is_packaged}
-    drawn = _adapt_figures(figures, by_table, [expansions[name] for name in tables if name in expansions])
-    for name in expansions.keys() - tables:
-        cells = {one.cell for figure in drawn for one in figure.cell_references() if one.table == name}
-        expansions[name] = expansions[name].with_cells(cells)
-    return Selection(
-        profile=profile,
-        experiments=experiments,
-        tables=tables,
-        figures=drawn,
-        expansions=tuple(expansions.values()),
-        everything=everything and not is_modified,
-        openings=tuple(opening for *_, opening in made if opening),
-    )
+
+def _drop_repetitions(experiments: Sequence[Experiment]) -> tuple[Experiment, ...]:
+    """Return each experiment once; raise ConfigError if two different ones have the same name."""
+    by_id: dict[str, Experiment] = {}
+    for experiment in experiments:
+        if by_id.setdefault(experiment.id, experiment) != experiment:
+            raise ConfigError(f"two of these targets are named {experiment.name}", "give one of them another `name`")
+    return tuple(by_id.values())
+
+
+def select_request(request: Request, profile: str) -> Selection:
+    """Return the runs of a request that `select_experiments` has made and checked before."""
+    expansions = {one.id: expand_experiment(one, profile) for one in request.experiments if one.has_runs}
+    return _add_figures(request, expansions, profile)
+
+
+def _add_figures(request: Request, expansions: Mapping[str, ExpandedTable], profile: str) -> Selection:
+    """Return a selection with its figures; of a table that is only drawn, it has the cells that figures show."""
+    by_table = {expansions[name].experiment.table: expansions[name] for name in request.drawn}
+    shown = [expansions[name] for name in request.tables if name in expansions]
+    figures = _adapt_figures([read_figure_layout(name)[0] for name in request.figures], by_table, shown)
+    needed = dict(expansions)
+    for name in expansions.keys() - request.tables:
+        cells = {one.cell for figure in figures for one in figure.cell_references() if one.table == name}
+        needed[name] = expansions[name].with_cells(cells)
+    return Selection(request=request, profile=profile, figures=figures, expansions=tuple(needed.values()))
+
+
+def _warn_of_changed_inputs(experiment: Experiment) -> None:
+    warn_of_changed_files(experiment)
+    imports = experiment_file_names("imported")
+
+    def check_import(_key: str, word: str) -> str:
+        if word not in ENCODER_NAMES and (name := word.removeprefix(IMPORT_PREFIX)) in imports:
+            warn_if_source_changed(name)
+        return word
+
+    map_values(experiment.to_dict(), ENCODER_KEYS, check_import)
 
 
 def read_targets(
-    targets: Sequence[Target], profile: str, say: Say, source: Source | None = None
+    targets: Sequence[Target], importer: Importer, source: Source | None = None
 ) -> tuple[list[Experiment], list[str], bool]:
     """Return the experiments and the ids of the figures that targets name, and whether these are all of the papers.
 
@@ -200,7 +268,7 @@ def read_targets(
         elif name := next((name for name in (target, f"table{target}") if name in custom), None):
             found.append(source.unpack(name) if source and name in source.definitions else find_experiment(name))
         elif is_file_name(target):
-            found.append(read_target_file(target, profile, say))
+            found.append(read_target_file(target, importer))
         elif target in experiment_file_names("recipes"):
             found.append(Experiment(recipe=target))
         elif target.startswith("figure"):
@@ -305,28 +373,26 @@ def _fit_encoders(base: Experiment, changes: dict[str, Any]) -> dict[str, Any]:
     ):
         return changes
     print_notice(f"no row for {join_words(lacking)} in {base.name}: the dense tasks need the feature maps of a ResNet")
-    labels = {name: text for name, text in changes.get("labels", {}).items() if name not in lacking}
+    labels = {name: text for name, text in changes.get("labels", {}).items() if name not in map(short_name, lacking)}
     return changes | {"encoders": kept, "labels": labels}
 
 
-def _settle(
-    experiment: Experiment, profile: str, source: Source | None
-) -> tuple[Experiment, ExpandedTable | None, str]:
-    """Return an experiment under its final name, its checked runs, and how it relates to the saved experiments."""
-    if experiment.is_packaged:
-        return experiment, expand_experiment(experiment, profile) if experiment.has_runs else None, ""
-    if source and experiment.name in source.unpacked:
-        return experiment, expand_experiment(experiment, profile), ""
-    experiment, opening = match_saved(experiment)
+def _expand_and_check(experiment: Experiment, profile: str) -> ExpandedTable:
+    """Return the runs of an experiment, after the checks that the papers' tables as they come do not need."""
     expansion = expand_experiment(experiment, profile)
-    _check_runs(expansion)
-    build_layout(expansion)
-    return experiment, expansion, opening
+    if not experiment.is_packaged:
+        _check_batches(expansion)
+        if not experiment.search:  # its trials are drawn, so a person cannot leave one out
+            _refuse_equal_cells(expansion)
+        build_layout(expansion)
+    return expansion
 
 
 def _check_baselines(expansions: Sequence[ExpandedTable]) -> None:
     """Raise ConfigError if a baseline has nothing to compare, or if differences are requested without any."""
-    for expansion in (one for one in expansions if one.experiment.baseline and not match_baseline_rows(one)):
+    for expansion in (
+        one for one in expansions if one.experiment.baseline not in ("", BEST_CELL) and not match_baseline_rows(one)
+    ):
         name, rows = expansion.experiment.baseline, dict.fromkeys(cell.row for cell in expansion.declared.values())
         problem = unknown_name_message(name, [*rows, *expansion.cells], "cell, method or encoder")
         if {name, find_recipe(name, expansion.experiment.recipe)} & rows.keys():
@@ -336,22 +402,28 @@ def _check_baselines(expansions: Sequence[ExpandedTable]) -> None:
         raise expansions[0].experiment.error("differences", "needs a baseline; name one with --baseline")
 
 
-def _check_runs(expansion: ExpandedTable) -> None:
-    """Raise ConfigError if a batch would hold images twice, or if `set` undoes what tells two cells apart."""
+def _check_batches(expansion: ExpandedTable) -> None:
+    """Raise ConfigError if a batch would hold images twice."""
     for spec in (replicate.pretraining for replicate in expansion.replicates):
         if spec is not None and DATASETS[spec.data.dataset].is_custom and spec.images < spec.update_batch:
             problem = f"{spec.data.dataset} has {pluralize(spec.images, 'image')} to train on"
-            smaller = f", or use a batch of at most {spec.images} (--batch, or --set schedule.update_batch)"
+            smaller = f", or use a batch of at most {spec.images} (--set schedule.update_batch)"
             raise ConfigError(
                 f"{problem}, fewer than a batch of {spec.update_batch}", f"add images{smaller * (spec.images > 1)}"
             )
-    first_with: dict[tuple[str, int], tuple[str, dict[str, Any]]] = {}
+
+
+def _refuse_equal_cells(expansion: ExpandedTable) -> None:
+    """Raise ConfigError if two cells of a sweep are one run; listed rows and encoders are only said to be."""
+    experiment = expansion.experiment
+    first_cells: dict[tuple[str, str], str] = {}
     for replicate in expansion.replicates:
         cell = expansion.declared[replicate.cell]
-        changes = (*cell.recipe_changes.items(), *cell.evaluation_changes.items())
-        undone = {key: one for key, one in changes if one.origin == "experiment" and one.replaces}
-        other, others = first_with.setdefault((replicate.evaluation_key, cell.trial), (cell.name, undone))
-        for key, change in (undone | others).items() if other != cell.name else ():
-            if key not in undone.keys() & others.keys() or undone[key].replaces != others[key].replaces:
-                problem = f"tells {other} from {cell.name} ({change.replaces and change.replaces.where})"
-                raise ConfigError(f"{change.where}: {key}: {problem}", "change it in a recipe instead")
+        among = cell.row if experiment.cells or cell.imported else ""
+        first = first_cells.setdefault((among, replicate.evaluation_key), cell.name)
+        if first != cell.name and not is_before_training(cell.name):
+            place = "methods"
+            if expansion.declared[first].row == cell.row:
+                place = "grid" if experiment.grid else "paired"
+            problem = f"{first} and {cell.name} are the same run at the profile {expansion.profile}"
+            raise experiment.error(place, f"{problem}; leave one out, or list the combinations with --paired")

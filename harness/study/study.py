@@ -4,22 +4,24 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import nullcontext
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import cached_property, partial
 from typing import TYPE_CHECKING, Unpack
 
-from harness.config.expand import expand_experiment
+from harness.config.cells import BEST_CELL
 from harness.config.expanded_table import ExpandedTable, describe_size_differences
 from harness.config.experiment import Experiment
+from harness.config.experiment_files import is_file_name
 from harness.config.layered_config import assume_splits
 from harness.config.profile import read_profile
-from harness.config.site_settings import data_folder
+from harness.config.site_settings import data_folder, experiments_folder
 from harness.core.breakpoints import refuse_breakpoints
 from harness.core.check_result import CheckResult, fail_result
 from harness.core.errors import ConfigError
 from harness.core.in_use import hold_packages
 from harness.core.notice import Say, print_line, print_notice
+from harness.core.paths import display_path
 from harness.core.redaction import escape_controls, mask_secrets
 from harness.core.working_folder import hide_working_folder
 from harness.doctor.runner import CHECK_TIMEOUT_S, Check, run_checks, run_in_thread
@@ -28,18 +30,25 @@ from harness.monitoring.progress import RunSnapshot, read_snapshots
 from harness.planning.gpus import ClusterGpus
 from harness.planning.plan import Plan
 from harness.planning.site import Site, check_site_writable, check_tables_writable, read_site
+from harness.planning.throughput import find_gpu
 from harness.planning.wall_time import GpuAllocation
 from harness.planning.workers import check_no_bfloat16, choose_worker_counts, find_activation_checkpointing_runs
 from harness.reporting.frame import tabulate_with_settings
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
 from harness.reporting.tables.difference import tabulate_differences
+from harness.reporting.winners import resolve_best_baseline
 from harness.specs.datasets import register_custom_datasets
+from harness.study.addresses import find_best_cell
 from harness.study.datasets import find_absent_datasets, inspect_datasets, table10_datasets, warn_of_missing_datasets
+from harness.study.definitions import Source
+from harness.study.encoders import NotImportedError
+from harness.study.inputs import Importer
 from harness.study.modifiers import Modifiers, Reference
 from harness.study.plans import (
     Estimate,
     advise_on_stand_ins,
     plan_runs,
+    price_on_machine,
     read_planned_results,
     warn_of_changed_code,
     warn_of_other_results,
@@ -55,9 +64,9 @@ from harness.study.report import (
     write_report,
 )
 from harness.study.running import check_custom_methods, execute_missing, plan_execution, retire_changed_runs
-from harness.study.saving import Source, save_experiment
-from harness.study.search import declare_best, describe_winners
-from harness.study.selection import Target, select_experiments
+from harness.study.saving import FileCopies, describe_saving, is_superseded, list_changes, save_experiment
+from harness.study.search import declare_best, describe_later_runs, describe_winners
+from harness.study.selection import Request, Selection, Target, select_experiments, select_request
 from harness.tracking.results import Results, read_results
 from harness.tracking.run_index import add_to_index
 
@@ -78,11 +87,14 @@ class RunsFailedError(RuntimeError):
 class Study:
     """Experiments at the scale of a profile. Only `run` saves them; a mistake raises ConfigError before that.
 
+    The Python file of an encoder is executed by `run`, `check` and `rehearse`, and by `plan` unless a YAML file names
+    it. Otherwise it stands for the encoder that it gave last.
+
     Args:
         targets: one or several tables, figures, recipes, YAML files, names of saved experiments, or results of
             `harness.experiment`. By default, the methods and encoders among the modifiers, or else all tables.
         profile: the scale of the experiments.
-        cell: the cells to execute, with wildcards as in a shell; tables always show all cells.
+        cell: the cells to execute, with wildcards as in a shell, or `best`; tables always show all cells.
         source: a results file or the address of an MLflow store, which is read instead of HARNESS_HOME.
         say: gets each line of progress. Warnings go to stderr.
         modifiers: the options of `harness run`, such as `set`, `grid`, `over`, `method`, `encoder`, `data` and `seeds`.
@@ -92,7 +104,7 @@ class Study:
     @hide_working_folder()
     def __init__(
         self,
-        targets: Target | Sequence[Target] = (),
+        targets: Target | Sequence[Target] | Request = (),
         *,
         profile: str = "laptop",
         cell: str | Sequence[str] = (),
@@ -100,14 +112,53 @@ class Study:
         say: Say = print_line,
         **modifiers: Unpack[Modifiers],
     ) -> None:
-        named = list(targets) if isinstance(targets, Sequence) and not isinstance(targets, str) else [targets]
-        self.profile, self._say, self._targets = profile, say, named
+        self.profile, self._say, self._modifiers = profile, say, modifiers
+        self._request = targets if isinstance(targets, Request) else None
+        self._targets: list[Target] = []
+        if isinstance(targets, Sequence) and not isinstance(targets, str):
+            self._targets = list(targets)
+        elif not isinstance(targets, Request):
+            self._targets = [targets]
+        self._patterns = (cell,) if isinstance(cell, str) else tuple(cell)
         self._source = None if source is None else Source(os.fspath(source))
-        with assume_splits(self._source.splits if self._source else {}):
-            selection = select_experiments(named, modifiers, profile, say, self._source)
+        self._importer = Importer(profile, say)
+        self._selection: Selection | None = None
+        with suppress(NotImportedError):  # the first verb either executes the file, or raises this again
+            self._selection = self._select()
+
+    @property
+    def selection(self) -> Selection:
+        if self._selection is None:
+            self._selection = self._select()
+        return self._selection
+
+    @hide_working_folder()
+    def _select(self) -> Selection:
+        if self._request is not None:
+            selection = select_request(self._request, self.profile)
+        else:
+            with assume_splits(self._source.splits if self._source else {}):
+                selection = select_experiments(self._targets, self._modifiers, self._importer, self._source)
         if self._source:  # its datasets must not stay in the place of local ones with the same names
             register_custom_datasets(data_folder())
-        self.selection = replace(selection, patterns=(cell,) if isinstance(cell, str) else tuple(cell))
+        patterns = [pattern for pattern in self._patterns if pattern != BEST_CELL]
+        if BEST_CELL in self._patterns:
+            patterns += [find_best_cell(one, BEST_CELL, self._read_records()) for one in selection.expansions]
+        return replace(selection, patterns=tuple(patterns))
+
+    def _execute_encoders(self) -> None:
+        """Import the Python files of encoders anew, because weights and packages outside them may have changed."""
+        if self._importer.has_skipped_code and not self._importer.executes:
+            self._importer.executes = True
+            self._selection = None
+
+    def _execute_typed_encoders(self) -> None:
+        """Execute the encoders unless a file names them, which may be a stranger's."""
+        if not any(is_file_name(str(target)) for target in self._targets):
+            self._execute_encoders()
+
+    def _read_records(self) -> Results:
+        return self._source.results if self._source else read_results(self.site.runs, (), warn=print_notice)
 
     @cached_property
     def site(self) -> Site:
@@ -116,7 +167,12 @@ class Study:
     @property
     def experiments(self) -> list[Experiment]:
         """Return the experiments with their modifiers; after a search, also the one that tests its winner."""
+        self._execute_typed_encoders()
         return list(self.selection.experiments.values())
+
+    def describe_saving(self) -> list[str]:
+        """Say for each custom experiment whether `run` starts, continues or changes it."""
+        return [describe_saving(one) for one in self.experiments if not one.is_packaged]
 
     def plan(self, *, gpus: int | None = None, gpu: str | None = None) -> Estimate:
         """Return the state and the cost of each run.
@@ -126,8 +182,14 @@ class Study:
             gpu: their type, such as `h100`; by default, the profile's.
 
         """
+        self._execute_typed_encoders()
         self._require_runs("plan")
         plan = self._plan_and_warn(self.selection.requested, gpu)
+        warn_of_missing_datasets(plan, self.site)
+        warn_of_other_results(plan, self.site)
+        return self._estimate(plan, gpus)
+
+    def _estimate(self, plan: Plan, gpus: int | None) -> Estimate:
         machine = plan.speeds.machine
         if not machine.bfloat16:
             check_no_bfloat16(plan.missing)
@@ -136,9 +198,10 @@ class Study:
             workers = choose_worker_counts(plan, plan.missing, ClusterGpus(gpus, machine.memory_gb), self.site.workers)
             recomputing = find_activation_checkpointing_runs(plan, workers, machine.memory_gb)
             cluster = GpuAllocation(gpus, self.site.workers or 1, workers, recomputing)
-        warn_of_missing_datasets(plan, self.site)
-        warn_of_other_results(plan, self.site)
-        return Estimate(plan, cluster)
+        later_runs: list[str] = []
+        for expansion in plan.expansions:
+            later_runs += describe_later_runs(self.selection.experiments[expansion.table], expansion)
+        return Estimate(plan, cluster, tuple(later_runs))
 
     def status(self) -> list[RunSnapshot]:
         """Return the progress of every run, no matter which process executes it."""
@@ -166,19 +229,26 @@ class Study:
                 )
 
     @hide_working_folder()
-    def check(self) -> Plan:
-        """Raise the errors that can be found before the first run, and return the plan; nothing is saved or started."""
-        plan = self._plan_and_check(debug=False)
-        find_absent_datasets(plan, self.site)  # `run` looks for them later, once the experiments are saved
-        return plan
+    def check(self, *, gpus: int | None = None, gpu: str | None = None) -> Estimate:
+        """Raise the errors that can be found before the first run, and return what `plan` does; nothing is saved."""
+        plan = self._plan_execution()
+        if gpu:
+            plan = price_on_machine(plan, find_gpu(gpu, self.site.runs), self.site)
+        estimate = self._estimate(plan, gpus)
+        widths = {run.key: estimate.cluster.device_count(run) for run in plan.missing} if estimate.cluster else {}
+        with refuse_breakpoints():
+            check_custom_methods(plan, self.site, self._say, widths)
+        find_absent_datasets(plan, self.site)
+        warn_of_missing_datasets(plan, self.site)
+        return estimate
 
-    def _plan_and_check(self, *, debug: bool) -> Plan:
+    def _plan_execution(self) -> Plan:
         self._require_home()
+        self._execute_encoders()
         check_site_writable(self.site)
         plan = plan_execution(self.selection, self.site, self._say)
-        warn_of_other_results(plan, self.site)
-        with nullcontext() if debug else refuse_breakpoints():
-            check_custom_methods(plan, self.site, self._say)
+        unchanged = [one for one in plan.expansions if not list_changes(self.selection.experiments[one.table])]
+        warn_of_other_results(replace(plan, expansions=unchanged), self.site)  # `save` tells of the others
         folders = find_folders(self.selection, self.profile)
         for folder in {folders[name] for name in self.selection.layouts} & {report_folder(self.profile)}:
             check_tables_writable(folder)  # that of a custom experiment is checked when it is saved
@@ -187,8 +257,9 @@ class Study:
     @hide_working_folder()
     def rehearse(self) -> Rehearsal:
         """Execute a few updates of each form of run; runs that differ only in numbers such as a rate are one form."""
-        self._require_runs("rehearse")
         self._require_home()
+        self._execute_encoders()
+        self._require_runs("rehearse")
         return rehearse_runs(self.selection, self.site, self._say)
 
     @hide_working_folder()
@@ -199,31 +270,35 @@ class Study:
 
         Args:
             debug: whether to execute the runs in this process, where `print` and `breakpoint` work, and not with Ray.
+                An experiment that has no name of its own is then not saved.
             redo_changed: whether to repeat finished runs whose code has changed since, or a function that is asked
                 after their cost has been said.
 
         """
-        plan = self._plan_and_check(debug=debug)
-        self._save()
+        plan = self._plan_execution()
+        with nullcontext() if debug else refuse_breakpoints():
+            check_custom_methods(plan, self.site, self._say, {})
+        if self._request is None:  # that of a job was saved when it was submitted
+            self.save(plan, only_named=debug)
         with hold_packages():
             if redo_changed:
-                retire_changed_runs(
-                    plan, self.site, self._say, redo_changed if callable(redo_changed) else lambda: True
-                )
+                confirm = redo_changed if callable(redo_changed) else lambda: True
+                retire_changed_runs(plan, self.site, self._say, confirm)
                 plan = plan_runs(plan.expansions, self.profile, self.site)
-            while True:
-                for expansion in plan.expansions:
-                    add_to_index(self.site.home, expansion)
-                problems = execute_missing(plan, self.selection, self.site, self._say, debug=debug)
-                if problems or self.selection.patterns or not self._add_winners():
-                    break
-                plan = plan_execution(self.selection, self.site, self._say)
+            problems = self._execute(plan, debug)
+            if not (problems or self.selection.patterns) and self._add_winners():
+                problems = self._execute(plan_execution(self.selection, self.site, self._say), debug)
             report = self.report()
         advise_on_stand_ins(plan.expansions, report.lines.append)
         counted = report.tables[IMAGE_COUNT_TABLE].numbers.values() if IMAGE_COUNT_TABLE in report.tables else ()
         if problems := [*problems, *dict.fromkeys(f"{one.cell} is not prepared" for one in counted if one.commands)]:
             raise RunsFailedError(problems, report)
         return report
+
+    def _execute(self, plan: Plan, debug: bool) -> list[str]:
+        for expansion in plan.expansions:
+            add_to_index(self.site.home, expansion)
+        return execute_missing(plan, self.selection, self.site, self._say, debug=debug)
 
     def results(self) -> pd.DataFrame:
         """Return a row for each cell, seed and metric; only the test results that the tables show are among them.
@@ -234,8 +309,8 @@ class Study:
         its 95 % interval from `difference_low` to `difference_high`.
         """
         self._require_runs("tabulate")
-        results = self._source.results if self._source else read_results(self.site.runs, (), warn=print_notice)
-        expansions = self.selection.expansions
+        results = self._read_records()
+        expansions = [resolve_best_baseline(one, results) for one in self.selection.expansions]
         return tabulate_differences(expansions, tabulate_with_settings(expansions, results))
 
     def report(self, *, pdf: bool = False, columns: int = 1) -> Report:
@@ -290,26 +365,37 @@ class Study:
         if self._source:  # its definitions may hold anybody's code
             raise ConfigError("a study with a `source` only reads results", "leave it out to execute runs")
 
-    def _save(self) -> None:
-        """Save the custom experiments."""
-        for line in self.selection.openings:
+    def save(self, plan: Plan, *, only_named: bool = False) -> None:
+        """Save the custom experiments as `run` does, and say what this changes; `plan` is that of `check`."""
+        for expansion in self.selection.expansions:
+            experiment = self.selection.experiments[expansion.table]
+            is_named = "name" in experiment.origins or experiment.was_saved or experiment.files
+            if experiment.is_packaged or (only_named and not is_named):
+                continue
+            line = describe_saving(experiment)
+            if earlier := save_experiment(experiment, expansion):
+                runs = [run for run in plan.runs if expansion.table in run.tables]
+                new = sum(run.status == "missing" for run in runs)
+                line += f": {new} of {len(runs)} runs are new; the earlier definition is {display_path(earlier)}"
             self._say(line)
-        for expansion in (one for one in self.selection.expansions if not one.experiment.is_packaged):
-            save_experiment(expansion.experiment, self.profile)
             for sentence in describe_size_differences(expansion):
                 self._say(f"{expansion.name}: {sentence}")
+            # from now on, an edit of its files reaches neither its tables nor the winners of its search
+            saved = FileCopies().refer_to_copies(experiment, experiments_folder() / experiment.name)
+            self._selection = self.selection.with_definition(replace(saved, was_saved=True))
 
     def _add_winners(self) -> bool:
-        """Save and select for each search the experiment that tests its winners; return whether any is new here."""
-        before = self.experiments
-        searches = [one for one in self.selection.expansions if one.experiment.search]
+        """Select for each search the experiment that tests its winners; return whether there is any search."""
+        expansions = {one.table: one for one in self.selection.expansions}
+        searches = [one for one in self.experiments if one.search]
         for search in searches:
-            best = declare_best(search, read_results(self.site.runs, (), warn=print_notice))
-            if best not in before:
-                save_experiment(best, self.profile)
-                self.selection = self.selection.with_experiment(best)
-                self._say(describe_winners(expand_experiment(best, self.profile)))
-        return self.experiments != before
+            best = declare_best(search, expansions[search.id], self._read_records())
+            self._selection = self.selection.with_experiment(best)
+            (expansion,) = (one for one in self.selection.expansions if one.table == best.id)
+            if list_changes(search) is not None and not is_superseded(search):  # another command may have its name
+                save_experiment(best, expansion)
+            self._say(describe_winners(expansion))
+        return bool(searches)
 
 
 def check_site_answers() -> list[CheckResult]:

@@ -1,13 +1,12 @@
 """Compute a digest of the files that do the arithmetic of runs, and name those that have changed since a run.
 
 The key of a run identifies its settings, and the digest identifies the code that computed its results. Docstrings,
-comments and formatting do not count, nor do the texts of errors. The readers of datasets are left out, because a run
-records a digest of the prepared images themselves.
+comments and formatting do not count. The readers of datasets are left out, because a run records a digest of the
+prepared images themselves.
 """
 
 from __future__ import annotations
 
-import ast
 import hashlib
 import json
 from collections.abc import Iterable
@@ -18,6 +17,7 @@ from pathlib import Path
 from harness.core.atomic_write import write_json
 from harness.core.from_dict import from_dict
 from harness.core.paths import PACKAGE_FOLDER
+from harness.core.syntax_tree import hash_syntax
 from harness.core.wording import join_words
 from harness.tracking.runs_folder import RunsFolder
 
@@ -50,7 +50,6 @@ ARITHMETIC_FILES = (
     "specs/views.py",
     "training/*.py",
 )
-_ERROR_VARIABLES = {"problem", "remedy"}  # the parts of an error's text have these names before it is raised
 CODE_FOLDER = "code"  # in HARNESS_HOME; it has the hash of each file for every digest with which a run has begun
 UNKNOWN_FILES = "files unknown"
 MOST_NAMED_FILES = 8
@@ -64,7 +63,7 @@ def _installed_files() -> dict[str, str]:
 @cache
 def code_digest() -> str:
     """Return the digest of the installed code."""
-    return _hash_text(json.dumps(_installed_files()))
+    return hashlib.sha256(json.dumps(_installed_files()).encode()).hexdigest()[:16]
 
 
 def remember_code(runs: RunsFolder) -> None:
@@ -116,40 +115,5 @@ def hash_files(root: Path) -> dict[str, str]:
         for file in sorted(root.glob(pattern)):
             path = file.relative_to(root)
             if all(part.isidentifier() for part in path.with_suffix("").parts):  # editors leave .#loop.py
-                words: list[str] = []
-                _write_tree(ast.parse(file.read_bytes(), file), words)
-                hashes[str(path)] = _hash_text(" ".join(words))
+                hashes[str(path)] = hash_syntax(file.read_bytes())[:16]
     return hashes
-
-
-def _hash_text(text: str) -> str:
-    return hashlib.sha256(text.encode()).hexdigest()[:16]
-
-
-def _write_tree(node: ast.AST, words: list[str], in_error: bool = False) -> None:
-    """Append the words that describe a syntax tree, without its docstrings and the texts of its errors.
-
-    Unlike `ast.dump`, this gives the same words in all versions of Python, because it leaves out empty fields, which
-    new versions add.
-    """
-    if in_error and (isinstance(node, ast.JoinedStr) or (isinstance(node, ast.Constant) and type(node.value) is str)):
-        return
-    if isinstance(node, ast.Assign):
-        in_error = all(isinstance(target, ast.Name) and target.id in _ERROR_VARIABLES for target in node.targets)
-    # the arguments of other calls may be more than words, as in `problem = Problem(loss="softmax")`
-    in_error &= not isinstance(node, ast.Call | ast.Compare | ast.Subscript)
-    if isinstance(node, ast.Raise) and isinstance(node.exc, ast.Call):
-        words.append("Raise")
-        node, in_error = node.exc, True
-    words.append(type(node).__name__)
-    for field in node._fields:
-        value = getattr(node, field)
-        if value is None or value == [] or field == "ctx":  # the place of a name says whether it is read or written
-            continue
-        words.append(field)
-        for item in value if isinstance(value, list) else (value,):
-            if not isinstance(item, ast.AST):
-                words.append(ascii(item))
-            elif not (isinstance(item, ast.Expr) and isinstance(item.value, ast.Constant)):
-                _write_tree(item, words, in_error or field == "msg")  # that of an `assert`
-    words.append(")")

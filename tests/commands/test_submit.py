@@ -51,7 +51,12 @@ def test_the_job_gets_the_command(queued: Path, command: str, said: str, capsys:
     verb, *words = shlex.split(command)
     assert main([verb, "--time", "1:00:00", *words, "--subm", "--sbatch=--qos=long --exclusive"]) == 0
     arguments, environment = json.loads(queued.read_text())
-    assert arguments[arguments.index("harness") + 1 :] == [verb, *words]
+    executed = arguments[arguments.index("harness") + 1 :]
+    if verb in ("run", "sweep", "search"):
+        (folder,) = queued.parents[1].glob("home/jobs/*")
+        assert executed == ["run", "--job", str(folder)]
+    else:
+        assert executed == [verb, *words]
     assert {"--account=lab", "--time=1:00:00", "--qos=long", "--exclusive"} < set(arguments)
     assert "--time=24:00:00" not in arguments
     assert environment["HARNESS_LAUNCHER"] == "apptainer exec x.sif"
@@ -59,7 +64,7 @@ def test_the_job_gets_the_command(queued: Path, command: str, said: str, capsys:
     printed = capsys.readouterr().out
     assert said in printed
     assert "slurm-17.out" in printed
-    assert not list(queued.parents[1].glob("home/*/*/*")), "nothing may be saved or run on the login node"
+    assert not list(queued.parents[1].glob("home/runs/*")), "nothing may run on the login node"
 
 
 @pytest.mark.parametrize(

@@ -89,7 +89,8 @@ def test_the_size_of_an_imported_encoder_is_said_if_known(tmp_path: Path, capsys
     (tmp_path / "golden").mkdir()
     golden = RunsFolder(checkout_with_golden_home(tmp_path / "golden").home / "runs")
     export_encoder("7dca3ae631a2603c", "safetensors", tmp_path / "ours.safetensors", golden, print)
-    torch.save(load_file(tmp_path / "ours.safetensors"), tmp_path / "plain.pth")
+    other_weights = {name: 2 * tensor for name, tensor in load_file(tmp_path / "ours.safetensors").items()}
+    torch.save(other_weights, tmp_path / "plain.pth")
     released = GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl"
     files = {"released": released, "ours": tmp_path / "ours.safetensors", "plain": tmp_path / "plain.pth"}
     for name, file in files.items():
@@ -113,17 +114,16 @@ def describe_import(name: str, size: int, library: str = "harness") -> None:
 
 
 @pytest.mark.variants
-@pytest.mark.parametrize("values", ["paper", "profile"])
 @pytest.mark.parametrize("profile", ["laptop", "gpu-day", "imagenet"])
 @pytest.mark.parametrize("evaluation", ["knn_imagenet", "finetune_semi", "transfer_linear", "transfer_finetune"])
-def test_an_imported_encoder_brings_its_size(evaluation: str, profile: str, values: str) -> None:
+def test_an_imported_encoder_brings_its_size(evaluation: str, profile: str) -> None:
     """Check that an import's own size replaces those of evaluation and profile, and that only the user changes it."""
     describe_import("theirs", 160)
-    write_sweep(encoders=["theirs"], evaluate=evaluation, values=values)
+    write_sweep(encoders=["theirs"], evaluate=evaluation)
     assert evaluated_sizes(profile) == [160]
     said = describe_size_differences(expand_table("mine", profile))
     assert said == ["Evaluated at 160 px, not at the protocol's 224 px: theirs."]
-    write_sweep(encoders=["theirs"], evaluate=evaluation, values=values, set={"evaluate.data.image_size": 224})
+    write_sweep(encoders=["theirs"], evaluate=evaluation, set={"evaluate.data.image_size": 224})
     assert evaluated_sizes(profile) == [224]
     said = describe_size_differences(expand_table("mine", profile))
     assert said == ["Imported for 160 px, but evaluated at 224 px: theirs."]

@@ -29,12 +29,12 @@ def read(**told: Any) -> Experiment:
 
 
 def list_cells(experiment: Experiment) -> list[DeclaredCell]:
-    return vary_rows(experiment, list(list_rows(experiment)))
+    return vary_rows(experiment, list(list_rows(experiment)), find_key=lambda cell: repr(cell.typed))
 
 
 def combinations(**told: Any) -> list[dict[str, Any]]:
     """Return the values of each cell of a sweep."""
-    return [{name: change.value for name, change in cell.recipe_changes.items()} for cell in list_cells(read(**told))]
+    return [{name: change.value for name, change in cell.typed.items()} for cell in list_cells(read(**told))]
 
 
 def test_a_cell_for_each_combination() -> None:
@@ -99,4 +99,4 @@ def test_a_mistake_in_a_file_is_reported_with_its_line(tmp_path: Path) -> None:
     path = tmp_path / "mine.yaml"
     path.write_text("name: mine\nrecipe: byol_r50_300ep\ngrid:\n  a: [1]\n  b: [2]\n")
     (cell,) = list_cells(read_experiment(path))
-    assert cell.recipe_changes["b"].where.endswith("mine.yaml:5")
+    assert cell.typed["b"].where.endswith("mine.yaml:5")

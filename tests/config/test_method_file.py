@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import hashlib
+from contextlib import chdir
 from pathlib import Path
 
 import pytest
 
-from harness.config.method_file import read_method_copy, read_method_settings
+from harness.config.method_file import read_method, read_method_copy
+from harness.core.custom_code import hash_code
 from harness.core.errors import ConfigError
 from harness.specs.custom_method import MethodSource
 from harness.specs.run_key import to_json_value
@@ -21,7 +22,8 @@ def read(tmp_path: Path, text: str) -> dict[str, object]:
     """Return the settings that follow from a file with this text."""
     path = tmp_path / "mine.py"
     path.write_text(text)
-    return read_method_settings(path, "mine.py")
+    with chdir(tmp_path):
+        return read_method(path).fixed
 
 
 def test_a_file_is_read_without_executing_it(tmp_path: Path) -> None:
@@ -34,7 +36,7 @@ def test_a_file_is_read_without_executing_it(tmp_path: Path) -> None:
     found = read(tmp_path, text)
     assert found["objective.settings"] == {"a": 1.0, "b": -2, "c": True, "d": "x"}
     assert isinstance(found["objective.settings"]["a"], float)
-    sha256 = hashlib.sha256(text.encode()).hexdigest()
+    sha256 = hash_code(text.encode())
     assert to_json_value(MethodSource(**found["objective.method"])) == {
         "interface": 1,
         "name": "mine",
@@ -89,7 +91,7 @@ def test_a_mistake_in_a_class_is_reported(text: str, problem: str, tmp_path: Pat
 def test_an_edited_copy_is_refused(tmp_path: Path) -> None:
     """Check that the copy in the folder of a run is used only if it is the file with which the run was planned."""
     (tmp_path / "method.py").write_text("x = 1")
-    sha256 = hashlib.sha256(b"x = 1").hexdigest()
+    sha256 = hash_code(b"x = 1")
     assert read_method_copy(tmp_path / "method.py", sha256) == b"x = 1"
     (tmp_path / "method.py").write_text("x = 2")
     with pytest.raises(ConfigError, match=r"method.py is not the file with which this run was planned"):

@@ -114,15 +114,18 @@ def test_the_findings_on_photographs(own_checkout: Path) -> None:
 
     lengths = read_column("length", "ours")
     for epochs in (10, 20, 40):
-        byol, simclr = lengths[f"epochs{epochs}"], lengths[f"simclr_r50_300ep-epochs{epochs}"]
+        byol, simclr = lengths[f"epochs{epochs}"], lengths[f"simclr-epochs{epochs}"]
         assert f"| {epochs} | {byol} | {simclr} | {byol - simclr:+.1f} |" in page
 
     def list_trials(table: str) -> list[tuple[str, str, str, float, float]]:
         top1 = read_column(table, "ours", "linear_imagenet.valid.top1")
-        trials = filter(None, (re.fullmatch("trust(.+)-tau_base(.+)-weight_decay(.+)", cell) for cell in top1))
-        return [
-            (trial[1], trial[2], trial[3], top1[trial[0]], top1[f"simclr_r50_300ep-{trial[0]}"]) for trial in trials
-        ]
+        found = []
+        for cell in top1:
+            if trial := re.fullmatch("tau_base(.+)-trust(.+)-weight_decay(.+)", cell):
+                tau, trust, decay = trial.groups()
+                (simclr,) = (one for one in top1 if re.fullmatch(f"simclr-.*trust{trust}-weight_decay{decay}", one))
+                found.append((trust, tau, decay, top1[cell], top1[simclr]))
+        return found
 
     trials = sorted(list_trials("evening-search"), key=lambda trial: trial[3] + trial[4], reverse=True)
     assert len(trials) == 8

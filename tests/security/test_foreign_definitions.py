@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import tempfile
 from collections.abc import Iterator
-from dataclasses import asdict, fields
+from dataclasses import asdict, fields, replace
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -13,9 +13,10 @@ from unittest.mock import patch
 import pytest
 
 from harness.config.experiment import EXPERIMENT_FILE, CellEntry, Experiment, format_yaml, saved_names
+from harness.config.method_file import read_method
 from harness.core.errors import ConfigError
 from harness.specs.datasets import DATASETS
-from harness.study.saving import Source
+from harness.study.definitions import Source
 from harness.study.study import Study
 from harness.tracking.results_file import FORMAT_VERSION, _export_definition
 
@@ -26,7 +27,7 @@ from harness.methods import method
 
 open("executed", "w").close()
 
-@method(predictor=False, target="online", recipe={recipe})
+@method(predictor=False, target="online")
 def theirs(first, second):
     return (first - second).square().mean()
 """
@@ -39,7 +40,7 @@ def folder(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Path
     folder = own_checkout / "work"
     (folder / "tmp").mkdir(parents=True)
     (folder / "private.yaml").write_text("password: secret\n")
-    (folder / "private.py").write_text(METHOD.format(recipe={}))
+    (folder / "private.py").write_text(METHOD)
     monkeypatch.chdir(folder)
     monkeypatch.setattr(tempfile, "tempdir", str(folder / "tmp"))
     with patch.dict(DATASETS):
@@ -50,6 +51,12 @@ def define(keys: dict[str, Any], files: dict[str, str] | None = None, **parts: A
     """Return the definition of an experiment that is valid but for the given keys, further files and other parts."""
     declared = format_yaml({"name": "theirs", "recipe": "byol_r50_300ep", **keys})
     return json.dumps({"files": {EXPERIMENT_FILE: declared, **(files or {})}, "datasets": {}, **parts})
+
+
+def describe_method(recipe: dict[str, Any]) -> dict[str, str]:
+    """Return the file of a definition that describes the method theirs.py, with a recipe."""
+    method = replace(read_method(Path("private.py")), recipe=recipe)
+    return {f"{COPIES}/theirs.json": json.dumps(asdict(method))}
 
 
 def write_results(definition: str, name: str = "theirs") -> Path:
@@ -65,7 +72,9 @@ def read_study(definition: str, name: str = "theirs") -> Study:
 
 def test_a_method_is_neither_executed_nor_saved(folder: Path) -> None:
     file = f"{COPIES}/theirs.py"
-    study = read_study(define({"methods": [file]}, {file: METHOD.format(recipe={})}))
+    with pytest.raises(ConfigError, match="is not the name of a copy"):
+        read_study(define({}, {file: METHOD}))
+    study = read_study(define({"methods": [file]}, describe_method({"model.predictor": None})))
     assert list(study.report().tables) == ["theirs"]
     assert set(study.results()["state"]) == {"pending"}
     assert len(study.plan().todo) == len(study.status()) > 0
@@ -117,7 +126,7 @@ def test_no_file_is_read_elsewhere(start: str, folder: Path) -> None:
         define({"grid": {"data.views": ["byol", private]}}),
         *(define({"set": one}) for one in settings),
         *(define({"set": {"evaluate.data.view": f"{private}.{part}"}}) for part in ("first", "password")),
-        *(define({"methods": [code]}, {code: METHOD.format(recipe=one)}) for one in settings),
+        *(define({"methods": [code]}, describe_method(one)) for one in settings),
         define({"recipe": recipe}, {recipe: f"extends: {private}"}),
     ):
         with pytest.raises(ConfigError, match="outside of itself"):
@@ -125,10 +134,10 @@ def test_no_file_is_read_elsewhere(start: str, folder: Path) -> None:
 
 
 def test_a_method_cannot_serve_as_a_recipe() -> None:
-    """Check that a file which was checked as Python is not read as YAML, in which it might name other files."""
-    code = f"{COPIES}/theirs.py"
-    with pytest.raises(ConfigError, match="is no YAML file"):
-        read_study(define({"recipe": code}, {code: METHOD.format(recipe={})}))
+    """Check that a file which was checked as a method is not read as YAML, in which it might name other files."""
+    for ending in ("py", "json"):
+        with pytest.raises(ConfigError):
+            read_study(define({"recipe": f"{COPIES}/theirs.{ending}"}, describe_method({})))
 
 
 @pytest.mark.parametrize("name", ["../../up", "/root", "a/b", "..", CLEARS, "x" * 300, "table5b", "5b", "mine.yaml"])

@@ -127,7 +127,7 @@ def test_given_weights_show_their_test_result_beside_the_best_row(
     assert list(Study("mine").results().query(tested)["cell"]) == given
     finish(write, "mine", {worse: 50.0})
     assert list(Study("mine").results().query(tested)["cell"]) == [best, *given]
-    assert Study("mine").report().tables["mine"].layout.best_cell == best
+    assert Study("mine").report().tables["mine"].layout.winners["best"] == best
 
 
 def test_weights_are_identified_by_their_content() -> None:
@@ -157,7 +157,9 @@ def test_a_file_trains_from_scratch_even_under_the_name_of_a_resnet(digits: Data
 def test_a_profile_keeps_a_named_backbone() -> None:
     """Check that values at the paper's scale do not turn a backbone into the profile's ResNet."""
     write_python_encoder(Path("net.py"))
-    spec = expand("model.encoder=net.py", options=("--paper-scale",)).replicates[0].encoder
+    Path("cell.yaml").write_text("cells: [{id: own, set: {model.encoder: net.py}}]")
+    declare(["run", "cell.yaml"])
+    spec = expand_table("cell", "laptop").replicates[0].encoder
     assert spec.architecture[0] == "Sequential"
 
 

@@ -38,7 +38,7 @@ def subjects(sweep: str) -> list[PretrainSpec]:
 
 
 def test_an_edited_method_makes_new_runs(runs: RunsFolder) -> None:
-    """Check that an edit never changes a sweep, and that the same command then starts one whose runs are all new."""
+    """Check that an edit changes no sweep until the command is repeated, whose runs are then all new."""
     name = "byol_r50_300ep-mine-weight"
     grid = ["--grid", "objective.settings.weight=0.005,1"]
     declare([*SWEEP, *grid])
@@ -47,11 +47,10 @@ def test_an_edited_method_makes_new_runs(runs: RunsFolder) -> None:
     assert all(one.model.predictor is None and one.objective.target == "online" for one in before)
     key, original = write_spec(runs, before[0]), Path("mine.py").read_bytes()
     with Path("mine.py").open("a") as file:
-        file.write("\n# edited\n")
+        file.write("\nEDITED = True\n")
     assert subjects(name) == before
     declare([*SWEEP, *grid])
-    assert subjects(name) == before
-    assert not {run_key(one) for one in subjects(f"{name}-2")} & {run_key(one) for one in before}
+    assert not {run_key(one) for one in subjects(name)} & {run_key(one) for one in before}
     assert (runs.run_folder(key) / "method.py").read_bytes() == original
     assert read_spec(runs, key) == before[0]
 
@@ -105,14 +104,14 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
     weight = ["--set", "objective.settings.weight=0.01"]
     declare([*SWEEP, *common, *weight, "--method", "byol", "--method", "vicreg.py", "--name", "all"])
     declare([*SWEEP, *common, *weight, "--name", "a"])
-    declare(["sweep", "byol_r50_300ep", *common, "--name", "b"])
+    declare([*SWEEP[:3], "byol", *common, "--name", "b"])
     declare([*SWEEP[:3], "vicreg.py", *common, "--name", "c"])
     together, *apart = (
         {m.cell: m.evaluation_key for m in expand_table(name, "laptop").replicates if m.cell != UNTRAINED_CELL}
         for name in ("all", "a", "b", "c")
     )
     assert together == {name: key for one in apart for name, key in one.items()}
-    assert list(together) == ["mine", "byol_r50_300ep", "vicreg"]
+    assert list(together) == ["mine", "byol", "vicreg"]
     assert main(["report", "all"]) == 0
     lines = (tmp_path / "home" / "experiments" / "all" / "laptop" / "all.md").read_text().splitlines()
     rows = [line.split("|")[1].strip() for line in lines if line.startswith("| ")]
@@ -125,9 +124,9 @@ def test_the_sweep_of_the_examples(profile: str) -> None:
     declare(["sweep", str(EXAMPLE_METHODS["vicreg"].with_name("all_methods.yaml")), "--profile", profile])
     replicates = expand_table("all-methods", profile).replicates
     rows = {m.cell: m.pretraining for m in replicates if m.pretraining and m.seed == 0}
-    assert list(rows)[:2] == ["byol_r50_300ep", "simclr_r50_300ep"]
+    assert list(rows)[:2] == ["byol", "simclr"]
     assert sorted(list(rows)[2:]) == sorted(path.stem for path in EXAMPLE_METHODS["vicreg"].parent.glob("*.py"))
-    assert run_key(rows["byol_r50_300ep"]) in expand_table("5b", profile, cell="byol").runs()
+    assert run_key(rows["byol"]) in expand_table("5b", profile, cell="byol").runs()
     for name in ("barlow_twins", "vicreg"):
         assert rows[name].objective.method.name == name
         assert len(EXAMPLE_METHODS[name].read_text().splitlines()) < 40

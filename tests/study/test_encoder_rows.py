@@ -14,8 +14,8 @@ import pytest
 
 import harness
 from harness.cli import main, parse_arguments
-from harness.config.expand import expand_table
-from harness.config.experiment import find_experiment, saved_names
+from harness.config.expand import expand_experiment, expand_table
+from harness.config.experiment import saved_names
 from harness.data.preparation import inventory
 from harness.planning.plan import Plan
 from harness.planning.site import read_site
@@ -79,7 +79,7 @@ def install_nvidia_smi(folder: Path, monkeypatch: pytest.MonkeyPatch, gpu: str) 
 def _add_row(table: str, *encoders: str, **labels: str) -> str:
     """Save a table with rows for encoders, by default for `mine`, and return its id."""
     (experiment,) = Study(table, encoder=encoders or "mine", labels=labels).experiments
-    save_experiment(experiment, "laptop")
+    save_experiment(experiment, expand_experiment(experiment, "laptop"))
     return experiment.id
 
 
@@ -223,19 +223,15 @@ def test_a_wrong_label_is_refused(words: list[str], capfd: pytest.CaptureFixture
     assert "--label" in capfd.readouterr().err
 
 
-def test_a_table_keeps_its_id_and_labels_and_shares_them_with_no_other() -> None:
-    _copy_import("a.b", "a_b")
-    table = _add_row("1a", "a.b", "mine", mine="Third")
-    assert _add_row("1a", "mine", "a.b") == table
-    assert _add_row("1a", "a_b", "mine") == f"{table}-2"
-    assert [find_experiment(one).labels for one in (table, f"{table}-2")] == [{"mine": "Third"}, {}]
+def test_the_id_of_a_table_does_not_depend_on_the_order_of_its_encoders() -> None:
+    assert _add_row("1a", "mine", "byol") == _add_row("1a", "byol", "mine")
 
 
 def test_many_encoders_give_a_short_id() -> None:
-    names = ["dinov2-small", "resnet18.tv_in1k", "resnet50.tv_in1k", "resnet50.a1_in1k"]
+    names = ["dinov2-small", "resnet18.tv_in1k", "resnet50.tv_in1k"]
     _copy_import(*names)
-    ids = ["8-with-dinov2-small-and-resnet18-tv-in1k", "8-with-3-encoders", "8-with-3-encoders-2"]
-    assert [_add_row("8", *some) for some in (names[:2], names[:3], names[1:]) * 2] == ids * 2
+    ids = ["8-with-dinov2-small-and-resnet18-tv-in1k", "8-with-3-encoders"]
+    assert [_add_row("8", *some) for some in (names[:2], names)] == ids
 
 
 def test_runs_and_size_notes_name_the_row(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:

@@ -150,7 +150,7 @@ def test_a_changed_file_never_silently_means_the_old_weights(capsys: pytest.Capt
     new = resolve_encoder("model", "laptop")
     assert (new.key != old.key, new.name != old.name) == (True, True)
     assert resolve_encoder("mine", "laptop").key == old.key
-    assert "model has changed since it was imported; mine means the old weights" in capsys.readouterr().err
+    assert "model has changed since it was imported; imported/mine means the old weights" in capsys.readouterr().err
 
 
 def test_a_plain_name_belongs_to_the_first_encoder_for_good(capsys: pytest.CaptureFixture[str]) -> None:

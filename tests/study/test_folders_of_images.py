@@ -165,15 +165,18 @@ def test_a_namesake_in_the_working_folder_is_not_trained_on() -> None:
     assert find_pretraining(harness.experiment(EXAMPLE, data="other/photos", evaluate="none", set=TINY)).images == 40
 
 
-def test_data_follows_a_folder_unless_a_dataset_has_its_name() -> None:
-    """Check that `--data` notices a change of its folder, and that a folder does not hide a public dataset."""
+def test_data_notices_a_change_of_its_folder() -> None:
     before = harness.experiment("byol_r50_300ep", data="photos", evaluate="none").data
     Path("photos/rose-1.jpg").unlink()
-    Path("garden").rename("digits")
     after = harness.experiment("byol_r50_300ep", data="photos", evaluate_on="digits")
     assert (before, after.data != before, after.evaluate_on) == ("photos", True, "digits")
-    Path("digits").rename("imagenet")
-    assert harness.experiment("byol_r50_300ep", data="imagenet").data == "imagenet"
+
+
+def test_a_folder_does_not_hide_a_public_dataset() -> None:
+    Path("garden").rename("imagenet")
+    with pytest.raises(harness.ConfigError, match="dataset:imagenet"):
+        harness.experiment("byol_r50_300ep", data="imagenet")
+    assert harness.experiment("byol_r50_300ep", data="dataset:imagenet").data == "imagenet"
 
 
 @pytest.mark.parametrize(
@@ -198,7 +201,8 @@ def test_bad_input(arguments: str, words: str, capsys: pytest.CaptureFixture[str
 def test_a_sweep_on_images_without_labels() -> None:
     """Check that a sweep pretrains on one dataset and evaluates on another, or on none, with the same pretraining."""
     assert main(["prepare", "photos", "--imagefolder", "photos"]) == 0
-    sweep = "sweep byol_r50_300ep --data photos --set schedule.update_batch=30 --set schedule.statistics_batch=30"
+    batch = "--set schedule.update_batch=30 --set schedule.statistics_batch=30"
+    sweep = f"sweep byol_r50_300ep --data dataset:photos {batch}"
     declare([*sweep.split(), "--evaluate-on", "digits", "--name", "other"])
     declare([*sweep.split(), "--evaluate", "none", "--name", "alone"])
     other, (alone,) = expand_table("other", "laptop").replicates[0], expand_table("alone", "laptop").replicates

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import shutil
 import sys
 from dataclasses import replace
@@ -14,6 +13,7 @@ import torch
 
 from harness.config.expand import expand_table
 from harness.config.method_file import METHOD_COPY_NAME
+from harness.core.custom_code import hash_code
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
@@ -23,8 +23,8 @@ from harness.methods.catalogue import build_method
 from harness.planning.site import read_site
 from harness.specs.datasets import DATASETS
 from harness.specs.logistic import RegularisationRange
+from harness.study.definitions import pack_definitions
 from harness.study.encoders import resolve_encoder
-from harness.study.saving import pack_definitions
 from harness.study.study import Study
 from harness.tracking.results import read_results
 from harness.tracking.results_file import write_results_file
@@ -106,7 +106,7 @@ def test_installed_packages_are_not_copied() -> None:
     Path("own/yaml").mkdir()
     Path("own/torch.py").touch()
     (path := Path("own/numpy.py")).write_text(METHOD.format("import numpy, yaml, torch, harness.training.step", 1))
-    assert custom_method_spec(path).objective.method.sha256 == hashlib.sha256(path.read_bytes()).hexdigest()
+    assert custom_method_spec(path).objective.method.sha256 == hash_code(path.read_bytes())
 
 
 @pytest.mark.parametrize("module", ["utils", "later"])
@@ -121,7 +121,7 @@ def test_saved_and_exported_experiments_keep_their_keys(module: str) -> None:
     saved = expand_table("saved", "laptop")
     assert {one.pretraining.objective.method.sha256 for one in saved.replicates if one.pretraining} == {sha256}
     results = read_results(read_site().runs, (), warn=pytest.fail)
-    write_results_file(Path("results.json"), results, (), "c", pack_definitions([saved]))
+    write_results_file(Path("results.json"), results, (), "c", pack_definitions([saved.name]))
     assert {run.key for run in Study("saved", source=Path("results.json")).plan().todo} == set(saved.runs())
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 import re
 import shlex
@@ -16,8 +15,9 @@ import pytest
 
 import harness
 from harness.cli import main, parse_arguments
-from harness.config.expand import expand_table
+from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import saved_names
+from harness.core.custom_code import hash_code
 from harness.core.errors import ConfigError
 from harness.planning.site import read_site
 from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS
@@ -26,8 +26,9 @@ from harness.reporting.paper.protocol import choose_baseline
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.markdown import render_markdown
 from harness.specs.pretraining import PretrainSpec
+from harness.study.definitions import unpack_definition
 from harness.study.report import report_folder
-from harness.study.saving import save_experiment, unpack_definition
+from harness.study.saving import save_experiment
 from harness.study.selection import Selection
 from harness.study.study import Study
 from harness.tracking.record import Record
@@ -55,7 +56,7 @@ def mine(tmp_path: Path) -> str:
 def _add_method(table: str, path: str) -> str:
     """Save a table with a row for a method, and return its id."""
     (experiment,) = Study(table, method=path).experiments
-    save_experiment(experiment, "laptop")
+    save_experiment(experiment, expand_experiment(experiment, "laptop"))
     return experiment.id
 
 
@@ -115,7 +116,7 @@ def test_caption_and_notes_name_the_code_and_the_values_that_ran(mine: str) -> N
     selection = _select("1a", str(moco), mine, profile="laptop")
     (layout,) = selection.layouts.values()
     assert layout.caption.endswith("the same for MoCo with its own recipe and mine")
-    digest = hashlib.sha256(moco.read_bytes()).hexdigest()[:16]
+    digest = hash_code(moco.read_bytes())[:16]
     assert f"MoCo in moco.py (SHA-256 {digest}), with temperature 0.2, queue 65536" in layout.notes[0]
     for words in ("moco (here with other crop_area and flip)", "update_batch 256 (here 128)", "base_lr 0.03, "):
         assert words in layout.notes[1]
@@ -236,14 +237,13 @@ def test_tables_share_the_methods_pretraining_and_price_it(mine: str, capfd: pyt
     assert all(run["gpu_hours"] > 0 for run in runs)
 
 
-def test_an_edit_of_the_file_makes_a_new_table_and_keeps_the_old_one(mine: str) -> None:
+def test_an_edit_of_the_file_replaces_the_table_which_outlives_the_file(mine: str) -> None:
     table = _add_method("1a", mine)
     keys = list(expand_table(table, "laptop").runs())
+    Path(mine).write_text(f"{Path(mine).read_text()}EDITED = True\n")
     assert _add_method("1a", mine) == table
-    Path(mine).write_text(f"{Path(mine).read_text()}# edited\n")
-    assert _add_method("1a", mine) == f"{table}-2"
     Path(mine).unlink()
-    assert list(expand_table(table, "laptop").runs()) == keys != list(expand_table(f"{table}-2", "laptop").runs())
+    assert list(expand_table(table, "laptop").runs()) != keys
 
 
 def test_what_does_not_apply_gets_one_sentence(mine: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:

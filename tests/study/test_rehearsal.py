@@ -38,7 +38,7 @@ def test_classification_takes_a_foreign_encoder(
     name, real = encoders.resolve_encoder(str(own_checkout / "theirs"), "laptop").name, read_site()
     context = RunContext(runs=str(real.rehearsal.runs.path), data=str(data), commit="test")
     for evaluation in evaluations:
-        study = Study(encoder=name, evaluate=evaluation, values="profile", set={"evaluate.data.dataset": "digits"})
+        study = Study(encoder=name, evaluate=evaluation, set={"evaluate.data.dataset": "digits"})
         short = shorten_for_rehearsal(study.selection.requested)
         plan = rehearsal._reset_and_plan(short, "laptop", real.rehearsal, real.runs)
         assert {run.cost.shape.image_size for run in plan.runs} == {IMAGE_SIZE}

@@ -23,7 +23,7 @@ from tests.support.sweeps import declare, saved_file
 
 pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray")
 REPORT = Study.report
-BYOL, SIMCLR = "byol_r50_300ep", "simclr_r50_300ep"
+BYOL, SIMCLR = "byol", "simclr"
 BOTH = ["--method", "byol", "--method", "simclr", "--name", "a"]
 OVER = ["--over", "optimizer.base_lr=log:0.1:1", "--over", "objective.tau_base=1-log:0.001:0.1"]
 
@@ -104,10 +104,6 @@ def list_trainings(name: str, row: str) -> list[tuple[float, int]]:
     return [(spec.optimizer.base_lr, spec.seed) for spec in specs if spec]
 
 
-def read_caption(name: str) -> str:
-    return Study(name).selection.layouts[name].caption
-
-
 def split_rows(printed: str) -> list[list[str]]:
     return [[cell.strip() for cell in line.split("|")[1:-1]] for line in printed.splitlines() if line[:1] == "|"][2:]
 
@@ -131,7 +127,7 @@ def test_each_method_has_its_own_winner(monkeypatch: pytest.MonkeyPatch, tmp_pat
     trials, best = (str(REPORT(Study(name, source="results.json"))) for name in ("a", "a-best"))
     assert [row[-1] for row in split_rows(trials)[:6]] == ["**70.0**", "62.0", "45.0", "**65.0**", "60.0", "40.0"]
     assert split_rows(best)[:2] == [["BYOL", "0.1", "30.0"], ["SimCLR", "0.4", "35.0"]]
-    assert "3 trials per method" in best, "20 were allowed, but there are only three values"
+    assert "3 trials for BYOL and 3 trials for SimCLR" in best, "20 were allowed, but there are only three values"
     assert {one.get_ylabel().splitlines()[0]: dict(one.lines[0].get_xydata()) for one in figures[0].axes} == {
         "BYOL": {0.1: 70, 0.2: 62, 0.4: 45},
         "SimCLR": {0.1: 40, 0.2: 60, 0.4: 65},
@@ -162,10 +158,13 @@ def test_a_repeat_trains_nothing_and_additions_train_only_what_is_new(scorers: d
 
     trained.clear()
     assert main(command) == 0
-    assert main(["search", "a", "--trials", "2"]) == 0
     assert trained == []
-    assert len(list_trainings("a", BYOL)) == 3
+    assert main(["search", "a", "--trials", "2"]) == 0
+    assert len(list_trainings("a", BYOL)) == 2
+    assert main(["search", "a", "--trials", "3"]) == 0
+    assert {rate for _, rate in trained} <= {max(rates[:2])}, "only another winner is tested"
 
+    trained.clear()
     assert main(["search", "a", "--method", "simclr"]) == 0
     assert trained == [(SIMCLR, rate) for rate in (*rates, max(rates))]
 
@@ -191,11 +190,10 @@ def test_a_method_that_always_diverges_keeps_its_row(scorers: dict[str, Any]) ->
 
 
 @pytest.mark.usefixtures("executed")
-def test_the_caption_counts_the_trials_that_were_made() -> None:
-    """Check a method that lacks the searched setting, and one that is added to the winners."""
+def test_the_legend_counts_the_trials_that_were_made() -> None:
+    """Check a method that lacks the searched setting."""
     assert main(["search", *BOTH, *OVER[2:], "--trials", "3"]) == 0
-    declare(["run", "a-best", "--caption", "Mine", "--method", str(EXAMPLE_METHODS["moco"])])
-    assert "3 trials for BYOL, 1 trial for SimCLR, 0 trials for MoCo" in read_caption("a-best")
+    assert "3 trials for BYOL and 1 trial for SimCLR" in " ".join(find_experiment("a-best").legend)
 
 
 @pytest.mark.usefixtures("executed")
@@ -224,49 +222,22 @@ def test_a_search_reaches_the_settings_of_a_module(executed: list[tuple[str, int
     assert {spec.optimizer.name for spec in specs} == {"sgd"}
 
 
-def test_a_repeated_search_with_other_values(
-    executed: list[tuple[str, int]], capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Check that the same command with more trials extends a search, and that one with another range starts anew."""
+def test_a_repeated_search_with_other_values_keeps_its_name(executed: list[tuple[str, int]]) -> None:
     command, name = ["search", "byol_r50_300ep", "--seeds", "1"], "byol_r50_300ep-base_lr-search"
-    assert main([*command, *OVER[:2], "--trials", "2"]) == 0
     assert main([*command, *OVER[:2], "--trials", "3"]) == 0
-    assert f"this extends the experiment '{name}'" in capsys.readouterr().out
     assert main([*command, "--over", "optimizer.base_lr=log:1:2", "--trials", "2"]) == 0
-    assert f"this starts the new experiment '{name}-2'" in capsys.readouterr().out
-    endings = [(one.removeprefix(name), count) for one, count in executed]
-    assert endings == [("", 2), ("-best", 1), ("", 3), ("-best", 1), ("-2", 2), ("-2-best", 1)]
+    assert executed == [(name, 3), (f"{name}-best", 1), (name, 2), (f"{name}-best", 1)]
+    winner, _untrained = expand_table(f"{name}-best", "laptop").replicates
+    assert winner.pretraining.optimizer.base_lr >= 1
 
 
-@pytest.mark.variants
-@pytest.mark.parametrize("search", [["mine"], ["byol_r50_300ep", *OVER, "--name", "mine"]], ids=["name", "recipe"])
-def test_a_repeated_search_keeps_its_seeds(
-    search: list[str], executed: list[tuple[str, int]], capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Check that fewer --seeds take no result out of the table of the best combination, and that more add some."""
-    assert main(["search", "byol_r50_300ep", *OVER, "--name", "mine", "--trials", "2", "--seeds", "2"]) == 0
-    assert main(["search", *search, "--trials", "2", "--seeds", "1"]) == 0
-    assert "this continues the experiment 'mine'" in capsys.readouterr().out
-    assert main(["search", *search, "--trials", "3", "--seeds", "1"]) == 0
-    assert main(["search", *search, "--trials", "3", "--seeds", "3"]) == 0
-    assert [seeds for name, seeds in executed if name == "mine-best"] == [2, 2, 2, 3]
-
-
-@pytest.mark.slow
-def test_a_search_keeps_a_sweep_with_the_name_of_its_best(
-    executed: list[tuple[str, int]], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Check that a user's sweep `mine-best` stays, and that the search, its table and Python agree on another name."""
+@pytest.mark.usefixtures("executed")
+def test_a_sweep_with_the_name_of_the_winners_is_kept_as_an_earlier_definition() -> None:
     declare(["sweep", "simclr_r50_300ep", "--name", "mine-best"])
     before = saved_file("mine-best").read_text()
-    assert main(["search", "byol_r50_300ep", *OVER[:2], "--trials", "2", "--name", "mine"]) == 0
-    assert saved_file("mine-best").read_text() == before
-    found = harness.search("byol_r50_300ep", {"optimizer.base_lr": "log:0.1:1"}, trials=3, name="mine")
-    assert set(found["experiment"]) == {"mine", "mine-best-2"}
-    assert set(found.query("metric == 'linear_imagenet.top1'")["experiment"]) == {"mine-best-2"}
-    assert executed == [("mine", 2), ("mine-best-2", 3), ("mine", 3), ("mine-best-2", 3)]
-    monkeypatch.setattr(Study, "report", REPORT)
-    assert "is in the table mine-best-2." in str(Study("mine").report())
+    found = harness.search("byol_r50_300ep", {"optimizer.base_lr": "log:0.1:1"}, trials=2, name="mine")
+    assert set(found["experiment"]) == {"mine", "mine-best"}
+    assert saved_file("mine-best").with_name("earlier-1.yaml").read_text() == before
 
 
 @pytest.mark.parametrize(
@@ -278,7 +249,6 @@ def test_a_search_keeps_a_sweep_with_the_name_of_its_best(
             ["byol_r50_300ep", "--over", "optimizer.base_lr=log:2:1"],
             "--over optimizer.base_lr=log:2:1: must be a range",
         ),
-        (["known", "--over", "optimizer.base_lr=log:1:2", "--name", "known"], "--name: the experiment 'known' differs"),
         (["byol_r50_300ep", *OVER, "--first-seed", "-1"], "--first-seed: must be 0 or more"),
         (["byol_r50_300ep", *OVER, "--paired", "schedule.epochs=1,2"], "--paired: a search chooses its values"),
         (["byol_r50_300ep", *OVER, "--trials", "1001"], "--trials: "),

@@ -8,6 +8,7 @@ from harness.config.experiment import table_ids
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.figure_yaml import figure_ids
 from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.study.inputs import Importer
 from harness.study.selection import read_targets
 from harness.study.study import Study
 
@@ -26,14 +27,14 @@ pytestmark = pytest.mark.usefixtures("elsewhere")
 )
 def test_names_select_tables_and_figures(names: list[str], tables: list[str], figures: list[str]) -> None:
     """Check that names on the command line select each table and figure only once, in the order of the names."""
-    experiments, drawn, everything = read_targets(names, "laptop", print)
+    experiments, drawn, everything = read_targets(names, Importer("laptop", print))
     assert ([one.id for one in experiments], drawn, everything) == (tables, figures, False)
 
 
 @pytest.mark.parametrize("names", [[], ["tables"], ["5b", "tables"]])
 def test_which_requests_select_everything(names: list[str]) -> None:
     """Check that `tables`, or no name at all, selects all tables and figures, so that the HTML page is written too."""
-    experiments, figures, everything = read_targets(names, "laptop", print)
+    experiments, figures, everything = read_targets(names, Importer("laptop", print))
     assert everything
     assert sorted(one.id for one in experiments) == sorted(table_layout_ids())
     assert figures == figure_ids()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -44,7 +43,7 @@ TARGETS = {
     "simclr_r50_300ep": "simclr_r50_300ep-epochs7",
     "lab/recipe.yaml": "recipe-epochs7",
     "lab/rates.yaml": "rates-epochs7",
-    "saved": "saved-epochs7",
+    "saved": "saved",
 }
 
 
@@ -85,7 +84,7 @@ def test_every_verb_takes_every_target(verb: str, target: str, monkeypatch: pyte
     (expansion,) = planned.call_args.args[0]
     assert (expansion.name, expansion.runs()) == (TARGETS[target], expected)
     assert execute.called == (verb in ("run", "rehearse"))
-    assert set(saved_names()) - {"saved"} == ({TARGETS[target]} if verb == "run" else set())
+    assert set(saved_names()) == ({"saved", TARGETS[target]} if verb == "run" else {"saved"})
 
 
 @pytest.mark.variants
@@ -131,12 +130,12 @@ def test_a_changed_table_stands_beside_the_original_without_verdicts(write: Call
 
 @pytest.mark.parametrize("profile", profile_names())
 def test_any_number_of_epochs_works_at_any_profile(profile: str) -> None:
-    for epochs, values in itertools.product((1, 13, 123), ("profile", "paper")):
-        schedule = pretrainings(Study("1a", profile=profile, set={"schedule.epochs": epochs}, values=values))[
-            "byol"
-        ].schedule
-        assert 4 * schedule.warmup_epochs <= schedule.epochs
-        assert values == "paper" or schedule.epochs == epochs
+    for epochs in (1, 13, 123):
+        typed = pretrainings(Study("1a", profile=profile, set={"schedule.epochs": epochs}))["byol"].schedule
+        Path("cell.yaml").write_text(f"recipe: byol_r50_1000ep\ncells: [{{id: a, set: {{schedule.epochs: {epochs}}}}}]")
+        converted = pretrainings(Study("cell.yaml", profile=profile))["a"].schedule
+        assert 4 * typed.warmup_epochs <= typed.epochs == epochs
+        assert converted.warmup_epochs <= converted.epochs
 
 
 def test_plan_and_notes_tell_what_the_profile_has_replaced() -> None:
@@ -151,7 +150,8 @@ def test_plan_and_notes_tell_what_the_profile_has_replaced() -> None:
 
 
 def test_a_plan_leaves_the_details_of_a_packaged_recipe_to_the_notes() -> None:
-    study = Study("byol_r50_300ep", set={"optimizer.base_lr": 0.05}, values="paper", name="slow")
+    Path("slow.yaml").write_text("extends: byol_r50_300ep\noptimizer: {base_lr: 0.05}")
+    study = Study("slow.yaml", name="slow")
     planned, noted = study.plan().notes[0], " ".join(study.report().tables["slow"].layout.notes)
     assert all(words in planned for words in ("base_lr 0.05 by", "imagenet by digits"))
     assert ("crop_area" in planned, "crop_area" in noted) == (False, True)
@@ -254,8 +254,6 @@ def test_the_table_of_another_paper() -> None:
         ("colour: red\n", "bad.yaml", "bad.yaml:1"),
         ("", "lab/probe.yaml", "probe.yaml:1"),
         ("", "lab/rates.yaml --over optimizer.base_lr=log:1:2", "rates.yaml:2"),
-        ("", "5b --set objective.predictor=true", "table5b.yaml:"),
-        ("", "simclr_r50_300ep --name saved", "saved/experiment.yaml"),
     ],
 )
 def test_bad_input_gives_one_sentence_and_saves_nothing(

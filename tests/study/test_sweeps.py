@@ -27,12 +27,12 @@ def table(tmp_path: Path, sweep: str) -> list[tuple[str, str, float]]:
     return [(row["cell"], row["metric"].removeprefix("linear_imagenet."), float(row["ours"])) for row in rows]
 
 
-def test_typed_values_are_used_as_they_are() -> None:
-    """Check that runs use the values that were typed, and that --paper-scale converts these values as in tables."""
-    grid = {"objective.tau_base": [0.9, 0.99]}
+def test_typed_values_are_literal_and_those_of_cells_are_converted(tmp_path: Path) -> None:
+    cells = "cells: [{id: 'tau{tau_base}', grid: {objective.tau_base: [0.9, 0.99]}}]"
+    (tmp_path / "cells.yaml").write_text(f"recipe: byol_r50_300ep\n{cells}")
     typed, papers = (
         [run.spec.objective.tau_base for run in study.plan().todo if run.spec.is_pretraining]
-        for study in (Study("byol_r50_300ep", grid=grid), Study("byol_r50_300ep", grid=grid, values="paper"))
+        for study in (Study("byol_r50_300ep", grid={"objective.tau_base": [0.9, 0.99]}), Study(tmp_path / "cells.yaml"))
     )
     assert typed == [0.9, 0.99]
     assert papers == [0.594, 0.9515]  # at laptop, the target network averages over about a fifth as many updates

@@ -8,7 +8,7 @@ from fnmatch import fnmatchcase
 
 from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
 from harness.core.from_dict import unknown_name_message
-from harness.core.paths import project_root
+from harness.core.paths import definitions_root
 from harness.reporting.claims.claim import EACH_PLACEHOLDER, Claim
 from harness.reporting.claims.comparisons import COMPARISON_FIELDS
 from harness.specs.metrics import METRICS
@@ -42,7 +42,7 @@ def read_claims() -> tuple[Claim, ...]:
 
 
 def _document() -> YamlDocument:
-    return read_yaml(project_root() / "tables" / "claims.yaml")
+    return read_yaml(definitions_root() / "tables" / "claims.yaml")
 
 
 def _check_comparison(claim: Claim, document: YamlDocument, where: str) -> None:

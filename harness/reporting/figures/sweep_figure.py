@@ -16,7 +16,6 @@ from matplotlib.lines import Line2D
 from harness.config.labels import METHOD_COLUMN
 from harness.reporting.figures.drawing import Drawing
 from harness.reporting.figures.point_marks import draw_marks
-from harness.reporting.figures.search_figure import plan_search_figure
 from harness.reporting.figures.style import (
     COLUMN_WIDTH_IN,
     GREY,
@@ -36,7 +35,8 @@ from harness.reporting.figures.sweep_parts import (
     make_figure,
     set_up_setting_axis,
 )
-from harness.reporting.layouts.table_layout import LabelValue, TableLayout
+from harness.reporting.figures.trials_figure import plan_trials_figure
+from harness.reporting.layouts.table_layout import TRIAL_COLUMN, LabelValue, TableLayout
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.number_text import format_marked_mean, format_our_number
 from harness.reporting.tables.table import Table
@@ -50,8 +50,8 @@ def plan_sweep_figure(table: Table) -> Drawing | None:
     layout = table.layout
     if layout.has_paper or layout.cell_metrics:  # the paper has its own figures; other metrics share no axis
         return None
-    if layout.best_table:
-        return plan_search_figure(table, layout)
+    if TRIAL_COLUMN in layout.columns:
+        return plan_trials_figure(table, layout)
     rows = [row for row in layout.rows if row["cell"] not in layout.baseline_cells]
     numbers = [table.numbers[str(row["cell"]), layout.metrics[0]] for row in rows]
     values = {axis: [_value(row[axis]) for row in rows] for axis in layout.axes}

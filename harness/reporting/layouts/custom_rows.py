@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from harness.config.custom_rows import CUSTOM_PREFIX, CustomCell, RowMethod
+from harness.config.custom_rows import CUSTOM_PREFIX, CustomCell, find_own_encoder
 from harness.config.expanded_table import CellReplicate, ExpandedTable
+from harness.config.method_file import MethodFile
 from harness.core.redaction import escape_controls
 from harness.core.wording import join_words
 from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS, FigureLayout, SeriesLayout
 from harness.reporting.layouts.table_layout import ColumnGroup, Row, TableLayout, cells_by_group
-from harness.specs.custom_method import METHOD_SETTINGS_KEY
 
 _HASH_DIGITS = 16  # as in the name of the folder that holds the copy of a method's file
 
@@ -33,17 +33,21 @@ def add_custom_rows(layout: TableLayout, expansion: ExpandedTable) -> TableLayou
     for name, label in labels.items():
         new_cells, method = _map_repeated_cells(custom_cells, name), methods[name]
         first = next(one for one in replicates if custom_cells[one.cell].row == name)
-        notes += map(escape_controls, _describe_method(label, method, first)) if method else []
+        notes += (
+            map(escape_controls, _describe_method(label, method, custom_cells[first.cell].overruled, first))
+            if method
+            else []
+        )
         notes += [_describe_encoder(label)] if first.encoder.is_imported else []
         if layout.custom_row.as_column:
             groups[CUSTOM_PREFIX + name] = ColumnGroup(title=label)
             rows = [_add_cell(row, CUSTOM_PREFIX + name, new_cells) for row in rows]
             continue
-        has_byols_encoder = not (first.encoder.is_imported or (method and method.encoder))
+        has_byols_encoder = not (first.encoder.is_imported or (method and find_own_encoder(method)))
         for row in _repeat_rows(layout, new_cells, label, has_byols_encoder):
             alike = (n for n, other in enumerate(rows) if all(other.get(key) == row.get(key) for key in grouping))
             rows.insert(max(alike, default=len(rows)) + 1, row)
-    with_recipe = [name for name, method in methods.items() if method and method.has_recipe]
+    with_recipe = [name for name, method in methods.items() if method and _has_recipe(method)]
     notes += [layout.custom_row.method_note] if with_recipe and layout.custom_row.method_note else []
     subjects = (f"{label} with its own recipe" if name in with_recipe else label for name, label in labels.items())
     same = "the same for" if expansion.experiment.methods else "the same evaluation of"
@@ -67,7 +71,7 @@ def _label_distinctly(custom_cells: Mapping[str, CustomCell], others: Iterable[o
     cells = {cell.row: cell for cell in custom_cells.values()}
     taken, labels = [*others, *(cell.label for cell in cells.values())], {}
     for name, cell in cells.items():
-        remarks = [cell.method.encoder] if cell.method and cell.method.encoder else []
+        remarks = [encoder] if cell.method and (encoder := find_own_encoder(cell.method)) else []
         if taken.count(cell.label) > 1:
             remarks.append(name if name != cell.label else "custom" if cell.method else "imported")
         labels[name] = f"{cell.label} ({', '.join(remarks)})" if remarks else cell.label
@@ -86,21 +90,28 @@ def _describe_encoder(label: str) -> str:
     )
 
 
-def _describe_method(label: str, method: RowMethod, replicate: CellReplicate) -> Iterator[str]:
+def _has_recipe(method: MethodFile) -> bool:
+    """Return whether a training differs from BYOL's in more than the objective and the networks that it needs."""
+    return any(value is not None for value in method.recipe.values())
+
+
+def _describe_method(
+    label: str, method: MethodFile, overruled: Sequence[str], replicate: CellReplicate
+) -> Iterator[str]:
     """Yield which code has run, and how its training differs from BYOL's, in its file and at this profile."""
-    code, settings = method.changes["objective.method"], method.changes[METHOD_SETTINGS_KEY]
+    settings = method.settings
     values = f", with {', '.join(f'{name} {value}' for name, value in settings.items())}" if settings else ""
-    origin = f"{code['name']} in {Path(method.file).name} (SHA-256 {code['sha256'][:_HASH_DIGITS]})"
+    origin = f"{method.name} in {Path(method.file).name} (SHA-256 {method.sha256[:_HASH_DIGITS]})"
     yield f"{label} is {origin}{values}; the paper has no numbers for it."
-    if method.has_recipe:
+    if _has_recipe(method):
         here = {one.setting: one.here for one in replicate.replaced}
         recipe = (_describe_setting(name, value, here) for name, value in method.recipe.items() if value is not None)
         evaluated = "" if replicate.custom_probe else "evaluated like BYOL, but "
         yield f"{label} is {evaluated}pretrained with its own recipe: {', '.join(recipe)}."
     else:
         yield f"{label} is pretrained {'' if replicate.custom_probe else 'and evaluated '}like BYOL."
-    if method.overruled:
-        yield f"The table decides {join_words(method.overruled)}, not the recipe of {label}."
+    if overruled:
+        yield f"The table decides {join_words(overruled)}, not the recipe of {label}."
 
 
 def _describe_setting(name: str, value: object, here: Mapping[str, object]) -> str:

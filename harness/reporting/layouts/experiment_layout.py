@@ -12,7 +12,7 @@ from harness.config.cells import UNTRAINED_CELL, is_before_training
 from harness.config.encoder_descriptions import read_description
 from harness.config.expand import declared_cell_ids
 from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_training
-from harness.config.experiment import EVALUATION_PREFIX, Experiment, find_base, name_best, read_table
+from harness.config.experiment import EVALUATION_PREFIX, Experiment, find_base, read_table
 from harness.config.experiment_files import short_name
 from harness.config.labels import (
     METHOD_COLUMN,
@@ -37,7 +37,7 @@ from harness.reporting.layouts.table_layout import (
     TableLayout,
 )
 from harness.reporting.layouts.table_yaml import read_table_layout
-from harness.reporting.layouts.tuning_caption import describe_tuning
+from harness.reporting.winners import describe_edges, describe_method_differences, find_winners
 from harness.specs.metrics import METRICS, is_test_metric
 from harness.specs.pretraining import PretrainSpec
 
@@ -99,6 +99,7 @@ def build_layout(expansion: ExpandedTable) -> TableLayout:
         metric_titles=layout.metric_titles | {metric: labels[metric] for metric in layout.metrics if metric in labels},
         paper=layout.paper | published,
         source="; ".join(filter(None, (layout.source, experiment.source if published else ""))),
+        legend=(*layout.legend, *describe_method_differences(expansion), *experiment.legend),
         notes=(*layout.notes, *experiment.notes, *_describe_exceptions(expansion)),
     )
 
@@ -107,8 +108,7 @@ def _describe_exceptions(expansion: ExpandedTable) -> Iterator[str]:
     """Yield the trained rows that lack a setting which the caption states for the whole table."""
     trained = [cell for cell in expansion.declared.values() if not (cell.imported or cell.untrained)]
     for setting in (name for name in expansion.experiment.set if not name.startswith(EVALUATION_PREFIX)):
-        changes = {cell.row: cell.recipe_changes.get(setting) for cell in trained}
-        if rows := [row for row, change in changes.items() if not change or change.origin != "experiment"]:
+        if rows := dict.fromkeys(cell.row for cell in trained if setting not in cell.typed):
             yield f"The value of {setting} does not apply to {join_words(rows)}."
 
 
@@ -152,7 +152,8 @@ def describe_changes(experiment: Experiment) -> str:
 
 def _derive_layout(expansion: ExpandedTable) -> TableLayout:
     """Return a layout with a row for each cell, whose labels are the values that the runs really use."""
-    experiment, search, values = expansion.experiment, expansion.experiment.search, expansion.row_values
+    experiment, values = expansion.experiment, expansion.row_values
+    has_trials = experiment.test == "none"
     cells, titles = [expansion.declared[cell] for cell in values], title_settings(experiment, experiment.varied)
     # a table needs at least one column with labels
     if len({cell.row for cell in cells}) > 1 or cells[0].imported or not titles or experiment.labels.keys() & values:
@@ -160,11 +161,11 @@ def _derive_layout(expansion: ExpandedTable) -> TableLayout:
     rows: list[Row] = [{"cell": cell, **row} for cell, row in values.items()]
     axes = (*experiment.grid, *list(experiment.paired)[:1])
     varies_several = len(expansion.group_cells_by_row()) > 1
-    if search:
+    if has_trials:
         for row, cell in zip(rows, cells, strict=True):
             row[TRIAL_COLUMN] = cell.trial or None
             row[GROUP_KEY] = cell.row if varies_several else None
-        axes = tuple(search.over)
+        axes = experiment.varied
         titles = {TRIAL_COLUMN: "Trial", **titles}
     elif varies_several and axes:
         axes = (METHOD_COLUMN, *axes)
@@ -177,26 +178,31 @@ def _derive_layout(expansion: ExpandedTable) -> TableLayout:
     paper, source = _find_released_numbers(expansion)
     return TableLayout(
         table=experiment.id,
-        title=f"{'Search' if search else 'Sweep' if axes else 'Experiment'} {experiment.name}",
+        title=f"{'Trials of' if has_trials else 'Sweep' if axes else 'Experiment'} {experiment.name}",
         caption=_write_caption(expansion),
         metrics=metrics,
         columns=titles,
         rows=tuple(rows),
         paper=paper,
         source=source,
-        bold=BoldRule(within=GROUP_KEY if search else None),
+        bold=BoldRule(within=GROUP_KEY if has_trials else None),
         row_names=names,
         metric_titles={
             one: f"{METRICS[one].title}, test"
             for one in metrics
-            if (validated or experiment.tuning) and is_test_metric(one)
+            if (validated or _has_chosen_values(experiment)) and is_test_metric(one)
         },
         cell_metrics={cell: of_cell for cell, of_cell in of_cells.items() if of_cell != metrics},
         axes=axes,
         baseline_cells=(*(cell.name for cell in cells if axes and not cell.trial), *untrained),
         validation_metric=validated[0] if len(validated) == 1 else "",
-        best_table=name_best(experiment.name) if search else "",
     )
+
+
+def _has_chosen_values(experiment: Experiment) -> bool:
+    """Return whether each row has one combination of its own, so that nothing is left to choose."""
+    counts = {len(own) for own in experiment.row_combinations.values()}
+    return counts == {1} and not (experiment.grid or experiment.paired)
 
 
 def _choose_metrics(experiment: Experiment, replicate: CellReplicate) -> tuple[str, ...]:
@@ -205,12 +211,12 @@ def _choose_metrics(experiment: Experiment, replicate: CellReplicate) -> tuple[s
     if not tested:
         is_supervised = replicate.pretraining and replicate.pretraining.objective.name == "supervised"
         return TRAINING_METRICS[-1:] if is_supervised else TRAINING_METRICS
-    if not validated and (experiment.search or (experiment.varied and experiment.test == "chosen")):
+    if not validated and experiment.varied and experiment.test != "all":
         problem = f"{tested} has no score on a validation split, so there is nothing to choose by"
         raise experiment.error("evaluate", f"{problem}; show all test results of a grid with --test all")
-    if not validated or experiment.tuning or (experiment.cells and not experiment.varied):
+    if not validated or _has_chosen_values(experiment) or (experiment.cells and not experiment.varied):
         return (tested,)
-    return (validated,) if experiment.search else (validated, tested)
+    return (validated,) if experiment.test == "none" else (validated, tested)
 
 
 def rank_rows(layout: TableLayout, expansion: ExpandedTable, frame: pd.DataFrame) -> TableLayout:
@@ -224,8 +230,9 @@ def rank_rows(layout: TableLayout, expansion: ExpandedTable, frame: pd.DataFrame
     rows = [row for row in layout.rows if row not in untrained]
     groups = list(dict.fromkeys(row.get(GROUP_KEY) for row in rows))
     rows.sort(key=lambda row: (groups.index(row.get(GROUP_KEY)), -scores.get(str(row["cell"]), -math.inf)))
-    is_decided = not layout.best_table and all(row["cell"] in scores for row in rows)
-    return replace(layout, rows=(*rows, *untrained), best_cell=str(rows[0]["cell"]) if is_decided else "")
+    winners = find_winners(expansion, scores)
+    legend = (*layout.legend, *describe_edges(expansion, winners))
+    return replace(layout, rows=(*rows, *untrained), winners=winners, legend=legend)
 
 
 def _find_released_numbers(expansion: ExpandedTable) -> tuple[dict[str, dict[str, PaperNumber]], str]:
@@ -234,7 +241,7 @@ def _find_released_numbers(expansion: ExpandedTable) -> tuple[dict[str, dict[str
     for cell in expansion.declared.values() if expansion.experiment.has_protocol else ():
         file = read_description(cell.imported).source.get("file") if cell.imported else None
         table, of_paper = RELEASED_ENCODER_CELLS.get(file or "", ("", ""))
-        if table and read_table(table).evaluate == cell.evaluation_name and not cell.evaluation_changes:
+        if table and read_table(table).evaluate == cell.evaluation_name and not (cell.changes or cell.typed):
             layout = read_table_layout(table, declared_cell_ids(table))
             paper[cell.name] = layout.paper[of_paper]
             sources.append(layout.source)
@@ -242,7 +249,7 @@ def _find_released_numbers(expansion: ExpandedTable) -> tuple[dict[str, dict[str
 
 
 def _write_caption(expansion: ExpandedTable) -> str:
-    """Return what is compared, followed by the training, evaluation and tuning, which a user's caption cannot hide."""
+    """Return what is compared, followed by the training and the evaluation, which a user's caption cannot hide."""
     experiment, fixed, used = expansion.experiment, expansion.experiment.set, expansion.cell_settings
     cells = [expansion.declared[cell] for cell in expansion.row_values]
     replicates = [one for one in expansion.replicates if not is_before_training(one.cell)]
@@ -276,17 +283,16 @@ def _write_caption(expansion: ExpandedTable) -> str:
     main = dict.fromkeys(titles[cell.row] for cell in [cell for cell in cells if cell.trial] or cells[:1])
     subject = f"the cells of Table {experiment.table}" if experiment.table else join_words(main)
     varied = _join_titles(experiment, experiment.varied)
-    if experiment.search:
-        topic = f"Search for the best {varied} of {subject}"
-    elif experiment.best_of:
+    if experiment.test == "none":
+        topic = f"Trials of {varied} for {subject}"
+    elif _has_chosen_values(experiment):
         topic = f"{subject} with tuned {varied}"
     else:
         topic = f"Effect of {varied} on {subject}" if varied else subject
     if not experiment.table and (others := dict.fromkeys(title for title in titles.values() if title not in main)):
         topic += f"{',' * bool(varied)} compared with {join_words(others)}"
     topic = topic[0].upper() + topic[1:] if cells[0].imported or experiment.table else topic
-    caption = f"{experiment.caption.rstrip('. ') or topic} ({', '.join(filter(None, setup))})"
-    return f"{caption}. {describe_tuning(expansion, experiment.tuning)}" if experiment.tuning else caption
+    return f"{experiment.caption.rstrip('. ') or topic} ({', '.join(filter(None, setup))})"
 
 
 def _join_titles(experiment: Experiment, settings: Iterable[str]) -> str:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from harness.config.experiment import table_sort_key
 from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
 from harness.core.from_dict import unknown_name_message
-from harness.core.paths import project_root
+from harness.core.paths import definitions_root
 from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS, FigureLayout
 from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
 from harness.specs.metrics import METRICS
@@ -15,13 +15,13 @@ from harness.specs.metrics import METRICS
 
 def figure_ids() -> list[str]:
     """Return the ids of all figures in the paper's order, such as `3a` for figure3a.yaml."""
-    folder = project_root() / "tables"
+    folder = definitions_root() / "tables"
     return sorted((path.stem.removeprefix("figure") for path in folder.glob("figure*.yaml")), key=table_sort_key)
 
 
 def read_figure_layout(figure: str) -> tuple[FigureLayout, YamlDocument]:
     """Read and check the file of a figure; return the figure, and the document with the line number of every key."""
-    document = read_yaml(project_root() / "tables" / f"figure{figure}.yaml")
+    document = read_yaml(definitions_root() / "tables" / f"figure{figure}.yaml")
     layout = document_to_dataclass(FigureLayout, document)
     if layout.figure != figure:
         raise document.error("figure", f"is '{layout.figure}' in the file of figure {figure}")

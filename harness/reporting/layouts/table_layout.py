@@ -13,7 +13,7 @@ LabelValue = bool | int | float | str | None
 Row = dict[str, LabelValue | dict[str, str]]
 COLLAPSE_METRIC = "pretrain.spread"
 NO_GROUP = ""  # used in place of the name of a group in tables that have no groups
-TRIAL_COLUMN = "trial"  # only the table of a search has it
+TRIAL_COLUMN = "trial"  # only a table of trials has it, which shows no test result
 GROUP_KEY = "competitors"  # is not shown; the rows of a search with the same value compete for one winner
 
 
@@ -112,8 +112,7 @@ class TableLayout:
         baseline_cells: the cells with which the varied ones are compared, and the encoders before their training.
         validation_metric: the metric by which rows are sorted, the best first; empty if they keep their order.
         hidden_cells: the cells whose test results are not shown.
-        best_cell: the cell with the best validation score; empty until every cell has its score, and in a search.
-        best_table: in the table of a search, the name of the table that tests its winners; empty in all others.
+        winners: the cell with the best validation score, of all as `best` and of each row by its id, once it is known.
 
     """
 
@@ -148,8 +147,7 @@ class TableLayout:
     baseline_cells: tuple[str, ...] = ()
     validation_metric: str = ""
     hidden_cells: tuple[str, ...] = ()
-    best_cell: str = ""
-    best_table: str = ""
+    winners: dict[str, str] = field(default_factory=dict)
 
     @property
     def has_paper(self) -> bool:

@@ -9,7 +9,7 @@ from typing import Any, get_type_hints
 from harness.config.experiment import table_sort_key
 from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
 from harness.core.from_dict import unknown_name_message
-from harness.core.paths import project_root
+from harness.core.paths import definitions_root
 from harness.reporting.layouts.protocol_tables import protocol_cells
 from harness.reporting.layouts.table_layout import NO_GROUP, Row, TableLayout, cells_by_group
 from harness.specs.metrics import METRICS
@@ -18,7 +18,7 @@ from harness.specs.pretraining import PretrainSpec
 
 def table_layout_ids() -> list[str]:
     """Return the ids of all tables that can be printed, in the paper's order."""
-    folder = project_root() / "tables"
+    folder = definitions_root() / "tables"
     return sorted((path.stem.removeprefix("table") for path in folder.glob("table*.yaml")), key=table_sort_key)
 
 
@@ -28,7 +28,7 @@ def read_table_layout(table: str, cells: tuple[str, ...]) -> TableLayout:
     The rows must show three kinds of cells completely, and no others: the cells in `cells`, which have runs; the cells
     whose numbers the paper quotes from other work; and the cells that `protocol_cells` returns.
     """
-    document = read_yaml(project_root() / "tables" / f"table{table}.yaml")
+    document = read_yaml(definitions_root() / "tables" / f"table{table}.yaml")
     layout = document_to_dataclass(TableLayout, document)
     if layout.table != table:
         raise document.error("table", f"is '{layout.table}' in the file of table {table}")

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from harness.config.yaml_document import document_to_dataclass, read_yaml
-from harness.core.paths import project_root
+from harness.core.paths import definitions_root
 from harness.reporting.claims.judge import Judgement
 from harness.reporting.figures.drawing import Drawing
 from harness.reporting.tables.table import Table
@@ -49,7 +49,7 @@ class Section:
 
 
 def read_paper_file() -> PaperFile:
-    return document_to_dataclass(PaperFile, read_yaml(project_root() / "tables" / "paper.yaml"))
+    return document_to_dataclass(PaperFile, read_yaml(definitions_root() / "tables" / "paper.yaml"))
 
 
 def build_sections(

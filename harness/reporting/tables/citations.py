@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from harness.core.errors import ConfigError
-from harness.core.paths import project_root
+from harness.core.paths import definitions_root
 from harness.reporting.tables.latex_text import escape_latex
 
 BIBLIOGRAPHY_FILE = "harness.bib"  # the name of the copy beside the tables; a paper often has its own references.bib
@@ -20,7 +20,7 @@ _ENTRY = re.compile(r"^@\w+\{([^,]+),\s+author = \{(.+)\},$(?s:.*?)year = \{(\d+
 
 def read_bibliography() -> str:
     """Return the text of tables/references.bib."""
-    path = project_root() / "tables" / "references.bib"
+    path = definitions_root() / "tables" / "references.bib"
     try:
         return path.read_text(encoding="utf-8")
     except OSError as error:

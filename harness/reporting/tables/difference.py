@@ -10,7 +10,7 @@ from functools import cached_property
 from statistics import mean
 from typing import TYPE_CHECKING, Any
 
-from harness.config.cells import is_before_training
+from harness.config.cells import DeclaredCell, is_before_training
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import find_recipe
 from harness.core.wording import pluralize
@@ -200,9 +200,9 @@ def compare_with_baseline(expansion: ExpandedTable, numbers: Mapping[Place, Cell
     """Yield the differences of the scores that are shown: those on the test split, or else on the validation split.
 
     In a grid, a cell meets the baseline with the same settings, or else the only one that is shown, such as its winner.
-    A search compares only its winners, in their own table.
+    Trials whose test results are never shown are not compared.
     """
-    if expansion.experiment.search:
+    if expansion.experiment.test == "none":
         return
     experiment, cells, partners = expansion.experiment, expansion.declared, match_baseline_rows(expansion)
     shown: dict[Place, list[CellNumber]] = {}  # by row and metric
@@ -217,11 +217,16 @@ def compare_with_baseline(expansion: ExpandedTable, numbers: Mapping[Place, Cell
     for (cell, metric), number in numbers.items():
         if cell in cells and cells[cell].row in partners and not metric.startswith(PRETRAIN_METRIC_PREFIX):
             others = shown.get((partners[cells[cell].row], metric), [])
-            alike = [one for one in others if len(others) == 1 or cells[one.cell].trial == cells[cell].trial]
+            alike = [one for one in others if len(others) == 1 or _shares_values(cells[cell], cells[one.cell])]
             pairs += [(number, one) for one in alike if one is not number and number.seeds_required]
     for pair in [pair for pair in pairs if is_test_metric(pair[0].metric)] or pairs:
         is_trained = not all(cells[one.cell].imported for one in pair)
         yield Difference(*pair, repeats_training=is_trained and experiment.seeds_of == "encoder")
+
+
+def _shares_values(cell: DeclaredCell, baseline: DeclaredCell) -> bool:
+    """Return whether a cell has the baseline's value of every varied setting that has an effect on the baseline."""
+    return all(cell.combination.get(setting) == value for setting, value in baseline.combination.items())
 
 
 def tabulate_differences(expansions: Iterable[ExpandedTable], frame: pd.DataFrame) -> pd.DataFrame:

@@ -22,6 +22,8 @@ from harness.reporting.tables.verdict import INTERVAL_NAME
 from harness.specs.diagnosis import COLLAPSED_BELOW_SPREAD
 from harness.specs.metrics import METRICS, is_test_metric
 
+MOST_EQUATIONS = 2  # below a table
+
 
 def legend_lines(table: Table) -> list[str]:
     """Return a short line for each mark that a reader sees in the table; a dash and an empty cell are marks too."""
@@ -34,6 +36,7 @@ def legend_lines(table: Table) -> list[str]:
         *([f"{UNCERTAIN_MARK} {UNCERTAIN_LEGEND}."] if uncertain else []),
         *_difference_lines(table),
         *_label_lines(table),
+        *_equal_run_lines(table),
         *table.layout.legend,
         *_absence_lines(table, ours, of_paper),
         *summarize_verdicts(table),
@@ -93,6 +96,21 @@ def _difference_lines(table: Table) -> Iterator[str]:
         yield "Seeds that repeat only the evaluation show no significance."
 
 
+def _equal_run_lines(table: Table) -> Iterator[str]:
+    """Yield which rows show one and the same run; the notes name every cell."""
+    places = table.layout.locate_cells()
+    equations = []
+    for cells in table.same_run_cells:
+        rows = [table.layout.row_name(places[cell][0]) for cell in cells if cell in places]
+        if len(set(rows)) > 1:
+            equations.append(" = ".join(dict.fromkeys(rows)))
+    equations = list(dict.fromkeys(equations))
+    if len(equations) > MOST_EQUATIONS:
+        equations[MOST_EQUATIONS:] = [f"{len(equations) - MOST_EQUATIONS} more in the notes"]
+    if equations:
+        yield f"One and the same run: {'; '.join(equations)}."
+
+
 def _label_lines(table: Table) -> Iterator[str]:
     if any(map(table.layout.is_diagnostic, table.layout.metrics)):
         yield f"Spread: of the projections, from 0 (all equal) to 1; below {COLLAPSED_BELOW_SPREAD} is a collapse."
@@ -106,7 +124,7 @@ def _label_lines(table: Table) -> Iterator[str]:
 
 
 def _absence_lines(table: Table, ours: list[CellNumber], of_paper: list[CellNumber]) -> Iterator[str]:
-    """Yield what a dash and an empty cell mean in this table, and where a search has its test result."""
+    """Yield what a dash and an empty cell mean in this table."""
     reasons = [_describe_absence(one) for one in ours if one.ours is None and one.status != "quoted"]
     if any(number.paper is None for number in of_paper):
         reasons.append("not published")
@@ -116,8 +134,6 @@ def _absence_lines(table: Table, ours: list[CellNumber], of_paper: list[CellNumb
         yield "Blank: not measured by us."
     if table.layout.hidden_cells and any(is_test_metric(number.metric) for number in ours):
         yield "Blank: only a method's best validation score shows its test result."
-    if table.layout.best_table:
-        yield f"The test result of each method's winner is in the table {table.layout.best_table}."
 
 
 def _describe_absence(number: CellNumber) -> str:

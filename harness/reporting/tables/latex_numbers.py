@@ -20,7 +20,6 @@ from harness.reporting.tables.number_text import (
 from harness.reporting.tables.table import Table
 
 NUMBER_MACROS = Path(__file__).parents[1] / "templates" / "table_numbers.tex"
-BEST_CELL = "best"
 
 
 def render_number_macros(table: Table) -> str:
@@ -34,9 +33,8 @@ def render_number_macros(table: Table) -> str:
     lines = [f"% {escape_latex(table.caption)}", NUMBER_MACROS.read_text(encoding="ascii").rstrip()]
 
     def define(macro: str, cell: str, names: tuple[str, ...], texts: tuple[str, ...]) -> None:
-        # a cell that is itself called `best` keeps its name
-        is_best = cell == layout.best_cell and BEST_CELL not in table.cells
-        for name in (cell, BEST_CELL) if is_best else (cell,):
+        aliases = [name for name, winner in layout.winners.items() if winner == cell and name not in table.cells]
+        for name in (cell, *aliases):
             arguments = (layout.table, name, *names, *(escape_latex(text or MISSING_TEXT) for text in texts))
             lines.append(f"\\{macro}{{{'}{'.join(arguments)}}}%")
 

@@ -64,12 +64,7 @@ def _baseline_notes(table: Table) -> Iterator[str]:
 
 def _choice_notes(table: Table) -> Iterator[str]:
     """Yield a note on the test results that the table does not show."""
-    if table.layout.best_table:
-        yield (
-            "Sorted by the score on the validation split. The test result of each method's winner, trained with "
-            f"other seeds, is in the table {table.layout.best_table}."
-        )
-    elif table.layout.hidden_cells and any(map(is_test_metric, table.layout.metrics)):
+    if table.layout.hidden_cells and any(map(is_test_metric, table.layout.metrics)):
         yield "Each method shows only the test result of its best cell on the validation split, once all have a score."
 
 

@@ -18,7 +18,7 @@ from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.planning.site import Site, read_site
 from harness.specs.datasets import DATASETS, ORIGINALS, REAL_DATASETS
-from harness.study.saving import pack_definitions
+from harness.study.definitions import pack_definitions
 from harness.study.study import Study
 from harness.tracking.results import read_results
 from harness.tracking.results_file import write_results_file
@@ -124,7 +124,7 @@ def test_the_table_tells_of_a_copy(own_checkout: Path, monkeypatch: pytest.Monke
     DATASETS["cars"] = ORIGINALS["cars"]  # as in a worker
     execute_run(write_spec(runs, spec), RunContext(runs=str(runs.path), data=str(data), commit="test"))
     file, results = own_checkout / "results.json", read_results(runs, (), warn=print)
-    write_results_file(file, results, expansion.replicates[0].keys, "test", pack_definitions([expansion]))
+    write_results_file(file, results, expansion.replicates[0].keys, "test", pack_definitions([expansion.name]))
     shutil.rmtree(data)
     Study("mine", source=file).report()
     (notes,) = own_checkout.rglob("*-from-results/mine.notes.md")

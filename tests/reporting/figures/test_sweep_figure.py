@@ -23,7 +23,7 @@ def plan_as_sweep(table: Table, form: str, label: str) -> Drawing:
         table="mine",
         caption=label,
         metrics=(TOP1,),
-        columns={TRIAL_COLUMN: label, "a": label, "b": label},
+        columns=dict.fromkeys((TRIAL_COLUMN, "a", "b") if form == "search" else ("a", "b"), label),
         rows=tuple(
             {"cell": cell, "method": "SimCLR", TRIAL_COLUMN: n, "a": f"{label}{n}", "b": label}
             for n, cell in enumerate(table.cells)
@@ -32,7 +32,6 @@ def plan_as_sweep(table: Table, form: str, label: str) -> Drawing:
         source="",
         axes=("a",) if form == "line" else ("a", "b"),
         validation_metric=TOP1,
-        best_table="mine-best" if form == "search" else "",
     )
     return plan_sweep_figure(replace(table, layout=layout))
 

@@ -101,9 +101,8 @@ def test_recipes_of_one_method_are_named_by_what_differs() -> None:
 
 
 def test_a_label_reaches_a_built_in_method() -> None:
-    """Check the name under which the method was typed, although its row has the id of a recipe."""
     (expansion,) = Study("byol_r50_300ep", method="simclr", labels={"simclr": "Theirs"}).selection.expansions
-    assert expansion.row_names["simclr_r50_300ep"] == "Theirs"
+    assert expansion.row_names["simclr"] == "Theirs"
 
 
 def test_progress_lines_name_rows() -> None:
@@ -122,7 +121,7 @@ def test_labels_change_no_run(write: Callable[..., Record]) -> None:
     keys = set(expand_table("mine", "laptop").runs())
     labels = ["objective.tau_base=Decay", "tau_base0.99=Ours = slow", "linear_imagenet.top1=Test", "untrained=Random"]
     declare(["sweep", "mine", *(f"--label={label}" for label in labels), "--caption", "Slow targets help."])
-    declare([*SWEEP, *TAU])
+    declare(["sweep", "mine", *TAU])
     caption, rows = report_rows()
     assert "Slow targets help (resnet_tiny at 16 px, 40 epochs on digits, linear evaluation)" in caption
     assert rows[0] == ["Method", "Decay", "Top-1, validation", "Test"]
@@ -147,7 +146,7 @@ def test_special_characters_in_labels(write: Callable[..., Record], capsys: pyte
     assert r"5\% \& a" in latex
     assert r"$\y$" not in latex
     capsys.readouterr()
-    assert main(["plan", *SWEEP[1:], *TAU, "--seeds", "2"]) == 0
+    assert main(["plan", "mine", "--seeds", "2"]) == 0
     assert "[/x]" in capsys.readouterr().out
 
 

@@ -6,8 +6,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from harness.config.method_file import read_method_settings
-from harness.specs.custom_method import METHOD_RECIPE_KEY, MethodSource
+from harness.config.method_file import read_method
+from harness.specs.custom_method import MethodSource
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.views import FurtherViews
 from tests.support import CHECKOUT
@@ -54,8 +54,7 @@ def moco(q1, q2, k1, k2):
 
 def custom_method_spec(path: Path, **how: Any) -> PretrainSpec:
     """Return a small pretraining with the method in a file; `how` is passed on to `pretrain_spec`."""
-    told = {name.removeprefix("objective."): value for name, value in read_method_settings(path, path.name).items()}
-    del told[METHOD_RECIPE_KEY]
+    told = {name.removeprefix("objective."): value for name, value in read_method(path).fixed.items()}
     return pretrain_spec({**told, "method": MethodSource(**told["method"]), "tau_base": 0.9}, **how)
 
 

@@ -44,8 +44,8 @@ from harness.reporting.tables.table import Table
 UNSCORED_GREY = "0.8"
 
 
-def plan_search_figure(table: Table, layout: TableLayout) -> Drawing | None:
-    """Return the figure of a search; None without any result."""
+def plan_trials_figure(table: Table, layout: TableLayout) -> Drawing | None:
+    """Return the figure of a table of trials; None without any result."""
     by_cell = {cell: number for (cell, metric), number in table.numbers.items() if metric == layout.validation_metric}
     trials = [row for row in layout.rows if row["cell"] not in layout.baseline_cells]
     groups = []
@@ -56,7 +56,7 @@ def plan_search_figure(table: Table, layout: TableLayout) -> Drawing | None:
             groups.append(numbered_rows)
     if not groups:
         return None
-    draw = partial(_draw_search, layout, groups, collect_baselines(table, layout))
+    draw = partial(_draw_groups, layout, groups, collect_baselines(table, layout))
     return caption_drawing(table, draw, _explain_panels(layout))
 
 
@@ -69,7 +69,7 @@ def _explain_panels(layout: TableLayout) -> str:
     return "Each point is a trial."
 
 
-def _draw_search(
+def _draw_groups(
     layout: TableLayout, groups: list[list[tuple[Row, CellNumber]]], baselines: Mapping[str, CellNumber]
 ) -> Figure:
     """Draw a row of panels for each group of competing trials, all with the same scale of scores."""

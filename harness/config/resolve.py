@@ -1,0 +1,240 @@
+"""Resolve the settings of a cell to its specs.
+
+Settings are a fold. A recipe, a method and a cell state values at the paper's scale, which the profile converts. What a
+person has typed, or written into a file of views, is literal. Values that follow others are derived last, unless typed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, fields, replace
+from typing import Any, NamedTuple
+
+from harness.config.backbone_settings import calibrate_by_default, resolve_backbone
+from harness.config.cells import DeclaredCell, Layer, Stated
+from harness.config.custom_recipe import adapt_probe_rules, adapt_rules
+from harness.config.experiment import EVALUATION_PREFIX
+from harness.config.experiment_files import FileKind, read_with_bases
+from harness.config.layered_config import LayeredConfig, with_defaults, with_derived_settings
+from harness.config.profile import Profile, Rule, apply_chosen_precision, choose_rules, convert_settings
+from harness.config.training_length import follow_training_length
+from harness.config.views import resolve_evaluation_view, resolve_pretraining_views
+from harness.core.errors import ConfigError
+from harness.core.from_dict import unknown_name_message
+from harness.specs.base import EvaluationConfig
+from harness.specs.kinds import EVALUATION_CONFIGS
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.pretraining_checks import check_pretrain
+from harness.specs.run_key import flatten_settings
+
+LONGEST_WARMUP = 10 / 40  # as a part of the training; that of the shortest recipe in the released code
+ENCODER_IMAGE_SIZE = "encoder"  # an evaluation with this `data.image_size` uses the size of its encoder's pretraining
+IMAGE_SIZE = "data.image_size"
+VIEWS_KEYS = ("data.views", "data.view")
+BYOLS_PROBES = ("linear_imagenet", "linear_places365")  # a method may change these; any other evaluation is the same
+
+
+@dataclass(frozen=True)
+class Layers:
+    """Everything that states settings of one pretraining or evaluation; a later layer wins.
+
+    Attributes:
+        kind, name: the kind of run, and the file at the end of `extends`, for which profiles have rules.
+        base: the content of that file, with all defaults.
+        own: the values of the files that extend it, and of a method's recipe.
+        probe: the values of a method's linear probe.
+        cell: the values of the cell, and those that follow from the form of its method.
+        typed: the values of `--set`, `--grid` and `--data`.
+
+    """
+
+    kind: str
+    name: str
+    base: LayeredConfig
+    own: Layer
+    probe: Layer
+    cell: Layer
+    typed: Layer
+
+    def find_last(self, key: str) -> str:
+        """Return the name of the last layer that states a setting, or a whole section around it."""
+        for layer in ("typed", "cell", "probe", "own"):
+            if any(f"{key}.".startswith(f"{stated}.") for stated in getattr(self, layer)):
+                return layer
+        return "base"
+
+
+class Folded(NamedTuple):
+    """The settings at the paper's scale, the profile's rules for them, and the final settings."""
+
+    stated: LayeredConfig
+    rules: dict[str, Rule]
+    settings: LayeredConfig
+
+
+def fold_layers(layers: Layers, profile: Profile) -> Folded:
+    """Merge the layers at the paper's scale, convert the result, and merge what was typed."""
+    # Views that are named by a file come before the profile, which converts what they take over from our own files.
+    views = {key: one for key, one in layers.typed.items() if key in VIEWS_KEYS and isinstance(one.value, str)}
+    stated = _merge(layers.base, layers.own, layers.probe, layers.cell, views)
+    rules = _choose_rules(layers, stated, profile)
+    settings = convert_settings(stated, layers.base, rules)
+    if profile.is_chosen:
+        apply_chosen_precision(settings)
+    settings = _merge(settings, {key: one for key, one in layers.typed.items() if key not in views})
+    return Folded(stated, rules, settings)
+
+
+def resolve_pretraining(layers: Layers, profile: Profile) -> PretrainSpec:
+    """Return a pretraining with seed 0."""
+    _, rules, settings = fold_layers(layers, profile)
+    settings = resolve_backbone(settings, layers.cell | layers.typed)
+    settings = with_derived_settings(settings, {"kind": "pretrain", "seed": 0})
+    _shorten_warmup(settings, layers, profile)
+    _drop_unused_trust(settings, layers)
+    spec = settings.build(PretrainSpec, check_pretrain).canonical()
+
+    following = {key: rule.conversion for key, rule in rules.items() if rule.conversion.follows_length}
+    following = {key: conversion for key, conversion in following.items() if layers.find_last(key) != "typed"}
+    if not following:
+        return spec
+    usual = fold_layers(replace(layers, own={}, cell={}, typed={}), profile.select("optimizer.base_lr"))
+    return follow_training_length(spec, following, layers.base, usual.settings.get("optimizer.base_lr"))
+
+
+def resolve_evaluation(layers: Layers, profile: Profile, encoder_size: int, keeps_size: bool) -> EvaluationConfig:
+    """Return an evaluation that does not name its encoder yet.
+
+    Args:
+        layers: the settings of the evaluation.
+        profile: the scale.
+        encoder_size: the side in pixels of the images on which the encoder was trained.
+        keeps_size: whether this size replaces that of the evaluation and the profile, as for an imported encoder.
+
+    """
+    stated, _, settings = fold_layers(layers, profile)
+    config_class = EVALUATION_CONFIGS[layers.kind]
+    names = {setting.name for setting in fields(config_class)}  # type: ignore[arg-type]  # a dataclass
+    placeholders = {name: value for name, value in {"seed": 0, "subject": ""}.items() if name in names}
+    settings = with_derived_settings(settings, placeholders)
+    if settings.has(IMAGE_SIZE):
+        size = settings.get(IMAGE_SIZE)
+        if keeps_size and layers.find_last(IMAGE_SIZE) == "base":
+            size = ENCODER_IMAGE_SIZE
+        elif keeps_size and layers.find_last(IMAGE_SIZE) != "typed":
+            size = stated.get(IMAGE_SIZE)
+        settings.set(IMAGE_SIZE, encoder_size if size == ENCODER_IMAGE_SIZE else size, settings.where(IMAGE_SIZE))
+    return settings.build(config_class, config_class.check).canonical()
+
+
+def _merge(settings: LayeredConfig, *layers: Layer) -> LayeredConfig:
+    merged = settings.copy()
+    for layer in layers:
+        for key, stated in layer.items():
+            merged.set(key, stated.value, stated.where)
+            if key == "data.views":
+                resolve_pretraining_views(merged)
+            elif key == "data.view":
+                resolve_evaluation_view(merged)
+    return merged
+
+
+def _choose_rules(layers: Layers, stated: LayeredConfig, profile: Profile) -> dict[str, Rule]:
+    """Return the profile's rule for each setting that it converts."""
+    rules = profile.list_rules(layers.kind, layers.name)
+    own = {key: one for key, one in layers.own.items() if key not in layers.probe and key not in layers.cell}
+    rules = adapt_rules(rules, own, layers.own | layers.cell | layers.typed, stated, layers.base, layers.name)
+    rules = adapt_probe_rules(rules, {key: one for key, one in layers.probe.items() if key not in layers.cell})
+    return choose_rules(rules, stated, layers.base, "recipe" if layers.kind == "pretrain" else "evaluation")
+
+
+def _shorten_warmup(settings: LayeredConfig, layers: Layers, profile: Profile) -> None:
+    """Limit a warm-up that was chosen for a longer training than the user or the profile has asked for."""
+    epochs_key, warmup_key = "schedule.epochs", "schedule.warmup_epochs"
+    if not (settings.has(epochs_key) and settings.has(warmup_key)):
+        return  # the check of all settings reports this
+    epochs, warmup = settings.get(epochs_key), settings.get(warmup_key)
+    if not (isinstance(epochs, int) and isinstance(warmup, int) and epochs > 0):
+        return
+    of_epochs, of_warmup = layers.find_last(epochs_key), layers.find_last(warmup_key)
+    if of_warmup != "base" and of_warmup in ("typed", of_epochs):
+        return
+    is_too_long = warmup > epochs and (of_epochs != "base" or profile.is_chosen)
+    if of_epochs in ("typed", "own") or is_too_long:
+        settings.set(warmup_key, min(warmup, int(LONGEST_WARMUP * epochs)), settings.where(warmup_key))
+
+
+def _drop_unused_trust(settings: LayeredConfig, layers: Layers) -> None:
+    """Remove the trust of LARS if a later layer has chosen another optimizer."""
+    order = ("base", "own", "cell", "typed")
+    name_key, trust_key = "optimizer.name", "optimizer.trust"
+    is_chosen_later = order.index(layers.find_last(name_key)) > order.index(layers.find_last(trust_key))
+    if is_chosen_later and settings.has(trust_key) and settings.get(name_key) != "lars":
+        settings.set(trust_key, None, settings.where(name_key))
+
+
+class LayerReader:
+    """Finds the layers of cells; each recipe and evaluation is read once."""
+
+    def __init__(self) -> None:
+        self._files: dict[tuple[FileKind, str], Layers] = {}
+
+    def read_pretraining(self, cell: DeclaredCell) -> Layers:
+        layers = self._read_file("recipes", cell.recipe, cell.recipe_where)
+        own, of_cell = layers.own, _select(cell.changes, of_evaluation=False)
+        if method := cell.method:
+            own = own | _state(method.recipe, method.where)
+            of_cell = _state(method.fixed, method.file) | of_cell
+        return replace(layers, own=own, cell=of_cell, typed=_select(cell.typed, of_evaluation=False))
+
+    def read_evaluation(self, cell: DeclaredCell) -> Layers:
+        layers = self._read_file("evaluations", cell.evaluation_name, cell.evaluation_where)
+        if cell.method and not cell.untrained and cell.evaluation_name in BYOLS_PROBES:
+            layers = replace(layers, probe=_state(cell.method.probe, cell.method.where))
+        return replace(
+            layers, cell=_select(cell.changes, of_evaluation=True), typed=_select(cell.typed, of_evaluation=True)
+        )
+
+    def _read_file(self, kind: FileKind, name: str, where: str) -> Layers:
+        if (kind, name) not in self._files:
+            self._files[kind, name] = _read_layers(kind, name, where)
+        return self._files[kind, name]
+
+
+def _read_layers(file_kind: FileKind, name: str, where: str) -> Layers:
+    """Read a recipe or an evaluation, and the files that it extends."""
+    *extending, root = read_with_bases(file_kind, name, where)
+    own: Layer = {}
+    for document in reversed(extending):
+        for key, value in flatten_settings(document.data):
+            if key != "extends":
+                own[key] = Stated(value, document.where(key))
+    base = LayeredConfig(root)
+    if file_kind == "recipes":
+        kind = "pretrain"
+        resolve_pretraining_views(base)
+        base = with_defaults(calibrate_by_default(base), PretrainSpec)
+    else:
+        kind = _read_kind(base)
+        base = with_defaults(base, EVALUATION_CONFIGS[kind])
+    return Layers(kind, extending[-1].data["extends"] if extending else name, base, own, {}, {}, {})
+
+
+def _read_kind(evaluation: LayeredConfig) -> str:
+    if not evaluation.has("kind"):
+        raise ConfigError(f"{evaluation.where('kind')}: kind: is missing")
+    kind = evaluation.get("kind")
+    if not isinstance(kind, str) or kind not in EVALUATION_CONFIGS:
+        problem = unknown_name_message(kind, EVALUATION_CONFIGS, "kind of evaluation")
+        raise ConfigError(f"{evaluation.where('kind')}: kind: {problem}")
+    return kind
+
+
+def _state(values: Mapping[str, Any], where: str) -> Layer:
+    return {key: Stated(value, where) for key, value in values.items()}
+
+
+def _select(layer: Layer, of_evaluation: bool) -> Layer:
+    """Return the settings of the evaluation, without their prefix, or else those of the pretraining."""
+    selected = {key: one for key, one in layer.items() if key.startswith(EVALUATION_PREFIX) == of_evaluation}
+    return {key.removeprefix(EVALUATION_PREFIX): one for key, one in selected.items()}

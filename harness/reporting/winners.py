@@ -1,0 +1,88 @@
+"""Find the best cells of an experiment on the validation split, and say what a reader should know about them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import replace
+
+from harness.config.cells import BEST_CELL, is_before_training
+from harness.config.expanded_table import ExpandedTable
+from harness.config.labels import lower_heading, title_row, title_settings
+from harness.core.wording import join_words
+from harness.reporting.frame import score_cells, tabulate_results
+from harness.reporting.seed_results import collect_results
+from harness.specs.run_key import flatten_settings, to_json_value
+from harness.tracking.results import Results
+
+# every method has its own objective, and the others only identify a run
+_EXPECTED_DIFFERENCES = ("objective.", "recipe_version", "seed")
+
+
+def read_scores(expansion: ExpandedTable, results: Results) -> dict[str, float]:
+    return score_cells(expansion, tabulate_results(expansion, collect_results(expansion, results)))
+
+
+def find_winners(expansion: ExpandedTable, scores: Mapping[str, float]) -> dict[str, str]:
+    """Return the best cell of each varied row by the row's id, and that of all as `best`, once all rivals have a score.
+
+    Of cells with equal scores, the first wins.
+    """
+    rivals = {expansion.declared[cells[0]].row: cells for cells in expansion.group_cells_by_row()}
+    rivals[BEST_CELL] = [cell for cell in expansion.cells if not is_before_training(cell)]
+    winners = {}
+    for name, cells in rivals.items():
+        if cells and scores.keys() >= set(cells):
+            winners[name] = max(cells, key=scores.__getitem__)
+    return winners
+
+
+def resolve_best_baseline(expansion: ExpandedTable, results: Results) -> ExpandedTable:
+    """Return an experiment whose baseline `best` is replaced by that cell; until this is known, it has none."""
+    if expansion.experiment.baseline != BEST_CELL:
+        return expansion
+    best = find_winners(expansion, read_scores(expansion, results)).get(BEST_CELL, "")
+    return replace(expansion, experiment=replace(expansion.experiment, baseline=best))
+
+
+def describe_edges(expansion: ExpandedTable, winners: Mapping[str, str]) -> list[str]:
+    """Return a line for each row whose winner has the smallest or the largest value that was tried for a setting."""
+    experiment, lines = expansion.experiment, []
+    titles = title_settings(experiment, experiment.varied)
+    for names in expansion.group_cells_by_row():
+        cells = [expansion.declared[name] for name in names]
+        if cells[0].row not in winners:
+            continue
+        edges = []
+        for setting, value in expansion.declared[winners[cells[0].row]].combination.items():
+            tried = [cell.combination[setting] for cell in cells]
+            if all(type(one) in (int, float) for one in tried) and (edge := _name_edge(value, tried)):
+                edges.append(f"the {edge} {lower_heading(titles[setting])}")
+        if edges:
+            lines.append(f"{title_row(experiment, cells[0])} is best at {join_words(edges)} tried.")
+    return lines
+
+
+def _name_edge(value: float, tried: list[float]) -> str:
+    if min(tried) == max(tried):
+        return ""
+    if value == max(tried):
+        return "largest"
+    return "smallest" if value == min(tried) and value != 0 else ""  # no setting goes below 0
+
+
+def describe_method_differences(expansion: ExpandedTable) -> list[str]:
+    """Return a line with the settings, besides objective and grid, in which compared methods differ."""
+    experiment = expansion.experiment
+    if experiment.cells:  # such a table says itself what its rows change
+        return []
+    by_row = {}
+    for replicate in expansion.replicates:
+        row = expansion.declared[replicate.cell].row
+        if replicate.pretraining and row not in by_row:
+            by_row[row] = dict(flatten_settings(to_json_value(replicate.pretraining)))
+    differing = set()
+    for name in set().union(*by_row.values()):
+        is_expected = name.startswith(_EXPECTED_DIFFERENCES) or name in experiment.varied
+        if not is_expected and len({repr(settings.get(name)) for settings in by_row.values()}) > 1:
+            differing.add(".".join(name.split(".")[:2]))  # all settings of the views count as one
+    return [f"The methods also differ in {join_words(sorted(differing))}."] if differing else []

@@ -1,0 +1,177 @@
+"""Pack saved experiments for results files and MLflow, and read them from there.
+
+What leaves the machine holds settings and hashes, but never code: a description takes the place of a method's file.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shutil
+import tempfile
+import weakref
+from collections.abc import Iterable
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+
+from harness.config.backbone_settings import ENCODER
+from harness.config.encoder_descriptions import read_description
+from harness.config.experiment import (
+    ENCODER_KEYS,
+    Experiment,
+    format_yaml,
+    is_method_file,
+    read_experiment,
+    read_saved,
+    read_saved_datasets,
+)
+from harness.config.experiment_files import FILE_KEYS, experiment_file_names, map_values, read_experiment_file
+from harness.config.method_file import DESCRIPTION_SUFFIX, read_method
+from harness.config.names import EXPERIMENT_FILE, IMPORT_PREFIX
+from harness.config.site_settings import experiments_folder
+from harness.core.atomic_write import write_user_file
+from harness.core.errors import ConfigError
+from harness.core.from_dict import from_dict
+from harness.core.notice import print_notice
+from harness.core.redaction import escape_controls, mask_secrets
+from harness.data.storage.dataset_names import CUSTOM_NAME_PATTERN
+from harness.specs.datasets import DATASETS, DatasetFacts
+from harness.specs.pretraining_checks import ENCODER_NAMES
+from harness.study.saving import FileCopies
+from harness.tracking.inputs import find_usual_splits
+from harness.tracking.local_store import open_tracking_store
+from harness.tracking.results import read_results
+from harness.tracking.results_file import ResultsFile
+
+_COPY = re.compile(r"files/[0-9a-f]{16}/[^/\0]{1,200}\.(json|ya?ml)")
+_NAMED_FILE = re.compile(r"(.+\.(?:ya?ml|py))(\.[^.]*)?")  # the name of any part may follow that of a file of views
+
+
+@dataclass(frozen=True)
+class Definition:
+    """Everything from which the runs of a custom experiment follow, as results files and MLflow keep it.
+
+    Attributes:
+        files: the bytes of its files and of the descriptions of its encoders, as Latin-1, by relative path.
+        datasets: the properties of its custom datasets.
+
+    """
+
+    files: dict[str, str]
+    datasets: dict[str, DatasetFacts]
+
+
+def pack_definitions(names: Iterable[str]) -> dict[str, str]:
+    """Return the definitions of those experiments that are saved, as JSON by their names."""
+    definitions = {}
+    for name in dict.fromkeys(names):
+        try:
+            if saved := read_saved(name):
+                definitions[name] = _pack_definition(saved)
+        except ConfigError as error:
+            print_notice(f"the definition of {name} is left out, but not its runs: {error}")
+    return definitions
+
+
+def _pack_definition(experiment: Experiment) -> str:
+    copies = FileCopies()
+
+    def copy_description(key: str, reference: str) -> str:
+        name = reference.removeprefix(IMPORT_PREFIX)
+        if name not in experiment_file_names("imported") or (key == ENCODER and reference in ENCODER_NAMES):
+            return reference
+        described = read_description(name)
+        public = {"title": described.title, "source": {"file": described.source.get("file", "")}}
+        return copies.add(f"{name}.yaml", format_yaml(read_experiment_file("imported", name).data | public).encode())
+
+    data = map_values(copies.add_files(experiment.to_dict()), ENCODER_KEYS, copy_description)
+    files = {EXPERIMENT_FILE: format_yaml(data).encode().decode("latin-1")}
+    for path, content in copies.contents.items():
+        if is_method_file(path):
+            method = replace(read_method(experiments_folder() / experiment.name / path), file=Path(path).name)
+            files[_name_description(path)] = json.dumps(asdict(method))
+        else:
+            files[path] = content.decode("latin-1")
+    return json.dumps(asdict(Definition(files, read_saved_datasets(experiment.name))))
+
+
+def _name_description(path: str) -> str:
+    """Return the path under which a definition has a file; that of a method is described in another."""
+    return str(Path(path).with_suffix(DESCRIPTION_SUFFIX)) if is_method_file(path) else path
+
+
+def unpack_definition(name: str, text: str, folder: Path) -> Experiment:
+    """Write the files of a definition to an empty folder, and return its experiment.
+
+    Anybody may have made the definition, so it can neither write nor name a file elsewhere. Nothing is executed.
+    """
+    try:
+        definition = from_dict(Definition, json.loads(text))
+        _write_files(definition, folder)
+        experiment = read_experiment(folder / EXPERIMENT_FILE)
+        if experiment.name != name:
+            raise ValueError(f"its experiment has the name {experiment.name}")
+        for dataset, facts in definition.datasets.items():
+            if not CUSTOM_NAME_PATTERN.fullmatch(dataset) or facts.train_images < 1:
+                raise ValueError(f"{dataset} is no dataset")
+    except (ValueError, RecursionError) as error:
+        raise ConfigError(f"the definition of '{name}' is damaged ({error})", "export the results again") from None
+    for dataset, facts in definition.datasets.items():
+        if facts.is_custom and DATASETS.get(dataset, facts).is_custom:
+            DATASETS[dataset] = facts
+    return replace(experiment, was_saved=True, files=())
+
+
+def _write_files(definition: Definition, folder: Path) -> None:
+    """Write the files of a definition; raise ValueError if one lies outside the folder, or names a file outside."""
+
+    def check_inside(_key: str, text: str) -> str:
+        if file := _NAMED_FILE.fullmatch(text.removeprefix(IMPORT_PREFIX)):
+            path = _name_description(os.path.relpath(folder / file[1], folder))
+            if path not in definition.files or not _COPY.fullmatch(path):
+                raise ValueError(f"it names the file {Path(file[1]).name} outside of itself")
+        return text
+
+    for path, content in definition.files.items():
+        if path != EXPERIMENT_FILE and not _COPY.fullmatch(path):
+            raise ValueError(f"{path} is not the name of a copy")
+        file = folder / path
+        write_user_file(file, content.encode("latin-1"), "set TMPDIR to a writable folder")
+        if file.suffix == DESCRIPTION_SUFFIX:
+            data = asdict(read_method(file.with_suffix(".py")))
+        else:
+            data = read_experiment_file("tables", str(file)).data
+        map_values(data, (*FILE_KEYS, *ENCODER_KEYS, "table"), check_inside)
+
+
+class Source:
+    """Results from elsewhere, a results file or an MLflow store, with the custom experiments that they define.
+
+    Attributes:
+        name, origin: a word for the folder of its reports, and a sentence for their notes.
+        splits: the `split_id` of each dataset in a results file, which tells a copy from the original.
+        unpacked: the names of the experiments that `unpack` has returned.
+
+    """
+
+    def __init__(self, address: str) -> None:
+        self.splits: dict[str, str] = {}
+        if "://" in address:
+            self.results = read_results(None, (), open_tracking_store(address), warn=print_notice)
+            self.name, self.origin = "mlflow", f"Our numbers come from MLflow at {mask_secrets(address)}."
+        else:
+            self.results = results = ResultsFile(file := Path(address))
+            self.splits = find_usual_splits(results.list_inputs())
+            self.name = file.name.removesuffix(".gz").removesuffix(".json")
+            self.origin = escape_controls(f"Our numbers come from {file.name}, written at commit {results.commit[:7]}.")
+        self.definitions = self.results.definitions()
+        self.unpacked: set[str] = set()
+
+    def unpack(self, name: str) -> Experiment:
+        """Return one of its experiments, whose files exist as long as this object."""
+        folder = tempfile.mkdtemp(prefix="harness-")
+        weakref.finalize(self, shutil.rmtree, folder, ignore_errors=True)
+        experiment = unpack_definition(name, self.definitions[name], Path(folder))
+        self.unpacked.add(name)
+        return experiment
