@@ -22,11 +22,11 @@ from harness.config.experiment import (
     Experiment,
     format_yaml,
     name_best,
+    read_experiment,
 )
 from harness.config.experiment_files import map_files, profile_names, read_experiment_file
 from harness.config.names import EXPERIMENT_FILE
 from harness.config.site_settings import experiments_folder
-from harness.config.yaml_document import read_yaml
 from harness.core.atomic_write import write_user_file
 from harness.core.custom_code import hash_code, is_saved_copy, read_code
 from harness.core.errors import ConfigError
@@ -119,7 +119,8 @@ def list_changes(experiment: Experiment) -> list[str] | None:
         return None
     now = FileCopies().add_files(experiment.to_dict())
     try:
-        before = read_yaml(file).data
+        # a person may have spelled out defaults, or copied the folder
+        before = FileCopies().add_files(replace(read_experiment(file), name=experiment.name).to_dict())
     except ConfigError:  # a damaged definition is replaced like any other
         return list(now)
     return [key for key in now | before if now.get(key) != before.get(key)]

@@ -126,3 +126,11 @@ def test_a_sweep_saved_during_the_plan_is_kept_as_the_earlier_one(monkeypatch: p
     monkeypatch.setattr("harness.study.study.warn_of_other_results", save_theirs)
     declare(SWEEP)
     assert saved_file("mine").with_name("earlier-1.yaml").read_text() == theirs
+
+
+def test_a_copied_and_edited_folder_gets_its_own_tables() -> None:
+    declare(SWEEP)
+    shutil.copytree(saved_file("mine").parent, saved_file("copy").parent)
+    saved_file("copy").write_text(f"{saved_file('mine').read_text()}evaluate: linear_imagenet\n")
+    assert main(["report", "copy"]) == 0
+    assert (saved_file("copy").parent / "laptop" / "copy.md").exists()
