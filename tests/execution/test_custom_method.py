@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import hashlib
 from dataclasses import replace
 
 import pytest
 
+from harness.core.custom_code import hash_code
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
@@ -36,4 +36,4 @@ def test_a_run_trains_the_copy_of_its_method_unless_it_was_edited(
     record = execute_run(key, place)
     assert record.state == "done"
     assert record.cost["updates"] == 5
-    assert record.inputs["method"] == hashlib.sha256(source).hexdigest()
+    assert record.inputs["method"] == hash_code(source)

@@ -144,7 +144,7 @@ def test_a_method_is_checked_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatc
     for epochs in (1, 2):
         check(path, custom_method_spec(path, epochs=epochs), tmp_path)
     assert checked.call_count == 1
-    path.write_text(f"{path.read_text()}# edited\n")
+    path.write_text(f"{path.read_text()}EDITED = True\n")
     checked.side_effect = ConfigError("refused")
     for _ in range(2):
         with pytest.raises(ConfigError, match="refused"):

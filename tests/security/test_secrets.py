@@ -129,7 +129,7 @@ def test_successful_commands_print_no_password(
     """Check that no output or file contains the password after successful commands."""
     store = MemoryStore(f"https://user:{SECRET}@mlflow.example/base")
     monkeypatch.setenv("MLFLOW_TRACKING_URI", store.uri)
-    for module in ("commands.clean", "commands.mlflow", "study.export", "study.plans", "study.saving"):
+    for module in ("commands.clean", "commands.mlflow", "study.export", "study.plans", "study.definitions"):
         monkeypatch.setattr(f"harness.{module}.open_tracking_store", lambda _uri: store)
     for words in (*COMMANDS, ("report", "table5b", "--from", store.uri)):
         assert main(list(words)) == 0, words

@@ -160,7 +160,7 @@ def test_a_plain_name_belongs_to_the_first_encoder_for_good(capsys: pytest.Captu
     declare(["evaluate", "model", "--name", "saved"])
     write_timm_folder(Path("model"), "resnet", seed=1)
     new = resolve_encoder("model", "laptop")
-    assert (old.name, new.name[:6], new.key != old.key) == ("model", "model-", True)
+    assert (old.name, new.name[:6], new.key != old.key) == ("model", "model@", True)
     capsys.readouterr()
     assert main(["import", "model", "--as", "model"]) == 2
     assert "already names another encoder" in capsys.readouterr().err
