@@ -137,7 +137,7 @@ def test_a_sweep_on_two_nodes(slurm: RealSlurm) -> None:
     assert log.splitlines()[-1].startswith("notes:")
 
 
-@pytest.mark.usefixtures("table_log")
+@pytest.mark.usefixtures("undisturbed")  # is read before `accept` adds its runs to that home
 @pytest.mark.parametrize(
     ("command", "outcome"), [("doctor", " 0 fail"), ("rehearse", "0 problems"), ("accept", "61.5")]
 )
