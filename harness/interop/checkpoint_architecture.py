@@ -63,7 +63,7 @@ class ArchitectureOption:
 
 @dataclass(frozen=True)
 class Architecture:
-    """What is known of an encoder besides its tensors.
+    """Describes an encoder apart from its tensors.
 
     Attributes:
         timm_name: The network in timm; None for a ResNet, whose tensors show its layers.

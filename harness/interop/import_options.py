@@ -1,4 +1,4 @@
-"""What a user can tell `harness import` about an encoder, and the hash of the files that it reads."""
+"""Declare the options of `harness import`, and hash the files that it reads."""
 
 from __future__ import annotations
 
