@@ -116,8 +116,8 @@ def _declare_cell(experiment: Experiment, entry: CellEntry, key: str, combinatio
     method = None
     if entry.method and is_method_file(entry.method):
         method = read_method(Path(entry.method))
-        for name in sorted(method.fixed.keys() & {*entry.set, *combination}):
-            raise experiment.error(f"{key}.set.{name}", f"follows from {method.file}, and cannot be set here")
+        if fixed := method.fixed.keys() & {*entry.set, *combination}:
+            raise experiment.error(f"{key}.set.{min(fixed)}", f"follows from {method.file}, and cannot be set here")
     elif entry.method and entry.method != recipe:
         recipe = find_recipe(entry.method, recipe)
         recipe_key = f"{key}.method"

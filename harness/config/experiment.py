@@ -198,7 +198,9 @@ class Experiment:
         if self.search is None:
             return self
         trials = list_trials(self.search)
-        paired = {setting: [trial[setting] for trial in trials] for setting in self.search.over}
+        paired = {}
+        for setting in self.search.over:
+            paired[setting] = [trial[setting] for trial in trials]
         origins = {f"paired.{setting}": self.where(f"search.over.{setting}") for setting in paired}
         pointer = f"The test result of each method's winner is in the table {name_best(self.name)}."
         return replace(
@@ -274,13 +276,17 @@ class Experiment:
         if search is not None:
             over = keep("search", search.over)
             search = replace(search, over=over) if over else None
-        by_row = {row: tuple(keep("", one) for one in own) for row, own in self.row_combinations.items()}
+        by_row = {}
+        for row, combinations in self.row_combinations.items():
+            kept = tuple(keep("", combination) for combination in combinations)
+            if any(kept):
+                by_row[row] = kept
         return replace(
             self,
             set=keep("set", self.set),
             grid=keep("grid", self.grid),
             paired=keep("paired", self.paired),
-            row_combinations={row: own for row, own in by_row.items() if any(own)},
+            row_combinations=by_row,
             search=search,
         )
 

@@ -35,7 +35,8 @@ def vary_rows(
     cell's result, which tells. Raises ConfigError if no row has a setting, or if it has an effect on none.
     """
     known = [row.name for row in rows]
-    for name in sorted(experiment.row_combinations.keys() - known):
+    if unknown := experiment.row_combinations.keys() - known:
+        name = min(unknown)
         raise experiment.error(f"row_combinations.{name}", unknown_name_message(name, known, "row"))
     for setting in (*experiment.set, *experiment.varied):
         reasons = [_explain_lack(row, setting) for row in rows]

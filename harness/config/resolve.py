@@ -153,10 +153,12 @@ def _shorten_warmup(settings: LayeredConfig, layers: Layers, profile: Profile) -
     epochs_key, warmup_key = "schedule.epochs", "schedule.warmup_epochs"
     if not (settings.has(epochs_key) and settings.has(warmup_key)):
         return  # the check of all settings reports this
-    epochs, warmup = settings.get(epochs_key), settings.get(warmup_key)
+    epochs = settings.get(epochs_key)
+    warmup = settings.get(warmup_key)
     if not (isinstance(epochs, int) and isinstance(warmup, int) and epochs > 0):
         return
-    of_epochs, of_warmup = layers.find_last(epochs_key), layers.find_last(warmup_key)
+    of_epochs = layers.find_last(epochs_key)
+    of_warmup = layers.find_last(warmup_key)
     if of_warmup != "base" and of_warmup in ("typed", of_epochs):
         return
     is_too_long = warmup > epochs and (of_epochs != "base" or profile.is_chosen)
@@ -181,7 +183,8 @@ class LayerReader:
 
     def read_pretraining(self, cell: DeclaredCell) -> Layers:
         layers = self._read_file("recipes", cell.recipe, cell.recipe_where)
-        own, of_cell = layers.own, _select(cell.changes, of_evaluation=False)
+        own = layers.own
+        of_cell = _select(cell.changes, of_evaluation=False)
         if method := cell.method:
             own = own | _state(method.recipe, method.where)
             of_cell = _state(method.fixed, method.file) | of_cell

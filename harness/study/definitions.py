@@ -159,9 +159,11 @@ class Source:
         self.splits: dict[str, str] = {}
         if "://" in address:
             self.results = read_results(None, (), open_tracking_store(address), warn=print_notice)
-            self.name, self.origin = "mlflow", f"Our numbers come from MLflow at {mask_secrets(address)}."
+            self.name = "mlflow"
+            self.origin = f"Our numbers come from MLflow at {mask_secrets(address)}."
         else:
-            self.results = results = ResultsFile(file := Path(address))
+            file = Path(address)
+            self.results = results = ResultsFile(file)
             self.splits = find_usual_splits(results.list_inputs())
             self.name = file.name.removesuffix(".gz").removesuffix(".json")
             self.origin = escape_controls(f"Our numbers come from {file.name}, written at commit {results.commit[:7]}.")

@@ -208,7 +208,8 @@ def check_custom_methods(plan: Plan, site: Site, say: Say, widths: Mapping[str, 
     of runs by their keys, as far as it is known.
     """
     first: dict[str, PretrainSpec] = {}
-    waiting, sharing = set(), set()
+    waiting = set()
+    sharing = set()
     for run in plan.runs:
         if isinstance(run.spec, PretrainSpec) and (method := run.spec.objective.method):
             first.setdefault(method.sha256, run.spec)

@@ -57,7 +57,7 @@ Target = Reference | Experiment
 
 @dataclass(frozen=True, kw_only=True)
 class Request:
-    """What targets and modifiers stand for; it depends on no name that could get another meaning.
+    """Holds the experiments and figures to make; it depends on no name that could get another meaning.
 
     Attributes:
         experiments: all that are needed, also for figures.
@@ -320,13 +320,15 @@ def _adapt_figures(
 ) -> tuple[FigureLayout, ...]:
     """Return the figures that draw what modifiers have made of their tables; custom rows bring their table's figure."""
     pairs = [(figure, by_table) for figure in figures]
-    for expansion in (
-        one for one in shown if one.custom_cells and find_base(one.experiment) and not one.experiment.varied
-    ):
+    for expansion in shown:
+        if not (expansion.custom_cells and find_base(expansion.experiment)) or expansion.experiment.varied:
+            continue
         layouts = (read_figure_layout(figure)[0] for figure in figure_ids())
         pairs += [(layout, {expansion.experiment.table: expansion}) for layout in layouts if layout.custom_series]
     adapted = {}
-    for papers, tables in ((figure, tables) for figure, tables in pairs if tables.keys() >= set(figure.table_ids())):
+    for papers, tables in pairs:
+        if not tables.keys() >= set(papers.table_ids()):
+            continue
         figure, first = papers, tables[papers.table_ids()[0]]
         if not first.experiment.is_packaged:
             changes, ending = describe_changes(first.experiment), first.table.removeprefix(f"{first.experiment.table}-")
@@ -390,10 +392,11 @@ def _expand_and_check(experiment: Experiment, profile: str) -> ExpandedTable:
 
 def _check_baselines(expansions: Sequence[ExpandedTable]) -> None:
     """Raise ConfigError if a baseline has nothing to compare, or if differences are requested without any."""
-    for expansion in (
-        one for one in expansions if one.experiment.baseline not in ("", BEST_CELL) and not match_baseline_rows(one)
-    ):
-        name, rows = expansion.experiment.baseline, dict.fromkeys(cell.row for cell in expansion.declared.values())
+    for expansion in expansions:
+        name = expansion.experiment.baseline
+        if name in ("", BEST_CELL) or match_baseline_rows(expansion):
+            continue
+        rows = dict.fromkeys(cell.row for cell in expansion.declared.values())
         problem = unknown_name_message(name, [*rows, *expansion.cells], "cell, method or encoder")
         if {name, find_recipe(name, expansion.experiment.recipe)} & rows.keys():
             problem = f"there is no other method than {name}; name one of its cells, such as {expansion.cells[0]}"

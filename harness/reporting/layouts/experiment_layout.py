@@ -176,9 +176,12 @@ def _derive_layout(expansion: ExpandedTable) -> TableLayout:
     metrics = tuple(dict.fromkeys(metric for of_cell in of_cells.values() for metric in of_cell))
     validated = [metric for metric in metrics if ".valid." in metric]
     paper, source = _find_released_numbers(expansion)
+    kind = "Sweep" if axes else "Experiment"
+    if has_trials:
+        kind = "Trials of"
     return TableLayout(
         table=experiment.id,
-        title=f"{'Trials of' if has_trials else 'Sweep' if axes else 'Experiment'} {experiment.name}",
+        title=f"{kind} {experiment.name}",
         caption=_write_caption(expansion),
         metrics=metrics,
         columns=titles,
@@ -271,12 +274,16 @@ def _write_caption(expansion: ExpandedTable) -> str:
         )
     )
     # the profile varies these together with the length of the trainings, which no column shows
-    if followers := [
-        setting
-        for setting in LENGTH_RULES.values()
-        if not any(f"{setting}.".startswith(f"{name}.") for name in experiment.varied)
-        if any(len({used[cell].get(setting) for cell in row} - {None}) > 1 for row in expansion.group_cells_by_row())
-    ]:
+    followers = []
+    for setting in LENGTH_RULES.values():
+        if any(f"{setting}.".startswith(f"{name}.") for name in experiment.varied):
+            continue
+        for row in expansion.group_cells_by_row():
+            values = {used[cell].get(setting) for cell in row} - {None}
+            if len(values) > 1:
+                followers.append(setting)
+                break
+    if followers:
         setup.append(f"{_join_titles(experiment, followers)} adapted to the number of updates")
 
     titles = {cell.row: "imported encoders" if cell.imported else title_row(experiment, cell) for cell in cells}
