@@ -1,4 +1,4 @@
-# What harness/planning/cost_counter.py counts for the networks of the papers' tables, so that their plans need not import
+# What harness/launch/cost_counter.py counts for the networks of the papers' tables, so that their plans need not import
 # torch. A test compares every entry with the counter. All other encoders and image sizes are counted when they are first
 # needed, into HARNESS_HOME/costs. `EncoderCost` and `DenseNetworkCost` in harness/specs/costs.py explain the numbers,
 # which are for one image, and the same for batch norm and group norm.

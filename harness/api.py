@@ -16,7 +16,7 @@ from harness.config.experiment_files import is_file_name
 from harness.core.errors import ConfigError
 from harness.core.notice import print_line
 from harness.core.working_folder import hide_working_folder
-from harness.planning.site import read_site
+from harness.launch.site import read_site
 from harness.study.addresses import (
     address_with_seed,
     resolve_cell,

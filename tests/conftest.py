@@ -27,9 +27,9 @@ from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.execution import active_run
 from harness.execution.context import RunContext
-from harness.planning.cost_model import MachineSpeeds
-from harness.planning.machines import find_machine
-from harness.planning.plan import Plan, make_plan
+from harness.launch.cost_model import MachineSpeeds
+from harness.launch.machines import find_machine
+from harness.launch.plan import Plan, make_plan
 from harness.specs.base import Spec
 from harness.specs.datasets import DATASETS
 from harness.specs.linear import LinearSpec
@@ -164,7 +164,7 @@ def _no_pauses_between_reads() -> Iterator[None]:
 @pytest.fixture(scope="session", autouse=True)
 def _same_plans_on_every_machine() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("harness.planning.gpus.CPU_INFO", Path(os.devnull))
+        patch.setattr("harness.launch.gpus.CPU_INFO", Path(os.devnull))
         patch.setattr("harness.study.plans.find_spec", lambda _name: True)
         yield
 

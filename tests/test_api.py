@@ -25,7 +25,7 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.feature_cache import FeatureCache
 from harness.execution import encoders
-from harness.planning.plan import Plan
+from harness.launch.plan import Plan
 from harness.specs.run_key import to_json_value
 from harness.tracking.runs_folder import RunsFolder
 from harness.training.distributed import Ranks

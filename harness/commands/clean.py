@@ -10,7 +10,7 @@ from harness.commands.arguments import add_profile
 from harness.commands.output import confirm
 from harness.core.errors import ConfigError
 from harness.core.notice import print_line, print_notice
-from harness.planning.site import Site, read_site
+from harness.launch.site import Site, read_site
 from harness.study.addresses import resolve_cell, resolve_run_key
 from harness.tracking.garbage_collection import Garbage, driver_is_running, find_garbage, measure_garbage
 from harness.tracking.local_store import open_tracking_store

@@ -19,7 +19,7 @@ from harness.core.from_dict import unknown_name_message
 from harness.core.notice import print_line
 from harness.core.paths import trust_output_root
 from harness.core.redaction import mask_secrets
-from harness.planning.site import read_site
+from harness.launch.site import read_site
 from harness.specs.meanings import list_settings
 
 LINE_WIDTH = 100

@@ -19,7 +19,7 @@ from harness.commands.arguments import positive_int
 from harness.core.errors import ConfigError
 from harness.core.notice import print_line, print_notice
 from harness.core.redaction import mask_secrets
-from harness.planning.site import Site, read_site
+from harness.launch.site import Site, read_site
 from harness.study.plans import collect_tags_and_definitions, plan_all_tables
 from harness.tracking.local_store import open_tracking_store
 from harness.tracking.mlflow_view import runs_view_url, save_runs_view

@@ -15,11 +15,11 @@ from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import format_yaml
 from harness.core.notice import print_line
 from harness.core.paths import postpone_home
-from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
-from harness.planning.plan import Plan, PlannedRun, total_device_hours
-from harness.planning.table_runs import TableRuns, list_runs_by_table
-from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, utilisation, wall_hours
-from harness.planning.workers import fewest_gpus
+from harness.launch.disk_space import kept_disk_bytes, peak_disk_bytes
+from harness.launch.plan import Plan, PlannedRun, total_device_hours
+from harness.launch.table_runs import TableRuns, list_runs_by_table
+from harness.launch.wall_time import SINGLE_DEVICE, GpuAllocation, utilisation, wall_hours
+from harness.launch.workers import fewest_gpus
 from harness.study.plans import Estimate, advise_on_stand_ins, count_finished, count_kinds, expected_speeds
 
 

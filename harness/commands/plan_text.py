@@ -9,12 +9,12 @@ from harness.commands.output import print_lines, print_table, text_table
 from harness.config.expanded_table import ExpandedTable
 from harness.core.notice import print_line
 from harness.core.wording import pluralize
-from harness.monitoring.progress import run_title
-from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
-from harness.planning.plan import Plan, total_device_hours
-from harness.planning.table_runs import list_runs_by_table
-from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, utilisation, wall_hours
-from harness.planning.workers import fewest_gpus
+from harness.launch.disk_space import kept_disk_bytes, peak_disk_bytes
+from harness.launch.plan import Plan, total_device_hours
+from harness.launch.progress import run_title
+from harness.launch.table_runs import list_runs_by_table
+from harness.launch.wall_time import SINGLE_DEVICE, GpuAllocation, utilisation, wall_hours
+from harness.launch.workers import fewest_gpus
 from harness.study.plans import Estimate, count_finished, expected_speeds, format_hours, format_hours_range
 
 

@@ -11,8 +11,8 @@ from harness.commands.plan_text import print_cost
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.core.notice import print_line
 from harness.core.wording import pluralize
-from harness.monitoring.progress import run_title
-from harness.planning.plan import Plan, PlannedRun
+from harness.launch.plan import Plan, PlannedRun
+from harness.launch.progress import run_title
 from harness.tracking.record import Record
 
 

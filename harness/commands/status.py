@@ -13,8 +13,8 @@ from harness.core.notice import print_line, print_notice
 from harness.core.paths import postpone_home
 from harness.core.redaction import escape_controls
 from harness.execution.progress_file import read_progress
-from harness.monitoring.progress import describe_run_counts, run_title
-from harness.planning.site import Site, read_site
+from harness.launch.progress import describe_run_counts, run_title
+from harness.launch.site import Site, read_site
 from harness.tracking.attempt import attempt_seems_over
 from harness.tracking.run_index import read_all_indexes
 

@@ -18,8 +18,8 @@ from harness.config.site_settings import SITE_VARIABLES
 from harness.core.errors import ConfigError
 from harness.core.notice import print_line, print_notice
 from harness.core.paths import output_root, project_root
-from harness.planning.machines import read_machines
-from harness.planning.site import read_site
+from harness.launch.machines import read_machines
+from harness.launch.site import read_site
 
 JOB_SCRIPT = "cluster/slurm/job.sbatch"
 JOB_OPTIONS = {

@@ -9,8 +9,8 @@ from harness.core.errors import DataError
 from harness.core.notice import Say, print_notice
 from harness.core.wording import pluralize
 from harness.data.storage.dataset_names import command_to_prepare, list_commands_to_prepare
-from harness.planning.plan import Plan
-from harness.planning.site import Site
+from harness.launch.plan import Plan
+from harness.launch.site import Site
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS, IMAGE_COUNT_TABLE, PreparedDatasets
 from harness.specs.datasets import DATASETS, MANIFEST, STAND_IN_SUFFIX, register_custom_datasets
 

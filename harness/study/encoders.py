@@ -31,7 +31,7 @@ from harness.core.storage_failures import (
 from harness.interop.hub import HUB_NAME, fetch_model, list_timm_names
 from harness.interop.import_options import NO_OPTIONS, ImportOptions, files_sha256
 from harness.interop.model_folders import is_model_folder, list_model_files, with_its_folder
-from harness.planning.site import read_site
+from harness.launch.site import read_site
 from harness.specs.base import ENCODER_FILE, EncoderSpec, find_encoder_key
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec

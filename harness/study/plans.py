@@ -17,8 +17,7 @@ from harness.core.errors import ConfigError
 from harness.core.notice import Say, print_notice
 from harness.core.units import format_bytes, format_rough_duration
 from harness.core.wording import pluralize
-from harness.monitoring.progress import name_runs
-from harness.planning.cost_model import (
+from harness.launch.cost_model import (
     DEFAULT_CORES_A_GPU,
     SPEED_WITHOUT_FFCV,
     UNMEASURED_SLOWDOWN,
@@ -26,14 +25,15 @@ from harness.planning.cost_model import (
     Speed,
     estimate_cost,
 )
-from harness.planning.disk_space import kept_disk_bytes, peak_disk_bytes
-from harness.planning.gpu_sharing import with_gpu_sharing
-from harness.planning.gpus import find_local_machine, has_bfloat16_cpu
-from harness.planning.machines import Machine, find_machine
-from harness.planning.plan import Plan, PlannedRun, make_plan, total_device_hours
-from harness.planning.site import Site
-from harness.planning.throughput import find_gpu, measured_speeds
-from harness.planning.wall_time import SINGLE_DEVICE, GpuAllocation, first_table_hours, wall_hours
+from harness.launch.disk_space import kept_disk_bytes, peak_disk_bytes
+from harness.launch.gpu_sharing import with_gpu_sharing
+from harness.launch.gpus import find_local_machine, has_bfloat16_cpu
+from harness.launch.machines import Machine, find_machine
+from harness.launch.plan import Plan, PlannedRun, make_plan, total_device_hours
+from harness.launch.progress import name_runs
+from harness.launch.site import Site
+from harness.launch.throughput import find_gpu, measured_speeds
+from harness.launch.wall_time import SINGLE_DEVICE, GpuAllocation, first_table_hours, wall_hours
 from harness.specs.base import Spec
 from harness.specs.costs import WorkloadShape
 from harness.specs.run_key import flatten_settings, to_json_value

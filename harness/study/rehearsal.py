@@ -14,14 +14,14 @@ from harness.core.lease import hold_lease
 from harness.core.notice import Say
 from harness.core.wording import pluralize
 from harness.execution.context import KILLED_FILE
-from harness.monitoring.progress import describe_notes, run_title
-from harness.planning.gpus import ClusterGpus
-from harness.planning.plan import Plan
-from harness.planning.site import Site, check_site_writable, check_tables_writable
+from harness.launch.demand import RehearsedRuns
+from harness.launch.gpus import ClusterGpus
+from harness.launch.plan import Plan
+from harness.launch.progress import describe_notes, run_title
+from harness.launch.site import Site, check_site_writable, check_tables_writable
 from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.write import write_table
-from harness.scheduling.demand import RehearsedRuns
 from harness.specs.backbone import find_import_key
 from harness.study.datasets import ensure_datasets
 from harness.study.plans import plan_runs, read_planned_results
@@ -99,7 +99,7 @@ def _execute_short_runs(plan: Plan, runs: RehearsedRuns, site: Site, say: Say) -
     problems = [f"{run_title(run)}: its data is not prepared" for run in plan.runs if run.key in lacking]
     if not ready.missing:
         return problems, ClusterGpus(0)
-    from harness.scheduling.driver import execute_plan  # noqa: PLC0415  # imports Ray
+    from harness.launch.driver import execute_plan  # noqa: PLC0415  # imports Ray
 
     outcome = execute_plan(ready, site, say, runs)
     records = site.runs.read_all(run.key for run in ready.missing)

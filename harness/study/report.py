@@ -10,7 +10,7 @@ from harness.config.expanded_table import ExpandedTable
 from harness.config.site_settings import home_folder
 from harness.core.errors import UserError
 from harness.core.paths import output_root
-from harness.planning.site import check_tables_writable
+from harness.launch.site import check_tables_writable
 from harness.reporting.claims.claims_yaml import read_claims
 from harness.reporting.claims.judge import collect_evidence, count_table_judgements, judge_claim
 from harness.reporting.figures.drawing import FigureFile

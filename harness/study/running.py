@@ -14,16 +14,16 @@ from harness.core.notice import Say, print_notice
 from harness.core.paths import display_path
 from harness.core.storage_failures import CACHE_POLL_S, CLIENT_CACHE_S
 from harness.execution.run_log import log_path
-from harness.monitoring.progress import describe_notes, name_runs, run_title
-from harness.planning.gpus import find_local_machine
-from harness.planning.lost_networks import retire_lost_candidates
-from harness.planning.machines import Machine
-from harness.planning.plan import Plan, PlannedRun, read_status, total_device_hours
-from harness.planning.site import Site
+from harness.launch.driver_base import DriverOutcome
+from harness.launch.gpus import find_local_machine
+from harness.launch.lost_networks import retire_lost_candidates
+from harness.launch.machines import Machine
+from harness.launch.plan import Plan, PlannedRun, read_status, total_device_hours
+from harness.launch.progress import describe_notes, name_runs, run_title
+from harness.launch.site import Site
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.tables.markdown import render_markdown
 from harness.reporting.tables.write import write_table
-from harness.scheduling.driver_base import DriverOutcome
 from harness.specs.pretraining import PretrainSpec
 from harness.study.datasets import ensure_datasets, table10_datasets
 from harness.study.plans import (
@@ -86,7 +86,7 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
 
 
 def _execute_here(plan: Plan, site: Site, say: Say, on_result: Callable[[], None]) -> DriverOutcome:
-    from harness.scheduling.in_process import execute_in_process  # noqa: PLC0415  # imports torch
+    from harness.launch.in_process import execute_in_process  # noqa: PLC0415  # imports torch
 
     return execute_in_process(plan, site, say, on_result)
 
@@ -94,7 +94,7 @@ def _execute_here(plan: Plan, site: Site, say: Say, on_result: Callable[[], None
 def _execute_with_ray(plan: Plan, site: Site, say: Say, on_result: Callable[[], None]) -> DriverOutcome:
     start, started = "starting Ray and" if site.is_local else "connecting to Ray and starting", time.monotonic()
     say(f"{start} the workers, which can take a minute; results in {site.home}")
-    from harness.scheduling.driver import execute_plan  # noqa: PLC0415  # imports Ray
+    from harness.launch.driver import execute_plan  # noqa: PLC0415  # imports Ray
 
     store, keys, begun = open_tracking_store(site.tracking_uri), [run.key for run in plan.missing], set[str]()
     with BackgroundSync(site.runs, store, keys, begun, plan.mlflow_tags(), print_notice):

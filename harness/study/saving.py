@@ -36,7 +36,7 @@ from harness.core.notice import print_notice
 from harness.core.paths import display_path
 from harness.core.storage_failures import read_file, shared_path_exists
 from harness.core.wording import join_words
-from harness.planning.site import check_tables_writable
+from harness.launch.site import check_tables_writable
 from harness.specs.datasets import DATASETS
 
 REPORT_FOLDER = "report"  # takes the place of the profile if the runs are the same at every profile

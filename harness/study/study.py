@@ -24,15 +24,15 @@ from harness.core.notice import Say, print_line, print_notice
 from harness.core.paths import display_path
 from harness.core.redaction import escape_controls, mask_secrets
 from harness.core.working_folder import hide_working_folder
-from harness.doctor.runner import CHECK_TIMEOUT_S, Check, run_checks, run_in_thread
-from harness.doctor.storage import STORAGE_REMEDY
-from harness.monitoring.progress import RunSnapshot, read_snapshots
-from harness.planning.gpus import ClusterGpus
-from harness.planning.plan import Plan
-from harness.planning.site import Site, check_site_writable, check_tables_writable, read_site
-from harness.planning.throughput import find_gpu
-from harness.planning.wall_time import GpuAllocation
-from harness.planning.workers import check_no_bfloat16, choose_worker_counts, find_activation_checkpointing_runs
+from harness.launch.doctor.runner import CHECK_TIMEOUT_S, Check, run_checks, run_in_thread
+from harness.launch.doctor.storage import STORAGE_REMEDY
+from harness.launch.gpus import ClusterGpus
+from harness.launch.plan import Plan
+from harness.launch.progress import RunSnapshot, read_snapshots
+from harness.launch.site import Site, check_site_writable, check_tables_writable, read_site
+from harness.launch.throughput import find_gpu
+from harness.launch.wall_time import GpuAllocation
+from harness.launch.workers import check_no_bfloat16, choose_worker_counts, find_activation_checkpointing_runs
 from harness.reporting.frame import tabulate_with_settings
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
 from harness.reporting.tables.difference import tabulate_differences
@@ -209,7 +209,7 @@ class Study:
 
     def doctor(self) -> Iterator[CheckResult]:
         """Check whether the runs can work on this machine or cluster, and yield each result as soon as it is known."""
-        from harness.doctor.all_checks import list_checks  # noqa: PLC0415  # imports the readers of datasets
+        from harness.launch.doctor.all_checks import list_checks  # noqa: PLC0415  # imports the readers of datasets
 
         requested, machine = self.selection.requested, read_profile(self.profile)[0].machine
         if failures := check_site_answers():

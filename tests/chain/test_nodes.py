@@ -345,7 +345,7 @@ def test_a_late_node_with_other_versions_gets_no_more_runs(tmp_path: Path) -> No
 def test_the_end_of_the_driver_and_of_the_head(cluster: Cluster, tmp_path: Path) -> None:
     """Check that SIGTERM ends a sweep after saving its progress, and that a dead Ray head is reported in one line."""
     checkout = Checkout(tmp_path, epochs=100, cells={"long": {}}, pause_s=0.2)
-    checkout.change("scheduling/head_liveness.py", "HEAD_TIMEOUT_S = 30.0", "HEAD_TIMEOUT_S = 8.0")
+    checkout.change("launch/head_liveness.py", "HEAD_TIMEOUT_S = 30.0", "HEAD_TIMEOUT_S = 8.0")
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     command = checkout.command(*COMMAND, **cluster_variables(cluster))
     with Child(**command, **pipes) as driver:

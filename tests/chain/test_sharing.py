@@ -18,10 +18,10 @@ ONE_GPU = '{"GPU": 1}'
 def test_small_runs_share_a_gpu(tmp_path: Path) -> None:
     """Check that several small runs use the same GPU at the same time.
 
-    scheduling/test_packing.py tests how fractions of a GPU add up.
+    launch/test_packing.py tests how fractions of a GPU add up.
     """
     checkout = Checkout(tmp_path, epochs=3, pause_s=0.3)  # the pause makes a run last until the next run has started
-    checkout.change("scheduling/trial.py", "on_gpu = demand.gpu > 0", "on_gpu = False")
+    checkout.change("launch/trial.py", "on_gpu = demand.gpu > 0", "on_gpu = False")
     ended = checkout.harness("run", "table5b", "--seeds", "1", RAY_OVERRIDE_RESOURCES=ONE_GPU)
     assert ended.returncode == 0, ended.stdout + ended.stderr
     records = _records(checkout)

@@ -61,8 +61,8 @@ def test_only_a_notice_drains_the_node(answers: list[int]) -> None:
 def test_a_sweep_sees_that_the_node_leaves() -> None:
     """Check with a real Ray that the script drains the node on which it runs."""
     ray = pytest.importorskip("ray")
-    from harness.scheduling.nodes import current_node_id, draining_nodes  # noqa: PLC0415  # imports Ray
-    from harness.scheduling.ray_cluster import connect_to_ray  # noqa: PLC0415  # imports Ray
+    from harness.launch.nodes import current_node_id, draining_nodes  # noqa: PLC0415  # imports Ray
+    from harness.launch.ray_cluster import connect_to_ray  # noqa: PLC0415  # imports Ray
 
     with connect_to_ray(None):
         assert ray.util.placement_group([{"CPU": 1}]).wait(60)  # Ray would end an idle node at once

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.planning.site import read_site
-from harness.scheduling.driver_base import driver_folder
+from harness.launch.driver_base import driver_folder
+from harness.launch.site import read_site
 
 
 def clean(*options: str) -> None:

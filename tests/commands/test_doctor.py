@@ -21,7 +21,7 @@ def told(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) ->
     """Return a function that runs `harness doctor` with given findings, and returns its exit code and output lines."""
 
     def tell(findings: Iterable[CheckResult]) -> tuple[int, list[str]]:
-        monkeypatch.setattr("harness.doctor.all_checks.list_checks", lambda *_: [])
+        monkeypatch.setattr("harness.launch.doctor.all_checks.list_checks", lambda *_: [])
         monkeypatch.setattr(study, "run_checks", lambda _: iter(findings))
         code = main(["doctor", "5b"])
         return code, capsys.readouterr().out.splitlines()

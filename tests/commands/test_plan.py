@@ -13,12 +13,12 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.experiment import table_ids
 from harness.core.errors import ConfigError
-from harness.doctor.cluster import check_runs_fit
-from harness.planning.cost_model import MachineSpeeds
-from harness.planning.gpus import GPU_MEMORY_KEY, NO_BFLOAT16_KEY
-from harness.planning.machines import find_machine
-from harness.planning.plan import make_plan
-from harness.planning.site import Site
+from harness.launch.cost_model import MachineSpeeds
+from harness.launch.doctor.cluster import check_runs_fit
+from harness.launch.gpus import GPU_MEMORY_KEY, NO_BFLOAT16_KEY
+from harness.launch.machines import find_machine
+from harness.launch.plan import make_plan
+from harness.launch.site import Site
 from harness.specs.run_key import to_json_value
 from harness.study.plans import format_hours
 from harness.tracking.record import Record
@@ -172,7 +172,7 @@ def test_plan_doctor_and_sweep_refuse_alike(
 ) -> None:
     """Check that plan, doctor and sweep give the same reason if runs cannot use the GPUs of a cluster."""
     pytest.importorskip("ray.tune")
-    from harness.scheduling import driver as sweep  # noqa: PLC0415  # imports Ray
+    from harness.launch import driver as sweep  # noqa: PLC0415  # imports Ray
 
     monkeypatch.setattr(sweep, "connect_and_check_nodes", lambda _: nullcontext(nodes))
     gpus = sum(int(node["GPU"]) for node in nodes)

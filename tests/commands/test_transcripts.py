@@ -24,12 +24,12 @@ from harness.cli import VERBS, main
 from harness.config.profile import PRECISION_VARIABLE
 from harness.config.site_settings import SITE_VARIABLES
 from harness.core.check_result import ok_result, warn_result
-from harness.doctor import all_checks
-from harness.doctor.runner import Check
-from harness.planning.gpus import ClusterGpus
-from harness.planning.plan import Plan
-from harness.planning.site import Site
-from harness.scheduling.driver_base import DriverOutcome
+from harness.launch.doctor import all_checks
+from harness.launch.doctor.runner import Check
+from harness.launch.driver_base import DriverOutcome
+from harness.launch.gpus import ClusterGpus
+from harness.launch.plan import Plan
+from harness.launch.site import Site
 from harness.specs.run_key import to_json_value
 from harness.tracking.record import Record
 from tests.support import CHECKOUT, GOLDEN_FOLDER
@@ -77,7 +77,7 @@ def any_machine(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
     monkeypatch.setattr(sys, "stdin", io.StringIO())
-    monkeypatch.setitem(sys.modules, "harness.scheduling.driver", SimpleNamespace(execute_plan=invent_results))
+    monkeypatch.setitem(sys.modules, "harness.launch.driver", SimpleNamespace(execute_plan=invent_results))
     monkeypatch.setattr(all_checks, "list_checks", list_invented_checks)
     monkeypatch.setattr("harness.study.study._check_mlflow", lambda _uri: ok_result("mlflow", "what was found"))
     monkeypatch.setattr("harness.core.progress_bar.LINE_INTERVAL_S", float("inf"))

@@ -16,8 +16,8 @@ from harness.config.expanded_table import describe_size_differences
 from harness.core.paths import project_root
 from harness.interop.exporting import export_encoder
 from harness.interop.importing import import_encoder
+from harness.launch.site import read_site
 from harness.models.resnet import ENCODERS
-from harness.planning.site import read_site
 from harness.specs import pretraining_checks
 from harness.tracking.runs_folder import RunsFolder
 from tests.support import GOLDEN_FOLDER

@@ -15,9 +15,9 @@ from harness.config.experiment_files import profile_names
 from harness.config.profile import read_profile
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.online_knn import build_online_knn, max_online_images
+from harness.launch.cost_model import read_network_costs
 from harness.models.norm import find_batch_norms
 from harness.models.resnet import ResNet
-from harness.planning.cost_model import read_network_costs
 from harness.specs.datasets import DATASETS
 from harness.training.distributed import Ranks
 from harness.training.pretraining import KNN_MEASUREMENTS, OnlineKnn, Pretraining

@@ -17,8 +17,8 @@ from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.interop.exporting import export_encoder
+from harness.launch.site import Site
 from harness.models.resnet import ResNet
-from harness.planning.site import Site
 from harness.specs.base import Spec
 from harness.specs.choice import ChoiceSpec
 from harness.specs.linear import LinearSpec

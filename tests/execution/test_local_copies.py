@@ -26,7 +26,7 @@ from harness.execution.context import RunContext
 from harness.execution.local_copies import open_run_dataset
 from harness.execution.run import execute_run
 from harness.execution.run_observer import RunObserver
-from harness.planning.site import read_site
+from harness.launch.site import read_site
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.runs_folder import RunsFolder

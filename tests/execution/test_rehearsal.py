@@ -21,7 +21,7 @@ from harness.execution.active_run import ActiveRun, start_run
 from harness.execution.context import KILLED_FILE, RunContext
 from harness.execution.rehearsal import CheckpointLostError, RehearsalObserver
 from harness.execution.run import DiskFullError, execute_run
-from harness.scheduling.failures import describe_lost_worker
+from harness.launch.failures import describe_lost_worker
 from harness.specs import base
 from harness.specs.base import REHEARSED_UPDATES
 from harness.specs.linear import LinearSpec

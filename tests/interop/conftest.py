@@ -13,7 +13,7 @@ from harness.core.from_dict import from_dict
 from harness.interop.exporting import export_encoder
 from harness.interop.import_options import ImportOptions
 from harness.interop.importing import import_encoder
-from harness.planning.site import Site
+from harness.launch.site import Site
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.run_key import run_key
 from harness.tracking.runs_folder import RunsFolder

@@ -27,7 +27,7 @@ from harness.core.errors import ConfigError
 from harness.evaluation.frozen_encoder import prepare_for_inference
 from harness.execution.encoders import load_encoder
 from harness.interop.checkpoint_layouts import find_encoder
-from harness.planning.site import Site
+from harness.launch.site import Site
 
 IMAGES = torch.randn(2, 3, 32, 32, generator=torch.Generator().manual_seed(0))
 Check = Callable[..., str]

@@ -16,8 +16,8 @@ from torch import nn
 
 from harness.core.errors import ConfigError
 from harness.interop.exporting import export_encoder
+from harness.launch.site import Site
 from harness.models.resnet import ResNet
-from harness.planning.site import Site
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.kinds import parse_spec
 from harness.specs.linear import LinearSpec

@@ -24,8 +24,8 @@ from harness.execution.encoders import build_encoder, load_encoder
 from harness.interop.exporting import export_encoder
 from harness.interop.import_options import ImportOptions
 from harness.interop.importing import import_encoder
+from harness.launch.site import Site
 from harness.models.resnet import ResNet
-from harness.planning.site import Site
 from harness.specs.run_key import run_key
 from tests.support.foreign_encoders import (
     HALF,

@@ -13,7 +13,7 @@ import pytest
 pytest.importorskip("ray")
 import ray
 
-from harness.scheduling.ray_cluster import connect_and_check_nodes
+from harness.launch.ray_cluster import connect_and_check_nodes
 
 pytestmark = pytest.mark.ray
 

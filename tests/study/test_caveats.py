@@ -11,7 +11,7 @@ from timm.models.vision_transformer import VisionTransformer
 
 from harness.cli import main
 from harness.data.raw_files.synthetic import write_file
-from harness.planning.site import read_site
+from harness.launch.site import read_site
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.study.report import build_tables
 from harness.study.study import Study

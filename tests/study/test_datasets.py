@@ -12,7 +12,7 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.planning.plan import Plan
+from harness.launch.plan import Plan
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec

@@ -17,8 +17,8 @@ from harness.cli import main, parse_arguments
 from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import saved_names
 from harness.data.preparation import inventory
-from harness.planning.plan import Plan
-from harness.planning.site import read_site
+from harness.launch.plan import Plan
+from harness.launch.site import read_site
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.paper import pdflatex
 from harness.study import plans, running

@@ -21,8 +21,8 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.experiment_files import experiment_file_names
 from harness.execution.encoders import load_encoder
+from harness.launch.site import read_site
 from harness.models.resnet import ResNet
-from harness.planning.site import read_site
 from harness.study.encoders import resolve_encoder
 from harness.tracking.spec_file import write_spec
 from harness.training.checkpoint import save_encoder

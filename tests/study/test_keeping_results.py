@@ -15,7 +15,7 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.core.atomic_write import write_json
 from harness.core.paths import PACKAGE_FOLDER
-from harness.planning.plan import Plan
+from harness.launch.plan import Plan
 from harness.specs.base import ENCODER_FILE
 from harness.tracking.attempt import Attempt
 from harness.tracking.code_digest import hash_files

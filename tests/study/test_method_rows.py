@@ -19,7 +19,7 @@ from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import saved_names
 from harness.core.custom_code import hash_code
 from harness.core.errors import ConfigError
-from harness.planning.site import read_site
+from harness.launch.site import read_site
 from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.paper.protocol import choose_baseline

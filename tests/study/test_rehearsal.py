@@ -10,7 +10,7 @@ import pytest
 from harness.config.rehearsal import shorten_for_rehearsal
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.planning.site import read_site
+from harness.launch.site import read_site
 from harness.study import encoders, rehearsal
 from harness.study.study import Study
 from harness.tracking.spec_file import write_spec

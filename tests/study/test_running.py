@@ -40,7 +40,7 @@ def sweeping(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[], None]], 
             act()
             return SimpleNamespace(finished=(), failed=(), skipped=(), reasons={}, start_s=0.0, execution_s=0.0)
 
-        monkeypatch.setitem(sys.modules, "harness.scheduling.driver", SimpleNamespace(execute_plan=execute_plan))
+        monkeypatch.setitem(sys.modules, "harness.launch.driver", SimpleNamespace(execute_plan=execute_plan))
 
     return replace_by
 

@@ -19,9 +19,9 @@ from harness.cli import main
 from harness.config.experiment import saved_names
 from harness.config.experiment_files import profile_names
 from harness.core.notice import Say
-from harness.planning.gpus import ClusterGpus
-from harness.planning.plan import Plan, make_plan
-from harness.planning.site import Site
+from harness.launch.gpus import ClusterGpus
+from harness.launch.plan import Plan, make_plan
+from harness.launch.site import Site
 from harness.reporting.tables.csv import render_csv
 from harness.reporting.tables.markdown import render_markdown
 from harness.specs.datasets import DATASETS
@@ -76,8 +76,8 @@ def test_every_verb_takes_every_target(verb: str, target: str, monkeypatch: pyte
     expected = {run.key: run.spec for run in Study(target, set={"schedule.epochs": 7}, seeds=1).plan().todo}
     assert {spec.schedule.epochs for spec in expected.values() if spec.is_pretraining} == {7}
     outcome = SimpleNamespace(finished=(), failed=(), skipped=(), start_s=0.0, execution_s=0.0, gpus=ClusterGpus(0))
-    monkeypatch.setattr("harness.scheduling.driver.execute_plan", execute := Mock(return_value=outcome))
-    monkeypatch.setattr("harness.doctor.all_checks.list_checks", lambda plan, *_: plan.result() and [])
+    monkeypatch.setattr("harness.launch.driver.execute_plan", execute := Mock(return_value=outcome))
+    monkeypatch.setattr("harness.launch.doctor.all_checks.list_checks", lambda plan, *_: plan.result() and [])
     monkeypatch.setattr("harness.study.plans.make_plan", planned := Mock(wraps=make_plan))
 
     assert main([verb, target, "--set", "schedule.epochs=7", "--seeds", "1"]) == 0

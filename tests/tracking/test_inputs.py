@@ -14,7 +14,7 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.planning.plan import read_status
+from harness.launch.plan import read_status
 from harness.reporting.figures.learning_curves import CurveReader
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.run_key import run_key

@@ -20,7 +20,7 @@ import pytest
 
 from harness.core import storage_failures
 from harness.core.atomic_write import write_atomically
-from harness.doctor.storage import check_local_folder
+from harness.launch.doctor.storage import check_local_folder
 from harness.study import running
 from harness.tracking import sqlite_file
 from harness.tracking.attempt import Attempt, attempt_is_over, begin_attempt

@@ -15,7 +15,7 @@ from harness.core import lease
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.planning.plan import read_status
+from harness.launch.plan import read_status
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key

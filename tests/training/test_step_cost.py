@@ -14,7 +14,7 @@ import torch
 
 from bench.step import MOVED, PHASES
 from bench.timing import busy_ms
-from harness.planning.machines import find_machine
+from harness.launch.machines import find_machine
 from tests.support import CHECKOUT
 
 pytestmark = pytest.mark.timeout(900)

@@ -62,10 +62,10 @@ class DeclaredCluster:
         monkeypatch.setattr(tune, "get_context", lambda: SimpleNamespace(get_trial_id=lambda: "trial"))
         monkeypatch.setattr(ray.train.torch, "TorchTrainer", self._build_trainer)
         monkeypatch.setattr(ray.train.torch, "get_device", lambda: self._device)
-        monkeypatch.setattr("harness.scheduling.nodes.draining_nodes", set)
-        monkeypatch.setattr("harness.scheduling.driver.head_liveness_check", lambda: lambda: True)
-        monkeypatch.setattr("harness.scheduling.trial.require_gpu", lambda _: None)
-        monkeypatch.setattr("harness.scheduling.trial.execute_run", self._note_run)
+        monkeypatch.setattr("harness.launch.nodes.draining_nodes", set)
+        monkeypatch.setattr("harness.launch.driver.head_liveness_check", lambda: lambda: True)
+        monkeypatch.setattr("harness.launch.trial.require_gpu", lambda _: None)
+        monkeypatch.setattr("harness.launch.trial.execute_run", self._note_run)
         monkeypatch.setenv("TUNE_MAX_PENDING_TRIALS_PG", "1")  # the driver would set it for the rest of the tests
 
     def _build_tuner(self, trial: tuple[Callable, Callable], tune_config: tune.TuneConfig, **_: Any) -> Any:
@@ -218,8 +218,8 @@ def test_debugging_on_a_gpu(memory_gb: float, recomputes: bool, monkeypatch: pyt
         raise StudyEnded
 
     monkeypatch.setenv("HARNESS_THREADS", "5")
-    monkeypatch.setattr("harness.scheduling.in_process.list_local_gpus", lambda: [("GPU", memory_gb * 10**9, True)])
-    monkeypatch.setattr("harness.scheduling.in_process.execute_run", note_run)
+    monkeypatch.setattr("harness.launch.in_process.list_local_gpus", lambda: [("GPU", memory_gb * 10**9, True)])
+    monkeypatch.setattr("harness.launch.in_process.execute_run", note_run)
     start_study(batch=IMAGES_PER_GPU, debug=True)
 
     (worker,) = workers

@@ -10,7 +10,7 @@ from harness.core.errors import ConfigError
 from harness.data.preparation.inventory import count_images, find_missing_datasets, require_image_lists
 from harness.data.preparation.prepare_command import generate_missing_datasets
 from harness.data.storage.dataset_names import command_to_prepare
-from harness.planning.site import Site, read_site
+from harness.launch.site import Site, read_site
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ import pytest
 from harness.cli import main
 from harness.data.preparation.catalogue import READERS
 from harness.data.preparation.prepare_command import generate_missing_datasets
-from harness.planning.site import Site, read_site
+from harness.launch.site import Site, read_site
 from harness.specs.datasets import DATASETS, REAL_DATASETS
 
 

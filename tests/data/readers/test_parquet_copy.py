@@ -16,7 +16,7 @@ from harness.data.readers.parquet_copy import find_parquet_files, read_parquet_c
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.planning.site import Site, read_site
+from harness.launch.site import Site, read_site
 from harness.specs.datasets import DATASETS, ORIGINALS, REAL_DATASETS
 from harness.study.definitions import pack_definitions
 from harness.study.study import Study

@@ -12,9 +12,9 @@ from harness.config.expand import declared_cell_ids, expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.planning.cost_model import MachineSpeeds
-from harness.planning.machines import find_machine
-from harness.planning.plan import make_plan, read_status
+from harness.launch.cost_model import MachineSpeeds
+from harness.launch.machines import find_machine
+from harness.launch.plan import make_plan, read_status
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.candidate import CandidateSpec

@@ -9,7 +9,7 @@ import pytest
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.execution.run_observer import RunObserver
-from harness.planning.plan import read_status
+from harness.launch.plan import read_status
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking import attempt

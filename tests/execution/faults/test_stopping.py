@@ -17,7 +17,7 @@ from harness.evaluation.linear import LinearEvaluation
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.execution.run_log import log_path
-from harness.planning.plan import read_status
+from harness.launch.plan import read_status
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key

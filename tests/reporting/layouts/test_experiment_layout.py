@@ -11,7 +11,7 @@ from matplotlib.figure import Figure
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.experiment import saved_names
-from harness.monitoring.progress import run_title
+from harness.launch.progress import run_title
 from harness.reporting.figures.style import GREY, PALETTE
 from harness.reporting.tables.number_text import MISSING_TEXT
 from harness.study.study import Study

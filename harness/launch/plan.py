@@ -1,0 +1,280 @@
+"""Plan the runs of a set of tables: list every run once, with its state and cost."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection, Iterable, Sequence
+from dataclasses import dataclass, replace
+from functools import cache, cached_property
+from pathlib import Path
+from typing import Literal
+
+from harness.config.expanded_table import ExpandedTable
+from harness.launch.cost_model import MachineSpeeds, RunCost, estimate_cost, read_network_costs
+from harness.specs.base import EncoderSpec, RunSpec, Spec, find_encoder_key
+from harness.specs.datasets import DATASETS
+from harness.tracking.attempt import attempt_seems_over
+from harness.tracking.code_digest import find_changed_files
+from harness.tracking.inputs import OUTDATED, InputCheck
+from harness.tracking.mlflow_tags import NAME_TAG
+from harness.tracking.record import FINISHED_STATES, Record, RecordError
+from harness.tracking.runs_folder import RunsFolder
+
+RunStatus = Literal["done", "diverged", "failed", "running", "interrupted", "outdated", "missing", "unreadable"]
+# Shorter pretrainings follow each other directly, because a change between kinds of runs may need new processes.
+LONG_PRETRAINING_HOURS = 0.25
+
+
+@dataclass(frozen=True)
+class PlannedRun:
+    """A run in a plan.
+
+    cells: names of all table cells that need the run, such as `table5b:byol`.
+    changed_files: the files that have changed since they computed a finished run.
+    row_name: if the first cell belongs to a sweep or a custom row, what its table calls it, such as `τ base 0.9`.
+    seed_position: 0 if the first seed of any table needs the run, else 1 if a second seed does, and so on.
+    """
+
+    key: str
+    spec: RunSpec
+    status: RunStatus
+    cells: tuple[str, ...]
+    seed: int
+    cost: RunCost
+    changed_files: tuple[str, ...] = ()
+    row_name: str = ""
+    seed_position: int = 0
+
+    @property
+    def kind(self) -> str:
+        return self.spec.kind
+
+    @property
+    def dataset(self) -> str:
+        """Return the name of the dataset on which the run works."""
+        return self.spec.data.dataset
+
+    @property
+    def images_per_s(self) -> float:
+        """Return how many images per second the run trains on with one device, if it never waits for the loader."""
+        cost = self.cost
+        hours = max(cost.compute_hours, cost.host_hours) if cost.loader_hours else cost.device_hours
+        return self.spec.updates * self.spec.update_batch / (hours * 3600)
+
+    @property
+    def finished(self) -> bool:
+        return self.status in FINISHED_STATES
+
+    @property
+    def tables(self) -> set[str]:
+        return {name.partition(":")[0].removeprefix("table") for name in self.cells}
+
+
+@dataclass(frozen=True, kw_only=True)
+class DatasetFootprint:
+    """The disk space and CPU cores that a stored version of a dataset, such as `imagenet-500px`, needs.
+
+    cores_a_gpu: the number of CPU cores that decode images as fast as one GPU needs them for pretraining.
+    evaluation_cores_a_gpu: the same for evaluations. Either number is 0 if no such run is missing.
+    """
+
+    dataset: str
+    disk_bytes: int
+    cores_a_gpu: float
+    evaluation_cores_a_gpu: float
+
+
+@dataclass(frozen=True)
+class Plan:
+    """All runs that the tables need, each after the runs on which it depends, and all encoders that are evaluated."""
+
+    profile: str
+    runs: tuple[PlannedRun, ...]
+    encoders: dict[str, EncoderSpec]
+    runs_before_sharing: int  # the number of runs if no two table cells shared a run
+    speeds: MachineSpeeds
+    expansions: Sequence[ExpandedTable] = ()
+
+    @property
+    def missing(self) -> tuple[PlannedRun, ...]:
+        """Return the runs that the driver has to execute.
+
+        A run whose record is unreadable is left out, because the user has to look at the record first.
+        """
+        return tuple(run for run in self.runs if not run.finished and run.status != "unreadable")
+
+    @property
+    def runs_saved_by_sharing(self) -> int:
+        """Return how many runs are avoided because several table cells need the same run."""
+        return self.runs_before_sharing - len(self.runs)
+
+    @cached_property
+    def specs(self) -> dict[str, Spec]:
+        """Return the specs of all runs and of the encoders that they evaluate, by key."""
+        return {**self.encoders, **{run.key: run.spec for run in self.runs}}
+
+    def list_full_size_runs(self) -> list[PlannedRun]:
+        """Return the missing runs whose networks no profile shrinks: of `values: recipe`, and of imported encoders."""
+        keys = {
+            key
+            for expansion in self.expansions
+            for replicate in expansion.replicates
+            if expansion.ignores_profile or replicate.encoder.is_imported
+            for key in replicate.keys
+        }
+        return [run for run in self.missing if run.key in keys]
+
+    def dataset_footprints(self) -> list[DatasetFootprint]:
+        """Return the disk space and CPU cores for each way of storing the photographs of unfinished runs.
+
+        Return an empty list if no unfinished run trains on photographs.
+        """
+        photographs = read_network_costs().photographs
+        readers = [run for run in self.missing if run.spec.updates and run.dataset in photographs]
+        pretraining = max((run.images_per_s for run in readers if run.spec.is_pretraining), default=0.0)
+        evaluation = max((run.images_per_s for run in readers if not run.spec.is_pretraining), default=0.0)
+        return [
+            DatasetFootprint(
+                dataset=name,
+                disk_bytes=stored.image_bytes * sum(DATASETS[name].images(split) for split in ("train+valid", "test")),
+                cores_a_gpu=pretraining / (stored.images_s_a_core * self.speeds.loader_speed),
+                evaluation_cores_a_gpu=evaluation / (stored.images_s_a_core * self.speeds.loader_speed),
+            )
+            for name, stored in photographs.items()
+            if readers
+        ]
+
+    def without_datasets(self, datasets: Collection[str]) -> Plan:
+        """Return the plan without the unfinished runs that use these datasets, or evaluate an encoder that does."""
+        left_out = {run.key for run in self.missing if run.dataset in datasets}
+        left_out |= {run.key for run in self.missing if find_encoder_key(run.spec) in left_out}
+        runs = tuple(run for run in self.runs if run.key not in left_out)
+        return replace(self, runs=runs, runs_before_sharing=self.runs_before_sharing - len(left_out))
+
+    def all_pretrainings_wait_for(self, datasets: Collection[str]) -> bool:
+        """Return whether the plan has pretrainings, and all of them are unfinished and use one of these datasets."""
+        pretrainings = {run.key for run in self.runs if run.spec.is_pretraining}
+        return bool(pretrainings) and pretrainings <= {run.key for run in self.missing if run.dataset in datasets}
+
+    def keys(self) -> set[str]:
+        """Return the keys of all runs and of the encoders that they evaluate."""
+        return set(self.specs)
+
+    def mlflow_tags(self) -> dict[str, dict[str, str]]:
+        """Return the MLflow tags by which a user can find each run, such as `table.5b` = `byol`, and the run's name.
+
+        The name consists of the first cell that needs the run, the seed and the kind: `table5b/byol/seed0/pretrain`.
+        """
+        tags_by_key: dict[str, dict[str, str]] = {}
+        for run in self.runs:
+            run_name = f"{run.cells[0].replace(':', '/')}/seed{run.seed}/{run.kind}"
+            tags = tags_by_key[run.key] = {"harness.profile": self.profile, NAME_TAG: run_name}
+            for name in run.cells:
+                table, cell = name.split(":")
+                tag = f"table.{table.removeprefix('table')}"
+                tags[tag] = f"{tags[tag]},{cell}" if tag in tags else cell
+        return tags_by_key
+
+
+def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: MachineSpeeds) -> Plan:
+    """Combine the runs of several tables, and find the state and cost of each run."""
+    specs: dict[str, RunSpec] = {}
+    encoders: dict[str, EncoderSpec] = {}
+    cells: dict[str, list[str]] = {}
+    positions: dict[str, int] = {}
+    runs_before_sharing = 0
+    for expansion in expansions:
+        specs.update(expansion.runs())
+        encoders.update(expansion.encoders())
+        table_seeds = list(dict.fromkeys(replicate.seed for replicate in expansion.replicates))
+        for replicate in expansion.replicates:
+            position = table_seeds.index(replicate.seed)
+            for key in replicate.keys:
+                positions[key] = min(position, positions.get(key, position))
+                names = cells.setdefault(key, [])
+                name = f"{expansion.name}:{replicate.cell}"
+                names += [] if name in names else [name]
+                runs_before_sharing += key in specs
+    seeds = {
+        key: replicate.seed
+        for expansion in expansions
+        for replicate in expansion.replicates
+        for key in reversed(replicate.keys)
+    }
+    all_specs = {**encoders, **specs}
+    row_names = {f"{one.name}:{cell}": name for one in expansions for cell, name in one.row_names.items()}
+    planned, reader = [], _StatusReader(runs, attempt_seems_over)
+    for key, spec in specs.items():
+        status, record = reader.read(key, spec)
+        changed: tuple[str, ...] = ()
+        if record is not None and status in FINISHED_STATES:
+            changed = find_changed_files(record.code_digests, runs)
+        cost = estimate_cost(spec, all_specs, speeds)
+        row_name = row_names.get(cells[key][0], "")
+        planned.append(
+            PlannedRun(key, spec, status, tuple(cells[key]), seeds[key], cost, changed, row_name, positions[key])
+        )
+    profile = expansions[0].profile if expansions else ""  # tables without runs have no profile
+    return Plan(profile, _order_runs(planned), encoders, runs_before_sharing, speeds, expansions)
+
+
+def _order_runs(runs: Sequence[PlannedRun]) -> tuple[PlannedRun, ...]:
+    """Order runs seed by seed, so that a whole table exists early; within a seed, pretrainings come first.
+
+    In the first seed, a long pretraining is followed at once by its linear probes. If all evaluations followed their
+    encoders, those on few GPUs would keep the next pretraining waiting (docs/notes/costs.md).
+    """
+    places = {run.key: place for place, run in enumerate(runs) if run.spec.is_pretraining}
+
+    def priority(run: PlannedRun) -> tuple[int, int]:
+        encoder = places.get(find_encoder_key(run.spec) or "")
+        is_first_probe = run.seed_position == 0 and run.spec.shared_features is not None
+        if is_first_probe and encoder is not None and runs[encoder].cost.device_hours >= LONG_PRETRAINING_HOURS:
+            return 0, encoder
+        return run.seed_position, places.get(run.key, len(runs))
+
+    return tuple(sorted(runs, key=priority))
+
+
+def read_status(
+    runs: RunsFolder, key: str, spec: Spec, is_free: Callable[[Path], bool] = attempt_seems_over
+) -> RunStatus:
+    """Return the state of a run; `is_free(folder)` says whether no process works on the run in `folder`.
+
+    A run that has started but not ended is `running` while a process holds its lease. A run is `interrupted` if no
+    process holds its lease; it can continue from its last checkpoint. If a pretraining has diverged, its evaluations
+    count as diverged too, because there is no encoder to evaluate. A finished run is `outdated` if its inputs have
+    changed or are gone.
+    """
+    return _StatusReader(runs, is_free).read(key, spec)[0]
+
+
+class _StatusReader:
+    """Reads the states of runs; a record that several runs depend on is read only once."""
+
+    def __init__(self, runs: RunsFolder, is_free: Callable[[Path], bool]) -> None:
+        self._runs, self._is_free, self._read_record = runs, is_free, cache(runs.read)
+        self._check = InputCheck(self._read_record, runs.datasets)
+
+    def read(self, key: str, spec: Spec) -> tuple[RunStatus, Record | None]:
+        """Return the state of a run, and the record from which it was read; None if this record no longer counts."""
+        try:
+            record = self._read_record(key)
+            if record is None or self._check.is_outdated(record):
+                return "diverged" if self._encoder_has_diverged(spec) else OUTDATED if record else "missing", None
+            if record.state in ("retired", "failed") and self._encoder_has_diverged(spec):
+                return "diverged", None
+        except RecordError:
+            return "unreadable", None
+        if record.state == "running":
+            return "interrupted" if self._is_free(self._runs.attempt_folder(key)) else "running", record
+        return "missing" if record.state == "retired" else record.state, record
+
+    def _encoder_has_diverged(self, spec: Spec) -> bool:
+        encoder_key = find_encoder_key(spec)
+        record = None if encoder_key is None else self._read_record(encoder_key)
+        return record is not None and record.state == "diverged" and not self._check.is_outdated(record)
+
+
+def total_device_hours(runs: Iterable[PlannedRun]) -> float:
+    return math.fsum(run.cost.device_hours for run in runs)

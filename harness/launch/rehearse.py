@@ -1,0 +1,43 @@
+"""Divide the images among the runs of a rehearsal, and predict how long the rehearsal takes."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+
+from harness.launch.demand import ResourceDemand
+from harness.launch.plan import PlannedRun
+from harness.specs.base import REHEARSED_UPDATES
+from harness.specs.pretraining import REHEARSED_EPOCHS
+
+# The least and the most minutes in which a run on GPUs starts its processes and compiles. Predicted, not measured.
+START_MINUTES = (2, 4)
+
+
+def assign_images(runs: Sequence[PlannedRun]) -> dict[str, int]:
+    """Return for each training, by its key, how many images of its dataset the trainings before it take.
+
+    A training skips these images, because they may be in the memory of its node, which would hide slow storage.
+    """
+    taken, starts = Counter[str](), {}
+    for run in runs:
+        if run.spec.update_batch:
+            starts[run.key] = taken[run.dataset]
+            taken[run.dataset] += run.spec.rehearsed_images
+    return starts
+
+
+def describe_duration(runs: Sequence[PlannedRun], demands: Mapping[str, ResourceDemand], gpus: int) -> str:
+    """Say how often a rehearsal on `gpus` GPUs starts a run, and how many minutes it is predicted to take."""
+    pretrainings = [run for run in runs if run.spec.is_pretraining]
+    resumed = [run for run in pretrainings if demands[run.key].workers == 1] or pretrainings[:1]
+    starts = [demands[run.key] for run in (*runs, *resumed)]
+    # on a cluster of any size, a pretraining starts, starts again, and is then evaluated
+    in_a_row = max(3 if pretrainings else 1, sum(start.workers * start.gpu for start in starts) / gpus)
+    device_hours = 0.0
+    for run in runs:
+        if run.spec.updates:
+            updates = REHEARSED_UPDATES * (REHEARSED_EPOCHS if run.spec.is_pretraining else 1)
+            device_hours += run.cost.device_hours * min(1.0, updates / run.spec.updates)
+    least, most = (in_a_row * minutes + 60 * device_hours / gpus for minutes in START_MINUTES)
+    return f"predicted {least:.0f} to {most:.0f} minutes, most of them to start and compile runs {len(starts)} times"

@@ -1,1 +1,0 @@
-"""Show how far the runs have come: their progress, a live view, and the remaining time."""

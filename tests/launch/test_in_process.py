@@ -1,0 +1,120 @@
+"""Check that a plan is executed without Ray, and that a method can be debugged there."""
+
+from __future__ import annotations
+
+import pickle
+import signal
+import subprocess
+import sys
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from harness.config.expanded_table import ExpandedTable
+from harness.config.method_file import METHOD_SOURCES
+from harness.core.driver_shutdown import StoppedBySignal
+from harness.execution.context import RunContext
+from harness.execution.run import execute_run
+from harness.execution.run_log import log_path
+from harness.execution.run_observer import RunObserver
+from harness.launch import in_process, scheduler
+from harness.launch.driver_base import write_specs
+from harness.launch.in_process import execute_in_process
+from harness.launch.plan import Plan
+from harness.launch.site import Site
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key
+from harness.tracking.attempt import Attempt
+from harness.tracking.runs_folder import RunsFolder
+from tests.support.runs.custom_methods import custom_method_spec, write_module_method
+
+Planning = Callable[..., Plan]
+DEBUGGED = """import pickle, sys
+from harness.config.method_file import METHOD_SOURCES
+from harness.launch.in_process import execute_in_process
+plan, site, sources = pickle.load(open(sys.argv[1], "rb"))
+METHOD_SOURCES.update(sources)
+try:
+    execute_in_process(plan, site, print)
+except KeyboardInterrupt:
+    print("interrupted; Ray was imported:", "ray" in sys.modules)
+"""
+
+
+@pytest.fixture
+def site(tmp_path: Path, data: Path) -> Site:
+    return Site(home=tmp_path, data=data, tracking_uri="")
+
+
+@pytest.fixture
+def plan_cell(
+    planned: Planning, two_cells: ExpandedTable, tiny: tuple[PretrainSpec, LinearSpec], tmp_path: Path
+) -> Planning:
+    """Return a function that plans a short pretraining and its probe; `loss` is a line of a custom method."""
+
+    def plan(loss: str = "") -> Plan:
+        subject = tiny[0]
+        if loss:
+            objective = custom_method_spec(write_module_method(tmp_path, loss=loss)).objective
+            subject = replace(subject, objective=objective).canonical()
+        probe = replace(tiny[1], subject=run_key(subject))
+        cell = replace(two_cells.replicates[0], encoder=subject, encoder_key=probe.subject)
+        return planned(replace(two_cells, replicates=(replace(cell, evaluation=probe, evaluation_key=run_key(probe)),)))
+
+    return plan
+
+
+@pytest.mark.slow
+def test_ctrl_c_changes_no_number(plan_cell: Planning, site: Site, place: RunContext) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(RunObserver, "resumed", lambda *_: signal.raise_signal(signal.SIGINT))
+        with pytest.raises(StoppedBySignal):
+            execute_in_process(plan_cell(), site, print)
+    plan, said = plan_cell(), list[str]()
+    assert [run.status for run in plan.runs] == ["interrupted", "missing"]
+    outcome = execute_in_process(plan, site, said.append)
+    assert (outcome.failed, outcome.skipped) == ((), ())
+    assert said == ["running: pretrain table5b:byol seed 0", "running: linear table5b:byol seed 0"]
+    write_specs(plan, alone := RunsFolder(site.home / "alone"))
+    for key, record in site.runs.read_all(run.key for run in plan.runs).items():
+        expected = execute_run(key, replace(place, runs=str(alone.path)))
+        assert (record.state, record.output, record.results) == ("done", expected.output, expected.results)
+
+
+def test_a_mistake_is_executed_once(plan_cell: Planning, site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+    plan = plan_cell("print('rows:', len(z)); z @ torch.ones(5)")
+    training, probe = plan.runs
+    outcome = execute_in_process(plan, site, print)
+    assert (outcome.failed, outcome.skipped) == ((training,), (probe,))
+    assert "method.py: line 15" in outcome.reasons[training.key]
+    assert capsys.readouterr().out.count("rows: 4") == 1
+    assert "rows: 4\nTraceback" in log_path(site.runs, training.key).read_text()
+
+
+@pytest.mark.slow
+def test_a_busy_run_is_continued_once_it_is_free(
+    plan_cell: Planning, site: Site, hold: Callable[[str], Attempt], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    plan, said = plan_cell(), list[str]()
+    other = hold(plan.runs[0].key)
+    monkeypatch.setattr(scheduler, "STATUS_POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr(in_process, "time", SimpleNamespace(monotonic=float, sleep=lambda _: other.release()))
+    execute_in_process(plan, site, said.append)
+    assert said[1] == "waiting for another process: pretrain table5b:byol seed 0"
+    assert not plan_cell().missing
+
+
+@pytest.mark.slow
+def test_pdb_shows_the_method(plan_cell: Planning, site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTHONBREAKPOINT", "ray.util.rpdb._driver_set_trace")  # as after a run with Ray
+    plan, arguments = plan_cell("if len(z) == 64: breakpoint()"), site.home / "arguments"
+    arguments.write_bytes(pickle.dumps((plan, site, METHOD_SOURCES)))
+    command = [sys.executable, "-c", DEBUGGED, arguments]
+    shown = subprocess.check_output(command, input="list\np z.shape\nquit\n", text=True)
+    assert "z = self.head(y)" in shown
+    assert "torch.Size([64, 4])" in shown
+    assert shown.endswith("interrupted; Ray was imported: False\n")

@@ -1,0 +1,90 @@
+"""Check experiments/machines.yaml: its assumptions, and the errors for invalid entries."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+
+import pytest
+
+from harness.config.experiment_files import profile_names
+from harness.config.profile import read_profile
+from harness.core.errors import ConfigError
+from harness.core.paths import project_root
+from harness.launch.machines import find_machine
+
+GPUS = ("v100", "a10", "a100", "l4", "l40s", "h100", "h200", "t4")
+GPUS += ("rtx3090", "rtx4090", "rtx5090", "a6000", "h100-pcie", "h100-nvl", "b200")
+
+
+@pytest.fixture
+def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return machines.yaml in a private copy of the experiments."""
+    shutil.copytree(project_root() / "experiments", tmp_path / "checkout" / "experiments")
+    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path / "checkout"))
+    return tmp_path / "checkout" / "experiments" / "machines.yaml"
+
+
+def test_assumed_speeds_match_published_ones() -> None:
+    """Check the assumed speeds against NVIDIA's published images/s for training a ResNet-50.
+
+    Training on an image costs three forward passes of 4,087,136,256 multiply-adds. For GPUs whose assumed speed is only
+    a prediction, the test accepts a larger difference.
+    """
+    per_image = 2 * 3 * 4_087_136_256
+    assert find_machine("a100", "here").assumed_tflops * 1e12 / per_image == pytest.approx(2470, rel=0.1)
+    assert find_machine("v100", "here").predict_tflops("float32") * 1e12 / per_image == pytest.approx(367, rel=0.01)
+
+
+@pytest.mark.parametrize(
+    ("name", "images_s"), [("h200", 3121), ("h100", 2426), ("a100", 1190), ("l40s", 674), ("a10", 397), ("l4", 233)]
+)
+def test_assumed_speeds_match_the_counted_kernels(name: str, images_s: int) -> None:
+    """Check the two fitted constants against the six predictions in docs/notes/speed.md, at 65.6 GFLOP an image."""
+    assert find_machine(name, "here").assumed_tflops * 1e12 / 65.6e9 == pytest.approx(0.85 * images_s, rel=0.02)
+
+
+@pytest.mark.parametrize("name", GPUS)
+def test_lower_precision_is_faster(name: str) -> None:
+    """Check the speeds of machines for mistakes: lower precision is faster, and no assumed speed exceeds the peak."""
+    machine = find_machine(name, "here")
+    peaks = machine.peak_tflops
+    assert machine.memory_gb is not None
+    assert machine.predict_tflops("float32") < machine.assumed_tflops < max(peaks.values())
+    assert machine.predict_tflops("float32") < peaks["float32"]
+    if "tf32" in peaks:
+        assert peaks["float32"] == peaks["tf32"] if name.startswith("rtx") else peaks["float32"] < peaks["tf32"]
+        assert peaks["bf16"] / peaks["tf32"] == pytest.approx(2, rel=0.02)
+
+
+def test_every_profile_names_a_machine() -> None:
+    """Check that the machine of every profile is in machines.yaml."""
+    for name in profile_names():
+        profile, document = read_profile(name)
+        assert find_machine(profile.machine, document.where("machine")).assumed_tflops > 0
+
+
+def test_an_unknown_machine(file: Path) -> None:
+    """Check that the error for an unknown machine says where it was named, and lists the known machines."""
+    with pytest.raises(ConfigError) as error:
+        find_machine("h10", "--gpu")
+    assert str(error.value).startswith("--gpu: ")
+    assert str(error.value).endswith(f"has no machine 'h10'; known: cpu, {', '.join(GPUS)}")
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "problem"),
+    [
+        ("memory_tb_s: 2.04", "memory_tb_s: 0", r"peak_tflops and memory_tb_s must be above 0"),
+        ("reported: [NVIDIA H200]", "reported: [NVIDIA L4]", r"'NVIDIA L4' is listed twice"),
+        ("{float32: 15.7,", "{tf32: 15.7,", r"v100.peak_tflops: has no float32"),
+        ("{float32: 15.7,", "{float16: 15.7,", r"v100.peak_tflops: must be one of float32, tf32, bf16"),
+    ],
+)
+def test_invalid_entries(file: Path, old: str, new: str, problem: str) -> None:
+    """Check that an invalid entry is reported with file and line, whichever machine was requested."""
+    text = file.read_text(encoding="utf-8")
+    assert text.count(old) == 1
+    file.write_text(text.replace(old, new), encoding="utf-8")
+    with pytest.raises(ConfigError, match=rf"machines\.yaml:\d+: machines\..*{problem}"):
+        find_machine("cpu", "here")

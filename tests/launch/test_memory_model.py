@@ -1,0 +1,199 @@
+"""Check the memory predicted before a run starts against torch's own count for an update."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from typing import Any
+from unittest.mock import MagicMock, patch
+
+import pytest
+import torch
+from torch import Tensor
+from torch._subclasses.fake_tensor import FakeTensorMode
+
+from harness.config.expand import expand_table
+from harness.evaluation.logistic_regression import pca
+from harness.evaluation.logistic_regression.solver import fit_regularisation_path
+from harness.launch.cost_model import CUDA_OVERHEAD_BYTES, peak_gpu_bytes, read_network_costs
+from harness.models.resnet import Convolution, ResNet, enable_activation_checkpointing
+from harness.specs.datasets import DATASETS
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
+from harness.training.compilation import compile_networks
+from harness.training.step import train_step
+from tests.support.runs.small_pretrainings import initial_state
+
+BYOL = expand_table("5b", "imagenet", seeds=1, cell="byol").replicates[0].encoder
+LARGE = pytest.mark.calibrate
+
+
+def declared(encoder: str, width: int, size: int, images: int, **changes: Any) -> PretrainSpec:
+    """Return BYOL's recipe with another encoder, image size and batch size."""
+    assert isinstance(BYOL, PretrainSpec)
+    return replace(
+        BYOL,
+        model=replace(BYOL.model, encoder=encoder, width=width),
+        data=replace(BYOL.data, image_size=size),
+        schedule=replace(BYOL.schedule, update_batch=images, statistics_batch=images),
+        **changes,
+    )
+
+
+def new_tracker() -> Any:
+    """Return a new object that counts the memory of tensors."""
+    from torch.distributed._tools.mem_tracker import MemTracker  # noqa: PLC0415  # takes seconds to import
+
+    return MemTracker()
+
+
+def counted(spec: PretrainSpec, recomputes: bool = False) -> float:
+    """Return the peak memory of an update in bytes, counted by torch on tensors without data."""
+    from bench.step_cost import fake_state  # noqa: PLC0415  # takes seconds to import
+
+    images, size = spec.schedule.update_batch, spec.data.image_size
+    tracker = new_tracker()
+    tracker._mod_tracker = MagicMock(
+        is_bw=False, parents={"Global"}
+    )  # torch's own module tracker fails if a network is called twice
+    shapes_alone = FakeTensorMode(allow_non_fake_inputs=True)
+    state = fake_state(spec, shapes_alone)
+    if recomputes:  # both views in one batch, as in compiled updates on a GPU
+        enable_activation_checkpointing(state.networks)
+        state.join_views()
+    # the tensors are on the CPU, but the count is for a GPU, which never trains a convolution as a matrix product
+    with shapes_alone, patch.object(Convolution, "_is_faster_as_product", lambda *_: False):
+        views = torch.empty(images, 3, size, size), torch.empty(images, 3, size, size)
+        train_step(state, [views])  # the first update allocates the momentum
+        tracker.track_external(*state.networks, state.optimizer, *views)
+        with tracker:
+            train_step(state, [views])
+    return float(tracker.get_tracker_snapshot("peak")[torch.device("cpu")]["Total"])
+
+
+@pytest.mark.parametrize(
+    ("encoder", "width", "size", "images", "precision"),
+    [
+        ("resnet18", 1, 96, 64, "float32"),
+        ("resnet18", 1, 96, 64, "bfloat16"),
+        pytest.param("resnet50", 1, 224, 64, "bfloat16", marks=LARGE),
+        *(
+            pytest.param(encoder, width, 224, images, "float32", marks=LARGE)
+            for encoder, width in (("resnet18", 1), ("resnet50", 1), ("resnet50", 2), ("resnet200", 1))
+            for images in (32, 64)
+        ),
+    ],
+)
+def test_memory_of_an_update(encoder: str, width: int, size: int, images: int, precision: Any) -> None:
+    """Check that the predicted memory of an update is within 10 % of torch's count."""
+    spec = declared(encoder, width, size, images, precision=precision)
+    assert peak_gpu_bytes(spec, {}, 1) - CUDA_OVERHEAD_BYTES == pytest.approx(counted(spec), rel=0.1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("encoder", "size"), [("resnet18", 96), *(pytest.param(one, 224, marks=LARGE) for one in ("resnet50", "resnet200"))]
+)
+def test_memory_of_an_update_with_recomputed_activations(encoder: str, size: int) -> None:
+    """Check that the predicted memory of an update that recomputes activations is within 10 % of torch's count."""
+    spec = declared(encoder, 1, size, 64, precision="float32")
+    needed = peak_gpu_bytes(spec, {}, 1, recomputes=True) - CUDA_OVERHEAD_BYTES
+    assert needed == pytest.approx(counted(spec, recomputes=True), rel=0.1)
+
+
+@pytest.mark.parametrize(("encoder", "width"), [("resnet18", 1), pytest.param("resnet50", 2, marks=LARGE)])
+def test_memory_of_a_frozen_encoder(encoder: str, width: int) -> None:
+    """Check the predicted memory of an evaluation (weights and largest activations) against torch's count."""
+    from bench.step_cost import leave_shapes  # noqa: PLC0415  # takes seconds to import
+
+    (replicate,) = expand_table("5b", "imagenet", seeds=1, cell="byol").replicates
+    assert isinstance(replicate.evaluation, LinearSpec)
+    images, tracker, network = 32, new_tracker(), ResNet(encoder, width, "batch").eval()
+    shapes_alone = FakeTensorMode()
+    leave_shapes(network, shapes_alone)
+    with torch.no_grad(), shapes_alone:
+        tracker.track_external(network)
+        with tracker:
+            network(torch.empty(images, 3, 224, 224))
+    subject = {replicate.encoder_key: declared(encoder, width, 224, images)}
+    needed = peak_gpu_bytes(replace(replicate.evaluation, batch=images), subject, 1) - CUDA_OVERHEAD_BYTES
+    found = float(tracker.get_tracker_snapshot("peak")[torch.device("cpu")]["Total"])
+    assert found <= needed * 1.05, (found, needed)
+    assert needed <= found * 2, (found, needed)
+
+
+@pytest.mark.parametrize("dataset", ["food101", "birdsnap"])
+def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check the predicted memory of a transfer evaluation against torch's count for smaller logistic regressions.
+
+    Of the transfer datasets, Food-101 has the most images, and Birdsnap the most classes. The test uses a twentieth of
+    the images, features and classes, so that each side of every matrix is 20 times shorter.
+    """
+    facts, encoder = DATASETS[dataset], read_network_costs().encoders["resnet50_x1"]
+    replicate = next(
+        one for one in expand_table("3", "imagenet", 1).replicates if one.evaluation.data.dataset == dataset
+    )
+    needed = peak_gpu_bytes(replicate.evaluation, {replicate.encoder_key: BYOL}, 1) - CUDA_OVERHEAD_BYTES
+    images, width, classes = facts.train_images // 20, encoder.features // 20, facts.classes // 20
+    monkeypatch.setattr(pca, "CHUNK_ROWS", pca.CHUNK_ROWS // 20)
+    torch.manual_seed(0)
+    features, tracker = torch.randn(images, width), new_tracker()
+    tracker._mod_tracker = MagicMock(is_bw=False, parents={"Global"})
+    tracker.track_external(features)
+    with tracker:
+        list(
+            fit_regularisation_path(features, torch.arange(images) % classes, classes, (1e5, 1.0, 1e-2), iterations=12)
+        )
+    found = 20**2 * float(tracker.get_tracker_snapshot("peak")[torch.device("cpu")]["Total"])
+    found += 4 * encoder.parameters
+    assert found <= needed, (found, needed)
+    assert needed <= found * 1.5, (found, needed)
+
+
+def test_gpus_share_the_images_but_not_the_networks() -> None:
+    """Check that each GPU needs memory for all networks, but only for its part of the images."""
+    assert isinstance(BYOL, PretrainSpec)
+    one, eight, sixteen = (peak_gpu_bytes(BYOL, {}, workers) for workers in (1, 8, 16))
+    assert one - eight == pytest.approx(7 * (eight - sixteen) * 2)
+    assert eight < 60e9 < one
+
+
+@pytest.mark.calibrate
+@pytest.mark.parametrize(("encoder", "width"), [("resnet18", 1), ("resnet50", 1), ("resnet50", 2), ("resnet200", 1)])
+def test_memory_of_a_compiled_update(encoder: str, width: int) -> None:
+    """Check that a compiled update keeps as many bytes for its backward pass as experiments/costs.yaml says."""
+    images, size = (
+        4,
+        min(read_network_costs().encoders[f"{encoder}_x{width}"].kept_bytes, key=lambda size: abs(size - 96)),
+    )
+    spec = declared(encoder, width, size, images, precision="float32")
+    state = initial_state(spec, images=1_281_167)
+    compile_networks(state, "aot_eager_decomp_partition")  # this compiler back end generates no kernels
+    views = [(torch.randn(images, 3, size, size), torch.randn(images, 3, size, size))]
+    train_step(state, views)  # the first update compiles the networks
+    ours = {one.untyped_storage().data_ptr() for each in state.networks for one in each.state_dict().values()}
+    kept: dict[int, Tensor] = {}
+
+    def keep(tensor: Tensor) -> Tensor:
+        kept[tensor.untyped_storage().data_ptr()] = tensor
+        return tensor
+
+    with torch.autograd.graph.saved_tensors_hooks(keep, lambda tensor: tensor):
+        train_step(state, views)
+    found = sum(tensor.untyped_storage().nbytes() for place, tensor in kept.items() if place not in ours)
+    assert found / (2 * images) == pytest.approx(
+        read_network_costs().encoders[f"{encoder}_x{width}"].kept_bytes[size], rel=0.1
+    )
+
+
+@pytest.mark.parametrize("images", [2, 512])
+def test_float16_has_room_to_undo_an_update(images: int) -> None:
+    """Check that the copies of weights and momenta count if they exceed the activations, which are freed before."""
+    costs = read_network_costs()
+    half, usual = (
+        declared("resnet50", 1, 224, images, precision=precision).gpu_bytes(costs, {}, 1)
+        for precision in ("float16", "bfloat16")
+    )
+    if images == 512:
+        assert half == usual
+    else:  # weights, momenta, their copies and gradients of 35.1 million parameters, and a target of 33.0 million
+        assert half == pytest.approx(4 * (5 * 35.1e6 + 33.0e6), rel=0.01)

@@ -1,0 +1,39 @@
+"""Test how a rehearsal divides the images among its runs, and what it says about its duration."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from harness.config.expand import expand_table
+from harness.config.rehearsal import shorten_for_rehearsal
+from harness.launch.demand import ResourceDemand
+from harness.launch.plan import PlannedRun
+from harness.launch.rehearse import assign_images, describe_duration
+from harness.launch.site import Site
+from harness.study.plans import plan_runs
+
+
+@pytest.fixture
+def short_runs(tmp_path: Path) -> tuple[PlannedRun, ...]:
+    """Return the eight pretrainings and the evaluation that rehearse Table 5b on ImageNet."""
+    site = Site(home=tmp_path / "home", data=tmp_path / "data", tracking_uri="", ray_address=None)
+    return plan_runs(shorten_for_rehearsal([expand_table("5b", "imagenet", seeds=1)]), "imagenet", site).missing
+
+
+def test_imagenet_has_new_images_for_every_run(short_runs: tuple[PlannedRun, ...]) -> None:
+    """Check that the runs of Table 5b get parts of ImageNet that do not overlap, and do not wrap around its end."""
+    starts = assign_images(short_runs)
+    parts = sorted((starts[run.key], starts[run.key] + 32 * run.spec.update_batch) for run in short_runs)
+    assert all(end <= start for (_, end), (start, _) in zip(parts, [*parts[1:], (1_271_158, 0)], strict=True))
+
+
+def test_the_duration_counts_starts_in_a_row(short_runs: tuple[PlannedRun, ...]) -> None:
+    """Check the prediction against a count by hand: ten starts of 2 to 4 minutes, in a row or three after another."""
+    demands = {run.key: ResourceDemand(workers=8, cpus=12, gpu=1.0) for run in short_runs}
+    one_node = describe_duration(short_runs, demands, 8)
+    least, most, starts = (int(word) for word in one_node.split() if word.isdigit())
+    assert (most - least, starts) == (20, 10)
+    assert 20 < least < 30, "512 updates of 4,096 images take minutes on eight GPUs"
+    assert describe_duration(short_runs, demands, 800).startswith("predicted 6 to 12 minutes")

@@ -1,0 +1,249 @@
+"""Check which setting counts (environment variable, site file or default), and what a site file must not contain."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+import yaml
+from hypothesis import given
+from hypothesis import settings as examples
+from hypothesis import strategies as st
+
+from harness.cli import main
+from harness.config.site_settings import SITE_VARIABLES, read_site_settings
+from harness.core.errors import ConfigError
+from harness.core.paths import project_root
+from harness.launch.site import check_tables_writable, read_site
+
+HOME = Path("/somewhere")
+VALUES: dict[str, st.SearchStrategy[Any]] = {
+    "home": st.sampled_from(["/a", "/b/c"]),
+    "data": st.sampled_from(["/d", "/e f"]),
+    "experiments": st.sampled_from(["/x", "/y"]),
+    "scratch": st.sampled_from(["/tmp/s", "/local"]),
+    "tracking_uri": st.sampled_from(["http://one:5000", "sqlite:////x/y.db", "postgresql://user@host/db"]),
+    "ray_address": st.sampled_from(["auto", "head:6379"]),
+    "workers": st.integers(1, 64),
+    "threads": st.integers(1, 64),
+    "gpu_share": st.floats(0.01, 1.0),
+    "sbatch": st.sampled_from(["--nodes=2", "--time=24:00:00 --exclusive"]),
+    "launcher": st.sampled_from(["env", "apptainer exec a.sif"]),
+}
+
+
+@contextmanager
+def variables(**told: str) -> Iterator[None]:
+    """Set the given environment variables, and remove all other variables that the harness reads."""
+    kept = {name: value for name, value in os.environ.items() if name not in (*SITE_VARIABLES.values(), "HARNESS_SITE")}
+    with mock.patch.dict(os.environ, kept | told, clear=True):
+        yield
+
+
+@pytest.fixture(scope="module")
+def file(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Return the path of a site file for a test to write."""
+    return tmp_path_factory.mktemp("sites") / "here.yaml"
+
+
+def both(draw: st.DrawFn) -> tuple[dict[str, Any], dict[str, Any]]:
+    """Generate some settings that are given by environment variables, and some that are given by a site file."""
+    optional = {key: st.none() | value for key, value in VALUES.items()}
+    first, second = (draw(st.fixed_dictionaries(optional)) for _ in range(2))
+    return tuple({key: value for key, value in one.items() if value is not None} for one in (first, second))
+
+
+@examples(deadline=None)
+@given(told=st.composite(both)())
+def test_variables_take_precedence_over_the_file_and_the_file_over_defaults(
+    file: Path, told: tuple[dict[str, Any], dict[str, Any]]
+) -> None:
+    """Check that an environment variable takes precedence over the site file, and this file over the default."""
+    by_variable, by_file = told
+    file.write_text(yaml.safe_dump(by_file or {"home": str(HOME)}))
+    chosen = (by_file or {"home": str(HOME)}) | by_variable
+    with variables(HARNESS_SITE=str(file), **{SITE_VARIABLES[key]: str(value) for key, value in by_variable.items()}):
+        here = read_site()
+    home = Path(chosen["home"]) if "home" in chosen else project_root() / ".harness"
+    defaults = {
+        "home": home,
+        "data": home / "data",
+        "experiments": home / "experiments",
+        "scratch": "",
+        "tracking_uri": f"sqlite:///{home}/mlflow.db",
+        "ray_address": None,
+        "workers": None,
+        "threads": None,
+        "gpu_share": None,
+        "sbatch": None,
+        "launcher": None,
+    }
+    found = {key: getattr(here, key) for key in SITE_VARIABLES}
+    folders = {key: Path(chosen[key]) for key in ("home", "data", "experiments") if key in chosen}
+    assert found == defaults | chosen | folders
+
+
+def test_empty_variables_count_as_unset() -> None:
+    """Check that empty variables count as unset, because make passes unset variables on as empty ones."""
+    with variables(HARNESS_SITE="", HARNESS_DATA=""):
+        assert read_site_settings() == {}
+
+
+def test_variables_in_a_site_file(file: Path) -> None:
+    """Check that ${NAME} in a site file is replaced by the environment variable NAME."""
+    file.write_text("home: /scratch/${WHO}/${WHO}\nray_address: auto\n")
+    with variables(HARNESS_SITE=str(file), WHO="ann"):
+        told = read_site_settings()
+    assert told["home"].text == "/scratch/ann/ann"
+    assert told["ray_address"].text == "auto"
+
+
+@pytest.mark.parametrize(
+    ("content", "problem"),
+    [
+        ("home: /a\nhoem: /b\n", r":2: hoem: unknown key 'hoem'; did you mean 'home'\?"),
+        ("workers: many\n", ":1: workers: must be a whole number, not the text 'many'"),
+        ("data: /d\nworkers: 0\n", ":2: workers: must be a whole number of at least 1"),
+        ("gpu_share: 1.5\n", ":1: gpu_share: must be a number from 0.01 to 1"),
+        ("scratch: local\n", ":1: scratch: must be the absolute path of a folder that exists on every node"),
+        ("home: results\n", ":1: home: must be an absolute path that is valid on every node, not 'results'"),
+        ("\nhome: /a/${NOBODY_SETS_THIS}\n", ":2: home: NOBODY_SETS_THIS is not set in the environment"),
+        ("home: /a/$USER\n", r":1: home: a \$ must start a variable in braces"),
+        ("home: ''\n", ":1: home: must not be empty; leave the line out"),
+        ("home: /a\nhome: /b\n", ":2: 'home' is repeated"),
+        ("- home\n", ":1: must hold a mapping"),
+    ],
+)
+def test_invalid_site_files(file: Path, content: str, problem: str) -> None:
+    """Check that an invalid site file gives a one-sentence error with file, line, key and problem."""
+    file.write_text(content)
+    with variables(HARNESS_SITE=str(file)), pytest.raises(ConfigError, match=rf"here\.yaml{problem}"):
+        read_site()
+
+
+@pytest.mark.parametrize(
+    "uri",
+    [
+        "https://ann:s3cret@mlflow.cluster.example",
+        "postgresql+psycopg2://mlflow:s3cret@db.cluster.example/mlflow",
+        "postgresql://db.cluster.example/mlflow?user=mlflow&password=s3cret",
+        "https://ann:${SECRET}@mlflow.cluster.example",
+    ],
+)
+def test_a_password_in_a_site_file_is_refused(file: Path, uri: str) -> None:
+    """Check that a site file with a password is refused, and that the error does not repeat the password."""
+    file.write_text(f"tracking_uri: {uri}\n")
+    with variables(HARNESS_SITE=str(file), SECRET="s3cret"), pytest.raises(ConfigError) as error:
+        read_site()
+    assert "tracking_uri: must not contain a password" in str(error.value)
+    assert "MLFLOW_TRACKING_PASSWORD" in str(error.value)
+    assert "s3cret" not in str(error.value)
+
+
+def test_a_site_that_does_not_exist(tmp_path: Path) -> None:
+    """Check the errors for an unknown site name and a missing file."""
+    with (
+        variables(HARNESS_SITE="slrum"),
+        pytest.raises(ConfigError, match=r"unknown site 'slrum'; did you mean 'slurm'"),
+    ):
+        read_site()
+    nowhere = str(tmp_path / "none.yaml")
+    with variables(HARNESS_SITE=nowhere), pytest.raises(ConfigError, match=r"HARNESS_SITE=.*: there is no such file"):
+        read_site()
+
+
+@pytest.mark.parametrize("path", sorted(project_root().glob("cluster/sites/*.yaml")), ids=lambda path: path.stem)
+def test_the_example_sites_are_valid(path: Path, file: Path) -> None:
+    """Check that the example site files are valid, including the lines that are commented out."""
+    lines = [line.removeprefix("# ") for line in path.read_text().splitlines()]
+    keys = [line for line in lines if line.partition(":")[0] in SITE_VARIABLES]
+    file.write_text("\n".join(keys))
+    with variables(HARNESS_SITE=path.stem, USER="ann", HOME="/home/ann"):
+        assert read_site().threads == (2 if path.stem == "laptop" else None), "a fixed number can leave GPUs idle"
+    with variables(HARNESS_SITE=str(file), USER="ann", HOME="/home/ann"):
+        read_site()
+        assert len(read_site_settings()) == len(keys)
+
+
+def test_what_harness_site_shows(file: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that `harness config site` shows each setting and its source, without passwords, or a single value."""
+    file.write_text("home: /a\nthreads: 3\n")
+    uri = "postgresql://mlflow:s3cret@db.cluster.example/mlflow"
+    with variables(HARNESS_SITE=str(file), HARNESS_THREADS="4", MLFLOW_TRACKING_URI=uri):
+        assert main(["config", "site"]) == 0
+        said = capsys.readouterr().out
+        assert main(["config", "site", "data"]) == 0
+        assert capsys.readouterr().out == "/a/data\n"
+        assert main(["config", "site", "dta"]) == 2
+        assert "did you mean 'data'?" in capsys.readouterr().err
+    lines = {line.split()[0]: line.split(maxsplit=1)[1] for line in said.splitlines()}
+    assert lines.keys() == SITE_VARIABLES.keys()
+    assert lines["home"].startswith("/a  (")
+    assert lines["home"].endswith("here.yaml:1)")
+    assert lines["threads"] == "4  (HARNESS_THREADS)"
+    assert lines["tracking_uri"] == "postgresql://***@db.cluster.example/mlflow  (MLFLOW_TRACKING_URI)"
+    assert lines["scratch"] == "-  (default)"
+
+
+def test_make_passes_the_site_on() -> None:
+    """Check that `make SITE=NAME` sets HARNESS_SITE, and that make without SITE leaves this variable unchanged."""
+    recipe = 'print:\n\t@echo "site=$$HARNESS_SITE"\n'
+    command = ["make", "--no-print-directory", "-f", str(project_root() / "Makefile"), "-f", "-", "print"]
+    for words, environment, expected in [
+        (["SITE=slurm"], {}, "slurm"),
+        ([], {"HARNESS_SITE": "onprem"}, "onprem"),
+        (["SITE=slurm"], {"HARNESS_SITE": "onprem"}, "slurm"),
+        ([], {}, ""),
+    ]:
+        with variables(**environment):
+            made = subprocess.run([*command, *words], input=recipe, capture_output=True, text=True, check=True)
+        assert made.stdout == f"site={expected}\n"
+
+
+def test_folders_that_cannot_be_used(tmp_path: Path) -> None:
+    """Check that unusable folders are reported in one sentence before anything runs."""
+    (tmp_path / "file").touch()
+    for named, said in (("file", ": is a file"), ("file/below/it", f": {tmp_path / 'file'} is a file")):
+        wrong = pytest.raises(ConfigError, match=f"{named}{said}; name a folder")
+        with variables(HARNESS_HOME=str(tmp_path / named)), wrong:
+            read_site()
+    with variables(HARNESS_HOME=str(tmp_path / "a?b")), pytest.raises(ConfigError, match="contains a question mark"):
+        read_site()
+    with pytest.raises(ConfigError, match="because tables are written there"):
+        check_tables_writable(tmp_path / "file")
+
+
+@pytest.mark.parametrize("named", ["theirs", "theirs/home"])
+def test_a_home_that_the_user_may_not_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, named: str) -> None:
+    """Check that a HARNESS_HOME that the user may not read gives a single one-sentence error, not one for each run."""
+    theirs = tmp_path / "theirs"
+    theirs.mkdir()
+    monkeypatch.setattr(os, "access", lambda path, _: Path(path) != theirs)
+    problem = pytest.raises(ConfigError, match=f"{theirs} cannot be opened by this user; name another folder")
+    with variables(HARNESS_HOME=str(tmp_path / named)), problem:
+        read_site()
+
+
+@pytest.mark.parametrize("variable", ["HARNESS_HOME", "HARNESS_DATA", "HARNESS_EXPERIMENTS", "HARNESS_SCRATCH"])
+def test_a_url_is_no_folder(variable: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(variable, "s3://me:hunter2@bucket/byol")
+    with pytest.raises(ConfigError, match=f"{variable}.*URL") as refused:
+        read_site()
+    assert "hunter2" not in str(refused.value)
+
+
+@pytest.mark.parametrize("setting", ["online_classifier", "online_knn"])
+def test_measurements_during_training_are_switched_by_1_or_0(setting: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    variable = f"HARNESS_{setting.upper()}"
+    for text, wanted in (("", False), ("0", False), ("1", True)):
+        monkeypatch.setenv(variable, text)
+        assert getattr(read_site(), setting) == wanted
+    monkeypatch.setenv(variable, "yes")
+    with pytest.raises(ConfigError, match=f"{variable}=yes"):
+        read_site()
