@@ -17,6 +17,8 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.targets import decode_labels
 from harness.specs.datasets import RecordType
 
+READ_AHEAD_IMAGES = 256  # the disk is asked for this many images beyond the batch that is being prepared
+
 # the height and width of the crops in pixels: one number for all views, or one for each view
 CropSize = int | tuple[int, ...]
 
@@ -51,13 +53,24 @@ def batch_requests(
     """Divide the positions in `order` into batches, and yield a request for each batch; the last one may be smaller."""
     for start in range(0, len(order), batch):
         positions = order[start : start + batch]
-        beton.verify(positions)
         offset = range(start, start + len(positions))
         params = draw_params(offset, positions, beton.heights[positions], beton.widths[positions])
         sizes = (size,) * len(params) if isinstance(size, int) else size
         if len(sizes) != len(params):
             raise ValueError(f"a loader with {len(sizes)} sizes got the parameters of {len(params)} views")
         yield BatchRequest(offset, positions, params, sizes)
+
+
+def fetch_batches(
+    beton: Beton, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams
+) -> Iterator[BatchRequest]:
+    """Yield each of the `batch_requests` once its images match their checksums, while the disk fetches the next."""
+    beton.read_ahead(order[:READ_AHEAD_IMAGES])
+    later = order[READ_AHEAD_IMAGES:]
+    for request in batch_requests(beton, order, batch, size, draw_params):
+        beton.read_ahead(later[request.offset.start : request.offset.stop])
+        beton.verify(request.positions)
+        yield request
 
 
 @dataclass(frozen=True)

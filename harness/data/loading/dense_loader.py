@@ -57,6 +57,7 @@ class DenseLoader:
     def _make(self, transform: Transform[ExampleT], order: Integers, place: int) -> ExampleT:
         at = int(order[place])
         position = int(self._positions[at])
+        self._beton.read_ahead(self._positions[at : at + 1])
         self._beton.verify(self._positions[at : at + 1])
         return transform(
             place, int(self.numbers[at]), decode_image(self._beton, position), self._beton.target(position)

@@ -53,7 +53,7 @@ from harness.data.loading.batch import (
     DrawViewParams,
     allocate_crops,
     assemble_batch,
-    batch_requests,
+    fetch_batches,
 )
 from harness.data.storage.beton import Beton
 
@@ -148,7 +148,7 @@ class FfcvReader:
         self, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams
     ) -> Generator[Batch, None, None]:
         """Yield the images at the positions in `order` in batches, which a thread prepares in advance."""
-        thread = PrefetchThread(self, batch_requests(self.beton, order, batch, size, draw_params))
+        thread = PrefetchThread(self, fetch_batches(self.beton, order, batch, size, draw_params))
         self._threads.add(thread)
         try:
             while (next_batch := thread.next_batch()) is not None:

@@ -21,7 +21,7 @@ from harness.data.loading.batch import (
     DrawViewParams,
     allocate_crops,
     assemble_batch,
-    batch_requests,
+    fetch_batches,
     split_crops,
 )
 from harness.data.storage.beton import Beton
@@ -42,7 +42,7 @@ class TorchReader:
         """Yield the crops of the images at the positions in `order` in batches, preparing a few batches in advance."""
 
         def images() -> Iterator[tuple[BatchRequest, int, Tensor]]:
-            for request in batch_requests(self.beton, order, batch, size, draw_params):
+            for request in fetch_batches(self.beton, order, batch, size, draw_params):
                 pixels = allocate_crops(request)
                 yield from ((request, row, pixels) for row in range(len(request.positions)))
 

@@ -86,10 +86,12 @@ class Beton:
         self.path = path
         try:
             self.bytes: Bytes = retry_read(lambda: np.memmap(path, np.uint8, mode="r"), path)
+            self._descriptor = retry_read(lambda: os.open(path, os.O_RDONLY), path)
         except (OSError, ValueError) as error:  # a ValueError means that the file is empty
             if is_storage_failure(error):
                 raise
             raise DataError(f"{path} cannot be read ({error})", self._remedy()) from error
+        weakref.finalize(self, os.close, self._descriptor)
         header = self._read(HEADER_DTYPE, 0, 1)[0]
         self.encoding = self._read_encoding(header)
         samples = self._read(SAMPLE_DTYPE, SAMPLES_OFFSET, int(header["samples"]))
@@ -137,6 +139,17 @@ class Beton:
         """Return the encoded target of an image; if the image has only a label, return no bytes."""
         start = self._target_starts[position]
         return self.bytes[start : start + self._target_sizes[position]].tobytes()
+
+    def read_ahead(self, positions: np.ndarray) -> None:
+        """Ask the system to fetch the images and targets at these positions from the disk, without waiting for them.
+
+        Otherwise the first use of an image waits for the disk, and also reads many neighbours that nobody needs.
+        """
+        if not hasattr(os, "posix_fadvise"):  # macOS lacks it
+            return
+        sizes = self.sizes[positions] + self._target_sizes[positions]  # a target directly follows its image
+        for start, size in zip(self.starts[positions].tolist(), sizes.tolist(), strict=True):
+            os.posix_fadvise(self._descriptor, start, size, os.POSIX_FADV_WILLNEED)
 
     def verify(self, positions: np.ndarray) -> None:
         """Raise DataError if the images or targets at these positions do not match their checksums.

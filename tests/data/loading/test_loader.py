@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 import threading
 from collections.abc import Iterator
 from contextlib import closing
+from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -26,7 +29,7 @@ from harness.data.loading.memory_reader import MemoryReader
 from harness.data.loading.sampler import ShuffledEpochs
 from harness.data.loading.torch_reader import TorchReader
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture
-from harness.data.storage.beton import Beton, Sample, write_beton
+from harness.data.storage.beton import Beton, DamagedDatasetError, Sample, write_beton
 from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.views import ViewSpec
 
@@ -165,6 +168,51 @@ def test_plain_torch_begins_two_more_batches_before_it_returns_one(photos: Path,
         first = next(reader.batches(np.arange(IMAGES), BATCH, SIZE, draw))
     assert first.offset == range(BATCH)
     assert draw.call_count == 3
+
+
+def count_disk_bytes() -> int:
+    """Return the number of bytes that this process has read from disks."""
+    counters = dict(line.split(": ") for line in Path("/proc/self/io").read_text().splitlines())
+    return int(counters["read_bytes"])
+
+
+@pytest.mark.parametrize("back_end", ["ffcv", "plain"])
+def test_a_cold_disk_is_asked_only_for_the_wanted_images(
+    back_end: str, tmp_path: Path, draw_params: DrawViewParams, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("harness.data.loading.batch.READ_AHEAD_IMAGES", 5)
+    (sample,) = samples(1)
+    padded = replace(sample, image=sample.image.ljust(40_000, b"\0"))
+    path, order = tmp_path / "train.beton", np.random.default_rng(0).permutation(np.arange(100, 500, 10))
+    write_beton(path, "jpeg", (replace(padded, index=number) for number in range(600)), 600)
+    if back_end == "ffcv":
+        read = Loader(path, BATCH, SIZE).batches
+    else:
+        read = partial(TorchReader(Beton(path), 1).batches, batch=BATCH, size=SIZE)
+    list(read(np.arange(1), draw_params=draw_params))  # code is loaded from the disk too
+    with path.open("rb") as file:
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+    before = count_disk_bytes()
+    list(read(order, draw_params=draw_params))
+    fetched = count_disk_bytes() - before
+    if not fetched:
+        pytest.skip("the temporary folder is not on a disk")
+    assert fetched < 1.2 * len(order) * len(padded.image)
+
+
+@pytest.mark.parametrize("back_end", ["ffcv", "plain"])
+def test_an_image_that_has_changed_on_the_disk_is_not_used(
+    back_end: str, photos: Path, tmp_path: Path, draw_params: DrawViewParams
+) -> None:
+    path, content = tmp_path / "train.beton", bytearray(photos.read_bytes())
+    content[Beton(photos).starts[40] + 700] ^= 1
+    path.write_bytes(content)
+    if back_end == "ffcv":
+        batches = Loader(path, BATCH, SIZE).batches(np.arange(IMAGES), draw_params)
+    else:
+        batches = TorchReader(Beton(path), 1).batches(np.arange(IMAGES), BATCH, SIZE, draw_params)
+    with pytest.raises(DamagedDatasetError, match="1040"):
+        list(batches)
 
 
 def test_a_batch_that_is_kept_does_not_change(loader: Loader, photos: Path, draw_params: DrawViewParams) -> None:
