@@ -127,7 +127,7 @@ def decode_rgb(data: bytes) -> NDArray[np.uint8]:
         status = decode(handle, file, height, width, out.reshape(-1))
         if status:
             raise DataError(f"an image cannot be decoded as JPEG: {error_message(handle, status)}")
-        return np.ascontiguousarray(out[..., :3])
+        return out[..., :3]  # a copy without the unused bytes would take as long as the decoding
     finally:
         destroy_decoder(handle)
 
