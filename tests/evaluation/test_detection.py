@@ -14,9 +14,9 @@ import torch
 from hypothesis import given
 from hypothesis import strategies as st
 from torch import Tensor
-from torchvision.io import ImageReadMode, decode_jpeg
 
 from harness.config.expand import expand_table
+from harness.data.loading.torch_reader import decode_image
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
@@ -185,8 +185,7 @@ def test_images_are_only_resized(spec: DetectionSpec, scenes: Dataset) -> None:
     difficult = 0
     for example in examples[:20]:
         at = int(np.searchsorted(file.indices, example.number))
-        jpeg = decode_jpeg(torch.from_numpy(file.image_bytes(at).copy()), mode=ImageReadMode.RGB)
-        assert torch.equal(example.pixels, jpeg.permute(1, 2, 0))
+        assert torch.equal(example.pixels, decode_image(file, at))
         assert np.array_equal(example.objects.numpy(), decode_boxes(file.target(at)))
         difficult += int(example.objects[:, 5].sum())
     assert difficult
@@ -293,8 +292,7 @@ def calibrated(scenes: Dataset) -> ResNet:
     """Return a random encoder whose batch norms have the statistics of some images, as after a pretraining."""
     torch.manual_seed(0)
     encoder, file = ResNet("resnet_tiny"), Beton(scenes.beton_path("train"))
-    images = [decode_jpeg(torch.from_numpy(file.image_bytes(at).copy()), mode=ImageReadMode.RGB) for at in range(32)]
-    views = torch.stack([normalised(image[:, :60, :60].permute(1, 2, 0), scenes).float() for image in images])
+    views = torch.stack([normalised(decode_image(file, at)[:60, :60], scenes).float() for at in range(32)])
     set_momentum(encoder, 1.0)
     encoder.train()(views)
     update_running_stats([encoder])

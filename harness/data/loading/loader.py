@@ -1,8 +1,8 @@
 """Load crops of stored images, with or without FFCV, in the order and with the views that the caller chooses.
 
 Small datasets whose pixels are stored without compression are kept in memory. Large or compressed datasets are read
-with FFCV if it is installed, and otherwise with torchvision in several threads. Crops and augmentations do not depend
-on whether images are read with FFCV, with torchvision or from memory. Importing or starting FFCV changes the number of
+with FFCV if it is installed, and otherwise with Pillow in several threads. Crops and augmentations do not depend
+on whether images are read with FFCV, with Pillow or from memory. Importing or starting FFCV changes the number of
 threads that torch uses; this module restores the number.
 """
 

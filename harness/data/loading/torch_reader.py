@@ -1,12 +1,15 @@
-"""Read batches with torchvision in several threads, where FFCV is not installed."""
+"""Read batches with Pillow in several threads, where FFCV is not installed."""
 
 from __future__ import annotations
 
+import io
 from collections.abc import Generator, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import fields
 
+import numpy as np
 import torch
+from PIL import Image
 from torch import Tensor
 
 from harness.core.array_types import Integers
@@ -30,7 +33,7 @@ PREFETCH_BATCHES = 2  # number of batches that are prepared in advance
 
 
 class TorchReader:
-    """Reads batches with torchvision. Crops and augmentations match those of FFCV, but pixel values may differ by 1."""
+    """Reads batches with Pillow. Crops and augmentations match those of FFCV, but pixel values may differ by 1."""
 
     def __init__(self, beton: Beton, threads: int) -> None:
         self.beton = beton
@@ -67,16 +70,21 @@ class TorchReader:
 
 
 def decode_image(beton: Beton, position: int) -> Tensor:
-    """Return the pixels of an image as uint8 (H, W, 3); JPEG files are decoded with the exact DCT, which is slower."""
-    data = torch.from_numpy(beton.image_bytes(position).copy())
-    if beton.encoding == "rgb":
-        return data.view(int(beton.heights[position]), int(beton.widths[position]), 3)
-    from torchvision.io import ImageReadMode, decode_jpeg  # noqa: PLC0415 - takes seconds, and few runs need it
+    """Return the pixels of an image as uint8 (H, W, 3).
 
+    As with FFCV, JPEG files are decoded with the slow, exact DCT, and are not turned by their EXIF orientation.
+    """
+    data = beton.image_bytes(position)
+    if beton.encoding == "rgb":
+        return torch.from_numpy(data.copy()).view(int(beton.heights[position]), int(beton.widths[position]), 3)
     try:
-        return decode_jpeg(data, mode=ImageReadMode.RGB).permute(1, 2, 0)
-    except RuntimeError as error:
+        picture: Image.Image = Image.open(io.BytesIO(data.data), formats=["JPEG"])
+        if picture.mode != "RGB":
+            picture = picture.convert("RGB")
+        picture.load()
+    except (OSError, Image.DecompressionBombError) as error:
         raise DataError(
             f"{beton.path}: image {beton.indices[position]} cannot be decoded ({error}); "
             f"run `harness prepare {beton.path.parent.name} --check`"
         ) from error
+    return torch.from_numpy(np.array(picture))

@@ -10,9 +10,11 @@ from pathlib import Path
 
 import numpy as np
 import pytest
-from PIL import Image
+from PIL import ExifTags, Image
 
 from harness.core.errors import DataError
+from harness.data.loading.torch_reader import decode_image
+from harness.data.storage.beton import Beton, Sample, write_beton
 
 turbojpeg = pytest.importorskip("harness.data.native.turbojpeg", exc_type=ImportError)
 
@@ -47,6 +49,18 @@ def test_a_grey_file_has_three_equal_channels() -> None:
     data = jpeg(photo(30, 40, 1))
     expected = np.asarray(Image.open(io.BytesIO(data)).convert("RGB"))
     np.testing.assert_array_equal(turbojpeg.decode_rgb(data), expected)
+
+
+def test_both_decoders_of_the_loader_give_equal_pixels_and_turn_no_image(tmp_path: Path) -> None:
+    sideways = Image.Exif()
+    sideways[ExifTags.Base.Orientation] = 6
+    colour, grey = photo(61, 83), photo(61, 83, 1)
+    files = [WHOLE, jpeg(grey), jpeg(colour, progressive=True), jpeg(colour, exif=sideways), WHOLE + b"appended"]
+    samples = [Sample(file, b"", 0, number, 61, 83) for number, file in enumerate(files)]
+    write_beton(tmp_path / "train.beton", "jpeg", samples, len(samples))
+    beton = Beton(tmp_path / "train.beton")
+    for position, file in enumerate(files):
+        np.testing.assert_array_equal(decode_image(beton, position).numpy(), turbojpeg.decode_rgb(file), strict=True)
 
 
 @pytest.mark.parametrize("part", [0.0, 0.01, 0.2, 0.5, 0.9, 0.99, 0.9999])
