@@ -18,7 +18,6 @@ import weakref
 from collections import deque
 from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
-from contextlib import contextmanager
 from dataclasses import dataclass, replace
 from unittest.mock import patch
 
@@ -40,6 +39,7 @@ from ffcv.fields.bytes import BytesDecoder
 from ffcv.loader.epoch_iterator import EpochIterator
 from ffcv.memory_managers.os_cache import OSCacheManager
 from ffcv.pipeline.state import State
+from ffcv.reader import Reader
 from numpy.typing import NDArray
 from torch import Tensor
 
@@ -123,16 +123,31 @@ def _copy_all(positions, memory, metadata, storage):  # type: ignore[no-untyped-
     return crops
 
 
+class MappedFileManager(OSCacheManager):
+    """A memory manager for FFCV that only maps the file, since `MultiViewDecoder` finds an image by its metadata."""
+
+    def __init__(self, reader: Reader) -> None:
+        # From this table FFCV would build dictionaries and sets of all images, which take 0.7 GB for ImageNet.
+        reader.alloc_table = np.empty(0, reader.alloc_table.dtype)
+        super().__init__(reader)
+
+    def compile_reader(self) -> None:
+        """Compile nothing; FFCV's function would make numba treat byte arrays as read-only, even in other functions."""
+
+
 class FfcvReader:
     """Reads a .beton file with FFCV. Each call of `batches` has its own order of images, image size and views."""
 
     def __init__(self, beton: Beton, threads: int) -> None:
         disabled = dict.fromkeys(("target", "label", "index", "height", "width"))
         self.beton = beton
-        with _compile_lock, _without_ffcv_file_reader():
+        # FFCV's Loader has no argument for the class of its memory manager.
+        with _compile_lock, patch("ffcv.loader.loader.OSCacheManager", MappedFileManager):
             self.loader = ffcv.Loader(
                 str(beton.path),
-                batch_size=1,  # the real batch size is an argument of `batches`
+                batch_size=1,  # the real batch size and order are arguments of `batches`
+                indices=[],
+                seed=0,  # without one, FFCV draws from numpy's global generator
                 # FFCV's own parallel code can serve only one caller at a time, so `pool` is used instead
                 num_workers=1,
                 os_cache=True,
@@ -175,21 +190,6 @@ class FfcvReader:
         """Stop the threads of all iterators that have not been closed."""
         for thread in list(self._threads):
             thread.stop()
-
-
-@contextmanager
-def _without_ffcv_file_reader() -> Iterator[None]:
-    """Keep FFCV from compiling its own function for reading files.
-
-    `MultiViewDecoder` does not need FFCV's function for reading files. Compiling FFCV's function for reading files
-    would make numba treat byte arrays as read-only, even in functions that were compiled earlier.
-    """
-    own = OSCacheManager.compile_reader
-    OSCacheManager.compile_reader = lambda _self: None
-    try:
-        yield
-    finally:
-        OSCacheManager.compile_reader = own
 
 
 @functools.lru_cache(maxsize=8)

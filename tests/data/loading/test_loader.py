@@ -6,6 +6,7 @@ import os
 import subprocess
 import sys
 import threading
+import tracemalloc
 from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
@@ -213,6 +214,19 @@ def test_an_image_that_has_changed_on_the_disk_is_not_used(
         batches = TorchReader(Beton(path), 1).batches(np.arange(IMAGES), BATCH, SIZE, draw_params)
     with pytest.raises(DamagedDatasetError, match="1040"):
         list(batches)
+
+
+def test_a_loader_keeps_few_bytes_for_each_image(photos: Path, tmp_path: Path) -> None:
+    path, count = tmp_path / "train.beton", 10_000
+    write_beton(path, "jpeg", (Sample(b"unread", b"", 0, number, 8, 8) for number in range(count)), count)
+    Loader(photos, BATCH, SIZE).close()  # the first loader imports FFCV
+    tracemalloc.start()
+    try:
+        with Loader(path, BATCH, SIZE):
+            kept, _peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert kept / count < 200  # with FFCV's own memory manager, more than 500
 
 
 def test_a_batch_that_is_kept_does_not_change(loader: Loader, photos: Path, draw_params: DrawViewParams) -> None:
