@@ -112,6 +112,11 @@ def can_pin_memory() -> bool:
     return torch.cuda.is_available()
 
 
+def current_gpu() -> int | None:
+    """Return the number of the GPU that the calling thread uses; None if this process uses no GPU."""
+    return torch.cuda.current_device() if _on_cuda() else None
+
+
 def peak_memory_bytes() -> int | None:
     """Return the peak GPU memory of this process since `reset_peak_memory`; None without a GPU."""
     return torch.cuda.max_memory_allocated() if _on_cuda() else None

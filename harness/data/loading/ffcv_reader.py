@@ -22,6 +22,7 @@ from dataclasses import dataclass, replace
 from unittest.mock import patch
 
 import numpy as np
+import torch
 
 from harness.core.working_folder import keep_library_path
 from harness.data.native import numba, turbojpeg
@@ -44,6 +45,7 @@ from numpy.typing import NDArray
 from torch import Tensor
 
 from harness.core.array_types import Integers
+from harness.core.devices import current_gpu
 from harness.core.errors import DataError
 from harness.data.augmentation import crop_numba
 from harness.data.loading.batch import (
@@ -216,6 +218,7 @@ class PrefetchThread(EpochIterator):
 
     def __init__(self, reader: FfcvReader, requests: Iterator[BatchRequest]) -> None:
         self.reader, self.requests = reader, requests
+        self.gpu = current_gpu()
         super().__init__(reader.loader, [])  # this call starts the thread, so every attribute must be set before it
 
     def run(self) -> None:
@@ -226,6 +229,8 @@ class PrefetchThread(EpochIterator):
         """
         under_way: deque[PendingBatch] = deque()
         try:
+            if self.gpu is not None:  # a new thread starts on GPU 0, where pinning memory could create a CUDA context
+                torch.cuda.set_device(self.gpu)
             for request in self.requests:
                 under_way.append(self._start_batch(request))
                 if len(under_way) > 1 and not self._put(self._finish_batch(under_way.popleft())):

@@ -229,6 +229,26 @@ def test_a_loader_keeps_few_bytes_for_each_image(photos: Path, tmp_path: Path) -
     assert kept / count < 200  # with FFCV's own memory manager, more than 500
 
 
+def test_memory_is_pinned_on_the_gpu_of_the_caller(
+    loader: Loader, draw_params: DrawViewParams, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gpu_of_thread, pinned_on = {threading.get_ident(): 3}, set()
+
+    def current_device() -> int:
+        return gpu_of_thread.get(threading.get_ident(), 0)
+
+    def note_pinning() -> bool:
+        pinned_on.add(current_device())
+        return False
+
+    monkeypatch.setattr(torch.cuda, "is_initialized", lambda: True)
+    monkeypatch.setattr(torch.cuda, "current_device", current_device)
+    monkeypatch.setattr(torch.cuda, "set_device", lambda gpu: gpu_of_thread.update({threading.get_ident(): gpu}))
+    monkeypatch.setattr("harness.core.devices.can_pin_memory", note_pinning)
+    list(loader.batches(np.arange(IMAGES), draw_params))
+    assert pinned_on == {3}
+
+
 def test_a_batch_that_is_kept_does_not_change(loader: Loader, photos: Path, draw_params: DrawViewParams) -> None:
     """Check that a batch that is kept does not change when FFCV reuses its buffers."""
     order = np.random.default_rng(0).integers(0, IMAGES, 20 * BATCH)
