@@ -27,6 +27,7 @@ from harness.training.distributed import gather_objects
 
 CHUNK_BYTES = 1 << 24  # number of bytes to copy before checking again whether a stop was requested
 WAIT_SECONDS = 0.5  # seconds to wait before looking again whether a copy is complete
+MAX_BYTES_IN_MEMORY = 10**9  # larger files are not copied to a folder that is kept in memory, as /tmp often is
 
 
 class NoCopyError(Exception):
@@ -96,6 +97,8 @@ class LocalCopies:
         copy = _private_folder(self._scratch) / self._manifest.dataset / entry["sha256"][:16] / file.name
         if _is_complete(copy, entry):
             return copy
+        if entry["bytes"] > MAX_BYTES_IN_MEMORY and _is_in_memory(self._scratch):
+            raise NoCopyError(f"that is a tmpfs, where a copy would take {format_bytes(entry['bytes'])} of memory")
         copy.parent.mkdir(parents=True, exist_ok=True)
         with (copy.parent / ".lock").open("w") as lock:
             if not self._wait_for_lock(lock):
@@ -194,6 +197,19 @@ def _is_private(folder: Path) -> bool:
 
 def _is_complete(copy: Path, entry: dict[str, Any]) -> bool:
     return copy.exists() and copy.stat().st_size == entry["bytes"]
+
+
+def _is_in_memory(folder: Path) -> bool:
+    """Return whether a folder is on a tmpfs, whose files count towards the memory of the job that writes them."""
+    mounts = Path("/proc/self/mountinfo")
+    if not mounts.exists():
+        return False
+    device = folder.stat().st_dev
+    number = f"{os.major(device)}:{os.minor(device)}"
+    for mount in mounts.read_text(errors="replace").splitlines():
+        if mount.split()[2] == number:
+            return " - tmpfs " in mount
+    return False
 
 
 def _check_space(needed: int, folder: Path) -> None:

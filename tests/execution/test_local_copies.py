@@ -277,6 +277,27 @@ def test_a_run_reads_the_shared_file_if_copying_fails(
     assert copies(scratch) == []
 
 
+def test_only_small_files_are_copied_into_memory(
+    opened: Callable[..., Dataset], shared: Path, observer: RunObserver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(local_copies, "MAX_BYTES_IN_MEMORY", (shared / "digits" / "test.beton").stat().st_size)
+    with tempfile.TemporaryDirectory(dir="/dev/shm") as memory:
+        dataset = opened(scratch=memory)
+        assert dataset.beton_path("train") == shared / "digits" / "train.beton"
+        assert dataset.beton_path("test").is_relative_to(memory)
+    (note,) = observer.notes
+    assert "tmpfs" in note
+
+
+def test_large_files_are_copied_to_a_disk(
+    opened: Callable[..., Dataset], scratch: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if subprocess.check_output(["stat", "--file-system", "--format=%T", scratch], text=True).strip() == "tmpfs":
+        pytest.skip("the temporary folder is not on a disk")
+    monkeypatch.setattr(local_copies, "MAX_BYTES_IN_MEMORY", 0)
+    assert opened().beton_path("train").is_relative_to(scratch)
+
+
 @pytest.mark.parametrize("waiting", [False, True], ids=["while it copies", "while it waits"])
 def test_a_requested_stop_ends_the_copying(
     waiting: bool, runs: RunsFolder, shared: Path, scratch: Path, tmp_path: Path
