@@ -19,6 +19,8 @@ ACTIVATION_FRACTIONS: dict[str, float] = {
 }
 # the memory that a training image needs besides its kept activations, as a multiple of the largest output of a layer
 TRAINING_MAPS = 2
+# the same for each view of a pretraining, in its precision; fitted to the counts of torch for ResNets with joined views
+JOINED_MAPS = 5
 # without a backward pass, an image needs memory for a block's input and for the outputs of the block's layers;
 # INFERENCE_MAPS is this memory as a multiple of the largest output of a layer
 INFERENCE_MAPS = 4

@@ -16,6 +16,7 @@ from harness.specs.backbone import TIMM_PREFIX, Arguments, Backbone, TrainableEn
 from harness.specs.base import NormType, Precision, RunSpec, Spec, neutral
 from harness.specs.costs import (
     ACTIVATION_FRACTIONS,
+    JOINED_MAPS,
     PARAMETER_BYTES,
     CostTable,
     Workload,
@@ -335,10 +336,15 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         state = PARAMETER_BYTES * (self._values_per_parameter * online + target + similarities + self._extra_values)
         shapes = self._view_count * [shape] + self._further_shapes()
         activations = sum(map(costs.activation_bytes, shapes)) * ACTIVATION_FRACTIONS[self.precision]
-        activations *= costs.encoder(shape).recomputed if recomputes else 1
+        if recomputes:  # this fraction includes the work inside a block
+            activations *= costs.encoder(shape).recomputed
+            transient = costs.transient_bytes(shape)
+        else:  # on a GPU, the views pass through a layer in one batch
+            of_a_view = costs.transient_bytes(shape, JOINED_MAPS) * ACTIVATION_FRACTIONS[self.precision]
+            transient = self._view_count * of_a_view
         if self.objective.method:  # unlike BYOL's, its head may be very wide; each layer keeps about three tensors
             activations += 3 * PARAMETER_BYTES * len(shapes) * sum(self.model.projector)
-        passes = images * (activations + costs.transient_bytes(shape))
+        passes = images * (activations + transient)
         return state + max(passes, undo_bytes(self.precision, online))
 
     @property

@@ -57,9 +57,9 @@ def counted(spec: PretrainSpec, recomputes: bool = False) -> float:
     )  # torch's own module tracker fails if a network is called twice
     shapes_alone = FakeTensorMode(allow_non_fake_inputs=True)
     state = fake_state(spec, shapes_alone)
-    if recomputes:  # both views in one batch, as in compiled updates on a GPU
+    state.join_views()  # as in every update on GPUs that is compiled or shares its batch statistics
+    if recomputes:
         enable_activation_checkpointing(state.networks)
-        state.join_views()
     # the tensors are on the CPU, but the count is for a GPU, which never trains a convolution as a matrix product
     with shapes_alone, patch.object(Convolution, "_is_faster_as_product", lambda *_: False):
         views = torch.empty(images, 3, size, size), torch.empty(images, 3, size, size)
@@ -75,7 +75,7 @@ def counted(spec: PretrainSpec, recomputes: bool = False) -> float:
     [
         ("resnet18", 1, 96, 64, "float32"),
         ("resnet18", 1, 96, 64, "bfloat16"),
-        pytest.param("resnet50", 1, 224, 64, "bfloat16", marks=LARGE),
+        pytest.param("resnet50", 1, 224, 512, "bfloat16", marks=LARGE),
         *(
             pytest.param(encoder, width, 224, images, "float32", marks=LARGE)
             for encoder, width in (("resnet18", 1), ("resnet50", 1), ("resnet50", 2), ("resnet200", 1))
