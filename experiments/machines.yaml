@@ -24,9 +24,15 @@ machines:
     peak_tflops: {float32: 31.2, tf32: 62.5, bf16: 125}
   a100:
     device: A100
-    reported: [NVIDIA A100-SXM4-80GB, NVIDIA A100-SXM4-40GB, A100-SXM4-40GB, NVIDIA A100 80GB PCIe, NVIDIA A100-PCIE-40GB]
+    reported: [NVIDIA A100-SXM4-80GB, NVIDIA A100 80GB PCIe]
     memory_gb: 80
     memory_tb_s: 2.04
+    peak_tflops: {float32: 19.5, tf32: 156, bf16: 312}
+  a100-40gb:
+    device: A100 40GB
+    reported: [NVIDIA A100-SXM4-40GB, A100-SXM4-40GB, NVIDIA A100-PCIE-40GB]
+    memory_gb: 40
+    memory_tb_s: 1.555
     peak_tflops: {float32: 19.5, tf32: 156, bf16: 312}
   l4:
     device: L4

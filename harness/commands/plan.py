@@ -16,10 +16,10 @@ from harness.config.experiment import format_yaml
 from harness.core.notice import print_line
 from harness.core.paths import postpone_home
 from harness.launch.disk_space import kept_disk_bytes, peak_disk_bytes
+from harness.launch.gpus import find_fewest_gpus
 from harness.launch.plan import Plan, PlannedRun, total_device_hours
 from harness.launch.table_runs import TableRuns, list_runs_by_table
 from harness.launch.wall_time import SINGLE_DEVICE, GpuAllocation, utilisation, wall_hours
-from harness.launch.workers import fewest_gpus
 from harness.study.plans import Estimate, advise_on_stand_ins, count_finished, count_kinds, expected_speeds
 
 
@@ -119,7 +119,7 @@ def _cluster_json(todo: Sequence[PlannedRun], cluster: GpuAllocation) -> dict[st
 
 def _run_json(run: PlannedRun, plan: Plan) -> dict[str, Any]:
     memory_gb = plan.speeds.machine.memory_gb
-    gpus, gigabytes = fewest_gpus(plan, run, memory_gb) if memory_gb else (None, None)
+    gpus, gigabytes = find_fewest_gpus(plan, run, memory_gb) if memory_gb else (None, None)
     return {
         "key": run.key,
         "kind": run.kind,

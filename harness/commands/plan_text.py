@@ -10,11 +10,11 @@ from harness.config.expanded_table import ExpandedTable
 from harness.core.notice import print_line
 from harness.core.wording import pluralize
 from harness.launch.disk_space import kept_disk_bytes, peak_disk_bytes
+from harness.launch.gpus import find_fewest_gpus
 from harness.launch.plan import Plan, total_device_hours
 from harness.launch.progress import run_title
 from harness.launch.table_runs import list_runs_by_table
 from harness.launch.wall_time import SINGLE_DEVICE, GpuAllocation, utilisation, wall_hours
-from harness.launch.workers import fewest_gpus
 from harness.study.plans import Estimate, count_finished, expected_speeds, format_hours, format_hours_range
 
 
@@ -59,7 +59,7 @@ def _print_runs(plan: Plan) -> None:
             f"{run.cost.disk_bytes / 1e6:.0f}",
         ]
         if machine.memory_gb:
-            gpus, gigabytes = fewest_gpus(plan, run, machine.memory_gb)
+            gpus, gigabytes = find_fewest_gpus(plan, run, machine.memory_gb)
             numbers.append(f"{gpus} x {gigabytes:.0f} GB")
         table.add_row(run_title(run), run.key, run.status, *numbers)
     print_table(table)
@@ -101,7 +101,8 @@ def _print_gpus_per_run(estimate: Estimate, cluster: GpuAllocation) -> None:
     if memory_gb is None:
         return
     alike = Counter(
-        (run.kind, cluster.device_count(run), fewest_gpus(estimate.plan, run, memory_gb)[0]) for run in estimate.todo
+        (run.kind, cluster.device_count(run), find_fewest_gpus(estimate.plan, run, memory_gb)[0])
+        for run in estimate.todo
     )
     table = text_table(["runs"], ["fewest GPUs", "GPUs each", "reason"])
     for (kind, assigned, fewest), runs in alike.items():
@@ -133,11 +134,6 @@ def _speed_lines(plan: Plan) -> list[str]:
         lines.append(
             f"waiting for images costs {format_hours(sum(waits))} {machine.device} hours "
             f"in {pluralize(len(waits), 'run')}, assuming {plan.speeds.cores_a_gpu} cores per GPU (HARNESS_THREADS)"
-        )
-    if saved := [cost.saved_hours for cost in costs if cost.saved_hours]:
-        lines.append(
-            f"sharing GPUs saves {format_hours(sum(saved))} {machine.device} hours "
-            f"in {pluralize(len(saved), 'small run')}, whose GPU would wait for the host"
         )
     return lines
 

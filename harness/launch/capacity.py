@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from harness.core.errors import ConfigError
-from harness.launch.demand import ResourceDemand, describe_demand
+from harness.launch.gpus import Resources, describe_resources
 
 UNITS_PER_CPU_OR_GPU = 10_000  # Ray counts a CPU or a GPU in ten-thousandths
 NodeResources = Mapping[str, float]  # the resources of a node, by the names that Ray gives them
@@ -55,11 +55,11 @@ class ClusterCapacity:
         self._nodes = {name: self._nodes.get(name) or _Node.empty(resources) for name, resources in nodes.items()}
         return gone, new
 
-    def fits(self, demand: ResourceDemand) -> bool:
+    def fits(self, demand: Resources) -> bool:
         """Return whether the cluster would have enough resources for a run if it executed no other run."""
         return ClusterCapacity({name: node.resources for name, node in self._nodes.items()}).reserve(demand) is not None
 
-    def reserve(self, demand: ResourceDemand) -> tuple[WorkerSlot, ...] | None:
+    def reserve(self, demand: Resources) -> tuple[WorkerSlot, ...] | None:
         """Reserve resources for every worker and return them; if there is not enough for all workers, return None."""
         if demand.workers > 1:
             for name in sorted(self._nodes, key=self._free_units):
@@ -78,7 +78,7 @@ class ClusterCapacity:
         node = self._nodes[name]
         return sum(node.devices), node.cpus
 
-    def _reserve_slots(self, demand: ResourceDemand, node_names: Sequence[str]) -> tuple[WorkerSlot, ...] | None:
+    def _reserve_slots(self, demand: Resources, node_names: Sequence[str]) -> tuple[WorkerSlot, ...] | None:
         slots: list[WorkerSlot] = []
         while len(slots) < demand.workers:
             slot = self._reserve_slot(_to_units(demand.cpus), _to_units(demand.gpu), node_names)
@@ -110,7 +110,7 @@ class ClusterCapacity:
             node.devices[slot.device] += sign * slot.gpu
 
 
-def check_demands_fit(nodes: Sequence[NodeResources], demands: Iterable[ResourceDemand]) -> None:
+def check_demands_fit(nodes: Sequence[NodeResources], demands: Iterable[Resources]) -> None:
     """Raise ConfigError if a run needs more than the whole cluster has, because it would otherwise wait for ever."""
     named = {str(number): node for number, node in enumerate(nodes)}
     for demand in sorted(set(demands), key=lambda demand: (demand.workers, demand.gpu)):
@@ -122,7 +122,7 @@ def check_demands_fit(nodes: Sequence[NodeResources], demands: Iterable[Resource
         names = ("CPU", "GPU") if demand.gpu else ("CPU",)
         available = "; ".join(" and ".join(f"{node.get(name, 0):g} {name}" for name in names) for node in nodes)
         raise ConfigError(
-            f"a run asks for {describe_demand(demand)}, but Ray's nodes have {available}: room for {places}",
+            f"a run asks for {describe_resources(demand)}, but Ray's nodes have {available}: room for {places}",
             "lower HARNESS_WORKERS or HARNESS_THREADS",
         )
 

@@ -55,8 +55,7 @@ class MachineSpeeds:
 class RunCost:
     """The cost of one run: its operations, its disk space, and its hours on one device of the planned type.
 
-    `Workload` explains `temporary_bytes` and `kept_bytes`. If the run did not share its GPU, it would cost
-    `saved_hours` more.
+    `Workload` explains `temporary_bytes` and `kept_bytes`.
 
     On a GPU without a measured speed, a run takes the largest of `compute_hours` (the GPU), `loader_hours` (the cores
     that decode its images) and `host_hours` (the process that issues its updates). A measured speed includes all three;
@@ -68,7 +67,6 @@ class RunCost:
     device_hours: float
     temporary_bytes: int
     kept_bytes: int = 0
-    saved_hours: float = 0.0
     compute_hours: float = 0.0
     loader_hours: float = 0.0
     host_hours: float = 0.0

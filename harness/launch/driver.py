@@ -15,7 +15,6 @@ from harness.core.driver_shutdown import RESUME_HINT, DriverShutdown
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.launch.capacity import check_demands_fit, describe_idle_gpus
-from harness.launch.demand import RehearsedRuns, ResourceDemand, resource_demands, summarize_demands
 from harness.launch.driver_base import (
     DriverOutcome,
     check_imported_encoders,
@@ -25,7 +24,7 @@ from harness.launch.driver_base import (
     satisfied_dependencies,
     write_specs,
 )
-from harness.launch.gpus import ClusterGpus, summarize_gpus
+from harness.launch.gpus import ClusterGpus, RehearsedRuns, Resources, choose_resources, describe_widths, summarize_gpus
 from harness.launch.head_liveness import HEAD_TIMEOUT_S, HeadMonitor, head_liveness_check
 from harness.launch.live_view import LiveView
 from harness.launch.nodes import exclude_node, usable_nodes
@@ -129,10 +128,10 @@ def _choose_demands(
     gpus: ClusterGpus,
     rehearsed: RehearsedRuns | None,
     say: Callable[[str], None],
-) -> dict[str, ResourceDemand]:
+) -> dict[str, Resources]:
     """Return the resources of each run, check that the nodes have them, and tell the user what follows from them."""
     try:
-        demands = rehearsed.demands(site, gpus) if rehearsed else resource_demands(plan, site, gpus)
+        demands = rehearsed.choose_resources(site, gpus) if rehearsed else choose_resources(plan, site, gpus)
         check_demands_fit(nodes, demands.values())
     except ConfigError:
         if is_job_short_of_nodes(len(nodes)):
@@ -141,7 +140,7 @@ def _choose_demands(
         raise
     if idle := describe_idle_gpus(nodes, site.threads):
         say("; ".join(idle))
-    if summary := summarize_demands(demands.values()):
+    if summary := describe_widths(demands.values()):
         say(summary)
     if rehearsed and gpus.count:
         say(describe_duration(plan.missing, demands, gpus.count))

@@ -1,52 +1,323 @@
-"""Describe the GPUs that the nodes of a cluster have."""
+"""Find the GPUs of a cluster, and decide how many of them each run gets.
+
+A run gets the fewest GPUs on which it fits into 80 % of their memory. It uses activation checkpointing only if no
+number of GPUs is enough without. It gets more GPUs only where these would otherwise idle (`_count_busy_gpus`). The
+choice depends on specs and machines, but on no measurement and no progress, so a job that is requeued repeats it.
+"""
 
 from __future__ import annotations
 
-import math
+import hashlib
+import json
 import os
 import subprocess
-from collections.abc import Collection, Mapping
-from dataclasses import dataclass
+from collections import Counter
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cache
 from pathlib import Path
 
+from harness.core.atomic_write import create_json_once
+from harness.core.errors import ConfigError
+from harness.core.wording import pluralize
+from harness.launch.cost_model import peak_gpu_bytes, read_network_costs
 from harness.launch.machines import Machine, read_machines
+from harness.launch.plan import Plan, PlannedRun
+from harness.launch.site import Site
+from harness.specs.base import FLOAT16_REMEDY, INFERENCE_BATCH
+from harness.training.batch_plan import BatchPlan, BatchPlanError
 
-# GPU_MEMORY_KEY and NO_BFLOAT16_KEY are names of two facts that are added to the resources that Ray reports for a node:
-# the memory of the node's smallest GPU, and the number of its GPUs without bfloat16, if not 0.
-GPU_MEMORY_KEY = "gpu_memory_gb"
+# Two facts that are added to the resources that Ray reports for a node.
+GPU_MEMORY_KEY = "gpu_memory_gb"  # the memory of its smallest GPU
 NO_BFLOAT16_KEY = "gpus_without_bfloat16"
 CPU_INFO = Path("/proc/cpuinfo")
 NVIDIA_SMI_TIMEOUT_S = 5.0
-DEFAULT_GPUS_PER_NODE = 8  # the assumed number of GPUs per node if a plan is made without a cluster
+
+USABLE_MEMORY = 0.8  # the rest is for errors of the prediction, for compiling, and for fragmentation
+# With fewer images of an update, a GPU waits for the others about as long as it works. Only memory forces this.
+FEWEST_IMAGES_A_GPU = 32
+# An A100 computes a smaller update or forward pass in under 50 ms, and more GPUs would only wait for their hosts.
+SMALL_UPDATE_FLOPS = 1e12
+SMALL_PASS_FLOPS = 3e12
+MOST_GPUS = 512  # for one run, if there is no cluster that limits them
+STARTED_FOLDER = "started"  # in HARNESS_HOME; lists the runs that a plan lacked when it first started on some GPUs
 
 
 @dataclass(frozen=True)
 class ClusterGpus:
-    """The GPUs of a cluster.
-
-    memory_gb: the memory of the smallest GPU; None if no node reports its GPU memory.
-    cores_per_gpu: the number of CPU cores for each GPU, on the node where this number is smallest.
-    per_node: the number of GPUs in a node; if nodes differ, the smallest number above 0.
-    cores: without GPUs, the number of CPU cores of the largest node.
-    """
+    """The GPUs of a cluster."""
 
     count: int
-    memory_gb: float | None = None
-    cores_per_gpu: int = 1
-    per_node: int = DEFAULT_GPUS_PER_NODE
-    bfloat16: bool = True
-    cores: int = 1
+    memory_gb: float | None = None  # of the smallest GPU; None if no node reports it
+    cores_per_gpu: int = 1  # on the node that has the fewest
+    per_node: int = 8  # in the node that has the fewest; assumed if a plan is made without a cluster
+    bfloat16: bool = True  # whether all GPUs support it
+    cores: int = 1  # without GPUs, those of the largest node
+
+
+@dataclass(frozen=True, kw_only=True)
+class Resources:
+    """The workers of a run, and the CPUs and GPU of each."""
+
+    workers: int
+    cpus: int
+    gpu: float  # 0 without GPUs; a fraction only if HARNESS_GPU_SHARE asks for it
+    recomputes: bool = False  # whether the run uses activation checkpointing
+
+
+def choose_resources(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, Resources]:
+    """Return the resources of each missing run by its key, for a command that is about to execute these runs.
+
+    It notes in HARNESS_HOME which runs are missing, so that the last of them do not get more GPUs than the first if the
+    command is repeated. Raises ConfigError if a run cannot use the GPUs.
+    """
+    resources = predict_resources(plan, site, gpus)
+    if gpus.count > 1:
+        path = _started_file(plan, site, gpus)
+        path.parent.mkdir(parents=True, exist_ok=True)
+        create_json_once(path, list(resources))
+    return resources
+
+
+def predict_resources(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, Resources]:
+    """Return the resources that `choose_resources` would, and write nothing."""
+    if not gpus.count:
+        return _assign_cpus(plan, site, gpus.cores)
+    if not gpus.bfloat16:
+        check_no_bfloat16(plan.missing)
+    memory_gb = gpus.memory_gb or plan.speeds.machine.memory_gb
+    widths = _choose_widths(plan, site, gpus, memory_gb)
+
+    resources = {}
+    for run in plan.missing:
+        workers = widths[run.key]
+        share = 1.0
+        if workers == 1 and site.gpu_share:
+            share = site.gpu_share
+        cpus = max(1, int(share * (site.threads or gpus.cores_per_gpu)))
+        recomputes = run.spec.is_pretraining and not _fits(plan, run, workers, memory_gb, recomputes=False)
+        resources[run.key] = Resources(workers=workers, cpus=cpus, gpu=share, recomputes=recomputes)
+    return resources
+
+
+@dataclass(frozen=True)
+class RehearsedRuns:
+    """The full runs that a rehearsal tries in short versions."""
+
+    plan: Plan
+    full_run_keys: Mapping[str, str]  # by the key of the short run
+
+    def choose_resources(self, site: Site, gpus: ClusterGpus) -> dict[str, Resources]:
+        """Return for each short run the resources of its full run; of a finished one, those that it would have had."""
+        unstarted = tuple(replace(run, status="missing") for run in self.plan.runs)
+        of_full_runs = predict_resources(replace(self.plan, runs=unstarted), site, gpus)
+        of_full_runs |= predict_resources(self.plan, site, gpus)
+        return {short: of_full_runs[full] for short, full in self.full_run_keys.items() if full in of_full_runs}
+
+
+def describe_widths(resources: Collection[Resources]) -> str:
+    """Return a line such as `GPUs a run: 8 for 24 runs, 1 for 3 runs`; an empty text if no run gets a GPU."""
+    runs_by_width = Counter((one.workers * one.gpu, one.recomputes) for one in resources if one.gpu)
+    parts = []
+    for (width, recomputes), runs in sorted(runs_by_width.items(), reverse=True):
+        part = f"{width:g} for {pluralize(runs, 'run')}"
+        if recomputes:
+            part += " with activation checkpointing"
+        parts.append(part)
+    return f"GPUs a run: {', '.join(parts)}" if parts else ""
+
+
+def describe_resources(resources: Resources) -> str:
+    """Describe the resources of a run, as in `8 workers of 12 CPU and 1 GPU each`."""
+    each = f"{resources.cpus:g} CPU"
+    if resources.gpu:
+        each += f" and {resources.gpu:g} GPU"
+    if resources.workers == 1:
+        return f"1 worker of {each}"
+    return f"{resources.workers} workers of {each} each"
+
+
+def check_no_bfloat16(todo: Sequence[PlannedRun]) -> None:
+    """Raise ConfigError if a run uses bfloat16, for GPUs that do not support it."""
+    in_bfloat16 = [run for run in todo if getattr(run.spec, "precision", None) == "bfloat16"]
+    if in_bfloat16:
+        problem = f"a GPU does not support bfloat16, which {len(in_bfloat16)} of {len(todo)} missing runs use"
+        raise ConfigError(f"{problem}; {FLOAT16_REMEDY}")
+
+
+def find_fewest_gpus(plan: Plan, run: PlannedRun, memory_gb: float) -> tuple[int, float]:
+    """Return the fewest GPUs with this memory on which a run fits, and how many GB it needs on each."""
+    workers = _list_fitting_widths(plan, run, ClusterGpus(MOST_GPUS), memory_gb)[0]
+    return workers, peak_gpu_bytes(run.spec, plan.specs, workers) / 1e9
+
+
+def _choose_widths(plan: Plan, site: Site, gpus: ClusterGpus, memory_gb: float | None) -> dict[str, int]:
+    """Return the number of GPUs of each missing run."""
+    if site.workers:
+        return _set_widths(plan, site.workers, memory_gb)
+    keys = {run.key for run in plan.missing} | _read_started_keys(plan, site, gpus)
+    runs = [run for run in plan.runs if run.key in keys]
+    fitting = {run.key: _list_fitting_widths(plan, run, gpus, memory_gb) for run in runs}
+    busy = _count_busy_gpus(runs, fitting, gpus)
+
+    widths = {}
+    for run in plan.missing:
+        images = run.spec.training_spec(plan.specs).update_batch or INFERENCE_BATCH
+        most = min(busy[run.key], images // FEWEST_IMAGES_A_GPU)
+        useful = [width for width in fitting[run.key] if width <= most]
+        widths[run.key] = max(useful, default=fitting[run.key][0])
+        begun = _read_begun_width(run, site)
+        if begun in fitting[run.key]:  # another number of GPUs would round differently
+            widths[run.key] = begun
+    return widths
+
+
+def _count_busy_gpus(runs: Sequence[PlannedRun], fitting: Mapping[str, list[int]], gpus: ClusterGpus) -> dict[str, int]:
+    """Return for each run how many GPUs it can take without taking one that another run would use.
+
+    GPUs would idle for two reasons. There may be too few runs, so the pretrainings divide the cluster among them, and
+    so do the evaluations. And runs start in the order of the plan, in which pretrainings and linear probes alternate:
+    a narrow one would keep a whole node from the next wide one. So these all get the width of the widest, up to a node.
+    """
+    pretrainings = [run for run in runs if run.spec.is_pretraining]
+    widest = max((fitting[run.key][0] for run in pretrainings), default=1)
+    busy = {}
+    for run in runs:
+        rivals = len(pretrainings) if run.spec.is_pretraining else len(runs) - len(pretrainings)
+        busy[run.key] = gpus.count // rivals
+        if run.spec.is_pretraining or run.spec.shared_features is not None:
+            busy[run.key] = max(busy[run.key], min(widest, gpus.per_node))
+    return busy
+
+
+def _list_fitting_widths(plan: Plan, run: PlannedRun, gpus: ClusterGpus, memory_gb: float | None) -> list[int]:
+    """Return the numbers of GPUs on which a run fits, in rising order; raise ConfigError if there is none."""
+    spec = run.spec.training_spec(plan.specs)
+    most = 1 if _is_small(plan, run) else gpus.count
+    widths = _list_even_widths(spec.update_batch or INFERENCE_BATCH, spec.statistics_batch or 1, most)
+    for recomputes in (False, True):
+        fitting = [width for width in widths if _fits(plan, run, width, memory_gb, recomputes)]
+        if fitting:
+            in_whole_nodes = [width for width in fitting if width <= gpus.per_node or width % gpus.per_node == 0]
+            return in_whole_nodes or fitting
+    problem = f"{_describe_need(plan, run, widths[-1])}, more than {USABLE_MEMORY:.0%} of their {memory_gb:g} GB"
+    raise ConfigError(problem, "use more GPUs or larger ones, or set HARNESS_WORKERS to allow all of their memory")
+
+
+@cache
+def _list_even_widths(update_batch: int, statistics_batch: int, most: int) -> tuple[int, ...]:
+    """Return the numbers of GPUs, up to `most`, among which a batch can be divided evenly."""
+    widths = []
+    for width in range(1, most + 1):
+        try:
+            BatchPlan(update_batch, statistics_batch, width)
+        except BatchPlanError:
+            continue
+        widths.append(width)
+    return tuple(widths)
+
+
+def _fits(plan: Plan, run: PlannedRun, workers: int, memory_gb: float | None, recomputes: bool) -> bool:
+    if memory_gb is None:
+        return True
+    return peak_gpu_bytes(run.spec, plan.specs, workers, recomputes) <= USABLE_MEMORY * memory_gb * 1e9
+
+
+def _describe_need(plan: Plan, run: PlannedRun, workers: int) -> str:
+    needed_gb = peak_gpu_bytes(run.spec, plan.specs, workers, recomputes=True) / 1e9
+    return f"{run.kind} {run.cells[0]} needs {needed_gb:.0f} GB a GPU on {pluralize(workers, 'GPU')}"
+
+
+def _is_small(plan: Plan, run: PlannedRun) -> bool:
+    """Return whether the updates or forward passes of a run are so small that it gains nothing from more workers."""
+    updates = run.spec.training_spec(plan.specs).updates
+    if updates:
+        return run.cost.flops / updates < SMALL_UPDATE_FLOPS
+    _, multiply_adds = read_network_costs().encoder_cost(run.cost.shape)
+    return INFERENCE_BATCH * 2 * multiply_adds < SMALL_PASS_FLOPS
+
+
+def _read_begun_width(run: PlannedRun, site: Site) -> int:
+    """Return the number of GPUs on which a run has begun; 0 if it has not, or if it has failed on them."""
+    if run.status not in ("running", "interrupted"):
+        return 0
+    record = site.runs.read(run.key)
+    if record is None or record.environment.get("device") == "cpu":
+        return 0
+    return int(record.environment.get("world", 0))
+
+
+def _started_file(plan: Plan, site: Site, gpus: ClusterGpus) -> Path:
+    keys = sorted(run.key for run in plan.runs)
+    digest = hashlib.sha256(json.dumps(keys).encode()).hexdigest()
+    return site.home / STARTED_FOLDER / f"{digest[:16]}-{gpus.count}-gpus.json"
+
+
+def _read_started_keys(plan: Plan, site: Site, gpus: ClusterGpus) -> set[str]:
+    """Return the runs that were missing when this plan first started on so many GPUs; none if it never has."""
+    path = _started_file(plan, site, gpus)
+    try:
+        return set(json.loads(path.read_bytes()))
+    except FileNotFoundError:
+        return set()
+    except (ValueError, TypeError) as error:
+        raise ConfigError(f"{path} is damaged", "delete it") from error
+
+
+def _set_widths(plan: Plan, workers: int, memory_gb: float | None) -> dict[str, int]:
+    """Give the missing runs the workers that HARNESS_WORKERS asks for, even if these need all of their memory."""
+    widths = {}
+    for run in plan.missing:
+        width = 1 if _is_small(plan, run) and not run.spec.is_pretraining else workers
+        if memory_gb and peak_gpu_bytes(run.spec, plan.specs, width, recomputes=True) > memory_gb * 1e9:
+            problem = f"{_describe_need(plan, run, width)}, more than their {memory_gb:g} GB"
+            raise ConfigError(problem, "use more GPUs or larger ones")
+        widths[run.key] = width
+    return widths
+
+
+def _assign_cpus(plan: Plan, site: Site, cores: int) -> dict[str, Resources]:
+    """Return the resources of the missing runs on a cluster without GPUs."""
+    spare_cores = {} if site.threads else _share_spare_cores(plan, site, cores)
+    resources = {}
+    for key, workers in _set_widths(plan, site.workers or 1, memory_gb=None).items():
+        cpus = site.threads or 1
+        if workers == 1:
+            cpus = spare_cores.get(key, cpus)
+        resources[key] = Resources(workers=workers, cpus=cpus, gpu=0.0)
+    return resources
+
+
+def _share_spare_cores(plan: Plan, site: Site, cores: int) -> dict[str, int]:
+    """Return the threads of the full-size runs on a CPU: pretrainings share the cores, and then evaluations do.
+
+    The number of threads changes the rounding. So a run keeps that of its first attempt, and the runs of the papers'
+    tables always have one. Threads that compete with other work wait for each other, so OMP_NUM_THREADS is respected.
+    """
+    limit = os.environ.get("OMP_NUM_THREADS", "")
+    most = int(limit) if limit.isdecimal() else cores
+    rivals = Counter(run.spec.is_pretraining for run in plan.missing)
+    threads = {}
+    for run in plan.list_full_size_runs():
+        wanted = max(1, min(most, cores // rivals[run.spec.is_pretraining]))
+        begun = site.runs.read(run.key)
+        if begun and begun.environment.get("device") == "cpu":
+            wanted = begun.environment.get("threads") or wanted
+        threads[run.key] = min(cores, wanted)
+    return threads
 
 
 def summarize_gpus(nodes: Collection[Mapping[str, float]]) -> ClusterGpus:
     """Summarise the GPUs of several nodes, given the resources that each node reports."""
     gpu_nodes = [node for node in nodes if node.get("GPU", 0) >= 1]
     if not gpu_nodes:
-        return ClusterGpus(0, cores=max([1, *(int(node.get("CPU", 0)) for node in nodes)]))
+        cores = max((int(node.get("CPU", 0)) for node in nodes), default=0)
+        return ClusterGpus(0, cores=max(1, cores))
+    cores_per_gpu = min(int(node.get("CPU", 0) // node["GPU"]) for node in gpu_nodes)
     return ClusterGpus(
         count=sum(int(node["GPU"]) for node in gpu_nodes),
         memory_gb=min((node[GPU_MEMORY_KEY] for node in gpu_nodes if GPU_MEMORY_KEY in node), default=None),
-        cores_per_gpu=max(1, min(int(node.get("CPU", 0) // node["GPU"]) for node in gpu_nodes)),
+        cores_per_gpu=max(1, cores_per_gpu),
         per_node=min(int(node["GPU"]) for node in gpu_nodes),
         bfloat16=not any(node.get(NO_BFLOAT16_KEY) for node in gpu_nodes),
     )
@@ -58,12 +329,38 @@ def list_local_gpus() -> list[tuple[str, int, bool]]:
 
     from harness.core.devices import explain_unusable_gpu, supports_bfloat16  # noqa: PLC0415  # imports torch
 
-    devices = [torch.device("cuda", number) for number in range(torch.cuda.device_count())]
-    with explain_unusable_gpu():  # like Ray, torch also counts GPUs whose driver is too old for it
-        properties = [torch.cuda.get_device_properties(device) for device in devices]
-    return [
-        (gpu.name, gpu.total_memory, supports_bfloat16(device)) for gpu, device in zip(properties, devices, strict=True)
-    ]
+    gpus = []
+    for number in range(torch.cuda.device_count()):
+        device = torch.device("cuda", number)
+        with explain_unusable_gpu():  # like Ray, torch also counts GPUs whose driver is too old for it
+            properties = torch.cuda.get_device_properties(device)
+        gpus.append((properties.name, properties.total_memory, supports_bfloat16(device)))
+    return gpus
+
+
+def extra_gpu_resources(gpus: Collection[tuple[str, int, bool]]) -> dict[str, float]:
+    """Return the facts about a node's GPUs that Ray does not report, given the result of `list_local_gpus`.
+
+    GPUs report slightly more memory than their data sheet states. The smaller number counts, so that a command makes
+    the same choice as its plan; it is the reported one for a GPU that is also sold with more memory.
+    """
+    data_sheet_gb = {}
+    for machine in read_machines().values():
+        data_sheet_gb |= dict.fromkeys(machine.reported, machine.memory_gb)
+    memories_gb = []
+    without_bfloat16 = 0
+    for name, memory_bytes, has_bfloat16 in gpus:
+        reported_gb = memory_bytes / 1e9
+        memories_gb.append(min(reported_gb, data_sheet_gb.get(name) or reported_gb))
+        if not has_bfloat16:
+            without_bfloat16 += 1
+
+    facts = {}
+    if memories_gb:
+        facts[GPU_MEMORY_KEY] = min(memories_gb)
+    if without_bfloat16:
+        facts[NO_BFLOAT16_KEY] = without_bfloat16
+    return facts
 
 
 def find_local_machine() -> Machine | None:
@@ -88,31 +385,6 @@ def query_nvidia_smi(field: str) -> list[str] | None:
     except (OSError, subprocess.CalledProcessError):
         return []
     return [line.strip() for line in answer.stdout.splitlines() if line.strip()]
-
-
-def extra_gpu_resources(gpus: Collection[tuple[str, int, bool]]) -> dict[str, float]:
-    """Return facts about the GPUs of a node that are added to the resources that Ray reports for the node.
-
-    Return an empty dictionary for a node without GPUs.
-    """
-    memory_gb = smallest_memory_gb([(name, memory) for name, memory, _ in gpus])
-    without_bfloat16 = sum(not bfloat16 for *_, bfloat16 in gpus)
-    return ({GPU_MEMORY_KEY: memory_gb} if memory_gb else {}) | (
-        {NO_BFLOAT16_KEY: without_bfloat16} if without_bfloat16 else {}
-    )
-
-
-def smallest_memory_gb(gpus: Collection[tuple[str, int]]) -> float | None:
-    """Return the memory in GB of the smallest GPU in `gpus`; None if there are no GPUs.
-
-    GPUs report slightly more memory than their data sheet states. The returned memory is never above the number on the
-    data sheet, so that the driver makes the same decisions as its plan. The returned memory can be below the number on
-    the data sheet, because some GPUs have less memory than others of the same name.
-    """
-    data_sheet_gb = {name: machine.memory_gb for machine in read_machines().values() for name in machine.reported}
-    return min(
-        (min(memory_bytes / 1e9, data_sheet_gb.get(name) or math.inf) for name, memory_bytes in gpus), default=None
-    )
 
 
 def has_bfloat16_cpu() -> bool:

@@ -15,7 +15,6 @@ from harness.core.errors import first_line
 from harness.core.parallel_map import usable_cores
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.demand import ResourceDemand, resource_demands
 from harness.launch.driver_base import (
     DriverOutcome,
     check_imported_encoders,
@@ -25,7 +24,7 @@ from harness.launch.driver_base import (
     satisfied_dependencies,
     write_specs,
 )
-from harness.launch.gpus import extra_gpu_resources, list_local_gpus, summarize_gpus
+from harness.launch.gpus import Resources, extra_gpu_resources, list_local_gpus, predict_resources, summarize_gpus
 from harness.launch.plan import Plan
 from harness.launch.progress import run_title
 from harness.launch.result_notifier import ResultNotifier
@@ -52,7 +51,7 @@ def execute_in_process(
     first_gpu = list_local_gpus()[:1]
     node = {"CPU": max(usable_cores(), site.threads or 1), "GPU": len(first_gpu), **extra_gpu_resources(first_gpu)}
     gpus = summarize_gpus([node])
-    demands = resource_demands(plan, replace(site, workers=1, gpu_share=1.0), gpus)
+    demands = predict_resources(plan, replace(site, workers=1, gpu_share=1.0), gpus)
     write_specs(plan, site.runs)
     read_status = partial(poll_status, site.runs)
     scheduler = Scheduler(
@@ -100,7 +99,7 @@ def _execute_suggestions(
 
 
 def _adapt_context(context: RunContext, config: dict[str, Any]) -> RunContext:
-    demand = ResourceDemand(**config["demand"])
+    demand = Resources(**config["demand"])
     context = replace(context, threads=demand.cpus, device="cuda:0" if demand.gpu else "cpu")
     return replace(context, recomputes=demand.recomputes)
 

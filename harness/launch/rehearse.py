@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping, Sequence
 
-from harness.launch.demand import ResourceDemand
+from harness.launch.gpus import Resources
 from harness.launch.plan import PlannedRun
 from harness.specs.base import REHEARSED_UPDATES
 from harness.specs.pretraining import REHEARSED_EPOCHS
@@ -27,7 +27,7 @@ def assign_images(runs: Sequence[PlannedRun]) -> dict[str, int]:
     return starts
 
 
-def describe_duration(runs: Sequence[PlannedRun], demands: Mapping[str, ResourceDemand], gpus: int) -> str:
+def describe_duration(runs: Sequence[PlannedRun], demands: Mapping[str, Resources], gpus: int) -> str:
     """Say how often a rehearsal on `gpus` GPUs starts a run, and how many minutes it is predicted to take."""
     pretrainings = [run for run in runs if run.spec.is_pretraining]
     resumed = [run for run in pretrainings if demands[run.key].workers == 1] or pretrainings[:1]

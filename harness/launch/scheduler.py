@@ -8,7 +8,7 @@ from dataclasses import asdict
 from typing import TYPE_CHECKING, Any
 
 from harness.launch.capacity import ClusterCapacity, NodeResources, WorkerSlot
-from harness.launch.demand import ResourceDemand, describe_demand
+from harness.launch.gpus import Resources, describe_resources
 from harness.launch.plan import PlannedRun, RunStatus
 from harness.launch.slurm_job import request_requeue
 from harness.specs.base import find_encoder_key
@@ -47,7 +47,7 @@ class Scheduler:
         missing: tuple[PlannedRun, ...],
         finished: set[str],
         read_status: Callable[[PlannedRun], RunStatus],
-        demands: Mapping[str, ResourceDemand],
+        demands: Mapping[str, Resources],
         usable_nodes: Callable[[], Mapping[str, NodeResources]],
         retries: RetryCounter | None,
         say: Callable[[str], None],
@@ -62,7 +62,7 @@ class Scheduler:
         """
         self._read_status, self._usable_nodes, self._retries, self._say = read_status, usable_nodes, retries, say
         self._demands, self._capacity = demands, ClusterCapacity(usable_nodes())
-        self._unplaceable: set[ResourceDemand] = set()
+        self._unplaceable: set[Resources] = set()
         self._nodes_polled_at = time.monotonic()
         self._features = {run.key: run.spec.shared_features for run in missing}
         self._companions: dict[str, list[PlannedRun]] = {}
@@ -140,7 +140,7 @@ class Scheduler:
         if run is not None and self._demands[run.key].workers == 1:
             del self._pending[trial_id]
 
-    def _other_demands_have_started(self, demand: ResourceDemand) -> bool:
+    def _other_demands_have_started(self, demand: Resources) -> bool:
         """Return whether all suggested runs that need other resources than this run have started."""
         if all(self._demands[run.key] == demand for run in self._pending.values()):
             return True
@@ -168,7 +168,7 @@ class Scheduler:
         for demand in (unplaceable - self._unplaceable) & outstanding:
             is_requeued = request_requeue()
             outcome = "the job needs other nodes" if is_requeued else "such runs wait for a new node"
-            self._say(f"no living node has room for a run with {describe_demand(demand)}; {outcome}")
+            self._say(f"no living node has room for a run with {describe_resources(demand)}; {outcome}")
         self._unplaceable = unplaceable
 
     def on_trial_complete(self, trial_id: str, result: dict[str, Any] | None = None, error: bool = False) -> None:

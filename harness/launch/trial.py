@@ -22,7 +22,6 @@ from harness.core.errors import CustomCodeError
 from harness.core.storage_failures import is_listed
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.demand import ResourceDemand
 from harness.launch.failures import (
     PlacementError,
     UnsuitableNodeError,
@@ -30,6 +29,7 @@ from harness.launch.failures import (
     describe_lost_rank,
     is_worker_lost,
 )
+from harness.launch.gpus import Resources
 from harness.launch.nodes import current_node_id, node_label_selector
 from harness.launch.scheduler import RUNNING_ELSEWHERE, STOPPED
 from harness.launch.versions import VERSIONS_REMEDY, describe_version_mismatch, package_versions
@@ -47,7 +47,7 @@ def run_trial(config: dict[str, Any], context: RunContext, scratch: str) -> None
 
     Each attempt starts from the last checkpoint of the run, if there is one.
     """
-    demand = ResourceDemand(**config["demand"])
+    demand = Resources(**config["demand"])
     context = _bind_to_node(replace(context, recomputes=demand.recomputes))
     state = (
         _run_with_ray_train(config, context, demand, scratch)
@@ -79,7 +79,7 @@ def _bind_to_node(context: RunContext) -> RunContext:
     return replace(context, node=node, commit=context.commit if _OWN_COMMIT == "unknown" else _OWN_COMMIT)
 
 
-def _run_single_worker(config: dict[str, Any], context: RunContext, demand: ResourceDemand) -> str:
+def _run_single_worker(config: dict[str, Any], context: RunContext, demand: Resources) -> str:
     """Execute the run in this process, which Ray Tune may reuse for the next run that needs the same resources.
 
     On a GPU, the run uses the first device that torch finds, which is the device that Ray has assigned.
@@ -107,7 +107,7 @@ def _attempt_run(config: dict[str, Any], context: RunContext) -> str:
         return STOPPED
 
 
-def _run_with_ray_train(config: dict[str, Any], context: RunContext, demand: ResourceDemand, scratch: str) -> str:
+def _run_with_ray_train(config: dict[str, Any], context: RunContext, demand: Resources, scratch: str) -> str:
     """Execute the run in several processes; Ray Train does not repeat failed attempts, because the scheduler does."""
     trainer = ray.train.torch.TorchTrainer(
         _train_worker,

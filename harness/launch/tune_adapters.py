@@ -8,7 +8,7 @@ from ray.tune import PlacementGroupFactory
 from ray.tune.schedulers import FIFOScheduler
 from ray.tune.search import Searcher
 
-from harness.launch.demand import ResourceDemand
+from harness.launch.gpus import Resources
 from harness.launch.nodes import node_label_selector
 from harness.launch.scheduler import Scheduler
 
@@ -49,7 +49,7 @@ class InOrderTrialScheduler(FIFOScheduler):
 
 def trial_resources(config: dict[str, Any], stop_file: str = "") -> PlacementGroupFactory:
     """Return the resources that Tune reserves for a trial, on a node that the driver has not excluded."""
-    demand = ResourceDemand(**config["demand"])
+    demand = Resources(**config["demand"])
     bundle = COORDINATOR_BUNDLE if demand.workers > 1 else {"CPU": demand.cpus, "GPU": demand.gpu}
     selector = node_label_selector(stop_file)
     return PlacementGroupFactory([bundle], bundle_label_selector=[selector] if selector else None)

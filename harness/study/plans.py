@@ -26,7 +26,6 @@ from harness.launch.cost_model import (
     estimate_cost,
 )
 from harness.launch.disk_space import kept_disk_bytes, peak_disk_bytes
-from harness.launch.gpu_sharing import with_gpu_sharing
 from harness.launch.gpus import find_local_machine, has_bfloat16_cpu
 from harness.launch.machines import Machine, find_machine
 from harness.launch.plan import Plan, PlannedRun, make_plan, total_device_hours
@@ -115,7 +114,7 @@ def plan_runs(
     for run in plan.runs:
         if run.status == "unreadable":
             _warn_of_unreadable_record(run.key, site)
-    return with_gpu_sharing(plan, site.gpu_share)
+    return plan
 
 
 def find_real_machine(site: Site) -> Machine:
@@ -129,7 +128,7 @@ def price_on_machine(plan: Plan, machine: Machine, site: Site) -> Plan:
         return plan
     speeds = replace(plan.speeds, machine=machine, measured=measured_speeds(site.runs, machine))
     runs = tuple(replace(run, cost=estimate_cost(run.spec, plan.specs, speeds)) for run in plan.runs)
-    return with_gpu_sharing(replace(plan, runs=runs, speeds=speeds), site.gpu_share)
+    return replace(plan, runs=runs, speeds=speeds)
 
 
 def warn_of_changed_code(plan: Plan) -> None:

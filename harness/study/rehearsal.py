@@ -14,8 +14,7 @@ from harness.core.lease import hold_lease
 from harness.core.notice import Say
 from harness.core.wording import pluralize
 from harness.execution.context import KILLED_FILE
-from harness.launch.demand import RehearsedRuns
-from harness.launch.gpus import ClusterGpus
+from harness.launch.gpus import ClusterGpus, RehearsedRuns
 from harness.launch.plan import Plan
 from harness.launch.progress import describe_notes, run_title
 from harness.launch.site import Site, check_site_writable, check_tables_writable

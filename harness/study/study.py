@@ -26,13 +26,12 @@ from harness.core.redaction import escape_controls, mask_secrets
 from harness.core.working_folder import hide_working_folder
 from harness.launch.doctor.runner import CHECK_TIMEOUT_S, Check, run_checks, run_in_thread
 from harness.launch.doctor.storage import STORAGE_REMEDY
-from harness.launch.gpus import ClusterGpus
+from harness.launch.gpus import ClusterGpus, check_no_bfloat16, predict_resources
 from harness.launch.plan import Plan
 from harness.launch.progress import RunSnapshot, read_snapshots
 from harness.launch.site import Site, check_site_writable, check_tables_writable, read_site
 from harness.launch.throughput import find_gpu
 from harness.launch.wall_time import GpuAllocation
-from harness.launch.workers import check_no_bfloat16, choose_worker_counts, find_activation_checkpointing_runs
 from harness.reporting.frame import tabulate_with_settings
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
 from harness.reporting.tables.difference import tabulate_differences
@@ -195,8 +194,9 @@ class Study:
             check_no_bfloat16(plan.missing)
         cluster = None
         if gpus is not None:
-            workers = choose_worker_counts(plan, plan.missing, ClusterGpus(gpus, machine.memory_gb), self.site.workers)
-            recomputing = find_activation_checkpointing_runs(plan, workers, machine.memory_gb)
+            resources = predict_resources(plan, self.site, ClusterGpus(gpus, machine.memory_gb))
+            workers = {key: one.workers for key, one in resources.items()}
+            recomputing = {key for key, one in resources.items() if one.recomputes}
             cluster = GpuAllocation(gpus, self.site.workers or 1, workers, recomputing)
         later_runs: list[str] = []
         for expansion in plan.expansions:

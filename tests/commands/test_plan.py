@@ -148,7 +148,7 @@ def test_the_plan_gives_runs_as_many_gpus_as_a_sweep(
     assert {asked[run["key"]] for run in pretrainings} == {16}
     monkeypatch.setenv("HARNESS_WORKERS", "1")
     assert main(["plan", *request]) == 2
-    assert "on one GPU, but each has 80 GB" in capsys.readouterr().err
+    assert "GB a GPU on 1 GPU, more than their 80 GB" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -159,7 +159,7 @@ def test_the_plan_gives_runs_as_many_gpus_as_a_sweep(
             [{"CPU": 64.0, "GPU": 8.0, GPU_MEMORY_KEY: 32.0, NO_BFLOAT16_KEY: 8.0}] * 8,
             "does not support bfloat16",
         ),
-        ("h100", [{"CPU": 64.0, "GPU": 2.0, GPU_MEMORY_KEY: 80.0}], "needs 92 GB on each of 2 GPUs"),
+        ("h100", [{"CPU": 64.0, "GPU": 2.0, GPU_MEMORY_KEY: 80.0}], "needs 92 GB a GPU on 2 GPUs"),
     ],
 )
 def test_plan_doctor_and_sweep_refuse_alike(

@@ -10,14 +10,14 @@ from hypothesis import strategies as st
 
 from harness.core.errors import ConfigError
 from harness.launch.capacity import UNITS_PER_CPU_OR_GPU, ClusterCapacity, WorkerSlot, check_demands_fit
-from harness.launch.demand import ResourceDemand
+from harness.launch.gpus import Resources
 
 Nodes = list[dict[str, float]]
 
 
-def demand(workers: int, threads: int, gpu: float) -> ResourceDemand:
+def demand(workers: int, threads: int, gpu: float) -> Resources:
     """Return the resources that a run requests."""
-    return ResourceDemand(workers=workers, cpus=threads, gpu=gpu)
+    return Resources(workers=workers, cpus=threads, gpu=gpu)
 
 
 def room_of(nodes: Nodes) -> ClusterCapacity:
@@ -25,7 +25,7 @@ def room_of(nodes: Nodes) -> ClusterCapacity:
     return ClusterCapacity({str(number): node for number, node in enumerate(nodes)})
 
 
-def places(nodes: Nodes, one: ResourceDemand) -> int:
+def places(nodes: Nodes, one: Resources) -> int:
     """Return how many runs that request the same resources fit at the same time."""
     room, found = room_of(nodes), 0
     while room.reserve(one) is not None:

@@ -1,24 +1,231 @@
-"""Check what a node reports about its GPUs."""
+"""Check the rule that gives each run its GPUs and CPUs, on the paper's tables."""
 
 from __future__ import annotations
 
+from collections import defaultdict
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+
 import pytest
 
-from harness.launch.gpus import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, extra_gpu_resources, smallest_memory_gb
+from harness.config.expand import expand_experiment, expand_table
+from harness.config.experiment import Experiment
+from harness.config.rehearsal import map_short_to_full_keys, shorten_for_rehearsal
+from harness.core.errors import ConfigError
+from harness.launch.gpus import (
+    GPU_MEMORY_KEY,
+    NO_BFLOAT16_KEY,
+    ClusterGpus,
+    RehearsedRuns,
+    Resources,
+    choose_resources,
+    extra_gpu_resources,
+    predict_resources,
+    summarize_gpus,
+)
+from harness.launch.machines import find_machine
+from harness.launch.plan import Plan, PlannedRun
+from harness.launch.site import Site, read_site
+from harness.tracking.record import Record
+
+Planner = Callable[..., Plan]
 
 
-def test_a_gpu_with_less_memory_than_in_its_data_sheet() -> None:
-    """Check that the reported memory is used if it is below the data sheet's, as for an A100 with 40 GB."""
-    full, half = ("NVIDIA A100-SXM4-80GB", 85_094_825_984), ("NVIDIA A100-SXM4-40GB", 42_297_786_368)
-    assert smallest_memory_gb([full, full]) == 80
-    assert smallest_memory_gb([full, half]) == pytest.approx(42.3, abs=0.01)
-    assert smallest_memory_gb([("NVIDIA Unlisted", 191_000_000_000)]) == 191
-    assert smallest_memory_gb([]) is None
+@pytest.fixture
+def site(tmp_path: Path) -> Site:
+    return Site(home=tmp_path, data=tmp_path, tracking_uri="")
 
 
-def test_a_node_reports_that_its_gpu_is_old() -> None:
-    """Check that a node with an old GPU reports that its runs cannot use bfloat16."""
-    a100, v100 = ("NVIDIA A100-SXM4-80GB", 85_094_825_984, True), ("Tesla V100-SXM2-32GB", 34_079_637_504, False)
+@pytest.fixture
+def table5b(planned: Planner) -> Plan:
+    return planned(expand_table("5b", "imagenet"))
+
+
+def by_kind(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, set[Resources]]:
+    resources = predict_resources(plan, site, gpus)
+    found = defaultdict(set)
+    for run in plan.missing:
+        found[run.kind].add(resources[run.key])
+    return found
+
+
+def widths(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, set[int]]:
+    found = {}
+    for kind, resources in by_kind(plan, site, gpus).items():
+        found[kind] = {one.workers for one in resources}
+    return found
+
+
+def finish(plan: Plan, is_done: Callable[[PlannedRun], bool]) -> Plan:
+    return replace(plan, runs=tuple(replace(run, status="done") if is_done(run) else run for run in plan.runs))
+
+
+@pytest.mark.parametrize(
+    ("count", "memory_gb", "workers", "recomputes"),
+    [
+        (8, 80, 8, False),
+        (64, 80, 8, False),
+        (64, 141, 4, False),  # 110 GB
+        (64, 64, 16, False),  # on 8, the 56 GB would fit, but not into 80 %
+        (16, 40, 16, False),
+        (8, 40, 8, True),
+        (8, 48, 8, True),  # on 4, the 47 GB would fit, but not into 80 %
+        (4, 80, 4, True),
+    ],
+)
+def test_a_pretraining_gets_the_fewest_gpus_on_which_it_fits(
+    table5b: Plan, site: Site, count: int, memory_gb: int, workers: int, recomputes: bool
+) -> None:
+    found = by_kind(table5b, site, ClusterGpus(count, memory_gb, cores_per_gpu=12))
+    assert found["pretrain"] == {Resources(workers=workers, cpus=12, gpu=1.0, recomputes=recomputes)}
+
+
+def test_only_harness_workers_allows_all_of_the_memory(table5b: Plan, site: Site) -> None:
+    with pytest.raises(ConfigError, match=r"table5b:byol needs 47 GB .* 48 GB.*HARNESS_WORKERS"):
+        predict_resources(table5b, site, ClusterGpus(4, 48))
+    found = by_kind(table5b, replace(site, workers=4), ClusterGpus(4, 48))
+    assert found["pretrain"] == {Resources(workers=4, cpus=1, gpu=1.0, recomputes=True)}
+    with pytest.raises(ConfigError, match=r"table5b:byol needs 92 GB .* 48 GB"):
+        predict_resources(table5b, replace(site, workers=2), ClusterGpus(4, 48))
+
+
+def test_the_memory_of_the_planned_machine_counts_if_no_node_reports_its_own(table5b: Plan, site: Site) -> None:
+    plan = replace(table5b, speeds=replace(table5b.speeds, machine=find_machine("a100-40gb", "here")))
+    assert widths(plan, site, ClusterGpus(64))["pretrain"] == {16}
+
+
+def test_few_runs_divide_the_cluster_but_keep_32_images_on_a_gpu(planned: Planner, site: Site) -> None:
+    plan = planned(expand_table("5b", "imagenet", cell="byol"))
+    assert widths(plan, site, ClusterGpus(64, 80)) == {"pretrain": {16}, "linear": {16}}
+    assert widths(plan, site, ClusterGpus(4096, 80)) == {"pretrain": {4096 // 32}, "linear": {1024 // 32}}
+
+
+def test_no_narrow_run_stands_between_wide_pretrainings(planned: Planner, site: Site) -> None:
+    plan = planned(expand_table("16", "imagenet"))  # its small batches would fit on one GPU
+    assert widths(plan, site, ClusterGpus(8, 80)) == {"pretrain": {8}, "linear": {8}}
+
+
+def test_many_evaluations_get_one_gpu_each(planned: Planner, site: Site) -> None:
+    plan = planned(expand_table("2a", "imagenet"))
+    assert widths(plan, site, ClusterGpus(64, 80)) == {"pretrain": {32}, "finetune": {1}, "choice": {1}}
+
+
+def test_a_run_stays_on_one_node_if_it_fits_there(planned: Planner, site: Site) -> None:
+    plan = planned(expand_table("5b", "imagenet", cell="byol"))
+    assert widths(plan, site, ClusterGpus(24, 141, per_node=6))["pretrain"] == {4}
+    assert widths(plan, site, ClusterGpus(24, 80, per_node=6))["pretrain"] == {8}
+
+
+def test_a_requeued_table_keeps_its_widths_to_the_last_run(table5b: Plan, site: Site) -> None:
+    gpus = ClusterGpus(64, 80)
+    at_first = choose_resources(table5b, site, gpus)
+    for done in range(0, len(table5b.runs), 5):
+        left = finish(table5b, table5b.runs[:done].__contains__)
+        assert choose_resources(left, site, gpus) == {run.key: at_first[run.key] for run in left.missing}
+
+
+def test_a_cell_that_is_added_to_a_finished_table_gets_the_idle_gpus(
+    planned: Planner, table5b: Plan, site: Site
+) -> None:
+    gpus = ClusterGpus(64, 80)
+    (whole,) = table5b.expansions
+    choose_resources(planned(whole.with_cells(set(whole.cells) - {"simclr"})), site, gpus)
+    added = finish(table5b, lambda run: run.cells != ("table5b:simclr",))
+    assert widths(added, site, gpus) == {"pretrain": {16}, "linear": {16}}
+
+
+@pytest.mark.parametrize(
+    ("state", "world", "workers"), [("running", 32, 32), ("failed", 32, 8), ("running", 128, 8), ("running", 2, 8)]
+)
+def test_a_begun_run_keeps_its_width_if_it_can(
+    planned: Planner, write: Callable[..., Record], site: Site, state: str, world: int, workers: int
+) -> None:
+    table = expand_table("5b", "imagenet")
+    key = write(table.replicates[0].encoder, state, environment={"device": "NVIDIA H200", "world": world}).key
+    assert predict_resources(planned(table), site, ClusterGpus(64, 80))[key].workers == workers
+
+
+def test_a_rehearsal_gets_the_resources_of_the_full_runs(table5b: Plan, site: Site) -> None:
+    once = expand_table("5b", "imagenet", seeds=1)
+    gpus = ClusterGpus(256, 80.0, cores_per_gpu=12)  # here one seed alone would get more
+    short = shorten_for_rehearsal([once])
+    full_keys = map_short_to_full_keys(short, [once])
+    rehearsed = RehearsedRuns(table5b, full_keys).choose_resources(site, gpus)
+    assert RehearsedRuns(finish(table5b, lambda _: True), full_keys).choose_resources(site, gpus) == rehearsed
+    real = choose_resources(table5b, site, gpus)
+    for quick, replicate in zip(short[0].replicates, once.replicates, strict=True):
+        assert [rehearsed[key] for key in quick.keys] == [real[key] for key in replicate.keys]
+
+
+@pytest.mark.parametrize("count", [1, 64])
+def test_small_runs_get_one_whole_gpu_unless_a_share_is_asked_for(planned: Planner, site: Site, count: int) -> None:
+    plan = planned(expand_table("5b", "laptop", seeds=1))
+    gpus = ClusterGpus(count, 80, cores_per_gpu=8)
+    assert set(predict_resources(plan, site, gpus).values()) == {Resources(workers=1, cpus=8, gpu=1.0)}
+    shared = predict_resources(plan, replace(site, gpu_share=0.25), gpus)
+    assert set(shared.values()) == {Resources(workers=1, cpus=2, gpu=0.25)}
+
+
+@pytest.mark.parametrize("text", ["0", "1.5", "-0.5", "half", "nan", "0.001"])
+def test_invalid_gpu_shares_are_refused(monkeypatch: pytest.MonkeyPatch, text: str) -> None:
+    monkeypatch.setenv("HARNESS_GPU_SHARE", "0.5")
+    assert read_site().gpu_share == 0.5
+    monkeypatch.setenv("HARNESS_GPU_SHARE", text)
+    with pytest.raises(ConfigError, match=f"^HARNESS_GPU_SHARE={text}: "):
+        read_site()
+
+
+@pytest.mark.parametrize("count", [0, 8])
+def test_harness_workers_applies_to_all_runs_but_small_evaluations(planned: Planner, site: Site, count: int) -> None:
+    site = replace(site, workers=2)
+    gpus = ClusterGpus(count)
+    assert widths(planned(expand_table("5b", "laptop", 1)), site, gpus) == {"pretrain": {2}, "linear": {1}}
+    semi_supervised = planned(expand_table("2a", "imagenet"))
+    assert widths(semi_supervised, site, gpus) == {"pretrain": {2}, "finetune": {2}, "choice": {1}}
+    assert widths(planned(expand_table("4a", "imagenet", 1)), site, gpus)["choice"] == {2}, "this choice trains"
+
+
+def test_bfloat16_is_refused_if_one_gpu_lacks_it(planned: Planner, table5b: Plan, site: Site) -> None:
+    gpus = summarize_gpus([{"CPU": 64.0, "GPU": 8.0}, {"CPU": 64.0, "GPU": 8.0, NO_BFLOAT16_KEY: 8.0}])
+    with pytest.raises(ConfigError, match="PRECISION=float16"):
+        predict_resources(table5b, site, gpus)
+    assert predict_resources(planned(expand_table("5b", "laptop", seeds=1, cell="byol")), site, gpus)
+
+
+def test_a_lone_training_gets_the_cores_and_keeps_their_number(
+    planned: Planner, write: Callable[..., Record], site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lone = planned(expand_experiment(Experiment(name="lone", recipe="byol_r50_300ep", values="recipe"), "laptop"))
+
+    def list_threads(plan: Plan, cores: int) -> dict[str, int]:
+        resources = choose_resources(plan, site, summarize_gpus([{"CPU": cores}]))
+        return {run.kind: resources[run.key].cpus for run in plan.missing}
+
+    monkeypatch.setenv("OMP_NUM_THREADS", "2")
+    assert list_threads(lone, 8) == {"pretrain": 2, "linear": 2}
+    monkeypatch.delenv("OMP_NUM_THREADS")
+    assert list_threads(lone, 8) == {"pretrain": 8, "linear": 4}
+    write(lone.runs[0].spec, "running", environment={"device": "cpu", "threads": 8})
+    assert list_threads(lone, 32) == {"pretrain": 8, "linear": 16}
+    assert list_threads(lone, 1) == {"pretrain": 1, "linear": 1}
+    assert list_threads(planned(expand_table("5b", "laptop", seeds=1, cell="byol")), 8) == {"pretrain": 1, "linear": 1}
+
+
+def test_a_cluster_is_described_by_its_weakest_nodes() -> None:
+    assert summarize_gpus([{"CPU": 2.0}]) == ClusterGpus(0, cores=2)
+    assert summarize_gpus([{"CPU": 4.0, "GPU": 8.0}]) == ClusterGpus(8)
+    large = {"CPU": 96.0, "GPU": 8.0, GPU_MEMORY_KEY: 80.0}
+    small = {"CPU": 64.0, "GPU": 4.0, GPU_MEMORY_KEY: 42.0}
+    assert summarize_gpus([large, small, {"CPU": 8.0}]) == ClusterGpus(12, 42.0, cores_per_gpu=12, per_node=4)
+
+
+def test_a_node_reports_its_smallest_memory_and_its_old_gpus() -> None:
+    a100 = ("NVIDIA A100-SXM4-80GB", 85_094_825_984, True)
+    small_a100 = ("NVIDIA A100-SXM4-40GB", 42_297_786_368, True)
+    small_v100 = ("Tesla V100-SXM2-16GB", 16_900_000_000, False)
     assert extra_gpu_resources([a100, a100]) == {GPU_MEMORY_KEY: 80}
-    assert extra_gpu_resources([a100, v100]) == {GPU_MEMORY_KEY: 32, NO_BFLOAT16_KEY: 1}
+    assert extra_gpu_resources([a100, small_a100]) == {GPU_MEMORY_KEY: 40}
+    assert extra_gpu_resources([a100, small_v100]) == {GPU_MEMORY_KEY: 16.9, NO_BFLOAT16_KEY: 1}
+    assert extra_gpu_resources([("NVIDIA Unlisted", 191_000_000_000, True)]) == {GPU_MEMORY_KEY: 191}
     assert extra_gpu_resources([]) == {}

@@ -13,7 +13,7 @@ from harness.core.errors import ConfigError
 from harness.core.paths import project_root
 from harness.launch.machines import find_machine
 
-GPUS = ("v100", "a10", "a100", "l4", "l40s", "h100", "h200", "t4")
+GPUS = ("v100", "a10", "a100", "a100-40gb", "l4", "l40s", "h100", "h200", "t4")
 GPUS += ("rtx3090", "rtx4090", "rtx5090", "a6000", "h100-pcie", "h100-nvl", "b200")
 
 

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.launch.demand import ResourceDemand
+from harness.launch.gpus import Resources
 from harness.launch.plan import Plan, PlannedRun, RunStatus
 
 pytest.importorskip("ray.tune")
@@ -32,7 +32,7 @@ class Cluster:
 
     def __init__(self, gpus: int, draw: st.DataObject) -> None:
         self.free = [1.0] * gpus
-        self.waiting: dict[str, ResourceDemand] = {}
+        self.waiting: dict[str, Resources] = {}
         self.going: dict[str, list[tuple[int, float]]] = {}
         self._draw = draw
 
@@ -64,19 +64,19 @@ class Cluster:
 
 
 @st.composite
-def packed(draw: st.DrawFn) -> tuple[list[PlannedRun], dict[str, ResourceDemand], int]:
+def packed(draw: st.DrawFn) -> tuple[list[PlannedRun], dict[str, Resources], int]:
     """Draw random runs, the resources that they request, and a number of GPUs that is enough for each single run."""
     todo = draw(run_graphs())
     gpus = draw(st.integers(1, 4))
     several = draw(st.integers(1, gpus))
     share = draw(st.sampled_from(SHARES))
-    large, small = ResourceDemand(workers=several, cpus=1, gpu=1.0), ResourceDemand(workers=1, cpus=1, gpu=share)
+    large, small = Resources(workers=several, cpus=1, gpu=1.0), Resources(workers=1, cpus=1, gpu=share)
     return todo, {run.key: draw(st.sampled_from([large, small])) for run in todo}, gpus
 
 
 @given(drawn=packed(), data=st.data())
 def test_every_run_gets_its_turn(
-    drawn: tuple[list[PlannedRun], dict[str, ResourceDemand], int], data: st.DataObject
+    drawn: tuple[list[PlannedRun], dict[str, Resources], int], data: st.DataObject
 ) -> None:
     """Check that all runs end, that no run starts without free resources, and that no run overtakes another.
 
@@ -104,7 +104,7 @@ def test_every_run_gets_its_turn(
                 searcher.on_trial_complete(ended, {"state": "done"})
                 done.add(trials[ended].key)
                 continue
-            demand = ResourceDemand(**answer["demand"])
+            demand = Resources(**answer["demand"])
             assert set(cluster.waiting.values()) <= {demand}
             run = next(run for run in todo if run.key == answer["key"])
             out_before = {run.key for run in trials.values()}
@@ -126,7 +126,7 @@ class Coming:
     def __init__(self, gpus: int, draw: st.DataObject) -> None:
         self.names = iter(range(10_000))
         self.free = {str(next(self.names)): 1.0 for _ in range(gpus)}
-        self.waiting: dict[str, ResourceDemand] = {}
+        self.waiting: dict[str, Resources] = {}
         self.going: dict[str, list[tuple[str, float]]] = {}
         self._draw = draw
 
@@ -167,7 +167,7 @@ class Coming:
 
 @given(drawn=packed(), data=st.data())
 def test_every_run_gets_its_turn_while_nodes_join_and_leave(
-    drawn: tuple[list[PlannedRun], dict[str, ResourceDemand], int], data: st.DataObject
+    drawn: tuple[list[PlannedRun], dict[str, Resources], int], data: st.DataObject
 ) -> None:
     """Check that every run ends exactly once although nodes die, as long as some nodes come back."""
     todo, demands, gpus = drawn
@@ -189,7 +189,7 @@ def test_every_run_gets_its_turn_while_nodes_join_and_leave(
             if answer == Searcher.FINISHED:
                 break
             if isinstance(answer, dict):
-                cluster.waiting[str(len(trials))] = ResourceDemand(**answer["demand"])
+                cluster.waiting[str(len(trials))] = Resources(**answer["demand"])
                 trials[str(len(trials))] = next(run for run in todo if run.key == answer["key"])
                 continue
             cluster.place()

@@ -8,7 +8,7 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.config.rehearsal import shorten_for_rehearsal
-from harness.launch.demand import ResourceDemand
+from harness.launch.gpus import Resources
 from harness.launch.plan import PlannedRun
 from harness.launch.rehearse import assign_images, describe_duration
 from harness.launch.site import Site
@@ -31,7 +31,7 @@ def test_imagenet_has_new_images_for_every_run(short_runs: tuple[PlannedRun, ...
 
 def test_the_duration_counts_starts_in_a_row(short_runs: tuple[PlannedRun, ...]) -> None:
     """Check the prediction against a count by hand: ten starts of 2 to 4 minutes, in a row or three after another."""
-    demands = {run.key: ResourceDemand(workers=8, cpus=12, gpu=1.0) for run in short_runs}
+    demands = {run.key: Resources(workers=8, cpus=12, gpu=1.0) for run in short_runs}
     one_node = describe_duration(short_runs, demands, 8)
     least, most, starts = (int(word) for word in one_node.split() if word.isdigit())
     assert (most - least, starts) == (20, 10)

@@ -18,12 +18,12 @@ pytest.importorskip("ray.tune")
 from ray.tune.search import Searcher
 
 from harness.launch import scheduler
-from harness.launch.demand import ResourceDemand
 from harness.launch.driver_base import satisfied_dependencies
+from harness.launch.gpus import Resources
 from harness.launch.scheduler import Scheduler
 
 Planning = Callable[..., Plan]
-ONE = ResourceDemand(workers=1, cpus=1, gpu=0.0)
+ONE = Resources(workers=1, cpus=1, gpu=0.0)
 
 
 class FakeRetryCounter:
@@ -43,7 +43,7 @@ class FakeRetryCounter:
 class Tune:
     """A replacement for Ray Tune, which asks the scheduler for runs and reports how their trials end."""
 
-    def __init__(self, plan: Plan, finished: set[str], demand: ResourceDemand = ONE) -> None:
+    def __init__(self, plan: Plan, finished: set[str], demand: Resources = ONE) -> None:
         self.on_disk: dict[str, RunStatus] = {}
         self.nodes = {"node": {"CPU": float(len(plan.missing))}}
         self.retries, self.said = FakeRetryCounter(), list[str]()
@@ -347,7 +347,7 @@ def test_a_run_that_fits_on_no_node_waits_for_one(
     monkeypatch.setattr(scheduler, "NODE_POLL_INTERVAL_S", 0.0)
     plan = planned(two_cells)
     tune = Tune(plan, {key for key, subject in plan.encoders.items() if subject.kind == "random"})
-    pair = ResourceDemand(workers=2, cpus=1, gpu=0.0)
+    pair = Resources(workers=2, cpus=1, gpu=0.0)
     large = next(run for run in plan.missing if run.kind == "pretrain")
     tune.scheduler._demands[large.key] = pair
     tune.on_disk = dict.fromkeys(tune.runs, "running")

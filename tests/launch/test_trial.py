@@ -21,8 +21,8 @@ from ray.train.v2.api.exceptions import ControllerError, TrainingFailedError, Wo
 from harness.core.errors import ConfigError, CustomCodeError, MethodRefusedError
 from harness.execution.context import RunContext
 from harness.launch import trial
-from harness.launch.demand import ResourceDemand
 from harness.launch.failures import PlacementError, UnsuitableNodeError, WorkerLostError
+from harness.launch.gpus import Resources
 from harness.launch.nodes import exclude_node
 from harness.launch.scheduler import RUNNING_ELSEWHERE, STOPPED
 from harness.launch.tune_adapters import trial_resources
@@ -35,12 +35,12 @@ from harness.tracking.runs_folder import RunsFolder
 from harness.training.loop import Stopped
 from tests.support.old_driver import OLD_DRIVER_MESSAGE, install_old_driver
 
-QUARTER = ResourceDemand(workers=1, cpus=2, gpu=0.25)
-CORES = ResourceDemand(workers=1, cpus=2, gpu=0.0)
-EIGHT = ResourceDemand(workers=8, cpus=4, gpu=1.0)
+QUARTER = Resources(workers=1, cpus=2, gpu=0.25)
+CORES = Resources(workers=1, cpus=2, gpu=0.0)
+EIGHT = Resources(workers=8, cpus=4, gpu=1.0)
 
 
-def config(demand: ResourceDemand) -> dict[str, Any]:
+def config(demand: Resources) -> dict[str, Any]:
     """Return a trial's configuration as the scheduler suggests it."""
     return {"key": "k", "demand": asdict(demand), "one_node": False, "companions": ["c"]}
 
@@ -61,7 +61,7 @@ def test_which_resources_a_trial_reserves() -> None:
     [(QUARTER, True, "cuda:0"), (CORES, True, "cpu"), (CORES, False, "cpu")],
 )
 def test_a_trial_uses_the_device_of_its_demand(
-    monkeypatch: pytest.MonkeyPatch, demand: ResourceDemand, cuda: bool, device: str
+    monkeypatch: pytest.MonkeyPatch, demand: Resources, cuda: bool, device: str
 ) -> None:
     """Check that a trial uses the requested device and frees GPU memory afterwards, even if the run fails."""
     places: list[RunContext] = []
@@ -96,7 +96,7 @@ def test_a_trial_uses_the_device_of_its_demand(
 
 @pytest.mark.parametrize("demand", [QUARTER, EIGHT])
 def test_a_run_that_was_given_a_gpu_never_trains_on_the_cpu(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, demand: ResourceDemand
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, demand: Resources
 ) -> None:
     """Check that a worker whose GPU torch cannot use fails with the driver's version and the remedy."""
     install_old_driver(tmp_path, monkeypatch)
@@ -203,7 +203,7 @@ def test_a_trial_leaves_an_unsuitable_node(monkeypatch: pytest.MonkeyPatch, tmp_
     }
     for problem, there in unsuitable.items():
         with pytest.raises(UnsuitableNodeError, match=problem) as caught:
-            trial.run_trial(config(ResourceDemand(workers=1, cpus=1, gpu=0.0)), there, "scratch")
+            trial.run_trial(config(Resources(workers=1, cpus=1, gpu=0.0)), there, "scratch")
         assert caught.value.node == "a1"
     exclude_node(place.stop, "a1")
     assert trial_resources(config(CORES), place.stop) != trial_resources(config(CORES)), (
@@ -211,7 +211,7 @@ def test_a_trial_leaves_an_unsuitable_node(monkeypatch: pytest.MonkeyPatch, tmp_
     )
     (tmp_path / "stop-a1").touch()
     with pytest.raises(PlacementError, match="will soon be shut down"):
-        trial.run_trial(config(ResourceDemand(workers=1, cpus=1, gpu=0.0)), place, "scratch")
+        trial.run_trial(config(Resources(workers=1, cpus=1, gpu=0.0)), place, "scratch")
 
 
 @pytest.mark.parametrize("line", ["breakpoint()", "import pdb; pdb.set_trace()"])

@@ -13,17 +13,15 @@ from hypothesis import strategies as st
 from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.launch.cost_model import MachineSpeeds, RunCost
-from harness.launch.gpus import ClusterGpus
 from harness.launch.machines import find_machine
-from harness.launch.plan import Plan, PlannedRun, make_plan
-from harness.launch.wall_time import SYNC_OVERHEAD_IMAGES, GpuAllocation, first_table_hours, wall_hours
-from harness.launch.workers import choose_worker_counts
+from harness.launch.plan import Plan, PlannedRun
+from harness.launch.wall_time import SYNC_OVERHEAD_IMAGES, GpuAllocation, wall_hours
 from harness.specs.costs import WorkloadShape
 from harness.specs.linear import LinearSpec
 from harness.tracking.runs_folder import RunsFolder
 
 pytest.importorskip("ray.tune")
-from harness.launch.demand import ResourceDemand
+from harness.launch.gpus import Resources
 from harness.launch.retries import RetryCounter
 from harness.launch.scheduler import Scheduler
 
@@ -68,7 +66,7 @@ def run_graphs(draw: st.DrawFn) -> list[PlannedRun]:
 def driven(todo: list[PlannedRun], places: int) -> float:
     """Return the time at which the last run ends if the real scheduler assigns a run whenever a slot is free."""
     plan = Plan("imagenet", tuple(todo), {}, 0, MachineSpeeds(find_machine("h100", "here")))
-    demands = {run.key: ResourceDemand(workers=1, cpus=1, gpu=0.0) for run in todo}
+    demands = {run.key: Resources(workers=1, cpus=1, gpu=0.0) for run in todo}
     nodes, attempts = {"node": {"CPU": float(places)}}, RetryCounter(RunsFolder(Path()))
     frontier = Scheduler(
         plan.missing, {"finished"}, lambda run: run.status, demands, lambda: nodes, attempts, pytest.fail
@@ -137,22 +135,3 @@ def test_a_run_gets_all_its_devices_at_once() -> None:
     )
     with pytest.raises(ConfigError, match=r"--gpus 3: each run uses 4, set by HARNESS_WORKERS"):
         GpuAllocation(3, 4)
-
-
-@pytest.mark.parametrize(("gpus", "first", "total", "unordered"), [(8, 51.2, 153.5, 151.9), (64, 7.2, 20.0, 19.4)])
-def test_the_first_table_comes_early(runs: RunsFolder, gpus: int, first: float, total: float, unordered: float) -> None:
-    """Check the hours of Table 5b in docs/notes/costs.md, also with all pretrainings first."""
-    plan = make_plan([expand_table("5b", "imagenet")], runs, MachineSpeeds(find_machine("h100", "here")))
-    other_order = sorted(plan.runs, key=lambda run: (not run.spec.is_pretraining, run.cells))
-    cluster, other_cluster = (
-        GpuAllocation(gpus, workers=choose_worker_counts(plan, todo, ClusterGpus(gpus, 80)))
-        for todo in (plan.runs, other_order)
-    )
-    hours = (
-        first_table_hours(plan.runs, cluster),
-        wall_hours(plan.runs, cluster),
-        wall_hours(other_order, other_cluster),
-    )
-    assert hours == pytest.approx((first, total, unordered), abs=0.05)
-    for seed in (0, 1):
-        assert first_table_hours([run for run in plan.runs if run.seed == seed], cluster) is None

@@ -13,10 +13,9 @@ from harness.core.check_result import CheckResult, error_result, fail_result, ok
 from harness.core.errors import ConfigError
 from harness.core.parallel_map import usable_cores
 from harness.launch.capacity import check_demands_fit, describe_idle_gpus
-from harness.launch.demand import resource_demands
 from harness.launch.doctor.machine import NodeCheckSettings
 from harness.launch.doctor.packages import SETUP_REMEDY
-from harness.launch.gpus import extra_gpu_resources, list_local_gpus, summarize_gpus
+from harness.launch.gpus import extra_gpu_resources, list_local_gpus, predict_resources, summarize_gpus
 from harness.launch.plan import Plan
 from harness.launch.site import Site
 
@@ -71,7 +70,7 @@ def check_runs_fit(plan: Plan, site: Site, resources: NodeResources) -> CheckRes
     if not resources:
         return fail_result("room", "the resources of the nodes are unknown", "fix the problem reported for ray")
     try:
-        demanded = set(resource_demands(plan, site, summarize_gpus(resources)).values())
+        demanded = set(predict_resources(plan, site, summarize_gpus(resources)).values())
         check_demands_fit(resources, demanded)
     except ConfigError as error:
         return error_result("room", error, "check HARNESS_WORKERS and HARNESS_THREADS")
