@@ -101,7 +101,7 @@ for node in $(scontrol show hostnames "$SLURM_JOB_NODELIST"); do
     bash -c "$(declare -f say is_alive answers run_ray); run_ray \"\$@\"" node "$SLURMD_NODENAME" "${launcher[@]}" &
   [ "$node" != "$SLURMD_NODENAME" ] || head_step=$!
 done
-supervise python3 -m harness.launch.slurm_job "$SLURM_NNODES" && supervise "$@"
+supervise python3 -m harness.launch.slurm "$SLURM_NNODES" && supervise "$@"
 code=$?
 is_alive "$head_step" || [ "$code" = 0 ] || [ -e "$HARNESS_REQUEUE_FILE" ] || code=1
 

@@ -34,7 +34,7 @@ from harness.launch.rehearse import assign_images, describe_duration
 from harness.launch.result_notifier import ResultNotifier
 from harness.launch.scheduler import Scheduler
 from harness.launch.site import Site
-from harness.launch.slurm_job import is_job_short_of_nodes, request_requeue
+from harness.launch.slurm import is_job_short_of_nodes, request_requeue
 from harness.launch.versions import package_versions
 
 if TYPE_CHECKING:  # importing Tune takes seconds, because it imports the rest of Ray

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from harness.launch.capacity import ClusterCapacity, NodeResources, WorkerSlot
 from harness.launch.gpus import Resources, describe_resources
 from harness.launch.plan import PlannedRun, RunStatus
-from harness.launch.slurm_job import request_requeue
+from harness.launch.slurm import request_requeue
 from harness.specs.base import find_encoder_key
 from harness.tracking.record import FINISHED_STATES
 

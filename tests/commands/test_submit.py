@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.commands.submit import choose_options, count_gpus
+from harness.launch.slurm import choose_options, count_gpus, find_gpu_type
 from tests.support import CHECKOUT
 from tests.support.programs.slurm import FakeSlurm
 
@@ -128,7 +128,7 @@ def test_options_never_contradict_each_other(
     typed: dict[str, str], uses_gpus: bool, expected: dict[str, str], gpus: tuple[object, object]
 ) -> None:
     assert choose_options(SITE, typed, uses_gpus) == expected
-    assert tuple(count_gpus(expected).values()) == gpus
+    assert (count_gpus(expected), find_gpu_type(expected)) == gpus
 
 
 def test_make_takes_a_job_only_from_its_command_line() -> None:

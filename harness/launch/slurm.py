@@ -1,0 +1,202 @@
+"""Submit a command as a SLURM job, and work with the job script, cluster/slurm/job.sbatch, once the job runs."""
+
+from __future__ import annotations
+
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+import sysconfig
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from harness.config.site_settings import SITE_VARIABLES
+from harness.core.errors import ConfigError
+from harness.core.notice import print_line
+from harness.core.paths import output_root, project_root
+from harness.launch.machines import read_machines
+from harness.launch.site import Site
+
+JOB_SCRIPT = "cluster/slurm/job.sbatch"
+REQUEUE_VARIABLE = "HARNESS_REQUEUE_FILE"  # set by the job script, which requeues the job once this file exists
+JOIN_TIMEOUT_S = 300.0  # loading Python from shared storage on many nodes at once can take minutes
+
+# sbatch refuses two options of one group
+GPU_OPTIONS = ("gpus", "gpus-per-node", "gres")
+CORE_OPTIONS = ("cpus-per-task", "cpus-per-gpu")
+MEMORY_OPTIONS = ("mem", "mem-per-gpu", "mem-per-cpu")
+OPTIONS_WITHOUT_GPUS = {"cpus-per-gpu": "cpus-per-task", "mem-per-gpu": "mem"}
+
+
+@dataclass(frozen=True)
+class Job:
+    """A job that has not been submitted yet.
+
+    Attributes:
+        options: The value of each option of sbatch, by its name without dashes; that of a switch is empty.
+        environment: The variables of the job.
+
+    """
+
+    options: Mapping[str, str]
+    environment: Mapping[str, str]
+
+    @property
+    def flags(self) -> list[str]:
+        return [f"--{name}={value}" if value else f"--{name}" for name, value in self.options.items()]
+
+    @property
+    def asks_for_cores(self) -> bool:
+        return any(name in self.options for name in (*CORE_OPTIONS, "exclusive"))
+
+    def log_file(self, number: str) -> str:
+        return self.options.get("output", "slurm-%j.out").replace("%j", number)
+
+    def submit(self, words: Sequence[str]) -> str:
+        """Queue `harness` with these arguments, and return the job's number; raise ConfigError if SLURM refuses."""
+        script = str(project_root() / JOB_SCRIPT)
+        command = ["sbatch", "--parsable", "--export=ALL", *self.flags, script, "harness", *words]
+        answer = subprocess.run(command, env=self.environment, capture_output=True, text=True, check=False)
+        if answer.returncode:
+            reasons = re.sub(r"sbatch: (error: )?", "", answer.stderr).splitlines()
+            problem = f"sbatch {shlex.join(self.flags)}: {', '.join(reasons)}"
+            raise ConfigError(problem, "change these options or the site file")
+        number_and_cluster = answer.stdout.split()[-1]
+        return number_and_cluster.partition(";")[0]
+
+
+def prepare_job(site: Site, typed: Mapping[str, str], uses_gpus: bool) -> Job:
+    """Return a job with the options of the site and the typed ones; the typed option `sbatch` holds further ones."""
+    if number := os.environ.get("SLURM_JOB_ID"):
+        raise ConfigError(f"--submit: this is already the SLURM job {number}", "submit from a login node")
+    if shutil.which("sbatch") is None:
+        raise ConfigError("--submit: there is no sbatch here", "use a login node of a SLURM cluster")
+
+    of_site = _parse_options(site.sbatch or "", "`sbatch` of the site")
+    named = dict(typed)
+    further = _parse_options(named.pop("sbatch", ""), "--sbatch")
+    options = choose_options(of_site, further | named, uses_gpus)
+
+    environment = dict(os.environ)
+    environment["PATH"] = sysconfig.get_path("scripts") + os.pathsep + os.environ["PATH"]
+    environment[SITE_VARIABLES["launcher"]] = site.launcher or ""
+    if site.launcher and output_root() == project_root():  # a container has its own code, and trusts no checkout
+        environment["HARNESS_ROOT"] = str(project_root())
+    return Job(options, environment)
+
+
+def _parse_options(text: str, origin: str) -> dict[str, str]:
+    try:
+        words = shlex.split(text)
+    except ValueError as error:
+        raise ConfigError(f"{origin}: {error}") from None
+    options = {}
+    for word in words:
+        if not word.startswith("--"):
+            raise ConfigError(f"{origin}: {word} is no long option of sbatch", "write each like --nodes=2")
+        name, _, value = word.removeprefix("--").partition("=")
+        options[name] = value
+    return options
+
+
+def choose_options(of_site: Mapping[str, str], typed: Mapping[str, str], uses_gpus: bool) -> dict[str, str]:
+    """Return the options for sbatch. A job without GPUs gets the cores and the memory that the site gives one GPU."""
+    options = dict(of_site)
+    if not uses_gpus:
+        options["nodes"] = "1"
+        if count_gpus(of_site):
+            options = _override_options(options, {"gpus-per-node": "0"})
+    options = _override_options(options, typed)
+    if not any(options.get(name) == "0" for name in GPU_OPTIONS):
+        return options
+
+    without_gpus = {}
+    for name, value in options.items():
+        if name not in GPU_OPTIONS:
+            without_gpus[OPTIONS_WITHOUT_GPUS.get(name, name)] = value
+    return without_gpus
+
+
+def _override_options(options: Mapping[str, str], changes: Mapping[str, str]) -> dict[str, str]:
+    """Apply changes, and leave out the earlier options that would contradict them."""
+    contradicted: set[str] = set()
+    for group in (GPU_OPTIONS, CORE_OPTIONS, MEMORY_OPTIONS):
+        if any(name in changes for name in group):
+            contradicted.update(group)
+    if "gpus" in changes:  # SLURM then chooses the number of nodes
+        contradicted.add("nodes")
+    kept = {name: value for name, value in options.items() if name not in contradicted}
+    return kept | dict(changes)
+
+
+def count_gpus(options: Mapping[str, str]) -> int | None:
+    """Return the number of GPUs that a job gets at least; None if it asks for none."""
+    number = _read_gpu_request(options).rpartition(":")[2]
+    nodes = "1"
+    if "gpus" not in options:
+        nodes = options.get("nodes", "1").partition("-")[0]  # the lower end of a range such as 2-4
+    if not (number.isdecimal() and nodes.isdecimal()):
+        return None
+    return int(number) * int(nodes) or None
+
+
+def find_gpu_type(options: Mapping[str, str]) -> str | None:
+    """Return the type of a job's GPUs; None if it names none, or one for which no plan can be made."""
+    name = _read_gpu_request(options).rpartition(":")[0].lower()
+    return name if name in read_machines() else None
+
+
+def _read_gpu_request(options: Mapping[str, str]) -> str:
+    """Return the `[TYPE:]N` of whichever option asks for GPUs; empty if none does."""
+    if request := options.get("gpus") or options.get("gpus-per-node"):
+        return request
+    gres = re.search(r"\bgpu:([^,]+)", options.get("gres", ""))
+    return gres[1] if gres else ""
+
+
+def request_requeue() -> bool:
+    """Send this SLURM job back into the queue, because no node can join it; return False outside a job."""
+    file = os.environ.get(REQUEUE_VARIABLE)
+    if not file:
+        return False
+    Path(file).touch()
+    return True
+
+
+def is_job_short_of_nodes(alive: int) -> bool:
+    """Return whether this is a SLURM job that was given more nodes than are alive."""
+    return REQUEUE_VARIABLE in os.environ and alive < int(os.environ["SLURM_NNODES"])
+
+
+def wait_for_nodes(wanted: int) -> None:
+    """Wait until the nodes have joined Ray or the time is up, and print what they offer; exit if there is no head."""
+    import ray  # noqa: PLC0415  # takes seconds, and submitting needs no Ray
+
+    address = os.environ["RAY_ADDRESS"]
+    deadline = time.monotonic() + JOIN_TIMEOUT_S
+    while not ray.is_initialized():
+        try:
+            ray.init(address, log_to_driver=False, logging_level="ERROR")
+        except ConnectionError as error:  # the head is still starting
+            if time.monotonic() > deadline:
+                sys.exit(f"slurm: Ray did not start at {address}: {error}")
+            time.sleep(1)
+
+    while True:
+        nodes = [node for node in ray.nodes() if node["Alive"]]
+        if len(nodes) >= wanted or time.monotonic() > deadline:
+            break
+        time.sleep(1)
+
+    names = ", ".join(sorted(node["NodeName"] for node in nodes))
+    cores = sum(node["Resources"].get("CPU", 0) for node in nodes)
+    gpus = sum(node["Resources"].get("GPU", 0) for node in nodes)
+    print_line(f"slurm: Ray on {len(nodes)} of {wanted} nodes ({names}), with {cores:g} cores and {gpus:g} GPUs")
+
+
+if __name__ == "__main__":
+    wait_for_nodes(int(sys.argv[1]))
