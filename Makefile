@@ -1,6 +1,5 @@
 # The commands of this project. Each of them sets up .venv on first use; `make help` lists them.
 PROFILE ?= laptop
-HARNESS_SITE := $(or $(SITE),$(HARNESS_SITE))
 HARNESS_PRECISION := $(or $(PRECISION),$(HARNESS_PRECISION))
 export PROFILE HARNESS_PRECISION HARNESS_SITE HARNESS_DATA HARNESS_HOME HARNESS_EXPERIMENTS HARNESS_SCRATCH HARNESS_WORKERS HARNESS_THREADS HARNESS_GPU_SHARE HARNESS_ONLINE_CLASSIFIER HARNESS_ONLINE_KNN HARNESS_COMPILE MLFLOW_TRACKING_URI RAY_ADDRESS
 # Keep compiled byte code: Ray starts many Python processes, each of which would otherwise compile every module again.
@@ -29,7 +28,7 @@ HARNESS = exec .venv/bin/harness
 ##@ Begin
 help: ## list these commands
 	@awk -F ':.*## ' '/^##@ / {printf "\n%s:\n", substr($$0, 5)} /^[a-z% -]+:.*## / {printf "  make %-27s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
-	@echo; echo "Variables: PROFILE SEEDS CELL SET ENCODER METHOD LABEL BASELINE DIFFERENCES PLUS_MINUS PRECISION SITE RAY_ADDRESS MLFLOW_TRACKING_URI HARNESS_DATA HARNESS_HOME HARNESS_WORKERS"
+	@echo; echo "Variables: PROFILE SEEDS CELL SET ENCODER METHOD LABEL BASELINE DIFFERENCES PLUS_MINUS PRECISION HARNESS_SITE RAY_ADDRESS MLFLOW_TRACKING_URI HARNESS_DATA HARNESS_HOME HARNESS_WORKERS"
 	@echo "On SLURM: SUBMIT=1 ACCOUNT PARTITION NODES GPUS_PER_NODE GPUS TIME SBATCH"
 
 .venv/ready: requirements.lock pyproject.toml tools/setup.sh $(wildcard tools/torch/*.txt)

@@ -1,4 +1,4 @@
-"""Add to the package what a checkout has beside it: experiments, tables, examples, cluster files and the commit.
+"""Add to the package what a checkout has beside it: experiments, tables, examples, the job script and the commit.
 
 All other settings are in pyproject.toml. An editable installation uses the files of its checkout instead.
 """
@@ -11,7 +11,7 @@ from setuptools import setup
 from setuptools.command.build_py import build_py
 from setuptools.command.sdist import sdist
 
-FOLDERS = ("experiments", "tables", "examples", "cluster/sites", "cluster/slurm")
+FOLDERS = ("experiments", "tables", "examples", "cluster/slurm")
 # --git-dir keeps git from naming the commit of another repository, in which this folder may be
 COMMIT = "git --git-dir=.git describe --always --abbrev=40 --exclude=* --dirty=+changes"
 COMMIT_FILE = "commit.txt"

@@ -40,7 +40,7 @@ def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Return a copy of this checkout in a repository of its own, with the remains of an earlier build."""
     root = tmp_path_factory.mktemp("source")
     copy_declarations(root)
-    for folder in ("harness", "examples", "cluster/sites", "cluster/slurm"):
+    for folder in ("harness", "examples", "cluster/slurm"):
         shutil.copytree(CHECKOUT / folder, root / folder, ignore=shutil.ignore_patterns("__pycache__"))
     for file in ("pyproject.toml", "setup.py", "MANIFEST.in", "README.md", "LICENSE"):
         shutil.copy(CHECKOUT / file, root)
@@ -68,7 +68,7 @@ def files(folder: Path, pattern: str = "*") -> set[Path]:
 def test_the_wheel_contains_the_current_files(source: Path, installed: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the wheel has all declarations, templates and modules, none of an earlier build, and its commit."""
     package = installed / "harness"
-    for folder in ("experiments", "tables", "cluster/sites"):
+    for folder in ("experiments", "tables"):
         assert files(package / folder) == files(source / folder, "*.yaml") | files(source / folder, "*.bib") != set()
     assert (package / "cluster/slurm/job.sbatch").is_file()
     assert files(package / "reporting" / "templates") == files(source / "harness" / "reporting" / "templates")

@@ -1,4 +1,4 @@
-# Ray on EC2: run `ray up cluster/ray/aws.yaml` in a checkout. Fill in the region, the image (Ubuntu 24.04 with NVIDIA's
+# Ray on EC2: run `ray up` with a copy of this file in a checkout. Fill in the region, the image (Ubuntu 24.04 with NVIDIA's
 # driver), the file system (EFS or FSx, whose port 2049 the security group below must reach) and the addresses for SSH.
 cluster_name: byol
 provider:

@@ -1,4 +1,4 @@
-# Ray on your own machines: `ray up cluster/ray/onprem.yaml`. Replace the host names that end in cluster.example, the user and
+# Ray on your own machines: `ray up` with a copy of this file. Replace the host names that end in cluster.example, the user and
 # the folders. Every machine mounts /shared at the same path. The checkout is in /shared, so that one `make setup`
 # serves all machines. All machines need the same Python and the same system packages (docs/install.md).
 cluster_name: byol

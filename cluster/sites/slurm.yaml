@@ -1,4 +1,4 @@
-# A SLURM cluster. Fill in the folders that all nodes share, and what a job asks for; ${NAME} is an environment variable.
+# A SLURM cluster. In a copy, fill in the folders that all nodes share, and what a job asks for; ${NAME} is an environment variable.
 home: /shared/${USER}/byol  # runs and results: tens of GB, on a file system that every node mounts at this path
 data: /shared/datasets/byol  # datasets written by `harness prepare`, shared by all users
 scratch: /tmp  # on each node's own disk; datasets are copied to a private folder in it before they are read

@@ -11,8 +11,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
 from harness.core.errors import ConfigError
-from harness.core.from_dict import unknown_name_message
-from harness.core.paths import default_home, display_path, project_root
+from harness.core.paths import default_home
 
 SITE_VARIABLES = {
     "home": "HARNESS_HOME",
@@ -34,7 +33,7 @@ _VARIABLE_REFERENCE = re.compile(r"\$\{([A-Za-z_][A-Za-z0-9_]*)\}")
 
 @dataclass(frozen=True, kw_only=True)
 class SiteFile:
-    """The content of cluster/sites/<name>.yaml: settings for everyone who uses the same machine or cluster.
+    """The content of the file that HARNESS_SITE names; cluster/sites/ has examples.
 
     In text values, ${NAME} stands for the value of the environment variable NAME.
     """
@@ -61,16 +60,14 @@ class SiteSetting:
     origin: str
 
     def error(self, problem: str) -> ConfigError:
-        variable = self.origin == SITE_VARIABLES[self.key]
-        return ConfigError(
-            f"{self.origin}={self.text}: {problem}" if variable else f"{self.origin}: {self.key}: {problem}"
-        )
+        if self.origin == SITE_VARIABLES[self.key]:
+            return ConfigError(f"{self.origin}={self.text}: {problem}")
+        return ConfigError(f"{self.origin}: {self.key}: {problem}")
 
 
 def read_site_settings() -> dict[str, SiteSetting]:
     """Return all settings that were made, by name; environment variables override the file that HARNESS_SITE names."""
-    site = os.environ.get("HARNESS_SITE")
-    values = _read_site_file(_site_file_path(site)) if site else {}
+    values = _read_site_file()
     for key, variable in SITE_VARIABLES.items():
         if text := os.environ.get(variable):  # `make` passes an empty text for each variable that is not set
             values[key] = SiteSetting(key, text, variable)
@@ -81,23 +78,15 @@ def read_site_settings() -> dict[str, SiteSetting]:
     return values
 
 
-def _site_file_path(site: str) -> Path:
-    """Return the file that HARNESS_SITE names, either by its path or as the name of a site in cluster/sites."""
-    if "/" in site or site.endswith(".yaml"):
-        path = Path(site)
-        if not path.is_file():
-            raise ConfigError(f"HARNESS_SITE={site}: there is no such file")
-        return path.resolve()
-    folder = project_root() / "cluster" / "sites"
-    path = folder / f"{site}.yaml"
+def _read_site_file() -> dict[str, SiteSetting]:
+    named = os.environ.get("HARNESS_SITE")
+    if not named:
+        return {}
+    path = Path(named)
     if not path.is_file():
-        known = sorted(file.stem for file in folder.glob("*.yaml"))
-        raise ConfigError(f"HARNESS_SITE={site}: {display_path(folder)}: {unknown_name_message(site, known, 'site')}")
-    return path
-
-
-def _read_site_file(path: Path) -> dict[str, SiteSetting]:
-    document = read_yaml(path)
+        remedy = "give the path of your own file, such as a copy of an example in cluster/sites"
+        raise ConfigError(f"HARNESS_SITE={named}: there is no such file", remedy)
+    document = read_yaml(path.resolve())
     values = vars(document_to_dataclass(SiteFile, document))
     return {key: _check_setting(document, key, value) for key, value in values.items() if value is not None}
 
@@ -157,8 +146,10 @@ def resolve_folder(setting: SiteSetting | None) -> Path | None:
     folder = Path(setting.text).resolve()
     # folders that do not exist are created later
     existing = next(path for path in (folder, *folder.parents) if os.path.exists(path))
+    if existing == folder and not folder.is_dir():
+        raise setting.error("is a file; name a folder")
     if not existing.is_dir():
-        raise setting.error(f"{'' if existing == folder else f'{existing} '}is a file; name a folder")
+        raise setting.error(f"{existing} is a file; name a folder")
     if not os.access(existing, os.X_OK):
         raise setting.error(f"{existing} cannot be opened by this user; name another folder")
     return folder

@@ -92,23 +92,23 @@ def read_site() -> Site:
 
 def check_site_writable(site: Site) -> None:
     """Raise ConfigError if results cannot be written, so that the user learns this before hours of training."""
-    for name, folder in (("HARNESS_HOME=", site.home), ("HARNESS_DATA=", site.data)):
-        _check_folder_writable(folder, name, "name another folder")
+    _check_folder_writable(site.home, f"HARNESS_HOME={site.home}", "name another folder")
+    _check_folder_writable(site.data, f"HARNESS_DATA={site.data}", "name another folder")
 
 
 def check_tables_writable(folder: Path) -> None:
     """Raise ConfigError if tables cannot be written to this folder."""
-    _check_folder_writable(folder, "", "make it writable, because tables are written there")
+    _check_folder_writable(folder, str(folder), "make it writable, because tables are written there")
 
 
-def _check_folder_writable(folder: Path, name: str, remedy: str) -> None:
+def _check_folder_writable(folder: Path, shown_as: str, remedy: str) -> None:
     probe = temporary_path(folder / "probe")
     try:
         make_folder(folder)
         probe.touch()
         probe.unlink()
     except OSError as error:
-        raise ConfigError(f"{name}{folder} cannot be written ({error.strerror}); {remedy}") from None
+        raise ConfigError(f"{shown_as} cannot be written ({error.strerror}); {remedy}") from None
 
 
 def _optional_text(setting: SiteSetting | None) -> str | None:
@@ -124,15 +124,17 @@ def _local_tracking_uri(home: Path) -> str:
 
 
 def _parse_scratch(setting: SiteSetting | None) -> str:
-    if setting and not Path(setting.text).is_absolute():
+    if setting is None:
+        return ""
+    if not Path(setting.text).is_absolute():
         raise setting.error("must be the absolute path of a folder that exists on every node")
-    return setting.text if setting else ""
+    return setting.text
 
 
 def _parse_count(setting: SiteSetting | None) -> int | None:
     if setting is None:
         return None
-    if not (setting.text.isascii() and setting.text.isdigit()) or int(setting.text) < 1:
+    if not setting.text.isdecimal() or int(setting.text) < 1:
         raise setting.error("must be a whole number of at least 1")
     return int(setting.text)
 
@@ -140,10 +142,11 @@ def _parse_count(setting: SiteSetting | None) -> int | None:
 def _parse_gpu_share(setting: SiteSetting | None) -> float | None:
     if setting is None:
         return None
+    problem = f"must be a number from {MIN_GPU_SHARE} to 1, such as 0.5 for two runs on each GPU"
     try:
         share = float(setting.text)
     except ValueError:
-        share = 0.0
+        raise setting.error(problem) from None
     if not MIN_GPU_SHARE <= share <= 1:
-        raise setting.error(f"must be a number from {MIN_GPU_SHARE} to 1, such as 0.5 for two runs on each GPU")
+        raise setting.error(problem)
     return share

@@ -69,11 +69,12 @@ def slurm() -> Iterator[RealSlurm]:
         cluster = RealSlurm(Path(folder).resolve())
         cluster.control("down")  # if an earlier test was killed
         cluster.install()
-        site = cluster.checkout / "cluster/sites/slurm.yaml"
-        site.write_text(shrink(site.read_text()))
         (cluster.checkout / "experiments/profiles/small.yaml").write_text(SMALL_PROFILE)
         stack.callback(cluster.control, "down")
         cluster.control("up")
+        cluster.run(documented("cp"))
+        site = cluster.checkout.parent / "site.yaml"
+        site.write_text(shrink(site.read_text()))
         # at their usual low priority, Ray's workers would starve on a busy machine
         cluster.preamble = "\n".join((documented("source"), documented("export"), "export RAY_worker_niceness=0"))
         assert f"/shared/{USER}/byol" in cluster.run(documented("harness config"))

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -146,15 +145,8 @@ def test_a_password_in_a_site_file_is_refused(file: Path, uri: str) -> None:
     assert "s3cret" not in str(error.value)
 
 
-def test_a_site_that_does_not_exist(tmp_path: Path) -> None:
-    """Check the errors for an unknown site name and a missing file."""
-    with (
-        variables(HARNESS_SITE="slrum"),
-        pytest.raises(ConfigError, match=r"unknown site 'slrum'; did you mean 'slurm'"),
-    ):
-        read_site()
-    nowhere = str(tmp_path / "none.yaml")
-    with variables(HARNESS_SITE=nowhere), pytest.raises(ConfigError, match=r"HARNESS_SITE=.*: there is no such file"):
+def test_the_name_of_an_example_is_no_site() -> None:
+    with variables(HARNESS_SITE="slurm"), pytest.raises(ConfigError, match="HARNESS_SITE=slurm: there is no such file"):
         read_site()
 
 
@@ -164,7 +156,7 @@ def test_the_example_sites_are_valid(path: Path, file: Path) -> None:
     lines = [line.removeprefix("# ") for line in path.read_text().splitlines()]
     keys = [line for line in lines if line.partition(":")[0] in SITE_VARIABLES]
     file.write_text("\n".join(keys))
-    with variables(HARNESS_SITE=path.stem, USER="ann", HOME="/home/ann"):
+    with variables(HARNESS_SITE=str(path), USER="ann", HOME="/home/ann"):
         assert read_site().threads == (2 if path.stem == "laptop" else None), "a fixed number can leave GPUs idle"
     with variables(HARNESS_SITE=str(file), USER="ann", HOME="/home/ann"):
         read_site()
@@ -189,21 +181,6 @@ def test_what_harness_site_shows(file: Path, capsys: pytest.CaptureFixture[str])
     assert lines["threads"] == "4  (HARNESS_THREADS)"
     assert lines["tracking_uri"] == "postgresql://***@db.cluster.example/mlflow  (MLFLOW_TRACKING_URI)"
     assert lines["scratch"] == "-  (default)"
-
-
-def test_make_passes_the_site_on() -> None:
-    """Check that `make SITE=NAME` sets HARNESS_SITE, and that make without SITE leaves this variable unchanged."""
-    recipe = 'print:\n\t@echo "site=$$HARNESS_SITE"\n'
-    command = ["make", "--no-print-directory", "-f", str(project_root() / "Makefile"), "-f", "-", "print"]
-    for words, environment, expected in [
-        (["SITE=slurm"], {}, "slurm"),
-        ([], {"HARNESS_SITE": "onprem"}, "onprem"),
-        (["SITE=slurm"], {"HARNESS_SITE": "onprem"}, "slurm"),
-        ([], {}, ""),
-    ]:
-        with variables(**environment):
-            made = subprocess.run([*command, *words], input=recipe, capture_output=True, text=True, check=True)
-        assert made.stdout == f"site={expected}\n"
 
 
 def test_folders_that_cannot_be_used(tmp_path: Path) -> None:
