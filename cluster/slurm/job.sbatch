@@ -70,8 +70,10 @@ supervise() {
   while is_alive $! && is_alive "$head_step" && [ ! -e "$HARNESS_REQUEUE_FILE" ]; do sleep 0.5; done
   kill -TERM $! 2>/dev/null
   while is_alive $! && is_alive "$head_step"; do sleep 0.5; done
-  kill -KILL $! 2>/dev/null # without Ray, nothing is left to save
-  wait $!
+  { # without Ray, nothing is left to save; bash would report this kill as if it were a fault
+    kill -KILL $!
+    wait $!
+  } 2>/dev/null
 }
 
 read -ra launcher <<<"env ${HARNESS_LAUNCHER:-}"
@@ -113,8 +115,11 @@ for _ in {1..15}; do
 done
 
 [ "$code" != 0 ] || exit 0
-if [ ! -e "$HARNESS_REQUEUE_FILE" ] || [ "$(squeue --noheader --jobs="$SLURM_JOB_ID" --format=%T)" != RUNNING ]; then
+if [ ! -e "$HARNESS_REQUEUE_FILE" ]; then
   say "ended with $code"
+elif [ "$(squeue --noheader --jobs="$SLURM_JOB_ID" --format=%T)" != RUNNING ]; then # SLURM shows both as COMPLETING
+  say "cancelled or preempted; the same command continues from the last checkpoints"
+  code=143 # that of SIGTERM, even if the command had to be killed after Ray
 elif [ "${SLURM_RESTART_COUNT:-0}" -ge 5 ] && [ "$SECONDS" -lt 600 ]; then
   say "not requeued again after only $SECONDS s; submit it with a longer --time, or --exclude the node that fails"
 else

@@ -127,7 +127,7 @@ def test_a_missing_command(user: Submitter, words: tuple[str, ...], problem: str
     ("state", "variables", "code", "is_requeued"),
     [
         pytest.param("RUNNING", {}, 143, True, id="time limit"),
-        pytest.param("COMPLETING", {}, 143, False, id="cancelled"),
+        pytest.param("COMPLETING", {"CODE_WHEN_TOLD": "137"}, 143, False, id="cancelled"),
         pytest.param("RUNNING", {"CODE_WHEN_TOLD": "0"}, 0, False, id="finished just in time"),
         pytest.param("RUNNING", {"SLURM_RESTART_COUNT": "5"}, 143, False, id="always stopped at once"),
         pytest.param("RUNNING", {"NODES_WAIT": "1"}, 143, True, id="still waiting for nodes"),
@@ -137,6 +137,7 @@ def test_sigterm(user: Submitter, state: str, variables: dict[str, str], code: i
     user.slurm.state(state)
     ended, log = user.finish("harness", stop_after="node1" if "NODES_WAIT" in variables else "command", **variables)
     assert (ended, user.slurm.asked) == (code, [f"requeue {JOB}"] * is_requeued), log
+    assert ("cancelled" in log) == (state == "COMPLETING")
     assert not processes_with(str(user.slurm.folder))
 
 

@@ -182,15 +182,24 @@ def test_a_preemption(slurm: RealSlurm, undisturbed: dict[str, Any]) -> None:
     assert not slurm.list_leftovers()
 
 
-def test_a_cancelled_job_and_then_two_at_once(slurm: RealSlurm, undisturbed: dict[str, Any]) -> None:
-    command = make_table("two", "NODES=1")
-    cancelled = slurm.submit(command)
-    slurm.wait_until(cancelled, lambda: slurm.find_files("two", CHECKPOINTS))
-    slurm.run(f"scancel {cancelled}")
-    slurm.finish(cancelled, "CANCELLED")
+@pytest.fixture(scope="module")
+def cancelled_log(slurm: RealSlurm) -> str:
+    job = slurm.submit(make_table("two", "NODES=1"))
+    slurm.wait_until(job, lambda: slurm.find_files("two", CHECKPOINTS))
+    slurm.run(f"scancel {job}")
+    return slurm.finish(job, "CANCELLED")
+
+
+def test_a_cancelled_job_says_so_and_leaves_nothing(slurm: RealSlurm, cancelled_log: str) -> None:
+    assert cancelled_log.splitlines()[-1].startswith("slurm: cancelled"), cancelled_log
+    assert "Killed" not in cancelled_log
     assert not slurm.list_leftovers()
     assert not slurm.run("find /mnt ~ -name .venv -prune -o -name .cache -prune -o -name '*token' -print")
 
+
+@pytest.mark.usefixtures("cancelled_log")
+def test_two_jobs_at_once_continue_a_stopped_one(slurm: RealSlurm, undisturbed: dict[str, Any]) -> None:
+    command = make_table("two", "NODES=1")
     jobs = [slurm.submit(f"{command} SBATCH='--hold --nodelist={node}'") for node in ("n2", "n3")]
     slurm.run(f"scontrol release {','.join(jobs)}")
     for job in jobs:
