@@ -51,7 +51,7 @@ figures: .venv/ready ## make all figures
 	@$(HARNESS) run figures $(OPTIONS) $(JOB)
 
 ##@ Plan and try before a long sweep
-plan-table% plan-figure%: .venv/ready ## list the runs of one table or figure, with state and cost; starts nothing
+plan-table% plan-figure%: .venv/ready ## say what one table or figure costs; starts nothing
 	@$(HARNESS) plan $(@:plan-%=%) $(OPTIONS) $(PLANNING)
 
 rehearse-table% rehearse-figure%: .venv/ready ## execute a few updates of each form of run in a table, and report problems

@@ -181,7 +181,7 @@ def draw_noise_views(spec: PretrainSpec, device: torch.device) -> tuple[Tensor, 
 def predict_limits(spec: PretrainSpec, device: torch.device) -> dict[str, float | None]:
     """Return the memory that an update needs, and the images/s that the device allows; None if unknown."""
     try:
-        from harness.launch.cost_model import read_network_costs  # noqa: PLC0415
+        from harness.launch.cost import read_network_costs  # noqa: PLC0415
         from harness.launch.machines import find_machine, find_machine_name  # noqa: PLC0415  # imports PyYAML
     except ModuleNotFoundError as error:
         print(f"bench/step.py: predictions are left out: {error}", file=sys.stderr)

@@ -27,7 +27,7 @@ from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.execution import active_run
 from harness.execution.context import RunContext
-from harness.launch.cost_model import MachineSpeeds
+from harness.launch.cost import MachineSpeeds
 from harness.launch.machines import find_machine
 from harness.launch.plan import Plan, make_plan
 from harness.specs.base import Spec

@@ -153,7 +153,7 @@ def test_a_run_folder_that_only_another_user_may_read(
     folder.mkdir(parents=True)
     forbid(folder)
     complaint = f"{folder / 'record.json'} cannot be read by this user; ask its owner to run `chmod -R a+rX {folder}`"
-    for words in (["plan", "5b"], ["status", "5b"], ["report", "5b"], ["explain", "5b:byol"]):
+    for words in (["plan", "5b", "--runs"], ["status", "5b"], ["report", "5b"], ["explain", "5b:byol"]):
         assert main(words) == 0
         told = capsys.readouterr()
         assert told.err == f"harness: {complaint}\n"
@@ -260,7 +260,7 @@ def test_a_report_without_its_tracking_server(
 PLANS = """
 import sys
 from harness.cli import main
-assert main(["plan", "table5b", "--profile", "imagenet"]) == 0
+assert main(["plan", "table5b", "--profile", "imagenet", "--runs"]) == 0
 print("heavy:", sorted(sys.modules.keys() & {"torch", "ray", "mlflow", "ffcv", "pandas", "numba"}))
 """
 
@@ -269,7 +269,7 @@ def test_planning_does_not_import_torch(tmp_path: Path) -> None:
     """Check that planning does not import torch, Ray or MLflow, which would take seconds on a login node."""
     done = _python(PLANS)
     assert done.returncode == 0, done.stderr
-    assert "24 pretrainings and 24 evaluations (0 saved by sharing); 0 finished, 48 to run" in done.stdout
+    assert "24 pretrainings and 24 evaluations" in done.stdout
     rows = [line.split()[0] for line in done.stdout.splitlines() if "missing" in line]
     assert (rows.count("pretrain"), rows.count("linear")) == (24, 24)
     assert "heavy: []" in done.stdout

@@ -58,7 +58,7 @@ def test_the_time_on_a_t4_is_predicted_first(
     execute_cells(notebook, "plan")
     told = capsys.readouterr().out
     assert "3 pretrainings and 4 evaluations" in told
-    assert re.search(r"1 x .*T4.*: [0-9.]+ to [0-9.]+ hours", told, re.IGNORECASE)
+    assert re.search(r"time: about \d+ minutes to \d+ minutes on one T4", told, re.IGNORECASE)
     monkeypatch.chdir(notebook["checkout"])
     byol = expand_table("5b", "notebook", seeds=1, cell="byol").replicates[0].pretraining
     assert (byol.data.dataset, byol.model.encoder, byol.schedule.epochs) == ("cifar10", "resnet18_cifar", 10)
@@ -101,6 +101,14 @@ def test_an_old_torch_is_replaced_by_one_for_old_drivers(
     execute_cells(notebook, "install")
     oldest = re.findall(r"^torch(?:vision)?==\S+", (CHECKOUT / "tools/torch/oldest.txt").read_text(), re.MULTILINE)
     assert [word for word in programs[0] if word.startswith("torch")] == ([] if kept else oldest)
+
+
+def test_only_one_of_kaggle_s_two_gpus_is_used(
+    notebook: dict[str, Any], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "0,1")
+    notebook["run_program"](sys.executable, "-c", "import os; print(os.environ['CUDA_VISIBLE_DEVICES'])")
+    assert capsys.readouterr().out == "0\n"
 
 
 def test_nothing_is_compiled(notebook: dict[str, Any], capsys: pytest.CaptureFixture[str]) -> None:

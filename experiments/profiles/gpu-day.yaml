@@ -1,6 +1,6 @@
 # One GPU for a day: CIFAR-10 at its own size, with the ResNet-18 that is usual for it, so that results can be compared
-# with published ones (docs/profiles.md). The number of epochs is chosen so that all tables with one seed take about a
-# day on an H100 by the estimate of `harness plan`, and another for the many small passes of Table 16.
+# with published ones (docs/profiles.md). The number of epochs is chosen so that all tables with one seed take a day
+# and a half on an H100 by the estimate of `harness plan`, and another day for the many small passes of Table 16.
 # UNTUNED: no GPU has executed this profile yet. All settings that are not in this file are those of `cifar10`.
 profile: gpu-day
 description: CIFAR-10 at 32 px, ResNet-18 without a stride in its stem, one GPU

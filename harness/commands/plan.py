@@ -3,24 +3,21 @@
 from __future__ import annotations
 
 from argparse import ArgumentParser
-from collections.abc import Sequence
 from dataclasses import asdict
 from typing import Any
 
 from harness.commands.arguments import add_json, positive_int
 from harness.commands.grammar import add_study_arguments, make_study
-from harness.commands.output import print_json, print_lines
-from harness.commands.plan_text import print_estimate
+from harness.commands.output import print_json, print_lines, print_table, text_table
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import format_yaml
 from harness.core.notice import print_line
 from harness.core.paths import postpone_home
-from harness.launch.disk_space import kept_disk_bytes, peak_disk_bytes
 from harness.launch.gpus import find_fewest_gpus
-from harness.launch.plan import Plan, PlannedRun, total_device_hours
-from harness.launch.table_runs import TableRuns, list_runs_by_table
-from harness.launch.wall_time import SINGLE_DEVICE, GpuAllocation, utilisation, wall_hours
-from harness.study.plans import Estimate, advise_on_stand_ins, count_finished, count_kinds, expected_speeds
+from harness.launch.plan import Plan, PlannedRun, TableRuns, list_runs_by_table, total_device_hours
+from harness.launch.progress import run_title
+from harness.launch.simulation import kept_disk_bytes
+from harness.study.plans import Estimate, advise_on_stand_ins, count_finished, expected_speeds, format_hours
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -32,14 +29,15 @@ def add_arguments(parser: ArgumentParser) -> None:
         help="estimate costs for a GPU in experiments/machines.yaml, such as h100, or one that runs have used",
     )
     parser.add_argument("--gpus", type=positive_int, metavar="N", help="estimate the time on a cluster of N devices")
-    parser.add_argument("--runs", action="store_true", help="list every run, even with several tables")
+    parser.add_argument("--runs", action="store_true", help="list every run with its state, cost and memory")
+    parser.add_argument("--details", action="store_true", help="list the speeds, and the disk and cores for the images")
     parser.add_argument("--yaml", action="store_true", help="print the experiment as a file that you can edit and run")
     parser.set_defaults(command=plan)
 
 
 @postpone_home()
-def plan(json: bool, yaml: bool, runs: bool, **arguments: Any) -> int:
-    """Print the state and cost of each run, the cost of each table, and the time needed."""
+def plan(json: bool, yaml: bool, runs: bool, details: bool, **arguments: Any) -> int:
+    """Print what the missing runs cost, then the cost of each of several tables, and then the details asked for."""
     options = {name: arguments.pop(name) for name in ("gpu", "gpus")}
     study = make_study(arguments)
     if yaml:
@@ -49,16 +47,93 @@ def plan(json: bool, yaml: bool, runs: bool, **arguments: Any) -> int:
     estimate = study.plan(**options)
     if json:
         return print_json(describe_estimate(estimate))
-    print_estimate(estimate, every_run=runs or len(estimate.plan.expansions) == 1)
+    print_cost(estimate)
+    if len(estimate.plan.expansions) > 1:
+        _print_tables(estimate.plan)
+    if details:
+        _print_speeds(estimate.plan)
+        _print_datasets(estimate.plan)
+    if runs:
+        _print_runs(estimate.plan)
     print_lines(f"with `run`, {opening}" for opening in study.describe_saving())
     advise_on_stand_ins(estimate.plan.expansions, print_line)
     return 0
 
 
+def print_cost(estimate: Estimate) -> None:
+    print_lines(str(estimate).splitlines())
+    print_lines(estimate.notes)
+
+
+def _print_tables(plan: Plan) -> None:
+    hours = f"{plan.speeds.machine.device} hours"
+    table = text_table(["table"], ["cells", "runs", "done", "to run", hours, "hours not counted above", "GB kept"])
+    for expansion, of_table in zip(plan.expansions, list_runs_by_table(plan), strict=True):
+        table.add_row(
+            of_table.table,
+            str(len(expansion.cells)),
+            str(len(of_table.runs)),
+            str(count_finished(of_table.runs)),
+            str(len(of_table.missing)),
+            format_hours(total_device_hours(of_table.missing)),
+            format_hours(total_device_hours(of_table.additional)),
+            f"{kept_disk_bytes(of_table.missing) / 1e9:.2f}",
+        )
+    print_line("")
+    print_table(table)
+
+
+def _print_speeds(plan: Plan) -> None:
+    table = text_table(["runs", "encoder", "precision"], ["px", "TFLOP/s", "measured runs"])
+    for shape, speed in expected_speeds(plan).items():
+        numbers = [str(shape.image_size), f"{speed.tflops:.3g}", str(speed.runs)]
+        table.add_row(shape.kind, shape.encoder, shape.precision, *numbers)
+    print_line("")
+    print_table(table)
+
+
+def _print_datasets(plan: Plan) -> None:
+    """Print the disk space and CPU cores that ImageNet needs at each stored image size, if the plan is for GPUs."""
+    speeds = plan.speeds
+    datasets = plan.dataset_footprints()
+    if not datasets or not speeds.machine.memory_gb:
+        return
+    table = text_table(["images to read"], ["GB", f"cores per {speeds.machine.device}: pretraining", "evaluation"])
+    for dataset in datasets:
+        cores = [f"{dataset.cores_a_gpu:.1f}", f"{dataset.evaluation_cores_a_gpu:.1f}"]
+        table.add_row(dataset.dataset, f"{dataset.disk_bytes / 1e9:.0f}", *cores)
+    print_line("")
+    print_table(table)
+    print_line(f"this plan assumes {speeds.cores_a_gpu} cores per GPU (HARNESS_THREADS)")
+    if speeds.loader_speed < 1:
+        print_line(f"FFCV is not installed here, so images load at {speeds.loader_speed:.0%} speed (docs/install.md)")
+
+
+def _print_runs(plan: Plan) -> None:
+    machine = plan.speeds.machine
+    columns = ["PFLOP", f"{machine.device} hours", "disk MB"]
+    if machine.memory_gb:
+        columns.append("fits on")
+    table = text_table(["run", "key", "state"], columns)
+    # the title of a run may hold the path of an encoder, which must not push key and state out of the line
+    table.columns[0].no_wrap = False
+    table.columns[0].overflow = "fold"
+    for run in plan.runs:
+        cost = run.cost
+        numbers = [f"{cost.flops / 1e15:.3g}", format_hours(cost.device_hours), f"{cost.disk_bytes / 1e6:.0f}"]
+        if machine.memory_gb:
+            gpus, gigabytes = find_fewest_gpus(plan, run, machine.memory_gb)
+            numbers.append(f"{gpus} x {gigabytes:.0f} GB")
+        table.add_row(run_title(run), run.key, run.status, *numbers)
+    print_line("")
+    print_table(table)
+
+
 def describe_estimate(estimate: Estimate) -> dict[str, Any]:
     """Return the data that `--json` prints; docs/notes/costs.md describes every name in it."""
-    plan, machine = estimate.plan, estimate.plan.speeds.machine
-    pretrainings, evaluations = count_kinds(plan)
+    plan = estimate.plan
+    machine = plan.speeds.machine
+    pretrainings = sum(run.spec.is_pretraining for run in plan.runs)
     return {
         "profile": plan.profile,
         "machine": {
@@ -72,7 +147,7 @@ def describe_estimate(estimate: Estimate) -> dict[str, Any]:
             for form, speed in expected_speeds(plan).items()
         ],
         "pretrainings": pretrainings,
-        "evaluations": evaluations,
+        "evaluations": len(plan.runs) - pretrainings,
         "shared": plan.runs_saved_by_sharing,
         "done": count_finished(plan.runs),
         "to_run": len(plan.missing),
@@ -81,10 +156,10 @@ def describe_estimate(estimate: Estimate) -> dict[str, Any]:
         "notes": estimate.notes,
         "disk": {
             "kept_bytes": kept_disk_bytes(estimate.todo),
-            "peak_bytes": peak_disk_bytes(estimate.todo, estimate.cluster or SINGLE_DEVICE),
+            "peak_bytes": estimate.schedule.peak_disk_bytes,
         },
         "tables": [_table_json(*table) for table in zip(plan.expansions, list_runs_by_table(plan), strict=True)],
-        "cluster": None if estimate.cluster is None else _cluster_json(estimate.todo, estimate.cluster),
+        "cluster": _cluster_json(estimate) if estimate.gpus else None,
         "photographs": [asdict(dataset) for dataset in plan.dataset_footprints()],
         "runs": [_run_json(run, plan) for run in plan.runs],
     }
@@ -106,14 +181,13 @@ def _table_json(expansion: ExpandedTable, completion: TableRuns) -> dict[str, An
     }
 
 
-def _cluster_json(todo: Sequence[PlannedRun], cluster: GpuAllocation) -> dict[str, Any]:
-    wall = wall_hours(todo, cluster)
+def _cluster_json(estimate: Estimate) -> dict[str, Any]:
     return {
-        "gpus": cluster.gpus,
-        "gpus_of_runs": {run.key: cluster.device_count(run) for run in todo},
-        "runs": len(todo),
-        "wall_hours": wall,
-        "busy_fraction": utilisation(todo, wall, cluster),
+        "gpus": estimate.gpus,
+        "gpus_of_runs": {key: resources.workers for key, resources in estimate.resources.items()},
+        "runs": len(estimate.todo),
+        "wall_hours": estimate.wall_hours,
+        "busy_fraction": estimate.schedule.busy_fraction,
     }
 
 

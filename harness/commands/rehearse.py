@@ -7,7 +7,7 @@ from typing import Any
 
 from harness.commands.grammar import add_study_arguments, make_study
 from harness.commands.output import print_lines, print_table, text_table
-from harness.commands.plan_text import print_cost
+from harness.commands.plan import print_cost
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.core.notice import print_line
 from harness.core.wording import pluralize
@@ -62,5 +62,6 @@ def _speed_row(run: PlannedRun, record: Record | None) -> list[str]:
 
 def check_job(gpus: dict[str, Any], words: list[str], /, **arguments: Any) -> JobCommand:
     estimate = make_study(arguments, print_line).check(**gpus)
-    print_line(f"a rehearsal executes a few updates of each form of run; the full runs are {estimate}")
+    print_line("a rehearsal executes a few updates of each form of run; cost of the full runs:")
+    print_cost(estimate)
     return JobCommand(words)

@@ -11,7 +11,7 @@ from typing import Any
 
 from harness.commands.grammar import add_study_arguments, has_target, make_study
 from harness.commands.output import confirm, print_lines
-from harness.commands.plan_text import print_cost
+from harness.commands.plan import print_cost
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.core.errors import ConfigError
 from harness.core.notice import print_line

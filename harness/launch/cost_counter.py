@@ -59,7 +59,8 @@ def count_encoder(runs: RunsFolder, name: str, size: int) -> EncoderCost:
 
 def _count_on_device(runs: RunsFolder, name: str, size: int, device: str) -> EncoderCost:
     with torch.device(device), torch.random.fork_rng(devices=[]):
-        encoder, image_shape = _build_named_encoder(runs, name, size), (3, size, size)
+        encoder = _build_named_encoder(runs, name, size)
+        image_shape = (3, size, size)
         kept = pass_cost.count_activation_bytes(encoder, image_shape, device=device)
         recomputed = pass_cost.count_checkpointed_bytes(encoder, image_shape) if isinstance(encoder, ResNet) else kept
         return EncoderCost(

@@ -20,7 +20,7 @@ from pathlib import Path
 from harness.core.atomic_write import create_json_once
 from harness.core.errors import ConfigError
 from harness.core.wording import pluralize
-from harness.launch.cost_model import peak_gpu_bytes, read_network_costs
+from harness.launch.cost import peak_gpu_bytes, read_network_costs
 from harness.launch.machines import Machine, read_machines
 from harness.launch.plan import Plan, PlannedRun
 from harness.launch.site import Site
@@ -200,8 +200,8 @@ def _list_fitting_widths(plan: Plan, run: PlannedRun, gpus: ClusterGpus, memory_
         if fitting:
             in_whole_nodes = [width for width in fitting if width <= gpus.per_node or width % gpus.per_node == 0]
             return in_whole_nodes or fitting
-    problem = f"{_describe_need(plan, run, widths[-1])}, more than {USABLE_MEMORY:.0%} of their {memory_gb:g} GB"
-    raise ConfigError(problem, "use more GPUs or larger ones, or set HARNESS_WORKERS to allow all of their memory")
+    assert memory_gb is not None, "every run fits into an unknown memory"
+    raise _explain_lack_of_memory(plan, run, widths[-1], memory_gb)
 
 
 @cache
@@ -223,9 +223,14 @@ def _fits(plan: Plan, run: PlannedRun, workers: int, memory_gb: float | None, re
     return peak_gpu_bytes(run.spec, plan.specs, workers, recomputes) <= USABLE_MEMORY * memory_gb * 1e9
 
 
-def _describe_need(plan: Plan, run: PlannedRun, workers: int) -> str:
+def _explain_lack_of_memory(plan: Plan, run: PlannedRun, workers: int, memory_gb: float) -> ConfigError:
     needed_gb = peak_gpu_bytes(run.spec, plan.specs, workers, recomputes=True) / 1e9
-    return f"{run.kind} {run.cells[0]} needs {needed_gb:.0f} GB a GPU on {pluralize(workers, 'GPU')}"
+    need = f"{run.kind} {run.cells[0]} needs {needed_gb:.0f} GB a GPU on {pluralize(workers, 'GPU')}"
+    remedy = "use more GPUs or larger ones"
+    if needed_gb > memory_gb:
+        return ConfigError(f"{need}, but each has {memory_gb:g} GB", remedy)
+    problem = f"{need}, more than {USABLE_MEMORY:.0%} of {memory_gb:g} GB"
+    return ConfigError(problem, f"{remedy}, or risk it with HARNESS_WORKERS={workers}")
 
 
 def _is_small(plan: Plan, run: PlannedRun) -> bool:
@@ -270,8 +275,7 @@ def _set_widths(plan: Plan, workers: int, memory_gb: float | None) -> dict[str, 
     for run in plan.missing:
         width = 1 if _is_small(plan, run) and not run.spec.is_pretraining else workers
         if memory_gb and peak_gpu_bytes(run.spec, plan.specs, width, recomputes=True) > memory_gb * 1e9:
-            problem = f"{_describe_need(plan, run, width)}, more than their {memory_gb:g} GB"
-            raise ConfigError(problem, "use more GPUs or larger ones")
+            raise _explain_lack_of_memory(plan, run, width, memory_gb)
         widths[run.key] = width
     return widths
 

@@ -42,16 +42,21 @@ class Machine:
         peaks = self.peak_tflops
         if self.memory_gb is None:
             return OF_CPU_PEAK * peaks["float32"]
-        half = precision in ("bfloat16", "float16")
-        tensor_peak = peaks.get("bf16", peaks.get("fp16", 0)) if half else peaks.get("tf32", 0) * (precision == "tf32")
+        bytes_a_flop = RESNET50_BYTES_A_FLOP * traffic
+        if precision in ("bfloat16", "float16"):
+            tensor_peak = peaks.get("bf16", peaks.get("fp16", 0))
+        else:
+            tensor_peak = peaks.get("tf32", 0) if precision == "tf32" else 0
+            bytes_a_flop *= FLOAT32_TRAFFIC
         computing = max(OF_TENSOR_PEAK * tensor_peak, OF_FLOAT32_PEAK * peaks["float32"])
-        bytes_a_flop = RESNET50_BYTES_A_FLOP * traffic * (1 if half else FLOAT32_TRAFFIC)
         return 1 / (1 / computing + bytes_a_flop / self.memory_tb_s)
 
     @property
     def assumed_precision(self) -> str:
         """Return the fastest precision of the device."""
-        return "float32" if self.memory_gb is None else "bfloat16" if self.bfloat16 else "float16"
+        if self.memory_gb is None:
+            return "float32"
+        return "bfloat16" if self.bfloat16 else "float16"
 
     @property
     def assumed_tflops(self) -> float:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, cached_property
@@ -10,15 +11,17 @@ from pathlib import Path
 from typing import Literal
 
 from harness.config.expanded_table import ExpandedTable
-from harness.launch.cost_model import MachineSpeeds, RunCost, estimate_cost, read_network_costs
+from harness.core.storage_failures import shared_path_exists
+from harness.launch.cost import MachineSpeeds, RunCost, estimate_cost, read_network_costs
 from harness.specs.base import EncoderSpec, RunSpec, Spec, find_encoder_key
+from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import DATASETS
 from harness.tracking.attempt import attempt_seems_over
 from harness.tracking.code_digest import find_changed_files
 from harness.tracking.inputs import OUTDATED, InputCheck
 from harness.tracking.mlflow_tags import NAME_TAG
 from harness.tracking.record import FINISHED_STATES, Record, RecordError
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
 
 RunStatus = Literal["done", "diverged", "failed", "running", "interrupted", "outdated", "missing", "unreadable"]
 # Shorter pretrainings follow each other directly, because a change between kinds of runs may need new processes.
@@ -115,13 +118,11 @@ class Plan:
 
     def list_full_size_runs(self) -> list[PlannedRun]:
         """Return the missing runs whose networks no profile shrinks: of `values: recipe`, and of imported encoders."""
-        keys = {
-            key
-            for expansion in self.expansions
-            for replicate in expansion.replicates
-            if expansion.ignores_profile or replicate.encoder.is_imported
-            for key in replicate.keys
-        }
+        keys = set[str]()
+        for expansion in self.expansions:
+            for replicate in expansion.replicates:
+                if expansion.ignores_profile or replicate.encoder.is_imported:
+                    keys.update(replicate.keys)
         return [run for run in self.missing if run.key in keys]
 
     def dataset_footprints(self) -> list[DatasetFootprint]:
@@ -131,18 +132,22 @@ class Plan:
         """
         photographs = read_network_costs().photographs
         readers = [run for run in self.missing if run.spec.updates and run.dataset in photographs]
+        if not readers:
+            return []
         pretraining = max((run.images_per_s for run in readers if run.spec.is_pretraining), default=0.0)
         evaluation = max((run.images_per_s for run in readers if not run.spec.is_pretraining), default=0.0)
-        return [
-            DatasetFootprint(
+        footprints = []
+        for name, stored in photographs.items():
+            images = DATASETS[name].images("train+valid") + DATASETS[name].images("test")
+            images_s_a_core = stored.images_s_a_core * self.speeds.loader_speed
+            footprint = DatasetFootprint(
                 dataset=name,
-                disk_bytes=stored.image_bytes * sum(DATASETS[name].images(split) for split in ("train+valid", "test")),
-                cores_a_gpu=pretraining / (stored.images_s_a_core * self.speeds.loader_speed),
-                evaluation_cores_a_gpu=evaluation / (stored.images_s_a_core * self.speeds.loader_speed),
+                disk_bytes=stored.image_bytes * images,
+                cores_a_gpu=pretraining / images_s_a_core,
+                evaluation_cores_a_gpu=evaluation / images_s_a_core,
             )
-            for name, stored in photographs.items()
-            if readers
-        ]
+            footprints.append(footprint)
+        return footprints
 
     def without_datasets(self, datasets: Collection[str]) -> Plan:
         """Return the plan without the unfinished runs that use these datasets, or evaluate an encoder that does."""
@@ -168,11 +173,12 @@ class Plan:
         tags_by_key: dict[str, dict[str, str]] = {}
         for run in self.runs:
             run_name = f"{run.cells[0].replace(':', '/')}/seed{run.seed}/{run.kind}"
-            tags = tags_by_key[run.key] = {"harness.profile": self.profile, NAME_TAG: run_name}
+            tags = {"harness.profile": self.profile, NAME_TAG: run_name}
             for name in run.cells:
                 table, cell = name.split(":")
                 tag = f"table.{table.removeprefix('table')}"
                 tags[tag] = f"{tags[tag]},{cell}" if tag in tags else cell
+            tags_by_key[run.key] = tags
         return tags_by_key
 
 
@@ -180,7 +186,9 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: Mac
     """Combine the runs of several tables, and find the state and cost of each run."""
     specs: dict[str, RunSpec] = {}
     encoders: dict[str, EncoderSpec] = {}
-    cells: dict[str, list[str]] = {}
+    cells = defaultdict[str, list[str]](list)
+    row_names: dict[str, str] = {}
+    seeds: dict[str, int] = {}
     positions: dict[str, int] = {}
     runs_before_sharing = 0
     for expansion in expansions:
@@ -188,32 +196,38 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: Mac
         encoders.update(expansion.encoders())
         table_seeds = list(dict.fromkeys(replicate.seed for replicate in expansion.replicates))
         for replicate in expansion.replicates:
+            cell = f"{expansion.name}:{replicate.cell}"
+            row_names[cell] = expansion.row_names.get(replicate.cell, "")
             position = table_seeds.index(replicate.seed)
             for key in replicate.keys:
+                if key not in specs:  # an encoder that needs no run
+                    continue
+                runs_before_sharing += 1
+                seeds[key] = replicate.seed
                 positions[key] = min(position, positions.get(key, position))
-                names = cells.setdefault(key, [])
-                name = f"{expansion.name}:{replicate.cell}"
-                names += [] if name in names else [name]
-                runs_before_sharing += key in specs
-    seeds = {
-        key: replicate.seed
-        for expansion in expansions
-        for replicate in expansion.replicates
-        for key in reversed(replicate.keys)
-    }
+                if cell not in cells[key]:
+                    cells[key].append(cell)
+
     all_specs = {**encoders, **specs}
-    row_names = {f"{one.name}:{cell}": name for one in expansions for cell, name in one.row_names.items()}
-    planned, reader = [], _StatusReader(runs, attempt_seems_over)
+    reader = _StatusReader(runs, attempt_seems_over)
+    planned = []
     for key, spec in specs.items():
         status, record = reader.read(key, spec)
-        changed: tuple[str, ...] = ()
+        changed_files: tuple[str, ...] = ()
         if record is not None and status in FINISHED_STATES:
-            changed = find_changed_files(record.code_digests, runs)
-        cost = estimate_cost(spec, all_specs, speeds)
-        row_name = row_names.get(cells[key][0], "")
-        planned.append(
-            PlannedRun(key, spec, status, tuple(cells[key]), seeds[key], cost, changed, row_name, positions[key])
+            changed_files = find_changed_files(record.code_digests, runs)
+        run = PlannedRun(
+            key=key,
+            spec=spec,
+            status=status,
+            cells=tuple(cells[key]),
+            seed=seeds[key],
+            cost=estimate_cost(spec, all_specs, speeds),
+            changed_files=changed_files,
+            row_name=row_names[cells[key][0]],
+            seed_position=positions[key],
         )
+        planned.append(run)
     profile = expansions[0].profile if expansions else ""  # tables without runs have no profile
     return Plan(profile, _order_runs(planned), encoders, runs_before_sharing, speeds, expansions)
 
@@ -253,22 +267,28 @@ class _StatusReader:
     """Reads the states of runs; a record that several runs depend on is read only once."""
 
     def __init__(self, runs: RunsFolder, is_free: Callable[[Path], bool]) -> None:
-        self._runs, self._is_free, self._read_record = runs, is_free, cache(runs.read)
+        self._runs = runs
+        self._is_free = is_free
+        self._read_record = cache(runs.read)
         self._check = InputCheck(self._read_record, runs.datasets)
 
     def read(self, key: str, spec: Spec) -> tuple[RunStatus, Record | None]:
         """Return the state of a run, and the record from which it was read; None if this record no longer counts."""
         try:
             record = self._read_record(key)
-            if record is None or self._check.is_outdated(record):
-                return "diverged" if self._encoder_has_diverged(spec) else OUTDATED if record else "missing", None
-            if record.state in ("retired", "failed") and self._encoder_has_diverged(spec):
+            is_outdated = record is not None and self._check.is_outdated(record)
+            is_open = record is None or is_outdated or record.state in ("retired", "failed")
+            if is_open and self._encoder_has_diverged(spec):
                 return "diverged", None
         except RecordError:
             return "unreadable", None
-        if record.state == "running":
-            return "interrupted" if self._is_free(self._runs.attempt_folder(key)) else "running", record
-        return "missing" if record.state == "retired" else record.state, record
+        if is_outdated:
+            return OUTDATED, None
+        if record is None or record.state == "retired":
+            return "missing", record
+        if record.state == "running" and self._is_free(self._runs.attempt_folder(key)):
+            return "interrupted", record
+        return record.state, record
 
     def _encoder_has_diverged(self, spec: Spec) -> bool:
         encoder_key = find_encoder_key(spec)
@@ -278,3 +298,52 @@ class _StatusReader:
 
 def total_device_hours(runs: Iterable[PlannedRun]) -> float:
     return math.fsum(run.cost.device_hours for run in runs)
+
+
+@dataclass(frozen=True)
+class TableRuns:
+    """The runs of a table: all of them, the missing ones, and the missing ones that no earlier table needs."""
+
+    table: str
+    runs: tuple[PlannedRun, ...]
+    missing: tuple[PlannedRun, ...]
+    additional: tuple[PlannedRun, ...]
+
+
+def list_runs_by_table(plan: Plan) -> list[TableRuns]:
+    """Return the runs of every table, in the order of the plan's tables."""
+    todo = {run.key for run in plan.missing}
+    counted: set[str] = set()
+    tables = []
+    for expansion in plan.expansions:
+        runs = tuple(run for run in plan.runs if expansion.table in run.tables)
+        missing = tuple(run for run in runs if run.key in todo)
+        additional = tuple(run for run in missing if run.key not in counted)
+        tables.append(TableRuns(expansion.table, runs, missing, additional))
+        counted.update(run.key for run in missing)
+    return tables
+
+
+def retire_lost_candidates(plan: Plan, runs: RunsFolder) -> list[str]:
+    """Retire the best candidate of each missing choice if its network is gone; return the keys of these candidates.
+
+    A choice deletes the networks that it has not chosen, but a later choice among fewer candidates may need one. The
+    earlier choice is not retired: it counts again if the candidate is trained to the same weights.
+    """
+    retired = []
+    for run in plan.missing:
+        if not isinstance(run.spec, ChoiceSpec) or run.spec.retrain is not None:
+            continue
+        try:
+            records = [runs.read(key) for key in run.spec.candidates]
+        except RecordError:  # the plan has warned of this record
+            continue
+        finished = [record for record in records if record is not None and record.state in FINISHED_STATES]
+        scored = [record for record in finished if record.state == "done" and record.results]
+        if len(finished) < len(records) or not scored:
+            continue
+        best = max(scored, key=lambda record: max(record.results.values()))  # it has only a validation score
+        if not shared_path_exists(runs.attempt_folder(best.key) / NETWORK_FILE):
+            runs.write(replace(best, state="retired", error="its network was deleted, and another choice needs it"))
+            retired.append(best.key)
+    return retired

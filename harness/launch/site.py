@@ -24,7 +24,7 @@ class Site:
     workers: the number of processes that share a pretraining; None to choose it by the run's memory and the cluster's
         GPUs.
     threads: the number of CPU threads of each worker; None to choose it by the number of cores for each GPU.
-    gpu_share: the fraction of a GPU for each run with one worker; None to choose it by the size of the run.
+    gpu_share: the fraction of a GPU for each run with one worker; None for a whole GPU.
     online_classifier: whether to train a linear classifier during every pretraining and report its accuracy.
     online_knn: whether to report the accuracy of nearest neighbours ten times during every pretraining.
     compiles: True to compile networks without a trial, False to compile nothing, and None to let a trial decide.

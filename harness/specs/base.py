@@ -182,7 +182,7 @@ class RunSpec(Spec):
         """Return the bytes of memory that the run needs on each of `workers` GPUs.
 
         `recomputes` says whether a pretraining computes activations a second time in the backward pass, to save memory.
-        launch/cost_model.py adds the memory that CUDA itself needs.
+        launch/cost.py adds the memory that CUDA itself needs.
         """
         raise NotImplementedError
 

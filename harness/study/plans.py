@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from decimal import Decimal
+from functools import cached_property
 from importlib.util import find_spec
 
 from harness.config.expand import expand_experiment
@@ -17,22 +18,22 @@ from harness.core.errors import ConfigError
 from harness.core.notice import Say, print_notice
 from harness.core.units import format_bytes, format_rough_duration
 from harness.core.wording import pluralize
-from harness.launch.cost_model import (
+from harness.launch.cost import (
     DEFAULT_CORES_A_GPU,
     SPEED_WITHOUT_FFCV,
     UNMEASURED_SLOWDOWN,
     MachineSpeeds,
     Speed,
     estimate_cost,
+    find_gpu,
+    measured_speeds,
 )
-from harness.launch.disk_space import kept_disk_bytes, peak_disk_bytes
-from harness.launch.gpus import find_local_machine, has_bfloat16_cpu
+from harness.launch.gpus import Resources, describe_widths, find_fewest_gpus, find_local_machine, has_bfloat16_cpu
 from harness.launch.machines import Machine, find_machine
 from harness.launch.plan import Plan, PlannedRun, make_plan, total_device_hours
 from harness.launch.progress import name_runs
+from harness.launch.simulation import Schedule, kept_disk_bytes, simulate_schedule
 from harness.launch.site import Site
-from harness.launch.throughput import find_gpu, measured_speeds
-from harness.launch.wall_time import SINGLE_DEVICE, GpuAllocation, first_table_hours, wall_hours
 from harness.specs.base import Spec
 from harness.specs.costs import WorkloadShape
 from harness.specs.run_key import flatten_settings, to_json_value
@@ -53,8 +54,13 @@ class Estimate:
     """The cost of a study's missing runs, on a cluster or else on one device."""
 
     plan: Plan
-    cluster: GpuAllocation | None
+    gpus: int | None = None  # the devices of the cluster
+    resources: Mapping[str, Resources] = field(default_factory=dict)  # of each missing run on the cluster
     later_runs: tuple[str, ...] = ()  # sentences on runs that depend on results, and so are not counted
+
+    @cached_property
+    def schedule(self) -> Schedule:
+        return simulate_schedule(self.todo, self.gpus or 1, self.resources)
 
     @property
     def todo(self) -> tuple[PlannedRun, ...]:
@@ -69,12 +75,12 @@ class Estimate:
     @property
     def wall_hours(self) -> float:
         """Return the hours until the last run has ended, on the cluster or else on one device."""
-        return wall_hours(self.todo, self.cluster or SINGLE_DEVICE)
+        return self.schedule.wall_hours
 
     @property
     def first_table_hours(self) -> float | None:
         """Return the hours until every cell has its first seed; None if that is now, or only at the end."""
-        return first_table_hours(self.todo, self.cluster or SINGLE_DEVICE)
+        return self.schedule.first_table_hours
 
     @property
     def notes(self) -> list[str]:
@@ -86,14 +92,21 @@ class Estimate:
         return [*notes, *self.later_runs]
 
     def __repr__(self) -> str:
-        plan, (pretrainings, evaluations) = self.plan, count_kinds(self.plan)
-        hours = format_hours_range(total_device_hours(plan.missing), plan.missing, plan.speeds)
-        return (
-            f"{pluralize(pretrainings, 'pretraining')} and {pluralize(evaluations, 'evaluation')} "
-            f"({plan.runs_saved_by_sharing} saved by sharing); "
-            f"{count_finished(plan.runs)} finished, {len(plan.missing)} to run: "
-            f"{hours} {plan.speeds.machine.device} hours{_speed_basis(plan)}"
-        )
+        """Answer in a few lines: the runs, their time, the GPUs of a run, and the disk space."""
+        plan = self.plan
+        lines = [_describe_runs(plan)]
+        if not self.todo:
+            return lines[0]
+        lines.append(_describe_time(plan))
+        if self.gpus:
+            line = f"on {self.gpus} x {plan.speeds.machine.device}: {_format_time_range(self.wall_hours, plan)}"
+            if self.first_table_hours is not None:
+                line += f"; a first whole table after {_format_time_range(self.first_table_hours, plan)}"
+            lines.append(line)
+        if memory_gb := plan.speeds.machine.memory_gb:
+            lines.append(describe_widths(self.resources.values()) if self.gpus else _describe_fewest(plan, memory_gb))
+        lines.append(_describe_disk(self.schedule))
+        return "\n".join(lines)
 
 
 def plan_runs(
@@ -109,7 +122,8 @@ def plan_runs(
     if not gpu and expansions and all(expansion.ignores_profile for expansion in expansions):
         machine = find_real_machine(site)
     speeds = measured_speeds(site.runs, machine) if measured else {}
-    cores, loader_speed = site.threads or DEFAULT_CORES_A_GPU, 1.0 if find_spec("ffcv") else SPEED_WITHOUT_FFCV
+    cores = site.threads or DEFAULT_CORES_A_GPU
+    loader_speed = 1.0 if find_spec("ffcv") else SPEED_WITHOUT_FFCV
     plan = make_plan(expansions, site.runs, MachineSpeeds(machine, speeds, cores, loader_speed))
     for run in plan.runs:
         if run.status == "unreadable":
@@ -190,65 +204,83 @@ def count_finished(runs: Sequence[PlannedRun]) -> int:
 
 def expected_speeds(plan: Plan) -> dict[WorkloadShape, Speed]:
     """Return the expected speed of the missing runs, for each combination of kind, encoder and image size."""
-    return {form: plan.speeds.speed(form) for form in sorted({run.cost.shape for run in plan.missing})}
-
-
-def count_kinds(plan: Plan) -> tuple[int, int]:
-    """Return the number of pretrainings and the number of evaluations in a plan."""
-    evaluations = sum(not run.spec.is_pretraining for run in plan.runs)
-    return len(plan.runs) - evaluations, evaluations
+    shapes = {run.cost.shape for run in plan.missing}
+    return {shape: plan.speeds.speed(shape) for shape in sorted(shapes)}
 
 
 def announce_work(plan: Plan, say: Say, with_ray: bool = True) -> None:
     """Say in a few words which runs a command is going to execute, and how long this takes."""
-    todo, expansions = plan.missing, plan.expansions
-    pretrainings = sum(run.spec.is_pretraining for run in todo)
-    finished = f" ({pluralize(done, 'run')} finished before)" if (done := count_finished(plan.runs)) else ""
-    ignores_profile = bool(expansions) and all(expansion.ignores_profile for expansion in expansions)
-    scale = "" if ignores_profile else f" at the profile {plan.profile}"
-    say(
-        f"to do: {pluralize(pretrainings, 'pretraining')} and {pluralize(len(todo) - pretrainings, 'evaluation')}"
-        f"{scale}{finished}"
-    )
-    if not todo:
+    say(_describe_runs(plan))
+    if not plan.missing:
         return
-    seconds = 3600 * total_device_hours(todo)
-    ends = (format_rough_duration(factor * seconds) for factor in (1, _largest_slowdown(todo, plan.speeds)))
-    duration = " to ".join(dict.fromkeys(ends))
-    is_on_cpu = plan.speeds.machine.memory_gb is None
-    start = ", plus a few minutes to start Ray and compile the loader" if is_on_cpu and with_ray else ""
-    say(f"time: about {duration} on one {plan.speeds.machine.device}{_speed_basis(plan)}{start}")
-    if (peak := peak_disk_bytes(todo, SINGLE_DEVICE)) >= NOTABLE_DISK_BYTES:
-        say(f"disk: {format_bytes(peak)}, of which {format_bytes(kept_disk_bytes(todo))} are kept")
+    time = _describe_time(plan)
+    if with_ray and plan.speeds.machine.memory_gb is None:
+        time += ", plus a few minutes to start Ray and compile the loader"
+    say(time)
+    schedule = simulate_schedule(plan.missing)
+    if schedule.peak_disk_bytes >= NOTABLE_DISK_BYTES:
+        say(_describe_disk(schedule))
+
+
+def _describe_runs(plan: Plan) -> str:
+    pretrainings = sum(run.spec.is_pretraining for run in plan.missing)
+    evaluations = len(plan.missing) - pretrainings
+    line = f"to do: {pluralize(pretrainings, 'pretraining')} and {pluralize(evaluations, 'evaluation')}"
+    if not all(expansion.ignores_profile for expansion in plan.expansions):
+        line += f" at the profile {plan.profile}"
+    if finished := count_finished(plan.runs):
+        line += f" ({pluralize(finished, 'run')} finished before)"
+    return line
+
+
+def _describe_time(plan: Plan) -> str:
+    time = _format_time_range(total_device_hours(plan.missing), plan)
+    return f"time: {time} on one {plan.speeds.machine.device}{_speed_basis(plan)}"
+
+
+def _describe_fewest(plan: Plan, memory_gb: float) -> str:
+    fewest = []
+    for run in plan.missing:
+        workers, _ = find_fewest_gpus(plan, run, memory_gb)
+        fewest.append(Resources(workers=workers, cpus=1, gpu=1.0))
+    return f"{describe_widths(fewest)} (the fewest that hold them)"
+
+
+def _describe_disk(schedule: Schedule) -> str:
+    kept = kept_disk_bytes(schedule.runs)
+    return f"disk: {format_bytes(schedule.peak_disk_bytes)}, of which {format_bytes(kept)} are kept"
 
 
 def _speed_basis(plan: Plan) -> str:
     """Return a note that says whether the estimated hours are based on measured or on assumed speeds."""
-    speeds = expected_speeds(plan).values()
-    measured, assumed = sum(speed.runs for speed in speeds), any(not speed.runs for speed in speeds)
-    if not measured:
-        return " (assumed speed)" if assumed else ""
-    return f" (measured on {pluralize(measured, 'run')}{', partly assumed' if assumed else ''})"
+    measured_runs = [speed.runs for speed in expected_speeds(plan).values()]
+    if not any(measured_runs):
+        return " (assumed speed)"
+    rest = "" if all(measured_runs) else ", partly assumed"
+    return f" (measured on {pluralize(sum(measured_runs), 'run')}{rest})"
 
 
-def _largest_slowdown(runs: Sequence[PlannedRun], speeds: MachineSpeeds) -> float:
-    """Return by which factor the runs may exceed their estimated hours; 1 if all their speeds were measured."""
-    assumed = total_device_hours([run for run in runs if run.cost.shape not in speeds.measured])
-    return 1 + (UNMEASURED_SLOWDOWN - 1) * assumed / total_device_hours(runs) if assumed else 1
-
-
-def format_hours_range(hours: float, runs: Sequence[PlannedRun], speeds: MachineSpeeds) -> str:
-    """Format hours that were estimated for the runs; unless all speeds were measured, as in `1,200 to 2,300`."""
-    slowdown = _largest_slowdown(runs, speeds)
-    if slowdown == 1:
-        return format_hours(hours)
-    ends = (Decimal(f"{end:.2g}") for end in (hours, slowdown * hours))
-    return " to ".join(dict.fromkeys(f"{end:,f}" for end in ends))
+def _format_time_range(hours: float, plan: Plan) -> str:
+    """Format a time of a plan's missing runs; unless all speeds were measured, as in `1,200 to 2,300 hours`."""
+    assumed = [run for run in plan.missing if run.cost.shape not in plan.speeds.measured]
+    ends = [hours]
+    if assumed:
+        assumed_part = total_device_hours(assumed) / total_device_hours(plan.missing)
+        ends.append(hours * (1 + (UNMEASURED_SLOWDOWN - 1) * assumed_part))
+    if hours < 2:
+        texts = [format_rough_duration(3600 * end) for end in ends]
+        return f"about {' to '.join(dict.fromkeys(texts))}"
+    texts = [format(Decimal(f"{end:.2g}"), ",f") for end in ends]
+    return f"{' to '.join(dict.fromkeys(texts))} hours"
 
 
 def format_hours(value: float) -> str:
     """Format hours without decimals from 100, with two decimals from 1, and with two significant digits below."""
-    return format(value, ",.0f" if abs(value) >= 100 else ".2f" if abs(value) >= 1 or value == 0 else "#.2g")
+    if value >= 100:
+        return f"{value:,.0f}"
+    if value >= 1 or value == 0:
+        return f"{value:.2f}"
+    return f"{value:#.2g}"
 
 
 def suggest_bfloat16(plan: Plan, site: Site, say: Say) -> None:

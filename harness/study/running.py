@@ -16,9 +16,8 @@ from harness.core.storage_failures import CACHE_POLL_S, CLIENT_CACHE_S
 from harness.execution.run_log import log_path
 from harness.launch.driver_base import DriverOutcome
 from harness.launch.gpus import find_local_machine
-from harness.launch.lost_networks import retire_lost_candidates
 from harness.launch.machines import Machine
-from harness.launch.plan import Plan, PlannedRun, read_status, total_device_hours
+from harness.launch.plan import Plan, PlannedRun, read_status, retire_lost_candidates, total_device_hours
 from harness.launch.progress import describe_notes, name_runs, run_title
 from harness.launch.site import Site
 from harness.reporting.layouts.protocol_tables import PreparedDatasets

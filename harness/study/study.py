@@ -24,14 +24,13 @@ from harness.core.notice import Say, print_line, print_notice
 from harness.core.paths import display_path
 from harness.core.redaction import escape_controls, mask_secrets
 from harness.core.working_folder import hide_working_folder
+from harness.launch.cost import find_gpu
 from harness.launch.doctor.runner import CHECK_TIMEOUT_S, Check, run_checks, run_in_thread
 from harness.launch.doctor.storage import STORAGE_REMEDY
 from harness.launch.gpus import ClusterGpus, check_no_bfloat16, predict_resources
 from harness.launch.plan import Plan
 from harness.launch.progress import RunSnapshot, read_snapshots
 from harness.launch.site import Site, check_site_writable, check_tables_writable, read_site
-from harness.launch.throughput import find_gpu
-from harness.launch.wall_time import GpuAllocation
 from harness.reporting.frame import tabulate_with_settings
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
 from harness.reporting.tables.difference import tabulate_differences
@@ -192,16 +191,11 @@ class Study:
         machine = plan.speeds.machine
         if not machine.bfloat16:
             check_no_bfloat16(plan.missing)
-        cluster = None
-        if gpus is not None:
-            resources = predict_resources(plan, self.site, ClusterGpus(gpus, machine.memory_gb))
-            workers = {key: one.workers for key, one in resources.items()}
-            recomputing = {key for key, one in resources.items() if one.recomputes}
-            cluster = GpuAllocation(gpus, self.site.workers or 1, workers, recomputing)
+        resources = predict_resources(plan, self.site, ClusterGpus(gpus, machine.memory_gb)) if gpus else {}
         later_runs: list[str] = []
         for expansion in plan.expansions:
             later_runs += describe_later_runs(self.selection.experiments[expansion.table], expansion)
-        return Estimate(plan, cluster, tuple(later_runs))
+        return Estimate(plan, gpus, resources, tuple(later_runs))
 
     def status(self) -> list[RunSnapshot]:
         """Return the progress of every run, no matter which process executes it."""
@@ -235,7 +229,7 @@ class Study:
         if gpu:
             plan = price_on_machine(plan, find_gpu(gpu, self.site.runs), self.site)
         estimate = self._estimate(plan, gpus)
-        widths = {run.key: estimate.cluster.device_count(run) for run in plan.missing} if estimate.cluster else {}
+        widths = {key: resources.workers for key, resources in estimate.resources.items()}
         with refuse_breakpoints():
             check_custom_methods(plan, self.site, self._say, widths)
         find_absent_datasets(plan, self.site)

@@ -60,7 +60,7 @@ def test_a_table_without_faults(tmp_path: Path) -> None:
     assert {record.environment["world"] for record in pretrainings} == {2}
     assert all(record.cost["update_s"] > 0 for record in pretrainings)
     assert (checkout.home / "rehearsal" / "killed").exists()
-    assert "TFLOP/s, measured on" in checkout.harness("plan", "table5b").stdout
+    assert "(measured on" in checkout.harness("plan", "table5b").stdout
 
 
 @pytest.mark.soak

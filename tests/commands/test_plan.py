@@ -13,7 +13,7 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.experiment import table_ids
 from harness.core.errors import ConfigError
-from harness.launch.cost_model import MachineSpeeds
+from harness.launch.cost import MachineSpeeds
 from harness.launch.doctor.cluster import check_runs_fit
 from harness.launch.gpus import GPU_MEMORY_KEY, NO_BFLOAT16_KEY
 from harness.launch.machines import find_machine
@@ -65,17 +65,18 @@ def told(capsys: pytest.CaptureFixture[str], *arguments: str) -> Any:
     return json.loads(capsys.readouterr().out)
 
 
-def test_what_is_listed_for_one_table_and_for_several(capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that a plan of one table lists its runs, and that a plan of several tables lists runs only with --runs."""
-    one = printed(capsys, "5b", *IMAGENET)
-    assert sum("missing" in line for line in one) == 48
+def test_the_answer_comes_first_and_runs_are_listed_on_request(capsys: pytest.CaptureFixture[str]) -> None:
+    answer = printed(capsys, "5b", *IMAGENET, "--gpus", "64")
+    assert len(answer) <= 5
+    assert max(map(len, answer)) <= 80
+    everything = printed(capsys, "5b", *IMAGENET, "--gpus", "64", "--runs", "--details")
+    assert everything[: len(answer)] == answer
+    assert sum("missing" in line for line in everything) == 48
     two = printed(capsys, "5b", "table5a", "5b", *IMAGENET)
-    assert sum("missing" in line for line in two) == 0
-    assert [line.split()[0] for line in two[1:3]] == ["5b", "5a"]
-    assert two[1].split()[1:5] == ["8", "48", "0", "48"]
+    assert [line.split()[0] for line in two[-2:]] == ["5b", "5a"]
+    assert two[-2].split()[1:5] == ["8", "48", "0", "48"]
     both = printed(capsys, "5b", "5a", *IMAGENET, "--runs")
     assert sum("missing" in line for line in both) == 72, "the two tables share 6 of their 78 runs"
-    assert both[-2:] == two[-2:]
 
 
 @pytest.mark.slow
@@ -83,14 +84,14 @@ def test_without_a_name_all_tables_are_planned(capsys: pytest.CaptureFixture[str
     """Check that `harness plan` prints the same as `harness plan tables`, with the tables in the paper's order."""
     everything = printed(capsys, *IMAGENET)
     assert everything == printed(capsys, "tables", *IMAGENET)
-    assert [line.split()[0] for line in everything[1 : len(table_ids()) + 1]] == table_ids()
+    assert [line.split()[0] for line in everything[-len(table_ids()) :]] == table_ids()
 
 
 def test_the_json_has_every_printed_number(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that `--json` gives every number that `harness plan` prints without it."""
     monkeypatch.setenv("HARNESS_WORKERS", "8")
     arguments = ("5a", "5b", "14a", *IMAGENET, "--gpu", "h100")
-    arguments += ("--gpus", "64")
+    arguments += ("--gpus", "64", "--details")
     data, lines = told(capsys, *arguments), printed(capsys, *arguments)
     tables = next(number for number, line in enumerate(lines) if "hours not counted above" in line) + 1
     for one, line in zip(data["tables"], lines[tables : tables + 3], strict=True):
@@ -99,15 +100,12 @@ def test_the_json_has_every_printed_number(capsys: pytest.CaptureFixture[str], m
             f"{format_hours(one['gpu_hours'])} {format_hours(one['beyond_gpu_hours'])} {one['kept_bytes'] / 1e9:.2f}"
         )
         assert line.split() == [*map(str, counts), *costs.split()]
-    wall = next(line for line in lines if line.startswith("64 x H100, 8 per run: "))
     hours = data["cluster"]["wall_hours"]
-    low, high = (float(f"{factor * hours:.2g}") for factor in (1, 2))
-    assert f"{low:.0f} to {high:.0f} hours for {data['cluster']['runs']} runs; device utilisation" in wall
+    assert lines[2].startswith(f"on 64 x H100: {hours:.0f} to {round(2 * hours, -1):.0f} hours")
     low, high = (round(factor * data["gpu_hours"], -2) for factor in (1, 2))
-    assert f"{data['to_run']} to run: {low:,.0f} to {high:,.0f} H100 hours (assumed speed)" in lines[-1]
-    assert f"({data['shared']} saved by sharing)" in lines[-1]
-    kept, peak = (f"{data['disk'][name] / 1e9:.2f} GB" for name in ("kept_bytes", "peak_bytes"))
-    assert f"disk for {data['cluster']['runs']} runs: {kept} kept, at most {peak} at once on 64 x H100" in lines
+    assert f"{low:,.0f} to {high:,.0f} hours on one H100" in lines[1]
+    kept, peak = (f"{data['disk'][name] / 1e9:.1f} GB" for name in ("kept_bytes", "peak_bytes"))
+    assert f"disk: {peak}, of which {kept} are kept" in lines
     stored = [
         f"{one['dataset']} {one['disk_bytes'] / 1e9:.0f} {one['cores_a_gpu']:.1f} {one['evaluation_cores_a_gpu']:.1f}"
         for one in data["photographs"]
@@ -135,20 +133,20 @@ def test_the_plan_gives_runs_as_many_gpus_as_a_sweep(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a plan assigns the same number of GPUs to each run as a sweep, and refuses the same runs."""
-    request = ("5b", *IMAGENET, "--gpu", "h100", "--gpus", "64")
+    request = ("5b", *IMAGENET, "--gpu", "h100", "--gpus", "64", "--runs")
     data, lines = told(capsys, *request), printed(capsys, *request)
     pretrainings = [run for run in data["runs"] if run["kind"] == "pretrain"]
     assert {run["fits_on_gpus"] for run in pretrainings} == {8}
     assert all(40 < run["gpu_memory_gb"] < 80 for run in pretrainings)
     assert {data["cluster"]["gpus_of_runs"][run["key"]] for run in pretrainings} == {8}
-    assert any(line.split() == ["24", "pretrain", "8", "8", "memory"] for line in lines)
+    assert "GPUs a run: 8 for 48 runs" in lines
     assert any(line.endswith(f"8 x {pretrainings[0]['gpu_memory_gb']:.0f} GB") for line in lines)
     monkeypatch.setenv("HARNESS_WORKERS", "16")
     asked = told(capsys, *request)["cluster"]["gpus_of_runs"]
     assert {asked[run["key"]] for run in pretrainings} == {16}
     monkeypatch.setenv("HARNESS_WORKERS", "1")
     assert main(["plan", *request]) == 2
-    assert "GB a GPU on 1 GPU, more than their 80 GB" in capsys.readouterr().err
+    assert "GB a GPU on 1 GPU, but each has 80 GB" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -183,7 +181,7 @@ def test_plan_doctor_and_sweep_refuse_alike(
     found = check_runs_fit(plan, site, nodes)
     with pytest.raises(ConfigError, match=reason) as error:
         sweep.execute_plan(plan, site, pytest.fail)
-    assert (found.state, found.found) == ("fail", str(error.value))
+    assert (found.state, found.found) == ("fail", error.value.problem)
     assert str(error.value) in refused
 
 
@@ -195,8 +193,7 @@ def test_measured_hours_apply_to_the_same_machine_only(capsys: pytest.CaptureFix
     assert again == pytest.approx([100.0] * 3)
     assert [run["state"] for run in data["runs"] if run["key"] == finished] == ["done"]
     lines = printed(capsys, "5b", *IMAGENET, "--gpu", "h100")
-    assert any(line.endswith("TFLOP/s, measured on 1 run") for line in lines)
-    assert "H100 hours (measured on 1 run, partly assumed)" in lines[-1]
+    assert lines[1].endswith("on one H100 (measured on 1 run, partly assumed)")
     other = told(capsys, "5b", *IMAGENET, "--gpu", "a100")
     assert {one["measured_runs"] for one in other["speeds"]} == {0}
     assert {one["tflops"] for one in other["speeds"]} == {find_machine("a100", "here").assumed_tflops}
@@ -211,4 +208,4 @@ def test_a_finished_table_costs_nothing(capsys: pytest.CaptureFixture[str], home
     request = ("5b", *IMAGENET, "--seeds", "1", "--cell", "byol", "--gpus", "1")
     data = told(capsys, *request)
     assert (data["to_run"], data["gpu_hours"], data["cluster"]["wall_hours"]) == (0, 0, 0)
-    assert printed(capsys, *request)[-1].endswith("2 finished, 0 to run: 0.00 A100 hours")
+    assert len(printed(capsys, *request)) == 1

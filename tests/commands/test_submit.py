@@ -38,10 +38,10 @@ def queued(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 @pytest.mark.parametrize(
     ("command", "said"),
     [
-        ("run 5b --cell 'byol*'", "hours"),
+        ("run 5b --cell 'byol*'", "time: "),
         ("sweep byol_r50_300ep --grid objective.tau_base=0.9,0.99", "2 pretrainings"),
         ("search byol_r50_300ep --over optimizer.base_lr=log:0.1:1 --trials 3", "3 pretrainings"),
-        ("rehearse 5b", "hours"),
+        ("rehearse 5b", "time: "),
         ("doctor 5b --profile imagenet", "submitted"),
         (f"run {CHECKOUT / 'experiments' / 'accept.yaml'}", "1 pretraining"),
         ("prepare digits", "1797 images"),

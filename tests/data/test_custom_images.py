@@ -29,8 +29,8 @@ from harness.data.readers.custom import read_custom_images
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.source import SPLITS
+from harness.launch.cost import measured_speeds
 from harness.launch.machines import find_machine
-from harness.launch.throughput import measured_speeds
 from harness.specs.datasets import DATASETS, register_custom_datasets
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder

@@ -15,7 +15,7 @@ from harness.config.experiment_files import profile_names
 from harness.config.profile import read_profile
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.online_knn import build_online_knn, max_online_images
-from harness.launch.cost_model import read_network_costs
+from harness.launch.cost import read_network_costs
 from harness.models.norm import find_batch_norms
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS

@@ -21,10 +21,9 @@ from harness.execution import run as run_module
 from harness.execution.active_run import ActiveRun
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.cost_model import MachineSpeeds, RunCost
-from harness.launch.lost_networks import retire_lost_candidates
+from harness.launch.cost import MachineSpeeds, RunCost
 from harness.launch.machines import find_machine
-from harness.launch.plan import Plan, PlannedRun, read_status
+from harness.launch.plan import Plan, PlannedRun, read_status, retire_lost_candidates
 from harness.models.resnet import ResNet
 from harness.specs.choice import ChoiceSpec
 from harness.specs.costs import WorkloadShape

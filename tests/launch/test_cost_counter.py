@@ -13,15 +13,15 @@ from harness.config.expand import expand_table
 from harness.config.site_settings import home_folder
 from harness.core.errors import ConfigError
 from harness.launch import cost_counter
-from harness.launch.cost_cache import COSTS_FOLDER
-from harness.launch.cost_model import (
+from harness.launch.cost import (
+    COSTS_FOLDER,
     CUDA_OVERHEAD_BYTES,
     MachineSpeeds,
     estimate_cost,
+    find_gpu,
     peak_gpu_bytes,
     read_network_costs,
 )
-from harness.launch.throughput import find_gpu
 from harness.models.encoder import Encoder
 from harness.specs.costs import WorkloadShape
 from harness.specs.imported import ImportedEncoderSpec

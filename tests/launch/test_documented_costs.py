@@ -29,14 +29,14 @@ def test_the_cheaper_routes_cost_what_the_guide_states(capsys: pytest.CaptureFix
     assert len(routes) == 2
     for command, hours in routes:
         assert main(command.split()) == 0
-        assert f"to run: {hours} H100 hours" in capsys.readouterr().out
+        assert f"{hours} hours on one H100" in capsys.readouterr().out
 
 
 def test_the_machines_on_ec2_take_as_long_as_the_guide_states(capsys: pytest.CaptureFixture[str]) -> None:
     guide = (CHECKOUT / "docs" / "cloud.md").read_text(encoding="utf-8")
     ((hours, command),) = re.findall(r"(\d+ to \d+ hours)\*\* \(`harness (plan .+?)`\)", guide)
     assert main(command.split()) == 0
-    assert f"per run: {hours}" in capsys.readouterr().out
+    assert f"x L4: {hours}" in capsys.readouterr().out
 
 
 def test_the_profile_in_the_guide_reads_smaller_images(own_checkout: Path, capsys: pytest.CaptureFixture[str]) -> None:

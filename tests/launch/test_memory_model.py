@@ -14,7 +14,7 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 from harness.config.expand import expand_table
 from harness.evaluation.logistic_regression import pca
 from harness.evaluation.logistic_regression.solver import fit_regularisation_path
-from harness.launch.cost_model import CUDA_OVERHEAD_BYTES, peak_gpu_bytes, read_network_costs
+from harness.launch.cost import CUDA_OVERHEAD_BYTES, peak_gpu_bytes, read_network_costs
 from harness.models.resnet import Convolution, ResNet, enable_activation_checkpointing
 from harness.specs.datasets import DATASETS
 from harness.specs.linear import LinearSpec

@@ -66,7 +66,7 @@ def test_a_plan_writes_nothing(
     if saved:
         declare(saved)
     before = read_tree(own_checkout)
-    assert main(["plan", *planned[1:]]) == 0
+    assert main(["plan", *planned[1:], "--runs"]) == 0
     assert read_tree(own_checkout) == before
     assert " missing " in capsys.readouterr().out
 

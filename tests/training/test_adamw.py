@@ -13,7 +13,7 @@ from torch import Tensor, nn
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError
 from harness.execution import compile_check
-from harness.launch.cost_model import read_network_costs
+from harness.launch.cost import read_network_costs
 from harness.specs.pretraining import PretrainSpec, peak_learning_rate
 from harness.specs.pretraining_checks import check_pretrain
 from harness.training.optimizers import build_optimizer

@@ -10,7 +10,7 @@ from torch import Tensor
 
 from harness.core.from_dict import StructureError
 from harness.data.storage.prepared_dataset import Dataset
-from harness.launch.cost_model import read_network_costs
+from harness.launch.cost import read_network_costs
 from harness.methods.base import Method, Outputs
 from harness.models.heads import MLP
 from harness.models.resnet import ResNet, enable_activation_checkpointing

@@ -29,7 +29,7 @@ from tests.wiring.small_runs import SmallRuns, describe_byol
 
 # With 256 images, a ResNet-50 fits on the large GPU, and on the small one only with activation checkpointing.
 IMAGES_PER_GPU = 256
-SMALL_GPU_GB, LARGE_GPU_GB = 16, 80
+SMALL_GPU_GB, LARGE_GPU_GB = 24, 80
 
 
 class StudyEnded(BaseException):

@@ -6,7 +6,7 @@ import importlib.metadata
 import importlib.util
 
 from harness.core.check_result import CheckResult, fail_result, ok_result, warn_result
-from harness.launch.cost_model import SPEED_WITHOUT_FFCV
+from harness.launch.cost import SPEED_WITHOUT_FFCV
 from harness.launch.doctor.packages import SETUP_REMEDY
 
 FALLBACK = f"torchvision decodes instead (same views, at about {SPEED_WITHOUT_FFCV:.0%} of the speed)"

@@ -6,9 +6,9 @@ import os
 from pathlib import Path
 
 from harness.core.check_result import CheckResult, fail_result, ok_result, warn_result
-from harness.launch.disk_space import peak_disk_bytes
 from harness.launch.doctor.storage import existing_parent
 from harness.launch.plan import Plan
+from harness.launch.simulation import simulate_schedule
 from harness.launch.site import Site
 
 # estimated number of files for each run; most runs leave up to 8, but some store features in dozens of files
@@ -33,7 +33,7 @@ def _check_space_for_runs(plan: Plan, folder: Path) -> CheckResult:
     The estimate is for one run at a time; `harness plan --gpus` estimates the disk space for a given cluster.
     """
     free, files = _free_bytes_and_files(folder)
-    needed = peak_disk_bytes(plan.missing)
+    needed = simulate_schedule(plan.missing).peak_disk_bytes
     largest = max((run.cost.disk_bytes for run in plan.missing), default=0)
     count = len(plan.missing)
     summary = f"HARNESS_HOME has {_gb(free)} free; {count} runs need {_gb(needed)}, the largest {_gb(largest)}"

@@ -16,7 +16,7 @@ from harness.core.check_result import CheckResult, ok_result, warn_result
 from harness.core.parallel_map import parallel_map, usable_cores
 from harness.data.augmentation.random_params import ViewParams, crop_flip_view, draw_view_params
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.launch.cost_model import read_network_costs
+from harness.launch.cost import read_network_costs
 from harness.launch.machines import assumed_tflops_by_device
 from harness.launch.plan import Plan
 from harness.launch.site import Site

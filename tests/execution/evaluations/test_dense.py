@@ -12,7 +12,7 @@ from harness.config.expand import declared_cell_ids, expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.cost_model import MachineSpeeds
+from harness.launch.cost import MachineSpeeds
 from harness.launch.machines import find_machine
 from harness.launch.plan import make_plan, read_status
 from harness.reporting.layouts.table_layout import cells_by_group

@@ -9,7 +9,7 @@ import pytest
 from harness.config.expand import expand_table
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.cost_model import MachineSpeeds, estimate_cost, peak_gpu_bytes
+from harness.launch.cost import MachineSpeeds, estimate_cost, peak_gpu_bytes
 from harness.launch.machines import find_machine
 from harness.specs.knn import KnnSpec
 from harness.specs.logistic import LogisticSpec

@@ -23,8 +23,8 @@ from harness.execution import active_run, evaluate, run_observer
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.execution.run_log import log_path
+from harness.launch.cost import device_seconds
 from harness.launch.machines import find_machine
-from harness.launch.throughput import device_seconds
 from harness.models.resnet import ResNet
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec

@@ -46,7 +46,7 @@ def test_runs_that_fit_on_no_node_are_reported(plan: Plan, here: Site) -> None:
     found = check_runs_fit(plan, replace(here, threads=64), has)
     assert (found.state, found.remedy) == ("fail", "lower HARNESS_WORKERS or HARNESS_THREADS")
     assert "1 worker of 64 CPU, but Ray's nodes have 2 CPU: room for 0" in found.found
-    assert check_runs_fit(plan, here, [{"CPU": 8.0, "GPU": 4.0}]).found == "every run fits: 1 x (1 CPU, 0.25 GPU)"
+    assert check_runs_fit(plan, here, [{"CPU": 8.0, "GPU": 4.0}]).found == "every run fits: 1 x (2 CPU, 1 GPU)"
 
 
 def test_a_login_node_without_a_gpu(plan: Plan, here: Site) -> None:

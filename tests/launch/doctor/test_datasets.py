@@ -11,7 +11,7 @@ import pytest
 from harness.config.expand import expand_table
 from harness.core.check_result import CheckResult, ok_result
 from harness.data.preparation.prepare import prepare_dataset
-from harness.launch.cost_model import MachineSpeeds
+from harness.launch.cost import MachineSpeeds
 from harness.launch.doctor.datasets import check_datasets
 from harness.launch.machines import find_machine
 from harness.launch.plan import Plan, make_plan

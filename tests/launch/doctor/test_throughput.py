@@ -11,7 +11,7 @@ import pytest
 from harness.config.expand import expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.launch.cost_model import MachineSpeeds
+from harness.launch.cost import MachineSpeeds
 from harness.launch.doctor.throughput import (
     MeasuredThroughput,
     RequiredThroughput,

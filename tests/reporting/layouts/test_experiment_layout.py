@@ -146,7 +146,7 @@ def test_special_characters_in_labels(write: Callable[..., Record], capsys: pyte
     assert r"5\% \& a" in latex
     assert r"$\y$" not in latex
     capsys.readouterr()
-    assert main(["plan", "mine", "--seeds", "2"]) == 0
+    assert main(["plan", "mine", "--seeds", "2", "--runs"]) == 0
     assert "[/x]" in capsys.readouterr().out
 
 

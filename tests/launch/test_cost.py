@@ -1,20 +1,32 @@
-"""Check the predicted costs of runs against operations counted on the networks themselves."""
+"""Check the cost of a run: its counted operations, the speeds of earlier runs, and what limits a GPU."""
 
 from __future__ import annotations
 
+import json
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 import torch
+from hypothesis import given, settings
+from hypothesis import strategies as st
 from torch.utils.flop_counter import FlopCounterMode
 
+from harness.cli import main
 from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment_files import profile_names
-from harness.launch import cost_model
+from harness.core.from_dict import from_dict
+from harness.execution.context import RunContext
+from harness.execution.run import execute_run
+from harness.launch.cost import MachineSpeeds, Speed, device_seconds, estimate_cost, measured_speeds, read_network_costs
 from harness.launch.cost_counter import count_dense_network, count_encoder
-from harness.launch.cost_model import MachineSpeeds, Speed, estimate_cost, read_network_costs
-from harness.launch.machines import OF_CPU_PEAK, Machine
+from harness.launch.gpus import Resources
+from harness.launch.machines import OF_CPU_PEAK, Machine, find_machine
+from harness.launch.plan import PlannedRun, make_plan
+from harness.launch.simulation import predict_run_hours
 from harness.models.faster_rcnn import FasterRCNN
 from harness.models.heads import Classifier
 from harness.models.resnet import ENCODERS, ResNet
@@ -26,9 +38,13 @@ from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.logistic import PASSES_PER_FIT
 from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key, to_json_value
 from harness.specs.segmentation import SegmentationSpec
 from harness.specs.untrained import UntrainedEncoderSpec
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import REHEARSAL_FOLDER, RunsFolder
+from harness.tracking.spec_file import write_spec
+from tests.support import CHECKOUT
 from tests.support.runs.small_pretrainings import initial_state
 
 MACHINE = Machine(device="device", reported=("A Device",), peak_tflops={"float32": 2.0 / OF_CPU_PEAK})
@@ -216,7 +232,7 @@ def test_unlisted_encoders_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
         read_network_costs(), encoders={"resnet_tiny_x1": replace(known, multiply_adds={}, kept_bytes={}, map_bytes={})}
     )
     for incomplete in (lacking, replace(read_network_costs(), encoders={})):
-        monkeypatch.setattr(cost_model, "read_network_costs", lambda incomplete=incomplete: incomplete)
+        monkeypatch.setattr("harness.launch.cost.read_network_costs", lambda incomplete=incomplete: incomplete)
         assert [estimate_cost(spec, {}, SCALE), estimate_cost(evaluation, others, SCALE)] == listed
         assert incomplete.encoders["resnet_tiny_x1"].kept_bytes == {16: known.kept_bytes[16]}
 
@@ -301,3 +317,263 @@ def test_dense_tasks_of_any_resnet_have_a_cost(table: str, cell: str) -> None:
         flops.append(estimate_cost(spec, {spec.subject: subject}, SCALE).flops)
         assert spec.gpu_bytes(read_network_costs(), {spec.subject: subject}, 1) > 0
     assert 0 < flops[0] < flops[1]
+
+
+Writing = Callable[..., Record]
+ON_A100: dict[str, Any] = {"environment": {"device": "NVIDIA A100-SXM4-80GB", "threads": 12, "world": 8}}
+
+
+@pytest.fixture
+def a100() -> Machine:
+    """Return the machine that is named in the records of this test."""
+    return find_machine("a100", "here")
+
+
+def test_speed_is_all_operations_divided_by_all_device_time(
+    runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
+) -> None:
+    """Check that the speed of similar runs is their total number of operations divided by their total device time."""
+    first, second, _ = two_cells.replicates
+    flops = [replicate.encoder.workload(read_network_costs(), {}).flops for replicate in (first, second)]
+    write(first.encoder, "done", cost={"wall_s": 1.0, "worker_s": 8.0}, **ON_A100)
+    write(second.encoder, "done", cost={"wall_s": 3.0, "worker_s": 24.0}, **ON_A100)
+    found = measured_speeds(runs, a100)
+    assert list(found) == [WorkloadShape("pretrain", "resnet_tiny_x1", 16)]
+    assert found["pretrain", "resnet_tiny_x1", 16, "float32"].runs == 2
+    assert found["pretrain", "resnet_tiny_x1", 16, "float32"].tflops == pytest.approx(sum(flops) / 32 / 1e12, rel=1e-12)
+    write_spec(runs, first.encoder)
+    write(first.evaluation, "done", cost={"worker_s": 2.0}, **ON_A100)
+    one = measured_speeds(runs, a100)["linear", "resnet_tiny_x1", 16, "float32"]
+    assert one.tflops == pytest.approx(
+        first.evaluation.workload(read_network_costs(), two_cells.encoders()).flops / 2 / 1e12, rel=1e-12
+    )
+
+
+def test_the_time_for_compiling_is_not_extrapolated(
+    runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
+) -> None:
+    """Check that a short pretraining, which mostly compiled code, does not make longer ones look expensive."""
+    subject = two_cells.replicates[0].encoder
+    assert isinstance(subject, PretrainSpec)
+    write(subject, "done", cost={"wall_s": 22.0, "worker_s": 22.0, "first_update_s": 20.0}, **ON_A100)
+    assert estimate_cost(subject, {}, MachineSpeeds(a100, measured_speeds(runs, a100))).device_hours == pytest.approx(
+        2 / 3600
+    )
+
+
+def test_other_seeds_are_planned_at_the_measured_time(
+    runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
+) -> None:
+    """Check that if a run took 2 hours, the plan expects 2 hours for the same run with another seed."""
+    subject = two_cells.replicates[0].encoder
+    assert isinstance(subject, PretrainSpec)
+    write(subject, "done", cost={"worker_s": 7200.0}, **ON_A100)
+    scale = MachineSpeeds(a100, measured_speeds(runs, a100))
+    assert estimate_cost(replace(subject, seed=1), {}, scale).device_hours == pytest.approx(2, rel=1e-12)
+    assert make_plan([two_cells], runs, scale).runs[0].cost.device_hours == pytest.approx(2, rel=1e-12)
+
+
+@pytest.mark.parametrize("state", ["running", "failed", "diverged", "retired"])
+def test_only_completed_runs_count(
+    runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine, state: str
+) -> None:
+    """Check that runs that ended early do not affect the speed, because they did not perform all their operations."""
+    write(two_cells.replicates[0].encoder, state, cost={"worker_s": 8.0}, **ON_A100)
+    assert measured_speeds(runs, a100) == {}
+
+
+def test_records_that_do_not_count(runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine) -> None:
+    """Check that speeds ignore records that are damaged, from other GPUs, or without a known time, cost or encoder."""
+    first, second, third = two_cells.replicates
+    subject = first.encoder
+    assert isinstance(subject, PretrainSpec)
+    write(subject, "done", cost={"worker_s": 8.0}, environment={"device": "NVIDIA H200"})
+    write(second.encoder, "done", cost={}, **ON_A100)
+    odd = replace(subject, model=replace(subject.model, encoder="removed"))
+    write(odd, "done", cost={"worker_s": 8.0}, **ON_A100)
+    write(third.evaluation, "done", cost={"worker_s": 8.0}, **ON_A100)
+    damaged = runs.attempt_folder("0" * 16) / "record.json"
+    damaged.parent.mkdir()
+    damaged.write_text("{")
+    assert measured_speeds(runs, a100) == {}
+    assert set(measured_speeds(runs, find_machine("h200", "here"))) == {WorkloadShape("pretrain", "resnet_tiny_x1", 16)}
+
+
+def test_device_time_on_cpus_and_gpus(write: Writing, two_cells: ExpandedTable) -> None:
+    """Check that device time is counted in core-seconds on a CPU and in GPU-seconds on a GPU."""
+    spent: dict[str, Any] = {"cost": {"worker_s": 8.0}}
+    cpu = write(two_cells.replicates[0].encoder, "done", environment={"device": "cpu", "threads": 3}, **spent)
+    gpu = write(two_cells.replicates[0].encoder, "done", **ON_A100, **spent)
+    assert device_seconds(cpu, find_machine("cpu", "here")) == 24
+    assert device_seconds(gpu, find_machine("a100", "here")) == 8
+    assert device_seconds(gpu, find_machine("cpu", "here")) == 0
+
+
+def test_the_time_of_a_shared_pass_counts_in_full(write: Writing, two_cells: ExpandedTable, a100: Machine) -> None:
+    """Check that if evaluations are trained together, the whole training time counts for each of them.
+
+    An evaluation that is trained alone takes about as long.
+    """
+    spent = {"worker_s": 4.0, "companions_worker_s": 8.0}
+    assert device_seconds(write(two_cells.replicates[0].evaluation, "done", cost=spent, **ON_A100), a100) == 12
+
+
+@settings(max_examples=20, deadline=None)
+@given(seconds=st.lists(st.floats(0.1, 1e6), min_size=1, max_size=6))
+def test_planned_hours_of_measured_runs_add_up(
+    tmp_path_factory: pytest.TempPathFactory, tiny: tuple[PretrainSpec, LinearSpec], seconds: list[float]
+) -> None:
+    """Check that the planned hours of measured runs add up to the hours they really took."""
+    runs, machine = RunsFolder(tmp_path_factory.mktemp("runs")), find_machine("a100", "here")
+    specs = [replace(tiny[0], seed=seed) for seed in range(len(seconds))]
+    for spec, one in zip(specs, seconds, strict=True):
+        facts = {"key": run_key(spec), "kind": "pretrain", "state": "done", "spec": to_json_value(spec), "commit": ""}
+        runs.write(from_dict(Record, {**facts, "started_unix_s": 0.0, "cost": {"worker_s": one}, **ON_A100}))
+    scale = MachineSpeeds(machine, measured_speeds(runs, machine))
+    planned = sum(estimate_cost(spec, {}, scale).device_hours for spec in specs)
+    assert planned == pytest.approx(sum(seconds) / 3600, rel=1e-9)
+
+
+def test_executed_runs_are_planned_at_the_time_they_took(
+    runs: RunsFolder, place: RunContext, tiny: tuple[PretrainSpec, LinearSpec]
+) -> None:
+    """Check that the plan reads the records of executed runs: it predicts the time that these runs took."""
+    subject, evaluation = tiny
+    took = {}
+    for spec in (subject, evaluation):
+        spent = execute_run(write_spec(runs, spec), place).cost
+        took[spec.kind] = spent["worker_s"] - (spent["first_update_s"] if spec.is_pretraining else 0)
+    cpu = find_machine("cpu", "here")
+    scale = MachineSpeeds(cpu, measured_speeds(runs, cpu))
+    subjects = {evaluation.subject: subject}
+    for spec in (subject, evaluation):
+        assert scale.speed(estimate_cost(spec, subjects, scale).shape).runs == 1
+        assert estimate_cost(spec, subjects, scale).device_hours == pytest.approx(took[spec.kind] / 3600, rel=1e-9)
+
+
+def test_runs_that_share_a_gpu_share_its_time(write: Writing, two_cells: ExpandedTable, a100: Machine) -> None:
+    """Check that four runs that share a GPU for an hour count as one GPU-hour."""
+    environment = ON_A100["environment"] | {"world": 1, "gpu_share": 0.25}
+    record = write(two_cells.replicates[0].encoder, "done", cost={"worker_s": 3600.0}, environment=environment)
+    assert device_seconds(record, a100) == 900
+
+
+def test_all_rehearsed_runs_of_a_form_count(
+    runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
+) -> None:
+    """Check that speeds measured in a rehearsal are averaged over all runs of the same kind, encoder and image size."""
+    subjects = [replicate.encoder for replicate in two_cells.replicates[:2]]
+    rehearsal = RunsFolder(runs.path.parent / REHEARSAL_FOLDER / "runs")
+    for spec, seconds in zip(subjects, (1.0, 3.0), strict=True):
+        write_spec(rehearsal, spec)
+        rehearsal.write(write(spec, "done", cost={"update_s": seconds}, **ON_A100))
+    (speed,) = measured_speeds(runs, a100).values()
+    flops = sum(
+        spec.workload(read_network_costs(), {}).flops / spec.updates
+        for spec in subjects
+        if isinstance(spec, PretrainSpec)
+    )
+    assert speed == Speed(pytest.approx(flops / (1.0 + 3.0) / 8 / 1e12, rel=1e-12), 2)
+
+
+def test_a_rehearsed_logistic_regression_has_no_speed(runs: RunsFolder, write: Writing, a100: Machine) -> None:
+    """Check that a plan works after the rehearsal of a logistic regression, which has no updates to measure."""
+    replicate = expand_table("3", "laptop", 1, "linear_byol_pets").replicates[0]
+    rehearsal = RunsFolder(runs.path.parent / REHEARSAL_FOLDER / "runs")
+    for spec in (replicate.encoder, replicate.evaluation):
+        write_spec(rehearsal, spec)
+    rehearsal.write(write(replicate.evaluation, "done", cost={"update_s": 1.0}, **ON_A100))
+    assert measured_speeds(runs, a100) == {}
+
+
+TABLE = expand_table("5b", "imagenet", 1, "byol")
+BYOL = TABLE.replicates[0].encoder
+assert isinstance(BYOL, PretrainSpec)
+H100 = MachineSpeeds(find_machine("h100", "here"))
+
+
+@pytest.fixture
+def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> RunsFolder:
+    """Give the test its own HARNESS_HOME, and return the folder of its runs."""
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
+    return RunsFolder(tmp_path / "runs")
+
+
+def plan_byol(capsys: pytest.CaptureFixture[str], gpu: str) -> Any:
+    """Return the JSON of the plan for two seeds of BYOL on ImageNet."""
+    assert main(["plan", "5b", "--profile", "imagenet", "--seeds", "2", "--cell", "byol", "--gpu", gpu, "--json"]) == 0
+    return json.loads(capsys.readouterr().out)
+
+
+def predict_update_s(run: PlannedRun, gpus: int) -> float:
+    return 3600 * predict_run_hours(run, Resources(workers=gpus, cpus=1, gpu=1.0)) / run.spec.updates
+
+
+def record_byol(runs: RunsFolder, hours: float, **environment: Any) -> None:
+    """Write the record of a finished pretraining of BYOL."""
+    facts: Any = {"key": run_key(BYOL), "kind": "pretrain", "spec": to_json_value(BYOL), "environment": environment}
+    runs.write(Record(**facts, state="done", commit="", started_unix_s=1.0, cost={"worker_s": 3600 * hours}))
+
+
+@pytest.mark.usefixtures("home")
+def test_a_linear_evaluation_waits_for_the_loader(
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check that six cores that decode 660 images/s each set the pace of the evaluation, but not of the pretraining."""
+    monkeypatch.setenv("HARNESS_THREADS", "6")
+    plan = plan_byol(capsys, "h100")
+    hours = {run["kind"]: run["gpu_hours"] for run in plan["runs"]}
+    assert hours["linear"] == pytest.approx(80 * 1_271_158 / (6 * 660) / 3600, rel=0.01)
+    assert hours["pretrain"] == pytest.approx(300 * 1_281_167 / (0.85 * 2426) / 3600, rel=0.02)
+    assert 20 < plan["photographs"][0]["evaluation_cores_a_gpu"] < 26
+
+
+def test_more_gpus_do_not_make_the_host_faster(runs: RunsFolder) -> None:
+    """Check that an update of a ResNet-50 takes the host's time on 256 GPUs as on 512, and longer on 8."""
+    run = make_plan([TABLE], runs, H100).runs[0]
+    update_s = {gpus: predict_update_s(run, gpus) for gpus in (8, 256, 512)}
+    assert update_s[8] > update_s[256] == update_s[512]
+
+
+def test_the_host_takes_the_time_that_the_docs_state(runs: RunsFolder) -> None:
+    """Check the plan's time for an update on 64 GPUs and more against the measured host in docs/notes/speed.md."""
+    run = make_plan([TABLE], runs, H100).runs[0]
+    page = (CHECKOUT / "docs" / "notes" / "speed.md").read_text(encoding="utf-8")
+    (row,) = (line.split(" | ") for line in page.splitlines() if line.startswith("| 64 | "))
+    for gpus in (64, 128, 256, 512):
+        update_s = predict_update_s(run, gpus)
+        assert update_s == pytest.approx((43.2 + 5) / 1000) == float(row[5]) / 1000
+        assert int(row[6].replace(",", "")) == round(4096 / update_s)
+
+
+def test_the_host_issues_every_pass(runs: RunsFolder) -> None:
+    """Check that Table 16's 64 passes of 64 images each cost the host's time, and that GPUs divide these passes."""
+    run = make_plan([expand_table("16", "imagenet", 1, "byol_64")], runs, H100).runs[0]
+    for gpus, passes in ((1, 64), (8, 8), (64, 1), (128, 1)):
+        assert predict_update_s(run, gpus) == pytest.approx(passes * 0.0482)
+
+
+def test_wide_networks_are_less_bound_by_memory() -> None:
+    """Check that four times the width, with 16 times the operations but 4 times the activations, is more efficient."""
+    narrow, wide = (estimate_cost(replace(BYOL, model=replace(BYOL.model, width=width)), {}, H100) for width in (1, 4))
+    assert 2 < (wide.flops / wide.device_hours) / (narrow.flops / narrow.device_hours) < 3
+
+
+def test_float32_is_not_faster_than_its_peak(runs: RunsFolder) -> None:
+    """Check that float32 stays below an H100's 67 TFLOP/s, even after a run in bfloat16 has been measured."""
+    record_byol(runs, 50, device="NVIDIA H100 80GB HBM3")
+    for speeds in (H100, replace(H100, measured=measured_speeds(runs, H100.machine))):
+        cost = estimate_cost(replace(BYOL, precision="float32"), {}, speeds)
+        assert 20 < cost.flops / cost.device_hours / 3600e12 < 67
+
+
+def test_an_unlisted_gpu_is_planned_from_its_runs(capsys: pytest.CaptureFixture[str], home: RunsFolder) -> None:
+    """Check that a GPU that machines.yaml lacks gets its measured speed and memory, and other runs follow its pace."""
+    record_byol(home, 1000, device="Some GPU", gpu_memory_gb=20.0)
+    plan = plan_byol(capsys, "Some GPU")
+    assert (plan["machine"]["device"], plan["machine"]["memory_gb"]) == ("Some GPU", 20)
+    assert [run["gpu_hours"] for run in plan["runs"] if run["kind"] == "pretrain"] == pytest.approx([1000, 1000])
+    linear, pretraining = plan["speeds"]
+    assert (linear["measured_runs"], linear["tflops"]) == (0, pytest.approx(pretraining["tflops"]))
+    assert main(["plan", "5b", "--gpu", "Some"]) == 2
+    assert "Some GPU" in capsys.readouterr().err

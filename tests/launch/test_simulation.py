@@ -1,8 +1,10 @@
-"""Check the predicted wall time of a sweep against the real scheduler and against the bounds of list scheduling."""
+"""Check the predicted wall time and disk space against the real scheduler, known bounds, and lists of files."""
 
 from __future__ import annotations
 
 import heapq
+import math
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -12,18 +14,17 @@ from hypothesis import strategies as st
 
 from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
-from harness.launch.cost_model import MachineSpeeds, RunCost
+from harness.launch.cost import MachineSpeeds, RunCost
+from harness.launch.gpus import ClusterGpus, Resources, predict_resources
 from harness.launch.machines import find_machine
-from harness.launch.plan import Plan, PlannedRun
-from harness.launch.wall_time import SYNC_OVERHEAD_IMAGES, GpuAllocation, wall_hours
+from harness.launch.plan import Plan, PlannedRun, make_plan
+from harness.launch.retries import RetryCounter
+from harness.launch.scheduler import Scheduler
+from harness.launch.simulation import SYNC_OVERHEAD_IMAGES, kept_disk_bytes, predict_run_hours, simulate_schedule
+from harness.launch.site import Site
 from harness.specs.costs import WorkloadShape
 from harness.specs.linear import LinearSpec
 from harness.tracking.runs_folder import RunsFolder
-
-pytest.importorskip("ray.tune")
-from harness.launch.gpus import Resources
-from harness.launch.retries import RetryCounter
-from harness.launch.scheduler import Scheduler
 
 MEMBER = expand_table("5b", "imagenet", seeds=1, cell="byol").replicates[0]
 
@@ -46,6 +47,14 @@ def choice(key: str, candidates: tuple[str, ...], hours: float) -> PlannedRun:
     """Return a run that selects the best of `candidates`, and therefore starts after them."""
     spec = replace(CHOICE, candidates=candidates)
     return PlannedRun(key, spec, "missing", (), 0, RunCost(WorkloadShape("choice", "resnet50_x1", 224), 0.0, hours, 0))
+
+
+def on_gpus(workers: int) -> Resources:
+    return Resources(workers=workers, cpus=1, gpu=1.0)
+
+
+def wall_hours(todo: list[PlannedRun], gpus: int, per_run: int = 1) -> float:
+    return simulate_schedule(todo, gpus, {run.key: on_gpus(per_run) for run in todo}).wall_hours
 
 
 @st.composite
@@ -90,20 +99,19 @@ def driven(todo: list[PlannedRun], places: int) -> float:
 @given(todo=run_graphs(), places=st.integers(1, 4))
 def test_the_prediction_uses_the_scheduler_of_a_sweep(todo: list[PlannedRun], places: int) -> None:
     """Check that the predicted hours equal those of a simulation with the sweep's own scheduler."""
-    assert wall_hours(todo, GpuAllocation(places)) == driven(todo, places)
+    assert wall_hours(todo, places) == driven(todo, places)
 
 
 @given(todo=run_graphs(), places=st.integers(1, 4), per_run=st.integers(1, 3), rest=st.integers(0, 2))
 def test_bounds_of_list_scheduling(todo: list[PlannedRun], places: int, per_run: int, rest: int) -> None:
     """Check the predicted time against lower bounds (longest chain, work per slot) and Graham's upper bound."""
-    cluster = GpuAllocation(places * per_run + min(rest, per_run - 1), per_run)
-    hours = {run.key: cluster.run_hours(run) for run in todo}
+    hours = {run.key: predict_run_hours(run, on_gpus(per_run)) for run in todo}
     chains: dict[str, float] = {}
     for run in todo:  # each run comes after the runs that it depends on
         chains[run.key] = hours[run.key] + max((chains.get(key, 0.0) for key in run.spec.needs), default=0.0)
     chain = max(chains.values(), default=0.0)
     work = sum(hours.values()) / places
-    wall = wall_hours(todo, cluster)
+    wall = wall_hours(todo, places * per_run + min(rest, per_run - 1), per_run)
     assert max(chain, work) <= wall + 1e-9
     assert wall <= work + (1 - 1 / places) * chain + 1e-9
 
@@ -111,27 +119,79 @@ def test_bounds_of_list_scheduling(todo: list[PlannedRun], places: int, per_run:
 def test_evaluations_wait_for_their_pretraining() -> None:
     """Check that a second device stays idle until the only pretraining has ended."""
     todo = [pretraining("p", 10.0), evaluation("a", "p", 2.0), evaluation("b", "p", 3.0)]
-    assert wall_hours(todo, GpuAllocation(2)) == 13
-    assert wall_hours(todo, GpuAllocation(1)) == 15
+    assert wall_hours(todo, 2) == 13
+    assert wall_hours(todo, 1) == 15
     pretraining_exchanges, evaluation_exchanges = 1 + SYNC_OVERHEAD_IMAGES / 512, 1 + SYNC_OVERHEAD_IMAGES / 128
-    assert wall_hours(todo, GpuAllocation(16, 8)) == 10 / 8 * pretraining_exchanges + 3 / 8 * evaluation_exchanges
-    assert wall_hours([], GpuAllocation(2)) == 0
+    assert wall_hours(todo, 16, 8) == 10 / 8 * pretraining_exchanges + 3 / 8 * evaluation_exchanges
+    assert wall_hours([], 2) == 0
 
 
 def test_a_choice_waits_for_all_its_candidates() -> None:
     """Check that the best candidate is selected as soon as the last unfinished candidate has ended."""
     todo = [evaluation("a", "finished", 2.0), evaluation("b", "finished", 5.0), choice("c", ("a", "b", "old"), 1.0)]
-    assert wall_hours(todo, GpuAllocation(2)) == 6
-    assert wall_hours(todo, GpuAllocation(1)) == 8
+    assert wall_hours(todo, 2) == 6
+    assert wall_hours(todo, 1) == 8
 
 
 def test_a_run_gets_all_its_devices_at_once() -> None:
     """Check that a run starts only when all its devices are free, and that too few devices for a run are refused."""
     todo = [pretraining(key, 4.0) for key in "abc"]
-    assert wall_hours(todo, GpuAllocation(11, 4)) == 2 * wall_hours(todo[:1], GpuAllocation(4, 4))
-    alone = [wall_hours(todo[:1], GpuAllocation(devices, devices)) for devices in (2, 11, 2)]
-    assert wall_hours(todo, GpuAllocation(11, 2, workers={"b": 11})) == sum(alone), (
-        "b needs all GPUs, so a, b and c run one after another"
-    )
+    assert wall_hours(todo, 11, 4) == 2 * wall_hours(todo[:1], 4, 4)
+    alone = [wall_hours(todo[:1], devices, devices) for devices in (2, 11, 2)]
+    mixed = simulate_schedule(todo, 11, {"a": on_gpus(2), "b": on_gpus(11), "c": on_gpus(2)})
+    assert mixed.wall_hours == sum(alone), "b needs all GPUs, and c does not overtake it"
     with pytest.raises(ConfigError, match=r"--gpus 3: each run uses 4, set by HARNESS_WORKERS"):
-        GpuAllocation(3, 4)
+        wall_hours(todo, 3, 4)
+
+
+@pytest.mark.parametrize(
+    ("table", "gpus", "first", "total"), [("5b", 8, 51.2, 153.5), ("5b", 64, 7.2, 20.0), ("16", 8, 97.9, 293.6)]
+)
+def test_a_first_whole_table_comes_after_about_a_third_of_the_time(
+    tmp_path: Path, table: str, gpus: int, first: float, total: float
+) -> None:
+    site = Site(home=tmp_path, data=tmp_path, tracking_uri="")
+    plan = make_plan([expand_table(table, "imagenet")], site.runs, MachineSpeeds(find_machine("h100", "here")))
+    resources = predict_resources(plan, site, ClusterGpus(gpus, 80))
+    schedule = simulate_schedule(plan.runs, gpus, resources)
+    assert (schedule.first_table_hours, schedule.wall_hours) == pytest.approx((first, total), abs=0.05)
+    for seed in (0, 1):
+        one_seed = [run for run in plan.runs if run.seed == seed]
+        assert simulate_schedule(one_seed, gpus, resources).first_table_hours is None
+
+
+def on_disk(todo: Sequence[PlannedRun], times: dict[str, tuple[float, float]], now: float) -> int:
+    """Return the size of all files that exist at a time, found by looking at every file of every run."""
+    size = 0
+    for run in todo:
+        start, end = times[run.key]
+        size += run.cost.temporary_bytes * (start <= now < end)
+        needed = run.key if run.kind == "finetune" else None
+        last = max((times[other.key][1] for other in todo if needed in other.spec.needs), default=math.inf)
+        size += run.cost.kept_bytes * (start <= now < last)
+    return size
+
+
+@pytest.mark.variants
+@pytest.mark.parametrize("gpus", [1, 7, 64])
+def test_the_largest_disk_space(planned: Callable[..., Plan], gpus: int) -> None:
+    """Check the peak for fine-tunings, whose networks are deleted after the choice, for segmentations and features."""
+    todo = planned(
+        expand_table("2a", "imagenet"),
+        expand_table("4a", "imagenet"),
+        expand_table("3", "imagenet", cell="linear_byol_pets"),
+    ).missing
+    schedule = simulate_schedule(todo, gpus)
+    times = {key: (start, schedule.ends[key]) for key, start in schedule.starts.items()}
+    peak = max(on_disk(todo, times, start) for start, _ in times.values())
+    assert schedule.peak_disk_bytes == peak
+    assert kept_disk_bytes(todo) == on_disk(todo, times, max(end for _, end in times.values())) < peak
+
+
+def test_few_networks_wait_for_a_choice(planned: Callable[..., Plan]) -> None:
+    """Check that the networks of one cell's candidates are deleted before those of the next cell are trained."""
+    todo = planned(expand_table("2b", "imagenet")).missing
+    assert len({run.key for run in todo if run.kind == "choice"}) > 1
+    networks = [run.cost.kept_bytes for run in todo if run.spec.is_candidate]
+    assert simulate_schedule(todo).peak_disk_bytes - kept_disk_bytes(todo) < sum(networks) / 2
+    assert simulate_schedule([]).peak_disk_bytes == kept_disk_bytes([]) == 0

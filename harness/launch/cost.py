@@ -1,0 +1,327 @@
+"""Predict the operations, time, disk space and GPU memory of a run.
+
+A spec knows its operations and bytes, given the counts of its network (`read_network_costs`). Its time follows from a
+speed, which is measured from the records of earlier runs if there are any (`measured_speeds`), and otherwise assumed.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+from collections import defaultdict
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from dataclasses import asdict, dataclass, field, replace
+from functools import cache
+from typing import TypeVar
+
+import yaml
+
+from harness.config.site_settings import home_folder
+from harness.config.yaml_document import document_to_dataclass, read_yaml
+from harness.core.atomic_write import write_atomically
+from harness.core.errors import ConfigError
+from harness.core.from_dict import StructureError, from_dict
+from harness.core.paths import project_root
+from harness.launch.machines import Machine, find_machine, find_machine_name, read_machines
+from harness.specs.base import EndToEndSpec, RunSpec, Spec, find_encoder_key
+from harness.specs.costs import CostTable, DenseNetworkCost, EncoderCost, Workload, WorkloadShape
+from harness.specs.kinds import parse_spec
+from harness.tracking.record import Record, RecordError
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.spec_file import read_spec
+
+DEFAULT_CORES_A_GPU = 12  # ASSUMED if the site does not say how many CPU cores each GPU has
+# MEASURED by `python -m bench.step_host` on one idle core of a Xeon with 2.0 GHz: seconds of Python in an update of
+# BYOL with SyncBatchNorm, if the compiled graphs cost nothing (docs/notes/speed.md).
+RESNET18_HOST_S, RESNET50_HOST_S = 0.0225, 0.0432
+# ASSUMED: the time for launching the kernels of these graphs; bench/step_cost.py counts 1,216 of 4 microseconds each.
+LAUNCH_S = 0.005
+# A run may take this many times as long as its assumed speed says. The lowest published speed of an H100 is half of
+# the assumed one (docs/notes/costs.md), and a Xeon with 2.0 GHz took 1.4 to 2 times as long as the assumed core.
+UNMEASURED_SLOWDOWN = 2
+SPEED_WITHOUT_FFCV = 0.7  # MEASURED: the speed of the loader, as a fraction of that with FFCV (docs/notes/loader.md)
+CUDA_OVERHEAD_BYTES = 2e9  # ASSUMED: bytes of GPU memory for CUDA itself and for cuDNN, and bytes that torch cannot use
+REFERENCE_MACHINE = "a100"  # gives an unlisted GPU the ratios between the speeds of networks and of precisions
+COSTS_FOLDER = "costs"  # in HARNESS_HOME; it may be deleted at any time
+COUNTER_VERSION = 1  # raise this number if a change to the counter or to a network makes stored counts wrong
+C = TypeVar("C", EncoderCost, DenseNetworkCost)
+
+
+@dataclass(frozen=True)
+class Speed:
+    """The mean speed of one device over whole runs. `runs` is the number of runs that were measured.
+
+    If `runs` is 0, the speed is an assumption.
+    """
+
+    tflops: float
+    runs: int
+
+
+@dataclass(frozen=True)
+class MachineSpeeds:
+    """The machine for which a plan is computed, and its measured speed for each `WorkloadShape`."""
+
+    machine: Machine
+    measured: Mapping[WorkloadShape, Speed] = field(default_factory=dict)
+    cores_a_gpu: int = DEFAULT_CORES_A_GPU
+    loader_speed: float = 1.0  # as a fraction of the speeds in experiments/costs.yaml
+
+    def speed(self, shape: WorkloadShape) -> Speed:
+        """Return the measured speed for a shape of work, or else the assumed one."""
+        if shape in self.measured:
+            return self.measured[shape]
+        if self.machine.memory_gb is None:  # a CPU is bound by its operations, and not by the traffic of its memory
+            return Speed(self.machine.predict_tflops(shape.precision), runs=0)
+        resnet50 = shape._replace(encoder="resnet50_x1", image_size=224)
+        traffic = _bytes_a_multiply_add(shape) / _bytes_a_multiply_add(resnet50)
+        return Speed(self.machine.predict_tflops(shape.precision, traffic), runs=0)
+
+
+@dataclass(frozen=True)
+class RunCost:
+    """The cost of one run: its operations, its disk space, and its hours on one device of the planned type.
+
+    `Workload` explains `temporary_bytes` and `kept_bytes`.
+
+    On a GPU without a measured speed, a run takes the largest of `compute_hours` (the GPU), `loader_hours` (the cores
+    that decode its images) and `host_hours` (the process that issues its updates). A measured speed includes all three;
+    then only `host_hours` is given, because it limits what more GPUs can gain.
+    """
+
+    shape: WorkloadShape
+    flops: float
+    device_hours: float
+    temporary_bytes: int
+    kept_bytes: int = 0
+    compute_hours: float = 0.0
+    loader_hours: float = 0.0
+    host_hours: float = 0.0
+
+    @property
+    def disk_bytes(self) -> int:
+        """Return the largest disk space that the run needs until it ends."""
+        return self.temporary_bytes + self.kept_bytes
+
+
+def estimate_cost(spec: RunSpec, others: Mapping[str, Spec], speeds: MachineSpeeds) -> RunCost:
+    """Return the cost of a run.
+
+    For an evaluation, `others` must contain the spec of the evaluated encoder. If the run trains the best of several
+    candidates again, `others` must also contain the specs of all candidates.
+    """
+    networks = read_network_costs()
+    work = spec.workload(networks, others)
+    speed = speeds.speed(work.shape)
+    hours = work.flops / (speed.tflops * 1e12 * 3600)
+    cost = RunCost(work.shape, work.flops, hours, work.temporary_bytes, work.kept_bytes)
+    if speeds.machine.memory_gb is None:
+        return cost
+
+    training = spec.training_spec(others)
+    passes = training.updates * count_passes(training)
+    host_hours = passes * host_update_s(training, networks.encoder(work.shape).depth) / 3600
+    if speed.runs:
+        return replace(cost, host_hours=min(host_hours, hours))
+
+    loader_hours = 0.0
+    if photographs := networks.photographs.get(spec.data.dataset):
+        images = training.updates * training.update_batch
+        cores = speeds.cores_a_gpu * speeds.loader_speed
+        loader_hours = images / (photographs.images_s_a_core * cores * 3600)
+    return replace(
+        cost,
+        device_hours=max(hours, loader_hours, host_hours),
+        compute_hours=hours,
+        loader_hours=loader_hours,
+        host_hours=host_hours,
+    )
+
+
+def count_passes(spec: RunSpec) -> int:
+    """Return into how many micro-batches an update is split; each takes the host's time."""
+    if spec.is_pretraining and spec.statistics_batch:
+        return spec.update_batch // spec.statistics_batch
+    return 1
+
+
+def host_update_s(spec: RunSpec, depth: int) -> float:
+    """Return the seconds that each process of a run needs to issue one update with a single micro-batch.
+
+    The time is taken to be linear in the encoder's depth (see `EncoderCost`), and at least that of a ResNet-18.
+    """
+    python_s = RESNET18_HOST_S + (RESNET50_HOST_S - RESNET18_HOST_S) * max(0, depth - 18) / (50 - 18)
+    pretraining_s = python_s + LAUNCH_S
+    if spec.is_pretraining:
+        return pretraining_s
+    if isinstance(spec, EndToEndSpec):  # it has no target network
+        return pretraining_s * 3 / 4
+    return pretraining_s / 4  # a frozen encoder has no backward pass either
+
+
+def peak_gpu_bytes(spec: RunSpec, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
+    """Return the most memory that a run needs on each of its GPUs, if its updates are not compiled.
+
+    `others` must contain the same specs as for `estimate_cost`. With `recomputes`, a pretraining uses activation
+    checkpointing.
+    """
+    return CUDA_OVERHEAD_BYTES + spec.training_spec(others).gpu_bytes(read_network_costs(), others, workers, recomputes)
+
+
+def _bytes_a_multiply_add(shape: WorkloadShape) -> float:
+    """Return the bytes of activations that an encoder keeps for each of its operations."""
+    encoder = read_network_costs().encoder(shape)
+    nearest = min(encoder.kept_bytes, key=lambda size: abs(size - shape.image_size))
+    return encoder.kept_bytes[nearest] / max(1, encoder.multiply_adds[nearest])
+
+
+@cache
+def read_network_costs() -> CostTable:
+    """Return the counts of all networks.
+
+    experiments/costs.yaml has those of the papers' tables. Any other is counted when it is first needed, and kept in
+    HARNESS_HOME, so that only the first plan for a new encoder or image size imports torch.
+    """
+    return document_to_dataclass(CountingCostTable, read_yaml(project_root() / "experiments" / "costs.yaml"))
+
+
+@dataclass(frozen=True, kw_only=True)
+class CountingCostTable(CostTable):
+    """The content of experiments/costs.yaml, to which every other network is added when its cost is asked for."""
+
+    def count_encoder(self, shape: WorkloadShape) -> EncoderCost:
+        return _read_or_count(EncoderCost, shape.encoder, shape.image_size, shape.image_size)
+
+    def count_dense_network(self, shape: WorkloadShape, height: int, width: int) -> DenseNetworkCost:
+        return _read_or_count(DenseNetworkCost, shape.encoder, height, width, shape.kind)
+
+
+def _read_or_count(cost_class: type[C], encoder: str, height: int, width: int, task: str | None = None) -> C:
+    """Return the cost of an encoder, or of the network of a dense task, from the home; count it if it is not there."""
+    home = home_folder()
+    digest = hashlib.sha256(json.dumps([COUNTER_VERSION, encoder]).encode()).hexdigest()
+    path = home / COSTS_FOLDER / f"{task or 'encoder'}-{digest[:16]}-{height}x{width}.yaml"
+    with suppress(OSError, UnicodeError, yaml.YAMLError, StructureError):  # a missing or damaged count is repeated
+        return from_dict(cost_class, yaml.safe_load(path.read_text(encoding="utf-8")))
+
+    from harness.launch import cost_counter  # noqa: PLC0415  # imports torch
+
+    runs = RunsFolder(home / "runs")
+    if task is None:
+        counted = asdict(cost_counter.count_encoder(runs, encoder, height))
+    else:
+        counted = asdict(cost_counter.count_dense_network(runs, encoder, task, height, width))
+    with suppress(OSError):  # a plan must also work for a home that the user may only read
+        path.parent.mkdir(parents=True, exist_ok=True)
+        write_atomically(path, f"# {encoder}\n{yaml.safe_dump(counted, sort_keys=False)}".encode())
+    return from_dict(cost_class, counted)
+
+
+def measured_speeds(runs: RunsFolder, machine: Machine) -> dict[WorkloadShape, Speed]:
+    """Return the speed of a machine for each shape of work that it has finished, or else rehearsed.
+
+    A speed is the operations of all these runs, divided by their device time, which includes reading images.
+    """
+    rehearsed = _measure_speeds(runs.rehearsed, machine, _time_rehearsed_run)
+    return rehearsed | _measure_speeds(runs, machine, _time_finished_run)
+
+
+def _measure_speeds(
+    runs: RunsFolder, machine: Machine, time_run: Callable[[Record, Machine], float]
+) -> dict[WorkloadShape, Speed]:
+    """Return the speeds of the runs in a folder; `time_run` gives the device-seconds of one, or 0 to leave it out."""
+    flops = defaultdict[WorkloadShape, float](float)
+    seconds = defaultdict[WorkloadShape, list[float]](list)
+    for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
+        try:
+            record = runs.read(key)
+            run_s = time_run(record, machine) if record else 0.0
+            if record is None or run_s <= 0:
+                continue
+            work = _read_workload(record, runs)
+        # The plan reports damaged records elsewhere. A KeyError means that the run's dataset has been deleted.
+        except (RecordError, StructureError, ConfigError, OSError, KeyError, ValueError, TypeError, ZeroDivisionError):
+            continue
+        flops[work.shape] += work.flops
+        seconds[work.shape].append(run_s)
+    return {shape: Speed(flops[shape] / sum(times) / 1e12, len(times)) for shape, times in seconds.items()}
+
+
+def _time_finished_run(record: Record, machine: Machine) -> float:
+    """Return the device-seconds of a finished run; of a pretraining, without the compiling of its first update."""
+    seconds = device_seconds(record, machine)
+    if record.kind == "pretrain" and record.cost.get("wall_s"):
+        seconds *= 1 - record.cost.get("first_update_s", 0.0) / record.cost["wall_s"]
+    return seconds
+
+
+def _time_rehearsed_run(record: Record, machine: Machine) -> float:
+    """Return the device-seconds of a rehearsed run's updates, without the start, which takes most of its time."""
+    if not record.cost.get("update_s") or record.environment.get("device") not in machine.reported:
+        return 0.0
+    devices = _devices_per_worker(record) * float(record.environment.get("world", 1))
+    return parse_spec(record.spec, RunSpec).updates * record.cost["update_s"] * devices
+
+
+def device_seconds(record: Record, machine: Machine) -> float:
+    """Return for how many seconds a finished run has used a device of this type; return 0 for any other run.
+
+    The seconds of all workers are added up, and multiplied by the number of CPU cores or the fraction of a GPU that
+    each worker had. If a run was trained together with others, the time of all of them counts, because the run would
+    have taken about as long alone.
+    """
+    if record.state != "done" or record.environment.get("device") not in machine.reported:
+        return 0.0
+    worker_s = record.cost.get("worker_s", 0.0) + record.cost.get("companions_worker_s", 0.0)
+    return worker_s * _devices_per_worker(record)
+
+
+def _devices_per_worker(record: Record) -> float:
+    """Return the number of CPU cores, or the fraction of a GPU, that each worker of a run had."""
+    amount = "threads" if record.environment.get("device") == "cpu" else "gpu_share"
+    return float(record.environment.get(amount, 1))
+
+
+def _read_workload(record: Record, runs: RunsFolder) -> Workload:
+    spec = parse_spec(record.spec, RunSpec)
+    others = {key: read_spec(runs, key) for key in spec.retrain_candidates}
+    if encoder_key := find_encoder_key(spec):
+        others[encoder_key] = read_spec(runs, encoder_key)
+    return spec.workload(read_network_costs(), others)
+
+
+def find_gpu(name: str, runs: RunsFolder) -> Machine:
+    """Return the machine that `--gpu` names: by its entry in machines.yaml, or as torch reports it.
+
+    An unlisted GPU is the reference machine, made as much faster or slower as the measurements say. The measurement
+    with the best ratio counts, because the others may have waited for the loader or the host.
+    """
+    listed = name if name in read_machines() else find_machine_name(name)
+    if listed:
+        return find_machine(listed, "--gpu")
+    memories_gb = _list_unlisted_gpus(runs)
+    if name not in memories_gb:
+        return find_machine(name, "--gpu", unlisted=memories_gb)  # raises the error that lists all names
+
+    reference = find_machine(REFERENCE_MACHINE, "--gpu")
+    gpu = replace(reference, device=name, reported=(name,), memory_gb=memories_gb[name] or reference.memory_gb)
+    assumed = MachineSpeeds(gpu)
+    ratios = [speed.tflops / assumed.speed(shape).tflops for shape, speed in measured_speeds(runs, gpu).items()]
+    ratio = max(ratios, default=1.0)
+    peaks = {precision: ratio * peak for precision, peak in gpu.peak_tflops.items()}
+    return replace(gpu, peak_tflops=peaks, memory_tb_s=ratio * gpu.memory_tb_s)
+
+
+def _list_unlisted_gpus(runs: RunsFolder) -> dict[str, float]:
+    """Return the memory in GB of each unlisted GPU that a run or a rehearsal has used; 0 if no record has it."""
+    listed = set[str]()
+    for machine in read_machines().values():
+        listed.update(machine.reported)
+    memories_gb: dict[str, float] = {}
+    for folder in (runs, runs.rehearsed):
+        for record in folder.read_all(folder.keys()).values():
+            device = record.environment.get("device")
+            if isinstance(device, str) and device not in listed:
+                memories_gb[device] = float(record.environment.get("gpu_memory_gb", memories_gb.get(device, 0)))
+    return memories_gb

@@ -1,0 +1,137 @@
+"""Simulate how a cluster executes runs, to predict their wall time and their disk space."""
+
+from __future__ import annotations
+
+import heapq
+import math
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import accumulate
+
+from harness.core.errors import ConfigError
+from harness.launch.cost import count_passes
+from harness.launch.gpus import Resources
+from harness.launch.plan import PlannedRun, total_device_hours
+
+# In each update, a device waits for the other devices as long as it takes to process SYNC_OVERHEAD_IMAGES images.
+# With 20 images, the predicted times for a ResNet-50 on 8 to 64 H100s agree within 10 % with docs/notes/speed.md.
+SYNC_OVERHEAD_IMAGES = 20
+# An update takes as long as four forward passes: one for each of the two networks, and two for the backward pass.
+# With activation checkpointing, an update takes as long as five forward passes.
+ACTIVATION_CHECKPOINTING_SLOWDOWN = 5 / 4
+ONE_DEVICE = Resources(workers=1, cpus=1, gpu=1.0)
+
+
+@dataclass(frozen=True)
+class Schedule:
+    """The hours after which each run starts and ends on a cluster, by its key."""
+
+    runs: Sequence[PlannedRun]
+    gpus: int
+    starts: Mapping[str, float]
+    ends: Mapping[str, float]
+
+    @property
+    def wall_hours(self) -> float:
+        return max(self.ends.values(), default=0.0)
+
+    @property
+    def first_table_hours(self) -> float | None:
+        """Return the hours until every run of the first seed has ended; None if there is no such run, or no other."""
+        ends = [self.ends[run.key] for run in self.runs if run.seed_position == 0]
+        return max(ends) if 0 < len(ends) < len(self.runs) else None
+
+    @property
+    def busy_fraction(self) -> float:
+        """Return the part of the wall time in which a device works, on average."""
+        if not self.wall_hours:
+            return 0.0
+        return total_device_hours(self.runs) / (self.wall_hours * self.gpus)
+
+    @property
+    def peak_disk_bytes(self) -> int:
+        """Return the most disk space that the runs need at the same time.
+
+        The checkpoints of a run exist while it is executed, and the network of a candidate until the best is chosen.
+        """
+        needed_until: dict[str, float] = {}
+        for run in self.runs:
+            for key in run.spec.needs:
+                needed_until[key] = max(self.ends[run.key], needed_until.get(key, 0.0))
+        changes = []
+        for run in self.runs:
+            changes.append((self.starts[run.key], run.cost.disk_bytes))
+            changes.append((self.ends[run.key], -run.cost.temporary_bytes))
+            if run.spec.is_candidate:
+                changes.append((needed_until.get(run.key, math.inf), -run.cost.kept_bytes))
+        changes.sort()  # at the same time, deletions come first, because a run ends before the next one starts
+        return max(accumulate(change for _, change in changes), default=0)
+
+
+def simulate_schedule(
+    runs: Sequence[PlannedRun], gpus: int = 1, resources: Mapping[str, Resources] | None = None
+) -> Schedule:
+    """Simulate how `gpus` devices execute runs; without `resources`, each run takes one device.
+
+    A run is ready when all runs on which it depends have ended. The first ready run starts as soon as enough devices
+    are free, and no later one overtakes it. Failures, the borders of nodes, and shared GPUs are left out.
+    """
+    assigned = [resources[run.key] if resources else ONE_DEVICE for run in runs]
+    widest = max((one.workers for one in assigned), default=1)
+    if widest > gpus:
+        raise ConfigError(f"--gpus {gpus}: each run uses {widest}, set by HARNESS_WORKERS", "give more GPUs")
+
+    keys = {run.key for run in runs}
+    waits_for = [keys.intersection(run.spec.needs) for run in runs]
+    followers = defaultdict[str, list[int]](list)
+    for place, needed in enumerate(waits_for):
+        for key in needed:
+            followers[key].append(place)
+
+    ready = [place for place, needed in enumerate(waits_for) if not needed]  # a heap of places in `runs`
+    running: list[tuple[float, int]] = []  # a heap of ends and places
+    starts: dict[str, float] = {}
+    ends: dict[str, float] = {}
+    now = 0.0
+    free = gpus
+    while ready or running:
+        while ready and assigned[ready[0]].workers <= free:
+            place = heapq.heappop(ready)
+            run = runs[place]
+            free -= assigned[place].workers
+            starts[run.key] = now
+            ends[run.key] = now + predict_run_hours(run, assigned[place])
+            heapq.heappush(running, (ends[run.key], place))
+
+        now, place = heapq.heappop(running)
+        free += assigned[place].workers
+        ended = runs[place].key
+        for follower in followers[ended]:
+            waits_for[follower].remove(ended)
+            if not waits_for[follower]:
+                heapq.heappush(ready, follower)
+    return Schedule(runs, gpus, starts, ends)
+
+
+def predict_run_hours(run: PlannedRun, resources: Resources) -> float:
+    """Return how many hours a run takes from its start to its end.
+
+    If several devices share the images of an update, each of them waits for the batch statistics and gradients of the
+    others. Each of them issues at least one pass of every update, which takes the time of its host.
+    """
+    cost = run.cost
+    workers = resources.workers
+    slowdown = ACTIVATION_CHECKPOINTING_SLOWDOWN if resources.recomputes else 1.0
+    if workers == 1:
+        return cost.device_hours * slowdown
+    # a measured speed, or that of a CPU, is not split into its parts
+    busy_hours = max(cost.compute_hours, cost.loader_hours) or cost.device_hours
+    images = (run.spec.update_batch or math.inf) / workers
+    host_hours = cost.host_hours / min(workers, count_passes(run.spec))
+    return max(busy_hours / workers * slowdown * (1 + SYNC_OVERHEAD_IMAGES / images), host_hours)
+
+
+def kept_disk_bytes(runs: Iterable[PlannedRun]) -> int:
+    """Return the disk space of all files that remain after the runs have ended, such as encoders and features."""
+    return sum(run.cost.kept_bytes for run in runs if not run.spec.is_candidate)
