@@ -268,10 +268,12 @@ class PrefetchThread(EpochIterator):
         heights, widths = beton.heights[positions], beton.widths[positions]
         failed = np.zeros(len(positions), np.int64)
         pixels = allocate_crops(request)
-        crops, sizes = pixels.numpy(), np.array(request.sizes, np.int64)
+        crops = pixels.numpy()
+        sizes = np.array(request.sizes, np.int64)
 
         def run(start: int, stage: Callable[..., object], node: int) -> None:
-            part, workspace = slice(start, start + IMAGES_PER_TASK), self.reader.workspace()
+            part = slice(start, start + IMAGES_PER_TASK)
+            workspace = self.reader.workspace()
             memory = (
                 crops[part],
                 boxes[part],
