@@ -137,8 +137,8 @@ def test_a_damaged_record(tmp_path: Path, capsys: pytest.CaptureFixture[str]) ->
     path = tmp_path / "home" / "runs" / key / "record.json"
     path.parent.mkdir(parents=True)
     path.write_text("{")
-    for verb in ("plan", "status", "report"):
-        assert main([verb, "5b"]) == 0
+    for verb, *options in (["plan", "--runs"], ["status"], ["report"]):
+        assert main([verb, "5b", *options]) == 0
         told, complaint = capsys.readouterr()
         assert f"{path} is not a valid record" in complaint
         assert "delete this file" in complaint

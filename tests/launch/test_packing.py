@@ -14,7 +14,6 @@ from harness.launch.plan import Plan, PlannedRun, RunStatus
 
 pytest.importorskip("ray.tune")
 from ray.tune.search import Searcher
-from tests.launch.test_wall_time import run_graphs
 
 from harness.launch import scheduler
 from harness.launch.cost import MachineSpeeds
@@ -22,6 +21,7 @@ from harness.launch.machines import find_machine
 from harness.launch.retries import RetryCounter
 from harness.launch.scheduler import Scheduler
 from harness.tracking.runs_folder import RunsFolder
+from tests.launch.test_simulation import run_graphs
 
 STEPS = 2000  # a simulated sweep that has not ended after so many steps counts as hanging
 SHARES = (0.1, 0.25, 0.3, 0.5, 1.0)
