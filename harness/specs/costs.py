@@ -20,7 +20,7 @@ ACTIVATION_FRACTIONS: dict[str, float] = {
 # the memory that a training image needs besides its kept activations, as a multiple of the largest output of a layer
 TRAINING_MAPS = 2
 # the same for each view of a pretraining, in its precision; fitted to the counts of torch for ResNets with joined views
-JOINED_MAPS = 5
+JOINED_MAPS = 4.5
 # without a backward pass, an image needs memory for a block's input and for the outputs of the block's layers;
 # INFERENCE_MAPS is this memory as a multiple of the largest output of a layer
 INFERENCE_MAPS = 4
@@ -169,7 +169,7 @@ class CostTable:
         """Return the bytes of activations that are kept for an image until the encoder's backward pass, in float32."""
         return _scale_to_size(self.encoder(shape).kept_bytes, shape.image_size)
 
-    def transient_bytes(self, shape: WorkloadShape, maps: int = TRAINING_MAPS) -> float:
+    def transient_bytes(self, shape: WorkloadShape, maps: float = TRAINING_MAPS) -> float:
         """Return the bytes that processing an image needs, besides the activations kept for the backward pass."""
         return maps * _scale_to_size(self.encoder(shape).map_bytes, shape.image_size)
 

@@ -66,8 +66,8 @@ def finish(plan: Plan, is_done: Callable[[PlannedRun], bool]) -> Plan:
     [
         (8, 80, 8, False),
         (64, 80, 8, False),
-        (64, 141, 4, False),  # 110 GB
-        (64, 64, 16, False),  # on 8, the 56 GB would fit, but not into 80 %
+        (64, 141, 4, False),
+        (64, 64, 16, False),  # on 8, the 55 GB would fit, but not into 80 %
         (16, 40, 16, False),
         (8, 40, 8, True),
         (8, 48, 8, True),  # on 4, the 47 GB would fit, but not into 80 %
