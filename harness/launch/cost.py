@@ -285,7 +285,7 @@ def _devices_per_worker(record: Record) -> float:
 
 def _read_workload(record: Record, runs: RunsFolder) -> Workload:
     spec = parse_spec(record.spec, RunSpec)
-    others = {key: read_spec(runs, key) for key in spec.retrain_candidates}
+    others: dict[str, Spec] = {key: read_spec(runs, key) for key in spec.retrain_candidates}
     if encoder_key := find_encoder_key(spec):
         others[encoder_key] = read_spec(runs, encoder_key)
     return spec.workload(read_network_costs(), others)

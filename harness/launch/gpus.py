@@ -348,7 +348,7 @@ def extra_gpu_resources(gpus: Collection[tuple[str, int, bool]]) -> dict[str, fl
     GPUs report slightly more memory than their data sheet states. The smaller number counts, so that a command makes
     the same choice as its plan; it is the reported one for a GPU that is also sold with more memory.
     """
-    data_sheet_gb = {}
+    data_sheet_gb: dict[str, float | None] = {}
     for machine in read_machines().values():
         data_sheet_gb |= dict.fromkeys(machine.reported, machine.memory_gb)
     memories_gb = []
