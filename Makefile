@@ -165,5 +165,5 @@ format: .venv/dev ## format the code with ruff
 try-fresh: ## test the README's first commands in bare Debian systems; needs root, debootstrap [FRESH="trixie:root"]
 	@bash tools/try_fresh.sh $(FRESH)
 
-lock: .venv/ready ## update requirements.lock, the locks of tests/ and docs/, and the versions of torch in tools/torch/ from pyproject.toml
+lock: .venv/ready ## update requirements.lock, the locks of tests/ and docs/, and the newest torch in tools/torch/ from pyproject.toml
 	@bash tools/lock.sh

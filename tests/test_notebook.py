@@ -99,7 +99,7 @@ def test_an_old_torch_is_replaced_by_one_for_old_drivers(
     notebook.update(GPU="cpu", run_program=lambda *words, **_: programs.append(words))
     monkeypatch.setattr("importlib.metadata.distributions", lambda **_: [SimpleNamespace(version=installed)])
     execute_cells(notebook, "install")
-    oldest = re.findall(r"^torch(?:vision)?==\S+", (CHECKOUT / "tools/torch/oldest.txt").read_text(), re.MULTILINE)
+    oldest = re.findall(r"^torch(?:vision)?==\S+", (CHECKOUT / "requirements.lock").read_text(), re.MULTILINE)
     assert [word for word in programs[0] if word.startswith("torch")] == ([] if kept else oldest)
 
 

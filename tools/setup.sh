@@ -64,26 +64,6 @@ install_for_ffcv() {
   return 1
 }
 
-# Succeed if nvidia-smi reports, for some GPU, a value of the property $1 that is below $2.
-some_gpu_is_below() {
-  { nvidia-smi --query-gpu="$1" --format=csv,noheader 2>/dev/null || true; } |
-    awk -v limit="$2" '/^[0-9]/ && $1 + 0 < limit { found = 1 } END { exit !found }'
-}
-
-# Print which torch to install: `cuda13`, which is that of requirements.lock, or the name of a file in tools/torch/.
-# Another choice than the default is kept, because the next setup may run on a login node that has no driver.
-choose_torch() {
-  if [ -n "${HARNESS_TORCH:-}" ]; then
-    echo "$HARNESS_TORCH"
-  elif [ "$installed_torch" != cuda13 ]; then
-    echo "$installed_torch"
-  elif some_gpu_is_below driver_version 580 || some_gpu_is_below compute_cap 7.5; then
-    echo cuda12 # CUDA 13 needs driver 580, and has no kernels for a V100
-  else
-    echo cuda13
-  fi
-}
-
 # Print requirements.lock without the packages whose names match $1. An entry is a line and the indented hashes below.
 lock_without() {
   awk -v names="^($1)==" '/^[^ ]/ { left_out = $0 ~ names } !left_out' requirements.lock
@@ -97,13 +77,13 @@ fi
 
 started=$SECONDS
 torch_packages='torch|torchvision|triton|nvidia-.*|cuda-.*'
-installed_torch=$(cat .venv/torch 2>/dev/null || echo cuda13)
-torch=$(choose_torch)
-[ "$torch" = cuda13 ] || [ -f "tools/torch/$torch.txt" ] ||
-  fail "HARNESS_TORCH=$torch is unknown; use cuda13, cuda12, oldest or newest"
-if some_gpu_is_below driver_version 525; then
-  say "no supported torch can use the GPUs of this machine; install NVIDIA's driver 525 or later"
+# `cuda12` is the torch of requirements.lock. No driver is asked, because a login node has none.
+installed_torch=$(cat .venv/torch 2>/dev/null || true)
+torch=${HARNESS_TORCH:-cuda12}
+if [ -z "${HARNESS_TORCH:-}" ] && [ "$installed_torch" = newest ]; then
+  torch=newest
 fi
+[ "$torch" = cuda12 ] || [ "$torch" = newest ] || fail "HARNESS_TORCH=$torch is unknown; use cuda12 or newest"
 python=$(find_python) ||
   fail "Python 3.11 to 3.14 with venv is needed (Debian: python3-venv); name one with HARNESS_PYTHON=/path/to/python3.12"
 if [ ! -x .venv/bin/python ]; then
@@ -122,10 +102,10 @@ if [ -n "${HARNESS_WITHOUT_FFCV:-}" ] || ! install_for_ffcv; then
   left_out=ffcv
 fi
 lock=.venv/installed.lock
-if [ "$torch" = cuda13 ]; then
+if [ "$torch" = cuda12 ]; then
   lock_without "${left_out:-none}" >"$lock"
 else
-  lock_without "$torch_packages${left_out:+|$left_out}" | cat - "tools/torch/$torch.txt" >"$lock"
+  lock_without "$torch_packages${left_out:+|$left_out}" | cat - tools/torch/newest.txt >"$lock"
 fi
 say "installing the locked Python packages with HARNESS_TORCH=$torch (torch brings several GB)"
 if [ "$torch" != "$installed_torch" ]; then

@@ -25,14 +25,13 @@ UV = """case $2 in
 esac"""
 
 
-def run_setup(folder: Path, gpu: tuple[str, str] | None, **variables: str) -> subprocess.CompletedProcess[str]:
-    """Run a copy of the script that installs nothing; `gpu` is the driver's version and the compute capability."""
+def run_setup(folder: Path, **variables: str) -> subprocess.CompletedProcess[str]:
+    """Run a copy of the script that installs nothing."""
     shutil.copytree(CHECKOUT / "tools", folder / "tools", dirs_exist_ok=True)
     shutil.copy(CHECKOUT / "requirements.lock", folder)
     programs = folder / ".venv" / "bin"
     programs.mkdir(parents=True, exist_ok=True)
-    smi = f"case $1 in *driver_version) echo {gpu[0]} ;; *) echo {gpu[1]} ;; esac" if gpu else "echo failed; exit 9"
-    for name, body in {"python": "", "uv": UV, "nvidia-smi": smi}.items():
+    for name, body in {"python": "", "uv": UV}.items():
         (programs / name).write_text(f"#!/usr/bin/env bash\n{body}\n")
         (programs / name).chmod(0o755)
     environment = {"PATH": f"{programs}:{os.environ['PATH']}", "HARNESS_PYTHON": "true", "HARNESS_WITHOUT_FFCV": "1"}
@@ -59,21 +58,11 @@ def test_the_setup_checks_every_hash() -> None:
         assert re.search(rf"^{tool}==\S+ \\\n    --hash=sha256:", file.read_text(), re.MULTILINE), tool
 
 
-@pytest.mark.parametrize(
-    ("gpu", "cuda"),
-    [
-        (None, "13"),
-        (("580.65.06", "7.5"), "13"),
-        (("595.45", "10.0"), "13"),
-        (("570.86.15", "9.0"), "12"),
-        (("580.65.06", "7.0"), "12"),
-    ],
-)
-def test_the_setup_installs_a_torch_that_can_use_the_gpu(
-    tmp_path: Path, gpu: tuple[str, str] | None, cuda: str
+@pytest.mark.parametrize(("variables", "cuda"), [({}, "12"), ({"HARNESS_TORCH": "newest"}, "13")])
+def test_torch_is_built_for_cuda_12_unless_the_newest_is_asked_for(
+    tmp_path: Path, variables: dict[str, str], cuda: str
 ) -> None:
-    """Check that a driver before 580, or a V100, gets CUDA 12, and all other packages stay those of the lock."""
-    ended = run_setup(tmp_path, gpu)
+    ended = run_setup(tmp_path, **variables)
     assert ended.returncode == 0, ended.stderr
     assert requested_cuda(tmp_path) == [cuda]
     names = re.findall(r"^(torch|torchvision|triton|ray|ffcv)==", (tmp_path / "requested").read_text(), re.MULTILINE)
@@ -81,28 +70,28 @@ def test_the_setup_installs_a_torch_that_can_use_the_gpu(
 
 
 def test_a_chosen_torch_is_kept_until_another_is_chosen(tmp_path: Path) -> None:
-    """Check that a later setup on a login node keeps CUDA 12, and that a change first removes the old libraries."""
-    run_setup(tmp_path, None, HARNESS_TORCH="cuda12")
-    assert (tmp_path / "removed").read_text().split() == ["nvidia-nccl-cu13", "torch"]
+    run_setup(tmp_path, HARNESS_TORCH="newest")
     (tmp_path / "removed").unlink()
-    run_setup(tmp_path, None)
-    assert requested_cuda(tmp_path) == ["12"]
-    assert "HARNESS_TORCH=cuda11 is unknown" in run_setup(tmp_path, None, HARNESS_TORCH="cuda11").stderr
-    assert not (tmp_path / "removed").exists()
-    run_setup(tmp_path, None, HARNESS_TORCH="cuda13")
+    run_setup(tmp_path)
     assert requested_cuda(tmp_path) == ["13"]
+    assert "HARNESS_TORCH=cuda11 is unknown" in run_setup(tmp_path, HARNESS_TORCH="cuda11").stderr
+    assert not (tmp_path / "removed").exists()
+    run_setup(tmp_path, HARNESS_TORCH="cuda12")
+    assert requested_cuda(tmp_path) == ["12"]
+    assert (tmp_path / "removed").read_text().split() == ["nvidia-nccl-cu13", "torch"]
 
 
-def test_a_driver_that_no_torch_can_use_is_reported(tmp_path: Path) -> None:
-    """Check that the setup names the driver that is needed if even CUDA 12 does not help."""
-    assert "driver 525 or later" in run_setup(tmp_path, ("470.57.02", "7.5")).stdout
+def test_the_default_of_an_earlier_version_is_replaced(tmp_path: Path) -> None:
+    (tmp_path / ".venv").mkdir()
+    (tmp_path / ".venv" / "torch").write_text("cuda13\n")
+    run_setup(tmp_path)
+    assert requested_cuda(tmp_path) == ["12"]
+    assert (tmp_path / "removed").read_text().split() == ["nvidia-nccl-cu13", "torch"]
 
 
-@pytest.mark.parametrize("name", ["cuda12", "oldest", "newest"])
-def test_every_locked_torch_is_allowed_and_has_hashes(tmp_path: Path, name: str) -> None:
-    """Check that pyproject.toml allows each torch of the setup, and that no package is locked twice or without hash."""
-    run_setup(tmp_path, None, HARNESS_TORCH=name)
-    own = (CHECKOUT / "tools" / "torch" / f"{name}.txt").read_text()
+def test_the_newest_torch_is_allowed_and_has_hashes(tmp_path: Path) -> None:
+    run_setup(tmp_path, HARNESS_TORCH="newest")
+    own = (CHECKOUT / "tools" / "torch" / "newest.txt").read_text()
     shared, found, _ = (tmp_path / "requested").read_text().partition(own)
     assert found
     assert not set(re.findall(r"^\S+==", own, re.MULTILINE)) & set(re.findall(r"^\S+==", shared, re.MULTILINE))
@@ -114,20 +103,20 @@ def test_every_locked_torch_is_allowed_and_has_hashes(tmp_path: Path, name: str)
 
 
 def test_no_package_is_replaced_under_a_running_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    run_setup(tmp_path, None)
+    run_setup(tmp_path)
     (tmp_path / "requested").unlink()
     monkeypatch.setattr(sys, "prefix", str(tmp_path / ".venv"))
     with hold_packages():
-        assert run_setup(tmp_path, None).returncode == 0
+        assert run_setup(tmp_path).returncode == 0
         assert not (tmp_path / "requested").exists()
-    run_setup(tmp_path, None)
+    run_setup(tmp_path)
     assert (tmp_path / "requested").exists()
 
 
 def test_a_failing_conda_leaves_a_setup_without_ffcv(tmp_path: Path) -> None:
     """Check that the setup names the log, installs all other packages, and tries again the next time."""
     for _ in range(2):
-        ended = run_setup(tmp_path, None, HARNESS_WITHOUT_FFCV="", HARNESS_CONDA="false")
+        ended = run_setup(tmp_path, HARNESS_WITHOUT_FFCV="", HARNESS_CONDA="false")
         assert ended.returncode == 0, ended.stderr
         assert ".venv/conda.log" in ended.stdout
         assert {"ffcv", "ray"} & read_lock_file(tmp_path / "requested").keys() == {"ray"}
