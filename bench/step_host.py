@@ -35,7 +35,8 @@ from harness.training.compilation import compile_networks
 from harness.training.step import train_step
 from tests.support.runs.small_pretrainings import initial_state
 
-RANKS, IMAGES_PER_RANK, IMAGE_SIZE, CHANNELS, HEADS = 8, 2, 64, 2, (16, 8)
+RANKS, IMAGES_PER_RANK, IMAGE_SIZE, HEADS = 8, 2, 64, (16, 8)
+CHANNELS = 8  # with 2 or 4, oneDNN's strided 1x1 convolution writes beyond its memory on a CPU with only AVX2
 
 
 def make_graph_free(graph: GraphModule, _inputs: Any) -> Callable[..., Any]:
