@@ -36,9 +36,9 @@ def rehearse(**arguments: Any) -> int:
 
 
 def _print_speeds(plan: Plan, records: dict[str, Record], memory_gb: float | None) -> None:
-    """Print the state and speed of each short run, and the fraction of time in which it waited for images."""
+    """Print the state and speed of each short run, whether it was compiled, and how long it waited for images."""
     held = f"GPU GB (of {memory_gb:.0f})" if memory_gb else "GPU GB"
-    table = text_table(["run", "state"], ["devices", held, "s/update", "images/s", "waiting"])
+    table = text_table(["run", "state", "compiled"], ["devices", held, "s/update", "images/s", "waiting"])
     for run in plan.runs:
         table.add_row(run_title(run), *_speed_row(run, records.get(run.key)))
     print_table(table)
@@ -46,12 +46,13 @@ def _print_speeds(plan: Plan, records: dict[str, Record], memory_gb: float | Non
 
 def _speed_row(run: PlannedRun, record: Record | None) -> list[str]:
     if record is None:
-        return ["not tried", *["-"] * 5]
+        return ["not tried", *["-"] * 6]
     cost, seconds = record.cost, record.cost.get("update_s")
     schedule = getattr(run.spec, "schedule", run.spec)
     images = getattr(schedule, "update_batch", getattr(schedule, "batch", None))
     return [
         record.state,
+        {True: "yes", False: "no", None: "-"}[record.environment.get("compiled")],
         str(record.environment.get("world", "-")),
         f"{cost['gpu_peak_bytes'] / 1e9:.1f}" if "gpu_peak_bytes" in cost else "-",
         f"{seconds:.3g}" if seconds else "-",

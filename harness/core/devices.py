@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import functools
+import os
 import platform
+import shutil
+import sysconfig
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -54,11 +58,20 @@ def can_compile_kernels(device: torch.device) -> bool:
 
 @functools.cache
 def compiler_warning(device: torch.device) -> str | None:
-    """Return why GPU kernels cannot be compiled, and what to do; None if they can, or if the device is not a GPU."""
-    problem = find_compile_error(device) if device.type == "cuda" else None
-    if problem is None:
+    """Return what this machine lacks to compile GPU kernels, and what to do; None if nothing, or without a GPU."""
+    missing = _find_missing_compiler() if device.type == "cuda" else None
+    if missing is None:
         return None
-    return f"{platform.node()}: GPU kernels cannot be compiled ({problem}), so runs are slower; {COMPILER_REMEDY}"
+    return f"not compiled, and slower: {platform.node()} lacks {missing}; {COMPILER_REMEDY}"
+
+
+def _find_missing_compiler() -> str | None:
+    """Return the first missing thing with which Triton builds the launcher of a kernel."""
+    if not (os.environ.get("CC") or shutil.which("gcc") or shutil.which("clang")):
+        return "a C compiler"
+    if not (Path(sysconfig.get_path("include", "posix_prefix")) / "Python.h").exists():
+        return "Python's headers"
+    return None
 
 
 def find_compile_error(device: torch.device) -> str | None:

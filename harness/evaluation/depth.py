@@ -59,7 +59,6 @@ class DepthTraining(FinetuneTask[DepthNetwork]):
         network = DepthNetwork(encoder, decoder_filters(encoder))
         network.to(self._device).train()
         super().__init__(spec, feed, network, DepthRegression(network), spec.steps, ranks)
-        self.image_shape = spec.crop
 
     def learning_rate(self, step: int) -> float:
         spec = self.spec

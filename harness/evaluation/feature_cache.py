@@ -20,14 +20,13 @@ from torch import Tensor
 from harness.core.array_types import Integers
 from harness.core.atomic_write import write_durably
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.frozen_encoder import FrozenEncoder, images_per_batch, prepare_for_inference
+from harness.evaluation.frozen_encoder import FrozenEncoder, prepare_for_inference
 from harness.evaluation.scorer import Scorer
 from harness.evaluation.work_meter import WorkMeter
 from harness.models.encoder import Encoder
 from harness.models.tensor_files import open_tensor_file, tensors_sha256
 from harness.specs.base import Precision
 from harness.specs.evaluation_data import Crop
-from harness.training.compilation import CompileOptions
 from harness.training.distributed import Ranks, broadcast_from_rank0, world_and_rank
 from harness.training.loop import Diverged, Stopped
 from harness.training.precision import HALF_DTYPES
@@ -35,8 +34,6 @@ from harness.training.precision import HALF_DTYPES
 # version of the image preprocessing; increase it whenever a change of the code changes features
 PREPROCESSING_VERSION = 1
 PART_INTERVAL_S = 30.0  # the features of an unfinished split are saved so often
-# Compilation takes minutes, in which a GPU is predicted to compute the features of about so many images without it.
-COMPILED_FROM_IMAGES = 200_000
 CHECKED_ROWS = 1 << 14  # features are checked in chunks, because ImageNet's fill a large part of a GPU
 
 
@@ -74,7 +71,7 @@ class Extraction:
         code: The digest of the code. Features of other code are computed again, because the record of a run names
             only the code of the run itself.
         stopping: Returns whether to save the features so far and raise Stopped; it is asked after every batch.
-        compile_options: None if the encoder is never compiled.
+        compiles: Whether the encoder is compiled.
 
     """
 
@@ -83,7 +80,7 @@ class Extraction:
     code: str = ""
     meter: WorkMeter = field(default_factory=WorkMeter)
     stopping: Callable[[], bool] | None = None
-    compile_options: CompileOptions | None = None
+    compiles: bool = False
 
 
 class FeatureCache:
@@ -190,11 +187,7 @@ class FeatureCache:
     @cached_property
     def _frozen_encoder(self) -> FrozenEncoder:
         """The encoder in its fast form, which is not needed if all features are found."""
-        options, images = self._extraction.compile_options, self.dataset.manifest.counts["train"]
-        compile_for = None
-        if options is not None and (options.requested or images >= COMPILED_FROM_IMAGES):
-            compile_for = images_per_batch(self._size, self.device), self._size, options
-        return prepare_for_inference(self._encoder, self.device, self._extraction.precision, compile_for)
+        return prepare_for_inference(self._encoder, self.device, self._extraction.precision, self._extraction.compiles)
 
     def _zeros(self, split: str) -> LabelledFeatures:
         data, images = self.dataset, len(self.dataset.positions(split))

@@ -89,7 +89,6 @@ class Finetuning(FinetuneTask[Classifier]):
         if spec.statistics_steps is not None:
             norm.set_momentum(network, batch_norm_momentum(spec.statistics_steps, feed.images, spec.batch))
         super().__init__(spec, feed, network, Supervised(network, dataset.classes), total, ranks)
-        self.image_shape = spec.data.image_size, spec.data.image_size
 
     def learning_rate(self, step: int) -> float:
         return cosine_decay(step, self.total, peak_learning_rate(self.spec.learning_rate, self.spec.batch))

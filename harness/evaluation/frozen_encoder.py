@@ -13,9 +13,7 @@ from harness.models.encoder import Encoder
 from harness.models.folding import fold_norms
 from harness.models.resnet import ResNet
 from harness.specs.base import Precision
-from harness.training.batches import noise_images
-from harness.training.compilation import CompileOptions, all_ranks_can_compile
-from harness.training.compile_trial import compile_encoder
+from harness.training.compilation import compile_blocks
 from harness.training.precision import forward_in_precision, keep_freed_memory
 
 # The pixels that each thread of a CPU gets in one pass through a ResNet. With more, the activations no longer fit into
@@ -49,7 +47,7 @@ def prepare_for_inference(
     encoder: Encoder,
     device: torch.device,
     precision: Precision = "float32",
-    compile_for: tuple[int, int, CompileOptions] | None = None,
+    compiles: bool = False,
 ) -> FrozenEncoder:
     """Move an encoder to the device in eval mode, and return its fastest form there; its weights do not change.
 
@@ -57,8 +55,7 @@ def prepare_for_inference(
         encoder: The encoder. One that this function has returned is returned as it is.
         device: The device on which the images will be.
         precision: The precision in which the features are computed.
-        compile_for: The number of images in a batch, their size and the options, if compilation would pay off. All
-            processes must then call this function together. If compilation fails, the encoder runs uncompiled.
+        compiles: Whether to compile the encoder.
 
     """
     if isinstance(encoder, FrozenEncoder):
@@ -68,12 +65,8 @@ def prepare_for_inference(
         keep_freed_memory()
         if isinstance(network, ResNet):  # on a GPU, the compiler merges the norms with their neighbours
             network = fold_norms(network)
-    if compile_for is not None:
-        images, size, options = compile_for
-        if all_ranks_can_compile(device, options):
-            images = images if is_accelerator(device) else min(images, _images_per_pass(network, size * size))
-            view = noise_images((images, 3, size, size), 0, device, torch.float32)
-            network = compile_encoder(network, view, precision, options)
+    if compiles:
+        compile_blocks(network)
     return FrozenEncoder(network, precision)
 
 

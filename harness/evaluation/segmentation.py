@@ -62,7 +62,6 @@ class SegmentationTraining(FinetuneTask[FCN]):
         network = FCN(encoder, dataset.classes)
         network.to(self._device).train()
         super().__init__(spec, feed, network, PixelClassification(network), spec.steps, ranks)
-        self.image_shape = spec.crop, spec.crop
 
     def learning_rate(self, step: int) -> float:
         return step_decay(step, self.total, self.spec.learning_rate, self.spec.drops)

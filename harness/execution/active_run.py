@@ -21,6 +21,8 @@ from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, ScoredTask
 from harness.evaluation.trivial_baseline import flag_trivial_scores
 from harness.execution import caveats
+from harness.execution.compile_check import decide_compilation
+from harness.execution.compiled_runs import is_compiled
 from harness.execution.context import RunContext
 from harness.execution.dataset_check import check_dataset_unchanged, check_opened_dataset
 from harness.execution.local_copies import open_run_dataset
@@ -37,10 +39,11 @@ from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec
 from harness.training import loop
 from harness.training.checkpoint import Checkpoints
-from harness.training.compilation import CompileOptions
+from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks, broadcast_from_rank0, gather_objects, world_and_rank
 from harness.training.finetune_task import FinetuneTask
 from harness.training.loop import Diverged
+from harness.training.pretraining import Pretraining
 
 
 @dataclass(frozen=True)
@@ -58,6 +61,7 @@ class ActiveRun:
     attempt: Attempt | None
     observer: RunObserver
     context: RunContext
+    compiles: bool  # whether the run compiles its networks
 
     @cached_property
     def dataset(self) -> Dataset:
@@ -78,11 +82,6 @@ class ActiveRun:
     def ranks(self) -> Ranks:
         """Return which part of each update this process computes."""
         return assign_ranks(self.training_spec, self.context)
-
-    @property
-    def compile_options(self) -> CompileOptions:
-        """Return whether and how the run compiles its networks."""
-        return CompileOptions(self.observer.note, self.folder.parent / "compile_failure.txt", self.context.compiles)
 
     def start_training(self, task: loop.Task) -> loop.Training:
         """Prepare the training of a task, which continues from the latest checkpoint in the run's folder."""
@@ -107,8 +106,8 @@ class ActiveRun:
     def train(self, task: loop.Task) -> dict[str, float]:
         """Execute all remaining updates of a task, and return values for the field `cost` of the run's record."""
         try:
-            if isinstance(task, FinetuneTask):
-                task.compile_network(self.compile_options)
+            if self.compiles and isinstance(task, Pretraining | FinetuneTask):
+                compile_networks(task.state)
             loop.train_to_end(self.start_training(task))
         finally:
             task.close()
@@ -143,6 +142,8 @@ class ActiveRun:
         """Write the final record, with the cost of the run and the digest of its output added, and return it."""
         check_dataset_unchanged(Path(self.context.data), self.spec, self.record)
         record = replace(record, output=output_digest(record))
+        if is_compiled(self.training_spec):
+            record = replace(record, environment=record.environment | {"compiled": self.compiles})
         world, _ = world_and_rank()
         observer, spent_s = self.observer, self.observer.spent_s
         cost = {"wall_s": spent_s, "worker_s": spent_s * world}
@@ -196,6 +197,7 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
     """
     runs = RunsFolder(Path(context.runs), Path(context.data))
     spec = read_spec(runs, key, RunSpec)
+    compiles, compile_note = decide_compilation(spec, context)
     own: list[Attempt] = []  # only the first process of the run adds its attempt to this list
 
     def begin() -> tuple[Record, Path | None] | None:
@@ -232,8 +234,10 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
         if attempt is not None:
             attempt.release()
         raise
+    if compile_note is not None:
+        observer.note(compile_note)
     reset_peak_memory()
-    return ActiveRun(spec, record, runs, folder, attempt, observer, context)
+    return ActiveRun(spec, record, runs, folder, attempt, observer, context, compiles)
 
 
 def _first_record(

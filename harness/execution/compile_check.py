@@ -1,249 +1,272 @@
-"""Compile the updates of a training if a trial shows that compiled updates give the same numbers.
+"""Check once that compiled code gives the numbers of plain torch, and let runs read the verdict.
 
-Compilers have bugs, and a network can be trained with wrong gradients without any error message. For each new
-combination of network, batch, device and torch version, a few updates are therefore computed both with and without
-compilation. Each compiled update starts from the same state as the corresponding update without compilation, so that
-differences do not add up. The gradient is compared as a whole in the run's precision, and tensor by tensor in float32.
+A command calls `check_compilation` before its runs. The check builds a run's network in one process, and compares both
+variants on a small batch of noise; so it needs neither the dataset nor a trained encoder. Its verdict is a file in
+HARNESS_HOME, which holds for all runs with the same compiled code (compiled_runs.py), type of GPU and version of torch.
 """
 
 from __future__ import annotations
 
+import gc
 import json
-from collections.abc import Callable, Sequence
-from contextlib import nullcontext
-from dataclasses import asdict, astuple, dataclass, fields, replace
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 
+from harness.config.method_file import METHOD_COPY_NAME
 from harness.core.atomic_write import write_json
-from harness.core.devices import device_name
-from harness.models.norm import find_batch_norms
-from harness.specs.base import Precision
-from harness.specs.run_key import to_json_value
-from harness.tracking.runs_folder import UPDATE_CHECKS_FOLDER, RunsFolder
-from harness.training.compilation import (
-    Backend,
-    CompileOptions,
-    all_ranks_can_compile,
-    compile_networks,
-    forget_other_forms,
+from harness.core.devices import can_compile_kernels, compiler_warning, device_name, is_accelerator
+from harness.core.errors import ConfigError, UserError, first_line
+from harness.core.storage_failures import shared_path_exists
+from harness.evaluation.depth import decoder_filters
+from harness.execution.compiled_runs import (
+    FROZEN_KINDS,
+    SHALLOWER_RESNETS,
+    describe_compiled_code,
+    is_compiled,
+    list_image_shapes,
 )
-from harness.training.compile_trial import (
-    FULL_PRECISIONS,
-    ROUNDING_TOLERANCES,
-    TENSOR_TOLERANCE,
-    damp_residuals,
-    run_shared_trial,
-    without_tf32,
-    worst_tensor_distance,
-)
-from harness.training.distributed import broadcast_from_rank0, world_and_rank
-from harness.training.loss_scaling import MIN_SCALE
-from harness.training.pretraining import Pretraining
+from harness.execution.context import RunContext
+from harness.execution.encoders import build_encoder, load_encoder
+from harness.methods.base import Method, Outputs
+from harness.models import norm
+from harness.models.encoder import Encoder
+from harness.models.foreign_norm import adopt_batch_norms
+from harness.models.heads import Classifier
+from harness.models.pixel_networks import FCN, DepthNetwork
+from harness.models.resnet import ResNet
+from harness.specs.backbone import find_backbone
+from harness.specs.base import EncoderSpec, EvaluationSpec, RunSpec
+from harness.specs.datasets import register_custom_datasets
+from harness.specs.pretraining import ObjectiveSpec, OptimizerSpec, PretrainSpec
+from harness.tracking.runs_folder import COMPILE_CHECKS_FOLDER, RunsFolder
+from harness.tracking.spec_file import read_spec
+from harness.training import compile_comparison as comparison
+from harness.training.batch_plan import BatchPlan
+from harness.training.compilation import SWITCH_REMEDY, explain_compiler_failure, forget_other_code
+from harness.training.distributed import Ranks, gather_objects, world_and_rank
+from harness.training.precision import parameter_dtype, prepare_device, run_precision
+from harness.training.pretraining import build_pretraining_state
+from harness.training.random_layers import seed_random_layers
 from harness.training.state import TrainingState
+from harness.training.step import train_step
 
-TRIAL_UPDATES = 4
-LEAST_HALVED_SIZE = 32  # smaller images are not halved for the comparison in float32
-# The difference between the results of a compiled and a plain update is divided by the change that the update makes.
-# If an update changes almost nothing, the difference is divided by LEAST_ROUNDINGS times the rounding error instead.
-LEAST_ROUNDINGS = 100
-# Rounding errors have random directions, so they mostly cancel in sums. These quantities get a part of the tolerance.
-SUMMED_QUANTITIES, SUM_TOLERANCE_FACTOR = ("loss", "length of the gradient", "running statistics"), 0.2
-
-# a function of a training's state and the number of the update; it executes the update and returns the loss
-UpdateFunction = Callable[[TrainingState, int], Tensor]
+PRETRAINING_IMAGES = 16  # in a batch; with fewer, the batch norms of the heads would magnify rounding errors
+EVALUATION_IMAGES = 8  # in a batch; those of a segmentation are large
+CLASSES = 10  # no classifier is compiled, so any number serves
+LEAST_UPDATES_IN_EPOCH = 16  # so that the compared updates from the middle of a training lie before its end
 
 
-@dataclass(frozen=True, kw_only=True)
-class CompileCheck:
-    """The result of comparing compiled updates with updates that are not compiled.
+def decide_compilation(run: RunSpec, context: RunContext) -> tuple[bool, str | None]:
+    """Return whether a run compiles its networks, and a note if it is slower than it could be.
 
-    Each difference in this class is the largest relative difference in any of the compared updates. Differences in the
-    running statistics and in the target network are relative to the change that an update makes.
+    All processes of a run call this function together, and get the same answer.
     """
-
-    loss_difference: float
-    gradient_difference: float
-    tensor_difference: float
-    length_difference: float
-    statistics_difference: float
-    target_difference: float
-
-    def agrees(self, precision: Precision) -> bool:
-        """Return whether compiled and plain updates give similar enough results; a difference of NaN is too large."""
-        limit = ROUNDING_TOLERANCES[precision]
-        limits = dict.fromkeys(SUMMED_QUANTITIES, SUM_TOLERANCE_FACTOR * limit) | {"worst tensor": TENSOR_TOLERANCE}
-        return all(off <= limits.get(name, limit) for name, off in self.differences.items())
-
-    @property
-    def differences(self) -> dict[str, float]:
-        """Return the relative differences in the loss, gradient, running statistics and target network, by name."""
-        return {
-            "loss": self.loss_difference,
-            "gradient": self.gradient_difference,
-            "worst tensor": self.tensor_difference,
-            "length of the gradient": self.length_difference,
-            "running statistics": self.statistics_difference,
-            "target network": self.target_difference,
-        }
+    device = torch.device(context.device)
+    is_gpu = can_compile_kernels(device) or compiler_warning(device) is not None
+    if not context.compiles and not is_gpu:
+        return False, None
+    spec = _read_training_spec(run, context)
+    if context.compiles is False or not is_compiled(spec):
+        return False, None
+    if context.compiles is None:
+        obstacle = compiler_warning(device) or _read_verdict(spec, context)
+        for note in gather_objects(obstacle):
+            if note is not None:
+                return False, note
+    sizes = [getattr(spec, "model", None), spec.update_batch, spec.statistics_batch, world_and_rank()[0]]
+    forget_other_code([_describe_check(spec, context), sizes])
+    return True, None
 
 
-def compile_if_verified(
-    task: Pretraining, key: str, runs: RunsFolder, device: torch.device, options: CompileOptions
-) -> bool:
-    """Compile the networks of a training if trial updates show that compiled code gives the same numbers.
+def check_compilation(key: str, context: RunContext) -> str | None:
+    """Store a verdict for the compiled code of a run, unless there is one; return a note if it will not be compiled.
 
-    The trial's result is stored in the folder UPDATE_CHECKS_FOLDER, under a hash of everything that the kernels depend
-    on, and reused by later runs. Nothing is compiled if a rank's device cannot compile kernels. Returns whether the
-    networks are compiled.
+    Raises UserError, and stores nothing, if the check cannot be completed.
     """
-    if not all_ranks_can_compile(device, options):
-        return False
-    facts = _facts(task, device)
-    forget_other_forms(facts)
-    if options.requested:
-        compile_networks(task.state, options.backend)
-        return True
-    path = runs.check_file(UPDATE_CHECKS_FOLDER, facts)
-    check = broadcast_from_rank0(lambda: _read_earlier_check(path))
-    if check is None:
-        check = _compare_on_all_ranks(task, options)
-        if check is None:
-            return False
-        if world_and_rank()[1] == 0:
-            write_json(path, {"facts": facts, "run": key, "found": asdict(check)})
-    if not check.agrees(task.spec.precision):
-        off = ", ".join(f"{name} {difference:.2g}" for name, difference in check.differences.items())
-        options.note(f"updates are not compiled, because compiled ones differ from plain torch ({off}): {path}")
-        return False
-    compile_networks(task.state, options.backend)
-    return True
-
-
-def _compare_on_all_ranks(task: Pretraining, options: CompileOptions) -> CompileCheck | None:
-    """Compare updates on all ranks; return the worst of their results, or None if the trial has failed."""
-    checks = run_shared_trial(lambda: _compare_in_both_precisions(task, options.backend), options)
-    return _combine_worst(checks) if checks else None
-
-
-def _compare_in_both_precisions(task: Pretraining, backend: Backend) -> CompileCheck:
-    """Compare the updates that the run would execute, but take the difference of single tensors from float32."""
-    check = compare_compiled_updates(task.state, task.trial_update, backend)
-    if task.spec.precision in FULL_PRECISIONS:
-        return check
-    state, size = task.state.copy(), task.spec.data.image_size
-    state.method.autocast = nullcontext
-    # float32 needs twice the memory for each pixel; fewer images would not fit the ranks' positions in the batch
-    update = partial(task.trial_update, image_size=size // 2 if size >= LEAST_HALVED_SIZE else size)
-    with without_tf32(task.spec.precision, task.ranks.device):
-        exact = compare_compiled_updates(state, update, backend, 1)
-    return replace(check, tensor_difference=exact.tensor_difference)
-
-
-def _facts(task: Pretraining, device: torch.device) -> dict[str, object]:
-    """Return everything that affects the compiled code of an update."""
-    spec, plan = task.spec, task.ranks.plan
-    return {
-        "model": to_json_value(spec.model),
-        "objective": to_json_value(spec.objective),
-        "image_size": spec.data.image_size,
-        **({"view_sizes": [size for _, size in spec.sized_views()]} if spec.data.views.further else {}),
-        "precision": spec.precision,
-        "microbatch": plan.microbatch,
-        "groups": plan.groups_per_rank,
-        "ranks_of_group": plan.ranks_per_group,
-        "recomputes": any(getattr(part, "recomputes", False) for part in task.state.method.modules()),
-        "world": world_and_rank()[0],
-        "device": device_name(device),
-        "torch": torch.__version__,
-    }
-
-
-def _read_earlier_check(path: Path) -> CompileCheck | None:
-    """Return the result of an earlier trial; None if there was no trial, or if its file cannot be read."""
-    try:
-        return CompileCheck(**json.loads(path.read_text(encoding="utf-8"))["found"])
-    except (OSError, ValueError, KeyError, TypeError):
+    device = torch.device(context.device)
+    if context.compiles is not None:
         return None
+    if not can_compile_kernels(device):
+        return compiler_warning(device)
+    register_custom_datasets(Path(context.data))
+    spec = _read_training_spec(read_spec(RunsFolder(Path(context.runs)), key, RunSpec), context)
+    path = _verdict_file(spec, context)
+    if not shared_path_exists(path):
+        try:
+            with explain_compiler_failure():
+                differences = _compare(key, spec, context)
+        except UserError:
+            raise
+        except Exception as error:  # such as a full GPU; it says nothing about the compiler's numbers
+            problem = f"the compiled code of {key} cannot be checked ({type(error).__name__}: {first_line(error)})"
+            raise ConfigError(problem, SWITCH_REMEDY) from error
+        if device.type == "cuda":  # leave its memory to the runs
+            gc.collect()
+            torch.cuda.empty_cache()
+        write_json(path, {"code": _describe_check(spec, context), "differences": differences})
+    return _read_verdict(spec, context)
 
 
-def compare_compiled_updates(
-    state: TrainingState, update: UpdateFunction, backend: Backend = "inductor", updates: int | None = None
-) -> CompileCheck:
-    """Compare compiled updates with updates that are not compiled.
+def _read_training_spec(run: RunSpec, context: RunContext) -> RunSpec:
+    runs = RunsFolder(Path(context.runs))
+    return run.training_spec({key: read_spec(runs, key) for key in run.retrain_candidates[:1]})
 
-    All updates work on copies of `state`, which does not change. The default number of updates is TRIAL_UPDATES. In
-    float16, an update that overflows in either variant says nothing, and is repeated with half the loss scale.
-    """
-    plain = state.copy()
-    if isinstance(plain.optimizer, torch.optim.Adam | torch.optim.AdamW):
-        # Adam's first steps are the signs of the gradient, which rounding flips for small entries. With a large
-        # epsilon, the steps are proportional to the gradient, and the target networks differ no more than it does.
-        for group in plain.optimizer.param_groups:
-            group["eps"] = 1.0
-    checks: list[CompileCheck] = []
-    while (number := len(checks)) < (updates or TRIAL_UPDATES):
-        damp_residuals(plain.networks)
-        fast = plain.copy()
-        compile_networks(fast, backend)
-        statistics, target, scale = _statistics(plain), _target(plain), _loss_scale(plain)
-        fast_loss, plain_loss = float(update(fast, number)), float(update(plain, number))
-        # all ranks have the same scales; a gradient that is not finite at any scale is compared, and gives NaN
-        if plain.loss_scaler and MIN_SCALE <= (lowered := min(_loss_scale(fast), _loss_scale(plain))) < scale:
-            plain.loss_scaler.scale.fill_(lowered)
-            continue
-        actual, expected = _gradients(fast), _gradients(plain)
-        check = CompileCheck(
-            loss_difference=abs(fast_loss - plain_loss) / max(abs(plain_loss), 1.0),  # RAFT's loss can be 0
-            gradient_difference=_distance(torch.cat(actual), torch.cat(expected)),
-            tensor_difference=worst_tensor_distance(actual, expected),
-            length_difference=_distance(torch.cat(actual).norm(), torch.cat(expected).norm()),
-            statistics_difference=_change_distance(_statistics(fast), _statistics(plain), statistics),
-            target_difference=_change_distance(_target(fast), _target(plain), target),
+
+def _describe_check(spec: RunSpec, context: RunContext) -> dict[str, object]:
+    """Return everything on which a verdict depends."""
+    encoder = read_spec(RunsFolder(Path(context.runs)), spec.subject) if isinstance(spec, EvaluationSpec) else spec
+    machine = {"device": device_name(torch.device(context.device)), "torch": torch.__version__}
+    return describe_compiled_code(spec, encoder) | machine
+
+
+def _verdict_file(spec: RunSpec, context: RunContext) -> Path:
+    runs = Path(context.runs)
+    if context.rehearsal:  # its home lies in the real one, whose runs need the verdict too
+        runs = runs.parents[1] / runs.name
+    return RunsFolder(runs).check_file(COMPILE_CHECKS_FOLDER, _describe_check(spec, context))
+
+
+def _read_verdict(spec: RunSpec, context: RunContext) -> str | None:
+    """Return why a run must not be compiled; None if its compiled code has passed the check."""
+    path = _verdict_file(spec, context)
+    if not shared_path_exists(path):
+        device = device_name(torch.device(context.device))
+        return f"not compiled, and slower: the code is not checked on {device}; HARNESS_COMPILE=1 compiles it anyway"
+    try:
+        differences = json.loads(path.read_text(encoding="utf-8"))["differences"]
+    except (ValueError, KeyError, TypeError) as error:
+        raise ConfigError(f"{path} is damaged", f"delete it, or {SWITCH_REMEDY}") from error
+    faults = comparison.find_faults(differences, run_precision(spec))
+    if not faults:
+        return None
+    listed = ", ".join(f"{name} {difference:.2g}" for name, difference in faults.items())
+    return f"not compiled, and slower: compiled code differs from plain torch ({listed}); delete {path} to check again"
+
+
+def _compare(key: str, spec: RunSpec, context: RunContext) -> comparison.Differences:
+    """Build the network of a run, and compare its compiled and its plain variant."""
+    runs = RunsFolder(Path(context.runs))
+    device = torch.device(context.device)
+    precision = run_precision(spec)
+    torch.set_num_threads(context.threads)
+    prepare_device(precision, device)
+    if is_accelerator(device):  # an earlier run of this process may have switched the compiler off
+        torch.compiler.set_stance("default")
+    forget_other_code(_describe_check(spec, context))
+    update = partial(_update_on_noise, spec)
+    if isinstance(spec, PretrainSpec):
+        return comparison.compare_training(_build_pretraining(key, spec, runs, device), update, precision)
+    assert isinstance(spec, EvaluationSpec), "every other run is an evaluation"
+    subject = read_spec(runs, spec.subject, EncoderSpec)
+    encoder = _build_evaluated_encoder(spec.subject, subject, runs)
+    encoder.to(device, parameter_dtype(precision))
+    if spec.kind not in FROZEN_KINDS:
+        return comparison.compare_training(_build_finetuning(spec, encoder, device), update, precision)
+    (noise,) = _draw_noise(spec, EVALUATION_IMAGES, 0, device)
+    if not subject.is_imported:
+        comparison.damp_residuals(encoder)
+        _fit_running_statistics(encoder, noise)
+    return comparison.compare_frozen_encoder(encoder, noise, precision)
+
+
+def _build_pretraining(key: str, spec: PretrainSpec, runs: RunsFolder, device: torch.device) -> TrainingState:
+    """Return the start of a pretraining with a small batch."""
+    model = spec.model
+    if spec.describe_backbone() is None:
+        model = replace(model, encoder=SHALLOWER_RESNETS.get(model.encoder, model.encoder), width=1)
+    objective = spec.objective
+    if objective.method is None and objective.name != "supervised":
+        # The verdict must not depend on which of the losses is checked first: some, such as that with a predictor by
+        # least squares, magnify rounding errors in a small batch. BYOL's loss therefore stands for all.
+        objective = ObjectiveSpec(
+            name="bootstrap",
+            predictor=model.predictor is not None,
+            target=objective.target,
+            tau_base=objective.tau_base,
+            beta=0.0,
+            temperature=None,
         )
-        checks.append(check)
-    return _combine_worst(checks)
+    images = max(spec.images, LEAST_UPDATES_IN_EPOCH * spec.update_batch)
+    ranks = Ranks(BatchPlan(PRETRAINING_IMAGES, PRETRAINING_IMAGES), device=device)
+    method_file = runs.run_folder(key) / METHOD_COPY_NAME
+    small = replace(spec, model=model, objective=objective)
+    return build_pretraining_state(small, images, CLASSES, ranks, method_file, runs)
 
 
-def _loss_scale(state: TrainingState) -> float:
-    return float(state.loss_scaler.scale) if state.loss_scaler else 1.0
+def _build_evaluated_encoder(key: str, spec: EncoderSpec, runs: RunsFolder) -> Encoder:
+    """Return an imported encoder with its weights, and any other, which may not be trained yet, with random ones."""
+    torch.manual_seed(0)
+    if spec.is_imported:
+        return load_encoder(runs, key)
+    if find_backbone(spec) is not None:
+        return build_encoder(runs, key)
+    name, _, norm_type = spec.architecture
+    return ResNet(SHALLOWER_RESNETS.get(name, name), 1, norm_type)
 
 
-def _gradients(state: TrainingState) -> list[Tensor]:
-    return [parameter.grad.flatten() for parameter in state.trained_parameters() if parameter.grad is not None]
+@torch.no_grad()
+def _fit_running_statistics(encoder: Encoder, images: Tensor) -> None:
+    """Give the batch norms the statistics of these images; with their initial ones, they do nothing in eval mode."""
+    norm.set_momentum(encoder, 1.0)
+    encoder.train()(images)
+    norm.update_running_stats([encoder])
+    torch.optim.swa_utils.update_bn([images], encoder)  # the same for torch's own batch norms
 
 
-def _statistics(state: TrainingState) -> Tensor:
-    """Return a copy of the running statistics of all networks."""
-    layers = [layer for network in state.networks for layer in find_batch_norms(network)]
-    return _concatenate([tensor for layer in layers for tensor in (layer.running_mean, layer.running_var)])
+class _SquaredOutput(Method):
+    """Lowers the mean squared output of a network, which gives all its parameters a gradient without any labels."""
+
+    def __init__(self, network: nn.Module) -> None:
+        super().__init__()
+        self.network = network
+
+    def loss(self, view: Tensor) -> tuple[Tensor, Outputs]:
+        (output,) = self.run_network(self.network, view)
+        return output.square().mean(), {}
 
 
-def _target(state: TrainingState) -> Tensor:
-    """Return a copy of what changes without gradients, such as a target network and a queue, or a single 0."""
-    frozen = [parameter for parameter in state.method.parameters() if not parameter.requires_grad]
-    return _concatenate([*frozen, *(buffer for buffer in state.own_buffers().values() if buffer.is_floating_point())])
+def _build_finetuning(spec: EvaluationSpec, encoder: Encoder, device: torch.device) -> TrainingState:
+    """Return a training of the network of a fine-tuning, a segmentation or a depth estimation."""
+    network: nn.Module
+    if spec.kind == "finetune":
+        network = Classifier(encoder, CLASSES)
+        adopt_batch_norms(network)
+    else:
+        assert isinstance(encoder, ResNet), "experiments refuse other encoders when they are expanded"
+        if spec.kind == "segmentation":
+            network = FCN(encoder, CLASSES)
+        else:
+            network = DepthNetwork(encoder, decoder_filters(encoder))
+    precision = run_precision(spec)
+    method = _SquaredOutput(network.to(device, parameter_dtype(precision)))
+    sgd = OptimizerSpec(name="sgd", base_lr=0.0, weight_decay=0.0, momentum=0.9, trust=None)
+    ranks = Ranks(BatchPlan(EVALUATION_IMAGES, EVALUATION_IMAGES), device=device)
+    return TrainingState(method, sgd, lambda _step: 0.0, LEAST_UPDATES_IN_EPOCH, precision, ranks)
 
 
-def _concatenate(tensors: list[Tensor]) -> Tensor:
-    return torch.cat([tensor.detach().flatten() for tensor in tensors]) if tensors else torch.zeros(1)
+def _update_on_noise(spec: RunSpec, state: TrainingState, number: int) -> Tensor:
+    """Execute an update as in the middle of the training, where no schedule is at 0, and return its loss."""
+    images = state.ranks.plan.microbatch
+    device = state.ranks.device
+    microbatch = _draw_noise(spec, images, number, device)
+    if state.method.uses_labels:
+        microbatch.append(torch.arange(images, device=device) % CLASSES)
+    state.step = state.total // 2 + number
+    seed_random_layers(0, state.step, 0)  # both variants must drop the same values
+    loss, _ = train_step(state, [tuple(microbatch)])
+    return loss
 
 
-def _change_distance(actual: Tensor, expected: Tensor, before: Tensor) -> float:
-    """Return the distance between two results of an update, relative to the change that the update makes."""
-    least = LEAST_ROUNDINGS * torch.finfo(expected.dtype).eps * expected.norm()
-    change = torch.maximum((expected - before).norm(), least)
-    return float((actual - expected).norm() / change.clamp_min(torch.finfo(expected.dtype).tiny))
-
-
-def _distance(actual: Tensor, expected: Tensor) -> float:
-    return float((actual - expected).norm() / expected.norm().clamp_min(torch.finfo(expected.dtype).tiny))
-
-
-def _combine_worst(checks: Sequence[CompileCheck]) -> CompileCheck:
-    """Return the largest difference of each kind; if any is NaN, return NaN, which the built-in `max` may miss."""
-    worst = torch.tensor([astuple(check) for check in checks], dtype=torch.float64).amax(0).tolist()
-    return CompileCheck(**{part.name: off for part, off in zip(fields(CompileCheck), worst, strict=True)})
+def _draw_noise(spec: RunSpec, images: int, seed: int, device: torch.device) -> list[Tensor]:
+    """Return noise in place of each view of a batch."""
+    generator = torch.Generator().manual_seed(seed)
+    views = []
+    for height, width in list_image_shapes(spec):
+        noise = torch.randn(images, 3, height, width, generator=generator, dtype=parameter_dtype(run_precision(spec)))
+        # real views have this layout on a GPU, and a foreign network is compiled anew for each layout
+        views.append(noise.contiguous(memory_format=torch.channels_last).to(device))
+    return views

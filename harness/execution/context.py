@@ -16,7 +16,7 @@ class RunContext:
 
     gpu_share: the fraction of a GPU that each worker has, if the device is a GPU.
     evaluated_on: for pretrainings, by key, the dataset with classes on which their encoder will be evaluated.
-    compiles: True to compile networks without a trial, False to compile nothing, and None to let a trial decide.
+    compiles: True to compile networks without a check, False to compile nothing, and None to follow the check.
     stop: path of a file that requests a stop as soon as it exists; empty if there is no such file. A file with the same
         path, followed by `-` and the id of a node, requests a stop only from the runs on this node.
     node: Ray's id of the node on which this process runs; empty if Ray has not started the process.

@@ -71,8 +71,7 @@ def run_linear_group(group: Sequence[ActiveRun]) -> Iterator[tuple[ActiveRun, Re
     first, shared = group[0], group[0].spec.shared_features
     assert shared is not None, "only evaluations that share features are trained together"
     ranks, encoder = first.ranks, load_encoder(first.runs, shared.encoder)
-    compile_for = ranks.plan.microbatch, shared.image_size, first.compile_options
-    encoder = prepare_for_inference(encoder, ranks.device, shared.precision, compile_for)
+    encoder = prepare_for_inference(encoder, ranks.device, shared.precision, first.compiles)
     unfinished: dict[loop.Training, tuple[ActiveRun, LinearEvaluation]] = {}
     with ExitStack() as cleanup:
         _share_time(group)
@@ -121,7 +120,7 @@ def _open_features(run: ActiveRun, spec: KnnSpec | LogisticSpec, crop: Crop, pre
         code=" ".join([code_digest(), *list_package_versions(run.runs, spec)]),
         meter=observer.meter,
         stopping=observer.stopping,
-        compile_options=run.compile_options,
+        compiles=run.compiles,
     )
     return FeatureCache(folder, encoder, run.dataset, spec.data.image_size, run.ranks, observer.note, extraction)
 

@@ -8,7 +8,6 @@ from harness.config.method_file import METHOD_COPY_NAME
 from harness.evaluation.scorer import Scorer
 from harness.evaluation.trivial_baseline import flag_trivial_scores
 from harness.execution.active_run import ActiveRun
-from harness.execution.compile_check import compile_if_verified
 from harness.execution.method_check import check_at_first_use, check_shared_batch
 from harness.execution.online_evaluation import OnlineEvaluation
 from harness.models.resnet import enable_activation_checkpointing
@@ -32,7 +31,6 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     online.observe_start(method)
     if run.context.recomputes:
         enable_activation_checkpointing(task.state.networks)
-    compiled = compile_if_verified(task, run.record.key, run.runs, run.ranks.device, run.compile_options)
     cost = run.train(task)
     if run.ranks.plan.rank == 0:
         task.save_encoder(run.folder / ENCODER_FILE)
@@ -45,5 +43,5 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
         accuracy = {f"pretrain.{name}": metrics[name] for name in ("top1", "top5")}
         results |= accuracy
         flags |= flag_trivial_scores(accuracy, spec, run.dataset, run.context.threads)
-    record = replace(run.record, output=output, environment=run.record.environment | {"compiled": compiled})
+    record = replace(run.record, output=output)
     return replace(record, state="done", results=results, flags=flags, cost=cost, directions=task.directions.results())

@@ -14,7 +14,6 @@ import torch
 
 from harness.core.devices import is_accelerator
 from harness.core.errors import CustomCodeError, UserError, classify_custom_error, first_line, is_disk_full
-from harness.data.augmentation.augment import compiled_colours
 from harness.data.storage.beton import DamagedDatasetError, reset_checksum_cache
 from harness.execution.active_run import ActiveRun, start_run
 from harness.execution.companions import start_companion
@@ -31,6 +30,7 @@ from harness.tracking.attempt import Attempt, RunBusyError, TakenOverError
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.training import loop
+from harness.training.compilation import explain_compiler_failure
 from harness.training.distributed import world_and_rank
 from harness.training.loop import Diverged, Stopped
 from harness.training.precision import prepare_device, run_precision
@@ -68,7 +68,6 @@ def _start_and_execute(
 ) -> Record:
     torch.set_num_threads(context.threads)
     reset_checksum_cache()
-    compiled_colours.cache_clear()
     register_custom_datasets(Path(context.data))
     runs, group = RunsFolder(Path(context.runs)), list[ActiveRun]()
     try:
@@ -103,7 +102,7 @@ def _execute_group(group: Sequence[ActiveRun], context: RunContext) -> Record:
     """Execute all runs in `group` to their end, and return the record of the first run."""
     ended: dict[str, Record] = {}
     try:
-        with _blame_custom_code(group[0].runs), _explain_out_of_memory(group[0]):
+        with _blame_custom_code(group[0].runs), _explain_out_of_memory(group[0]), explain_compiler_failure():
             for run, record in _pretrain_or_evaluate(group, context):
                 ended[run.record.key] = run.end(record)
     # the run continues later, and the process that finishes it will write the final record

@@ -12,7 +12,6 @@ from pathlib import Path
 from harness.core.atomic_write import write_atomically
 from harness.core.notice import print_notice
 from harness.core.storage_failures import is_listed
-from harness.data.augmentation.augment import compiled_colours
 from harness.evaluation.work_meter import WorkMeter
 from harness.execution.progress_file import read_progress
 from harness.specs.diagnosis import Diagnosis, diagnose_pretraining
@@ -105,8 +104,6 @@ class RunObserver:
             self._first_progress = progress
         self._last_progress = progress
         self.meter.count_updates(progress.done, progress.total)
-        if (failure := compiled_colours().failure) and failure not in self.notes:
-            self.note(failure)
         self._write_progress(at_once=progress.done == progress.total)
 
     def _report_phase(self) -> None:

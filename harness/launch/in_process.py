@@ -13,6 +13,8 @@ from typing import Any
 from harness.core.driver_shutdown import DriverShutdown
 from harness.core.errors import first_line
 from harness.core.parallel_map import usable_cores
+from harness.execution.compile_check import check_compilation
+from harness.execution.compiled_runs import list_runs_to_check
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.driver_base import (
@@ -64,6 +66,10 @@ def execute_in_process(
         scheduler.on_result = notifier.notify
         shutdown.let_runs_finish(folder / "stop", scheduler.close, say)
         context = make_run_context(plan, site, folder / "stop")
+        if first_gpu:
+            for key in list_runs_to_check([run.key for run in plan.missing], plan.specs):
+                if note := check_compilation(key, replace(context, device="cuda:0")):
+                    say(note)
         reasons = _execute_suggestions(scheduler, plan, context, say)
         shutdown.raise_if_stopped()
     start_s, execution_s = execution_started - started, time.monotonic() - execution_started

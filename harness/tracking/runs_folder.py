@@ -37,8 +37,8 @@ SPOOL_FILE = "spool.jsonl"
 NETWORK_FILE = "network.safetensors"
 # the file in a pretraining's folder that shows a few images with their views and their nearest neighbours
 PICTURE_FILE = "neighbours.jpg"
-# the folder in HARNESS_HOME for the results of checking that compilation does not change training updates
-UPDATE_CHECKS_FOLDER = "update_checks"
+# the folder in HARNESS_HOME for the results of checking that compiled code gives the numbers of plain torch
+COMPILE_CHECKS_FOLDER = "compile_checks"
 # the folder in HARNESS_HOME with a file for each custom method that has passed the method check
 METHOD_CHECKS_FOLDER = "method_checks"
 # the folder in HARNESS_HOME for the runs and results of rehearsals, which are short tests of a table's runs

@@ -26,7 +26,7 @@ from harness.data.loading.sampler import ShuffledEpochs
 from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.views import ViewSpec
-from harness.training.distributed import Ranks, world_and_rank
+from harness.training.distributed import Ranks
 from harness.training.prefetch import Prefetcher
 
 if TYPE_CHECKING:
@@ -162,18 +162,6 @@ class ViewFeed(BatchFeed[TrainingBatch]):
         if self._spec.precision == "float64":  # the compiled CPU code supports only single precision
             return tuple(augment.make_views_torch(crops, draws, mean, std, torch.float64) for crops, draws in each)
         return tuple(augment.make_views(crops, draws, mean, std, self._threads) for crops, draws in each)
-
-
-def noise_images(shape: tuple[int, ...], seed: int, device: torch.device, dtype: torch.dtype) -> Tensor:
-    """Return noise in place of this process's normalised images, for a trial of compiled code."""
-    world, rank = world_and_rank()
-    generator = torch.Generator(device).manual_seed(seed * world + rank)
-    noise = torch.randn(shape, generator=generator, device=device, dtype=dtype)
-    # Large batches of any noise have the same statistics, which would hide collectives that exchange nothing.
-    # Each process therefore has its own contrast and brightness.
-    noise.mul_(1 + rank / world).add_(rank / world)
-    # views have this layout on a GPU, and a foreign network is compiled anew for each layout
-    return noise.contiguous(memory_format=torch.channels_last)
 
 
 def draw_noise_views(

@@ -7,21 +7,18 @@ of equal shape are compiled only once, which shortens the compilation of a whole
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from dataclasses import dataclass
-from pathlib import Path
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import Any
 
 import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from harness.core.devices import can_compile_kernels, compiler_warning
-from harness.core.storage_failures import shared_path_exists
+from harness.core.errors import ConfigError, first_line
 from harness.models.heads import MLP
 from harness.models.norm import BatchNorm
 from harness.models.resnet import BasicBlock, Bottleneck, Stem, find_foreign_encoders
-from harness.training.distributed import gather_objects
 from harness.training.state import TrainingState
 
 Backend = str | Callable[..., Any]  # the type of the argument `backend` of torch.compile
@@ -29,52 +26,33 @@ COMPILED_BLOCKS = (Stem, BasicBlock, Bottleneck, MLP)
 # By default, torch compiles a function for at most 8 different inputs.
 # A network needs one version for each shape of its blocks, both with and without gradients.
 RECOMPILE_LIMIT = 128
+SWITCH_REMEDY = "set HARNESS_COMPILE=0 to compile nothing"
 
-_compiled_form: list[object] = []  # what this process has last compiled networks for
-
-
-@dataclass(frozen=True)
-class CompileOptions:
-    """Says whether and how a run compiles its networks.
-
-    Attributes:
-        note: tells the user why a network is not compiled.
-        failure_file: the file that holds the error, if a trial has ended an earlier attempt of the run.
-        requested: True to compile without a trial, False never to compile, and None to let a trial decide.
-
-    """
-
-    note: Callable[[str], None]
-    failure_file: Path
-    requested: bool | None = None
-    backend: Backend = "inductor"
+_compiled_code: list[object] = []  # the description of the code that this process has last compiled
 
 
-def all_ranks_can_compile(device: torch.device, options: CompileOptions) -> bool:
-    """Return whether every rank can and may compile kernels for its device; note the reason if a GPU cannot.
-
-    All ranks must call this function together. If only some ranks compiled their networks, these ranks would wait in
-    vain for the others.
-    """
-    if options.requested is not None:
-        return options.requested
-    own = compiler_warning(device)
-    if own is None and shared_path_exists(options.failure_file):
-        own = f"updates are not compiled, because a trial ended an earlier attempt: see {options.failure_file}"
-    reasons = [reason for reason in gather_objects(own) if reason is not None]
-    if reasons:
-        options.note(reasons[0])
-    return not reasons and can_compile_kernels(device)
+@contextmanager
+def explain_compiler_failure() -> Iterator[None]:
+    """Turn an error of torch.compile, which compiles a function when it is first called, into a ConfigError."""
+    try:
+        yield
+    except Exception as error:
+        cause: BaseException | None = error
+        while cause is not None:  # an error that passes through a custom method is wrapped in another
+            if isinstance(cause, torch._dynamo.exc.TorchDynamoException | torch._dynamo.exc.FailOnRecompileLimitHit):
+                raise ConfigError(f"torch.compile has failed ({first_line(cause)})", SWITCH_REMEDY) from error
+            cause = cause.__cause__
+        raise
 
 
-def forget_other_forms(form: object) -> None:
-    """Discard all compiled code if this process has compiled it for another form, such as another network or batch.
+def forget_other_code(description: object) -> None:
+    """Discard all compiled code if this process has last compiled something else, such as another network or batch.
 
     A process executes many runs, and their variants of a block would add up until torch refuses to compile more.
     """
-    if _compiled_form and _compiled_form != [form]:
+    if _compiled_code and _compiled_code != [description]:
         torch.compiler.reset()
-    _compiled_form[:] = [form]
+    _compiled_code[:] = [description]
 
 
 def compile_networks(state: TrainingState, backend: Backend = "inductor") -> None:
@@ -88,7 +66,7 @@ def compile_networks(state: TrainingState, backend: Backend = "inductor") -> Non
         compile_blocks(network, backend, fills_batches=network.training)
 
 
-def compile_blocks(network: nn.Module, backend: Backend, fills_batches: bool = True) -> None:
+def compile_blocks(network: nn.Module, backend: Backend = "inductor", fills_batches: bool = True) -> None:
     """Compile each block of a network; with `fills_batches`, a small batch in eval mode needs no new kernels."""
     torch._dynamo.config.recompile_limit = RECOMPILE_LIMIT
     torch._dynamo.config.accumulated_recompile_limit = 8 * RECOMPILE_LIMIT

@@ -1,31 +1,32 @@
-"""Compile the network of an evaluation only if a trial shows that this changes nothing but the rounding.
+"""Measure how much compiled networks differ from plain ones, and say which differences rounding cannot explain.
 
-harness/execution/compile_check.py uses the same tolerances for the whole updates of a pretraining.
+Compilers have bugs, and a network can be trained with wrong gradients without any error message. A few updates are
+therefore computed both with and without compilation. All start from the same state, so that differences do not add up,
+and no learning rate can spoil them. The gradient is compared as a whole in the run's precision, and tensor by tensor in
+float32.
 """
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from contextlib import contextmanager
-from typing import TypeVar
+import gc
+from collections.abc import Callable, Sequence
+from contextlib import nullcontext
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 
-from harness.core.atomic_write import write_atomically
-from harness.core.storage_failures import shared_path_exists
-from harness.models.encoder import Encoder
-from harness.models.norm import copy_network
+from harness.core.devices import is_accelerator
+from harness.models.norm import find_batch_norms
 from harness.models.resnet import set_residual_scales
 from harness.specs.base import Precision
-from harness.training.compilation import Backend, CompileOptions, compile_blocks, forget_other_forms
-from harness.training.distributed import gather_objects, world_and_rank
+from harness.training.compilation import compile_blocks, compile_networks
 from harness.training.loss_scaling import MIN_SCALE
-from harness.training.precision import autocast_networks, prepare_device
+from harness.training.precision import forward_in_precision, prepare_device
+from harness.training.state import TrainingState
 
-T = TypeVar("T")
-# The largest differences that rounding may cause between two computations of the same gradient or representation.
+COMPARED_UPDATES = 4
+# The largest differences that rounding may cause between two computations of the same gradient or features.
 # Each difference is relative to the length of the gradient; a wrong gradient differs by about its whole length.
 ROUNDING_TOLERANCES: dict[Precision, float] = {
     "float64": 1e-9,
@@ -34,150 +35,163 @@ ROUNDING_TOLERANCES: dict[Precision, float] = {
     "bfloat16": 0.5,
     "float16": 0.2,
 }
-DAMPED_RESIDUAL_SCALE = 0.1
-# Scales and biases are so small a part of the whole gradient that they must be compared one by one. In the precisions
-# that are not listed here, rounding changes a single tensor too much for that, so tensors are compared in float32.
-FULL_PRECISIONS = ("float32", "float64")
+# Rounding errors have random directions, so they mostly cancel in sums. These quantities get a part of the tolerance.
+SUMMED_QUANTITIES = ("loss", "length of the gradient", "running statistics")
+SUM_TOLERANCE_FACTOR = 0.2
 TENSOR_TOLERANCE = 0.1  # relative to the tensor's length; a wrong sign gives 2, and a missing gradient 1
 # The gradient of a bias in front of a batch norm is 0, apart from rounding. The entries of a tensor therefore count as
 # at least this fraction of a typical entry of the whole gradient.
 LEAST_RELATIVE_SIZE = 1e-3
-# In float16, the gradient of a mean over many outputs would be rounded to 0. The trial of a fine-tuning multiplies it
-# by this scale, which is halved until nothing overflows.
-LARGEST_TRIAL_SCALE = 2.0**16
+# Running statistics and target networks are compared relative to the change that an update makes. If it changes almost
+# nothing, they are compared relative to this many rounding errors.
+LEAST_ROUNDINGS = 100
+DAMPED_RESIDUAL_SCALE = 0.1
+
+Differences = dict[str, float]  # relative differences, by the name of the quantity
+Update = Callable[[TrainingState, int], Tensor]  # executes the update with this number, and returns its loss
 
 
-class SharedTrialError(RuntimeError):
-    """Raised if a trial of compiled code fails in one of several processes; the next attempt does not compile."""
+def find_faults(differences: Differences, precision: Precision) -> Differences:
+    """Return the differences that are too large for rounding; NaN is too large."""
+    faults = {}
+    for name, difference in differences.items():
+        tolerance = ROUNDING_TOLERANCES[precision]
+        if name in SUMMED_QUANTITIES:
+            tolerance *= SUM_TOLERANCE_FACTOR
+        if name == "worst tensor":
+            tolerance = TENSOR_TOLERANCE
+        if not difference <= tolerance:
+            faults[name] = difference
+    return faults
 
 
-def run_shared_trial(trial: Callable[[], T], options: CompileOptions) -> list[T]:
-    """Return each rank's result of a trial in which the ranks exchange data; none if it fails in the only process.
-
-    One of several ranks cannot tell the others that it has failed: they wait in a collective of the trial, which its
-    next collective would not match. It therefore leaves the error for the next attempt, and raises SharedTrialError.
-    """
-    try:
-        own = trial()
-    except torch.distributed.DistError:  # a lost rank says nothing about the compiler
-        raise
-    except Exception as error:  # the compiler may fail in many ways, and memory may be too small
-        reason, (world, rank) = f"{type(error).__name__}: {error}".partition("\n")[0], world_and_rank()
-        if world == 1:
-            options.note(f"updates are not compiled, because a trial failed ({reason})")
-            return []
-        problem = f"the trial of compiled updates failed on rank {rank} ({reason})"
-        if not shared_path_exists(
-            options.failure_file
-        ):  # the other ranks may fail later, only because this one has gone
-            write_atomically(options.failure_file, f"{problem}; delete this file to try again\n".encode())
-        raise SharedTrialError(f"{problem}; the next attempt runs uncompiled") from error
-    return gather_objects(own)
+@torch.no_grad()
+def compare_frozen_encoder(encoder: nn.Module, images: Tensor, precision: Precision) -> Differences:
+    """Compare the features that an encoder computes before and after this function has compiled it."""
+    encoder.eval()
+    expected = forward_in_precision(encoder, images, precision)
+    _require_finite(expected)
+    compile_blocks(encoder)
+    actual = forward_in_precision(encoder, images, precision)
+    return {"features": _distance(actual, expected)}
 
 
-@contextmanager
-def without_tf32(precision: Precision, device: torch.device) -> Iterator[None]:
-    """Return a context with torch's settings for float32, in a run that otherwise computes in `precision`."""
-    prepare_device("float32", device)
-    try:
-        yield
-    finally:
-        prepare_device(precision, device)
+def compare_training(state: TrainingState, update: Update, precision: Precision) -> Differences:
+    """Compare compiled updates with plain ones, and return the largest differences; `state` is used up."""
+    if isinstance(state.optimizer, torch.optim.Adam | torch.optim.AdamW):
+        # Adam's first steps are the signs of the gradient, which rounding flips for small entries. With a large
+        # epsilon, the steps are proportional to the gradient, and the target networks differ no more than it does.
+        for group in state.optimizer.param_groups:
+            group["eps"] = 1.0
+    damp_residuals(state.method)
+    found = [_compare_update(state, update, number) for number in range(COMPARED_UPDATES)]
+    differences = {}
+    for name in found[0]:
+        differences[name] = float(np.max([one[name] for one in found]))  # the built-in `max` may miss a NaN
+    if precision not in ("float32", "float64"):
+        # Scales and biases are so small a part of the whole gradient that they must be compared one by one, but fewer
+        # than 32 bits round a single tensor too much for that.
+        prepare_device("float32", state.ranks.device)
+        state.method.autocast = nullcontext
+        differences["worst tensor"] = _compare_update(state, update, COMPARED_UPDATES)["worst tensor"]
+    return differences
 
 
-def worst_tensor_distance(actual: Sequence[Tensor], expected: Sequence[Tensor]) -> float:
-    """Return the largest distance between two gradients of the same parameter, relative to the expected length."""
-    typical = torch.cat([tensor.flatten() for tensor in expected]).square().mean().sqrt()
-    least = (LEAST_RELATIVE_SIZE * typical).clamp_min(torch.finfo(typical.dtype).tiny)
-    distances = [
-        (one - other).norm() / torch.maximum(other.norm(), least * other.numel() ** 0.5)
-        for one, other in zip(actual, expected, strict=True)
-    ]
-    return float(torch.stack(distances).max())
+def _compare_update(start: TrainingState, update: Update, number: int) -> Differences:
+    """Execute an update on a plain and on a compiled copy of `start`, and compare the results."""
+    while True:
+        plain = start.copy()
+        compiled = start.copy()
+        if is_accelerator(start.ranks.device):
+            gc.collect()  # earlier compiled copies refer to themselves, and would fill its memory
+        compile_networks(compiled)
+        expected_loss = float(update(plain, number))
+        actual_loss = float(update(compiled, number))
+        # In float16, an update that overflows in either variant says nothing, and is repeated with the lowered scale.
+        # A compiled gradient that is not finite at any scale is compared, and gives NaN.
+        scale = min(_loss_scale(compiled), _loss_scale(plain))
+        if start.loss_scaler is None or not MIN_SCALE <= scale < _loss_scale(start):
+            break
+        start.loss_scaler.scale.fill_(scale)
+
+    actual = _list_gradients(compiled)
+    expected = _list_gradients(plain)
+    _require_finite(torch.cat(expected))
+    statistics = [_copy_statistics(state) for state in (compiled, plain, start)]
+    targets = [_copy_target(state) for state in (compiled, plain, start)]
+    return {
+        "loss": abs(actual_loss - expected_loss) / max(abs(expected_loss), 1.0),  # RAFT's loss can be 0
+        "gradient": _distance(torch.cat(actual), torch.cat(expected)),
+        "worst tensor": _worst_tensor_distance(actual, expected),
+        "length of the gradient": _distance(torch.cat(actual).norm(), torch.cat(expected).norm()),
+        "running statistics": _change_distance(*statistics),
+        "target network": _change_distance(*targets),
+    }
 
 
-def damp_residuals(networks: Iterable[nn.Module]) -> None:
-    """Set the scale of each residual block's last norm, in copies of networks whose gradients are to be compared.
+def _require_finite(expected: Tensor) -> None:
+    if not expected.isfinite().all():
+        raise FloatingPointError("even without compilation, the results are not finite")
+
+
+def damp_residuals(network: nn.Module) -> None:
+    """Set the scale of each residual block's last norm, in a network whose results are to be compared.
 
     A deep ResNet with its initial weights amplifies rounding errors so much that two correct gradients in bfloat16 have
     almost nothing in common. With small residuals, the same kernels give gradients that can be compared. A scale of 0
     would hide faults, because the rest of its block would get no gradient.
     """
-    for network in networks:
-        set_residual_scales(network, DAMPED_RESIDUAL_SCALE)
+    set_residual_scales(network, DAMPED_RESIDUAL_SCALE)
 
 
-@torch.no_grad()
-def compile_encoder(encoder: Encoder, view: Tensor, precision: Precision, options: CompileOptions) -> Encoder:
-    """Return a compiled copy of a frozen encoder; if its output differs on any rank, note it and return the encoder."""
-    forget_other_forms(("frozen", repr(encoder), view.shape, precision))
-    fast = copy_network(encoder)
-    compile_blocks(fast, options.backend)
-    if options.requested:
-        return fast
-    with autocast_networks(precision, view.device):
-        plain = encoder(view).float()
-        try:  # a frozen encoder exchanges no data, so a rank can fail alone
-            own = _describe_distance(_distance(fast(view).float(), plain), ROUNDING_TOLERANCES[precision])
-        except Exception as error:  # the compiler may raise many types of errors
-            own = f"cannot be compiled ({type(error).__name__})"
-    fault = next(filter(None, gather_objects(own)), None)
-    if fault is None:
-        return fast
-    options.note(f"the encoder {fault}; it runs uncompiled, which is slower")
-    return encoder
+def _loss_scale(state: TrainingState) -> float:
+    return float(state.loss_scaler.scale) if state.loss_scaler else 1.0
 
 
-def compile_for_training(network: nn.Module, view: Tensor, precision: Precision, options: CompileOptions) -> None:
-    """Compile a network for training; if compilation changes the gradient for `view`, note it and do not compile.
-
-    The comparison uses copies of the network, so it changes neither running statistics nor gradients. All processes
-    must call this function at the same time, because they share batch statistics.
-    """
-    forget_other_forms(("trained", repr(network), view.shape, precision))
-    if not options.requested:
-        faults = run_shared_trial(lambda: _find_gradient_fault(network, view, precision, options.backend), options)
-        if fault := next(filter(None, faults), None):
-            options.note(f"the network {fault}; it runs uncompiled, which is slower")
-        if fault or not faults:
-            return
-    compile_blocks(network, options.backend)
+def _list_gradients(state: TrainingState) -> list[Tensor]:
+    return [parameter.grad.flatten() for parameter in state.trained_parameters() if parameter.grad is not None]
 
 
-def _find_gradient_fault(network: nn.Module, view: Tensor, precision: Precision, backend: Backend) -> str | None:
-    """Return how the gradient of a compiled copy of the network is wrong; None if only its rounding differs."""
-    slow, fast = copy_network(network), copy_network(network)
-    damp_residuals([slow, fast])
-    compile_blocks(fast, backend)
-    scale = LARGEST_TRIAL_SCALE if precision == "float16" else 1.0
-    while True:
-        actual, expected = (_gradients(one, view, precision, scale) for one in (fast, slow))
-        whole = _distance(torch.cat(actual), torch.cat(expected))
-        # the ranks share batch statistics, so all repeat the passes if one must
-        if precision != "float16" or scale <= MIN_SCALE or all(gather_objects(math.isfinite(whole))):
-            break
-        scale /= 2
-    if precision not in FULL_PRECISIONS:
-        with without_tf32(precision, view.device):  # float32 needs twice the memory for each image
-            actual, expected = (_gradients(one, view[: max(2, len(view) // 2)], "float32") for one in (fast, slow))
-    worst = worst_tensor_distance(actual, expected)
-    return _describe_distance(whole, ROUNDING_TOLERANCES[precision]) or _describe_distance(worst, TENSOR_TOLERANCE)
+def _copy_statistics(state: TrainingState) -> Tensor:
+    layers = find_batch_norms(state.method)
+    means = [layer.running_mean for layer in layers]
+    variances = [layer.running_var for layer in layers]
+    return _concatenate(means + variances)
 
 
-def _gradients(network: nn.Module, view: Tensor, precision: Precision, scale: float = 1.0) -> list[Tensor]:
-    """Return each parameter's gradient of `scale` times the mean squared output of a network for `view`."""
-    network.zero_grad()
-    torch.manual_seed(0)  # both copies must drop the same values
-    with autocast_networks(precision, view.device):
-        output = network(view)
-    (scale * output.float().square().mean()).backward()
-    return [p.grad.flatten().float() for p in network.parameters() if p.grad is not None]
+def _copy_target(state: TrainingState) -> Tensor:
+    """Return a copy of what changes without gradients, such as a target network and a queue."""
+    frozen = [parameter for parameter in state.method.parameters() if not parameter.requires_grad]
+    buffers = [buffer for buffer in state.own_buffers().values() if buffer.is_floating_point()]
+    return _concatenate([*frozen, *buffers])
+
+
+def _concatenate(tensors: Sequence[Tensor]) -> Tensor:
+    if not tensors:
+        return torch.zeros(1)
+    return torch.cat([tensor.detach().flatten() for tensor in tensors])
 
 
 def _distance(actual: Tensor, expected: Tensor) -> float:
-    return float((actual - expected).norm() / expected.norm())
+    return _divide((actual - expected).norm(), expected.norm())
 
 
-def _describe_distance(distance: float, tolerance: float) -> str | None:
-    """Return the fault of a compiled result; None if its distance is within the tolerance, which NaN is not."""
-    return None if distance <= tolerance else f"is off by {distance:.2g} (relative error) when compiled"
+def _change_distance(actual: Tensor, expected: Tensor, before: Tensor) -> float:
+    """Return the distance between two results of an update, relative to the change that the update makes."""
+    least = LEAST_ROUNDINGS * torch.finfo(expected.dtype).eps * expected.norm()
+    change = torch.maximum((expected - before).norm(), least)
+    return _divide((actual - expected).norm(), change)
+
+
+def _worst_tensor_distance(actual: list[Tensor], expected: list[Tensor]) -> float:
+    """Return the largest distance between two gradients of the same parameter, relative to the expected length."""
+    least_entry = LEAST_RELATIVE_SIZE * torch.cat(expected).square().mean().sqrt()
+    distances = []
+    for one, other in zip(actual, expected, strict=True):
+        length = torch.maximum(other.norm(), least_entry * other.numel() ** 0.5)
+        distances.append(_divide((one - other).norm(), length))
+    return float(np.max(distances))
+
+
+def _divide(distance: Tensor, length: Tensor) -> float:
+    return float(distance / length.clamp_min(torch.finfo(length.dtype).tiny))

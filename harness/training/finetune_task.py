@@ -11,9 +11,7 @@ from torch import Tensor, nn
 from harness.methods.base import Method, Outputs
 from harness.specs.base import EndToEndSpec
 from harness.specs.pretraining import OptimizerSpec
-from harness.training.batches import BatchFeed, noise_images
-from harness.training.compilation import CompileOptions, all_ranks_can_compile
-from harness.training.compile_trial import compile_for_training
+from harness.training.batches import BatchFeed
 from harness.training.distributed import Ranks
 from harness.training.invariants import FirstUpdatesCheck
 from harness.training.precision import run_precision
@@ -26,8 +24,6 @@ N = TypeVar("N", bound=nn.Module)
 class FinetuneTask(ABC, Generic[N]):
     """Trains `network` with SGD; `method` holds this network and defines its loss."""
 
-    image_shape: tuple[int, int] | None = None  # the height and width of the training images, if all have the same
-
     def __init__(
         self, spec: EndToEndSpec, feed: BatchFeed[Any], network: N, method: Method, total: int, ranks: Ranks
     ) -> None:
@@ -39,8 +35,7 @@ class FinetuneTask(ABC, Generic[N]):
             momentum=spec.momentum,
             trust=None,
         )
-        self._precision = run_precision(spec)
-        self.state = TrainingState(method, sgd, self.learning_rate, total, self._precision, ranks)
+        self.state = TrainingState(method, sgd, self.learning_rate, total, run_precision(spec), ranks)
         self._first_updates = FirstUpdatesCheck(feed.expected_images, ranks, method)
         self._last: tuple[Tensor, Outputs] | None = None  # the loss and the outputs of the last update
 
@@ -51,13 +46,6 @@ class FinetuneTask(ABC, Generic[N]):
     def output_metrics(self, outputs: Outputs) -> dict[str, float]:
         """Return the metrics that follow from the method's outputs in an update."""
         return {}
-
-    def compile_network(self, options: CompileOptions) -> None:
-        """Compile the network, if all its batches have the same shape and kernels can be compiled for the device."""
-        weight = next(self.network.parameters())
-        if self.image_shape is not None and all_ranks_can_compile(weight.device, options):
-            view = noise_images((self.ranks.plan.microbatch, 3, *self.image_shape), 0, weight.device, weight.dtype)
-            compile_for_training(self.network, view, self._precision, options)
 
     def feed(self, first: int) -> Iterator[Any]:
         return self._feed.batches(first, self.total)

@@ -17,6 +17,7 @@ from torch import Tensor
 from harness.methods.base import Method
 from harness.methods.byol import MovingAverage
 from harness.specs.pretraining import PretrainSpec
+from harness.training.compilation import SWITCH_REMEDY
 from harness.training.distributed import Ranks
 from harness.training.state import TrainingState
 
@@ -24,6 +25,7 @@ CHECKED_UPDATES = 500  # number of updates that are checked, at the start of a t
 CHECK_EVERY = 25  # number of updates between two checks; more frequent checks would often wait for the GPU
 LOSS_RANGE_TOLERANCE = 1e-3  # by this much a loss may exceed its bounds, because of rounding
 BUFFER_TOLERANCE = 1e-6  # for the sums of a buffer in two processes, relative to the sum of its absolute values
+VARIANCE_TOLERANCE = 1e-4  # for a running variance in two processes, relative to its value
 
 
 class InvariantError(RuntimeError):
@@ -34,7 +36,7 @@ def check_state(state: TrainingState, spec: PretrainSpec) -> None:
     """Check the networks after an update; raise InvariantError for the first mistake that is found."""
     mistake = _find_target_mistake(state, spec) or _find_statistics_mistake(state.ranks, spec)
     if state.step % CHECK_EVERY == 1 and state.ranks.plan.world > 1:
-        mistake = mistake or _find_buffer_mistake(state)
+        mistake = mistake or _find_buffer_mistake(state) or _find_unshared_statistics(state)
     if mistake:
         raise InvariantError(f"update {state.step}: {mistake}")
 
@@ -119,6 +121,20 @@ def _find_buffer_mistake(state: TrainingState) -> str | None:
         sums, sizes = state.ranks.gather_all(own[None]).cpu().unbind(1)
         if sums.max() - sums.min() > BUFFER_TOLERANCE * sizes.max():
             return f"`self.{name}` differs between the processes; change it only from `self.collect(name)`"
+    return None
+
+
+def _find_unshared_statistics(state: TrainingState) -> str | None:
+    """Return a message if the running statistics differ, as they do if compiled code exchanges no batch statistics.
+
+    The check of compiled code cannot find this, because it runs in a single process.
+    """
+    if not state.batch_norms:
+        return None
+    own = torch.cat([layer.running_var for layer in state.batch_norms])
+    variances = state.ranks.gather_all(own[None]).cpu()
+    if torch.any((variances - variances[0]).abs() > VARIANCE_TOLERANCE * variances[0]):
+        return f"the processes do not share their batch statistics; {SWITCH_REMEDY}"
     return None
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
@@ -20,7 +19,7 @@ from harness.models.encoder import Encoder
 from harness.specs.diagnosis import LAST_REPORTS, is_collapsed
 from harness.specs.pretraining import PretrainSpec, peak_learning_rate
 from harness.training import collapse_diagnostics, invariants
-from harness.training.batches import TrainingBatch, ViewFeed, noise_images
+from harness.training.batches import TrainingBatch, ViewFeed
 from harness.training.checkpoint import save_encoder
 from harness.training.directions import DirectionLog
 from harness.training.distributed import Ranks
@@ -150,20 +149,6 @@ class Pretraining:
         if step < invariants.CHECKED_UPDATES:
             invariants.check_state(self.state, self.spec)
         self._first_updates.record(step, batch.images, loss)
-
-    def trial_update(self, state: TrainingState, number: int, image_size: int | None = None) -> Tensor:
-        """Execute an update of `state` on random noise, as in the middle of the training, and return its loss."""
-        plan, method, device = self.ranks.plan, state.method, self.ranks.device
-        sizes, dtype = [size for _, size in self.spec.sized_views(image_size)], parameter_dtype(self.spec.precision)
-        seeds = itertools.count(number * plan.groups_per_rank * len(sizes))
-        microbatches = [
-            [noise_images((plan.microbatch, 3, size, size), next(seeds), device, dtype) for size in sizes]
-            for _ in range(plan.groups_per_rank)
-        ]
-        labels = [torch.arange(plan.microbatch, device=device) % 2] if method.uses_labels else []
-        state.step = self.total // 2 + number
-        self._seed_random_layers(state.step)
-        return train_step(state, [(*views, *labels) for views in microbatches])[0]
 
     def _seed_random_layers(self, step: int) -> None:
         # our own networks and methods draw no random numbers, and seeding takes the host's time

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import torch
@@ -21,9 +22,9 @@ from harness.evaluation.finetune import Finetuning
 from harness.models.encoder import Encoder
 from harness.models.heads import Classifier
 from harness.specs.finetune import FinetuneSpec
-from harness.training.compilation import CompileOptions
-from harness.training.compile_trial import compile_for_training
+from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks, world_and_rank
+from tests.support.compilers import compile_correctly
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_on_two_ranks, results_after_two_updates
 
@@ -158,21 +159,10 @@ def test_updates_on_an_accelerator(accelerator: ModuleType, spec: FinetuneSpec, 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("works", [True, False])
-def test_blocks_are_compiled_or_left_as_they_are(works: bool, spec: FinetuneSpec, digits: Dataset) -> None:
-    """Check that dropout does not fail the trial of compiled blocks, and that a failing compiler only leaves a note."""
-    graphs, notes = [], []
-
-    def backend(graph: torch.fx.GraphModule, _inputs: list[Tensor]) -> Any:
-        graphs.append(graph)
-        if not works:
-            raise NotImplementedError("no such kernel")
-        return graph
-
+def test_the_blocks_of_a_foreign_network_are_compiled(spec: FinetuneSpec, digits: Dataset) -> None:
+    backend = Mock(side_effect=compile_correctly)
     torch.compiler.reset()
     task = begun(spec, digits, Foreign(dropout=0.5))
-    options = CompileOptions(notes.append, Path("unused"), backend=backend)
-    compile_for_training(task.network, torch.randn(spec.batch, 3, 16, 16), "float32", options)
-    assert graphs
-    assert ["a trial failed" in note for note in notes] == ([] if works else [True])
+    compile_networks(task.state, backend.__call__)
     assert results_after_two_updates(task, lambda _task: {})["numbers"]["updates"] == 2
+    assert backend.called

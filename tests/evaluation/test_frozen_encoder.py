@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from pathlib import Path
 from types import ModuleType
 from typing import Any
 
@@ -13,12 +12,11 @@ from torch import Tensor
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation import frozen_encoder, scorer
-from harness.evaluation.feature_cache import Extraction, FeatureCache
+from harness.evaluation.feature_cache import FeatureCache
 from harness.evaluation.frozen_encoder import prepare_for_inference
 from harness.interop.conventions import DEEPMIND_CONVENTIONS, SIMCLR_CONVENTIONS, TORCH_CONVENTIONS, EncoderConventions
 from harness.models.norm import Norm, find_batch_norms
 from harness.models.resnet import ResNet
-from harness.training.compilation import CompileOptions
 from harness.training.distributed import CPU, Ranks
 from harness.training.prefetch import Prefetcher
 
@@ -80,24 +78,3 @@ def test_features_on_an_accelerator(accelerator: ModuleType, digits: Dataset, mo
     assert (prefetched, found.values.device.type) == ([accelerator.DEVICE], accelerator.DEVICE.type)
     torch.testing.assert_close(found.values.cpu(), trained()(view).detach(), rtol=1e-5, atol=1e-5)
     assert found.labels.tolist() == Beton(digits.beton_path("valid")).labels[digits.positions("valid")].tolist()
-
-
-@pytest.mark.slow
-def test_a_compiler_that_fails_costs_no_features(
-    digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Check that the encoder of a large dataset is compiled, and runs uncompiled with a note if that fails."""
-
-    def refuse(_graph: torch.fx.GraphModule, _inputs: list[Tensor]) -> Any:
-        raise NotImplementedError("no such kernel")
-
-    monkeypatch.setattr("harness.training.compilation.can_compile_kernels", lambda _device: True)
-    monkeypatch.setattr("harness.evaluation.feature_cache.COMPILED_FROM_IMAGES", 1000)
-    notes: list[str] = []
-    extraction = Extraction(compile_options=CompileOptions(notes.append, tmp_path / "failure", backend=refuse))
-    found, expected = (
-        FeatureCache(None, trained(), digits, 16, Ranks.split(1), pytest.fail, how).take("valid")
-        for how in (extraction, None)
-    )
-    assert [note.startswith("the encoder cannot be compiled") for note in notes] == [True]
-    assert torch.equal(found.values, expected.values)

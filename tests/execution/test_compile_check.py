@@ -1,159 +1,284 @@
-"""Check the comparison between compiled and uncompiled updates."""
+"""Check compiled code before runs, with a CPU in place of a GPU, and execute the runs that read the verdict."""
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable
 from dataclasses import replace
-from functools import partial
+from pathlib import Path
+from types import ModuleType
 from typing import Any
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 import torch
-from torch import Tensor
+from torch import nn
 
+from harness.config.expand import expand_table
+from harness.core import devices
+from harness.core.errors import ConfigError
+from harness.data.augmentation import augment
 from harness.execution import compile_check
-from harness.execution.compile_check import CompileCheck, compare_compiled_updates
-from harness.models.heads import MLP
-from harness.models.norm import find_batch_norms
-from harness.training import compilation
-from harness.training.compile_trial import ROUNDING_TOLERANCES, TENSOR_TOLERANCE
-from harness.training.precision import autocast_networks, parameter_dtype
+from harness.execution.compile_check import check_compilation, decide_compilation
+from harness.execution.compiled_runs import list_runs_to_check
+from harness.execution.context import RunContext
+from harness.execution.run import execute_run
+from harness.models.resnet import Stem
+from harness.specs.base import Spec
+from harness.specs.linear import LinearSpec
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key
+from harness.tracking.runs_folder import COMPILE_CHECKS_FOLDER, RunsFolder
+from harness.tracking.spec_file import write_spec
+from harness.training import compilation, compile_comparison
 from harness.training.state import TrainingState
-from harness.training.step import train_step
-from tests.support.runs.small_pretrainings import BYOL, initial_state, noise_views, pretrain_spec
+from tests.support.compilers import compile_correctly, negate_outputs, refuse_to_compile, use_compiler
+from tests.support.ranks import run_on_two_ranks
+from tests.support.runs.custom_methods import example_spec
+from tests.support.runs.small_pretrainings import BYOL, MECHANISMS, mechanism_spec, pretrain_spec, supervised_spec
 
-CPU = torch.device("cpu")
-
-
-def checked(
-    backend: Any, precision: Any = "float64", fault: Callable[[TrainingState], object] = lambda _: None
-) -> tuple[CompileCheck, TrainingState]:
-    """Compare compiled and plain updates of a new BYOL network; return the result and the training state.
-
-    `fault` is applied to the state after each compiled update.
-    """
-    spec = pretrain_spec(BYOL, precision=precision)
-    state = initial_state(spec)
-    first, second = (view.to(parameter_dtype(precision)) for view in noise_views(8))
-
-    def make(made: TrainingState, number: int) -> Tensor:
-        made.step = number
-        loss = train_step(made, [(first, second)])[0]
-        if made.method.joins_views:
-            fault(made)
-        return loss
-
-    return compare_compiled_updates(state, make, backend), state
+Tiny = tuple[PretrainSpec, LinearSpec]
 
 
-@pytest.mark.slow
-def test_both_variants_agree() -> None:
-    """Check that compiled and plain updates agree, and that comparing them does not change the training state."""
-    found, state = checked("eager")
-    assert found.agrees("float64")
-    assert found.gradient_difference > 0, "the variants must have computed differently"
-    fresh = initial_state(pretrain_spec(BYOL, precision="float64"))
-    assert (state.step, state.method.joins_views) == (0, False)
-    assert all(torch.equal(p, q) for p, q in zip(state.trained_parameters(), fresh.trained_parameters(), strict=True))
+@pytest.fixture(autouse=True)
+def _a_cpu_with_a_compiler(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(compile_check, "can_compile_kernels", lambda _device: True)
+    monkeypatch.setattr(compilation, "COMPILED_BLOCKS", (Stem,))  # tracing all blocks would take 15 s
+    monkeypatch.setattr(compile_comparison, "COMPARED_UPDATES", 1)
+
+
+def check(key: str, place: RunContext, backend: Callable[..., Any] = compile_correctly) -> str | None:
+    with use_compiler(backend):
+        return check_compilation(key, place)
+
+
+def list_verdicts(runs: RunsFolder) -> list[Path]:
+    return list((runs.path.parent / COMPILE_CHECKS_FOLDER).glob("*"))
+
+
+def write_evaluation(runs: RunsFolder, table: str, kind: str, **settings: Any) -> str:
+    """Write the specs of a table's first evaluation of this kind and of its encoder, and return the former's key."""
+    for replicate in expand_table(table, "laptop", seeds=1).replicates:
+        for spec in (*replicate.candidates, replicate.evaluation):
+            if spec.kind == kind:
+                write_spec(runs, replicate.encoder)
+                return write_spec(runs, replace(spec, **settings))
+    raise AssertionError(f"Table {table} has no {kind}")
 
 
 @pytest.mark.slow
-def test_a_compiler_with_wrong_results_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a compiler whose results are off by 1 % is detected at the first update."""
-    monkeypatch.setattr(compile_check, "TRIAL_UPDATES", 1)
-    monkeypatch.setattr(compilation, "COMPILED_BLOCKS", (MLP,))  # compiling all blocks would take 15 s
-
-    def backend(graph: torch.fx.GraphModule, _inputs: list[Tensor]) -> Callable[..., Any]:
-        def run(*args: Tensor) -> Any:
-            return tuple(out * 1.01 if out.is_floating_point() and out.ndim == 2 else out for out in graph(*args))
-
-        return run
-
-    assert not checked(backend)[0].agrees("float64")
-
-
-def views_together(state: TrainingState, _backend: object) -> None:
-    """Let the networks process both views in one batch, as compiled networks do, but compile nothing."""
-    state.join_views()
+def test_runs_compile_after_a_check_and_compare_nothing(
+    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    keys = [write_spec(runs, spec) for spec in tiny]
+    assert [check(key, place) for key in keys] == [None, None]
+    monkeypatch.setattr(compile_check, "_compare", None)
+    for key in keys:
+        assert check(key, place) is None
+        backend = Mock(side_effect=compile_correctly)
+        with use_compiler(backend.__call__):
+            record = execute_run(key, place)
+        assert backend.called
+        assert (record.state, record.environment["compiled"], record.notes) == ("done", True, ())
 
 
-def lose_statistics(state: TrainingState) -> None:
-    """Reset the running statistics, as if the update had not changed them."""
-    for layer in (layer for network in state.networks for layer in find_batch_norms(network)):
-        layer.running_mean.zero_()
-        layer.running_var.fill_(1)
+def test_wrong_numbers_are_reported_by_every_check_and_run(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
+    key = write_spec(runs, tiny[0])
+    note = check(key, place, negate_outputs)
+    (verdict,) = list_verdicts(runs)
+    assert str(verdict) in note
+    assert check(key, place) == note
+    with use_compiler(refuse_to_compile):
+        record = execute_run(key, place)
+    assert (record.state, record.environment["compiled"], record.notes) == ("done", False, (note,))
 
 
-def move_target_twice(state: TrainingState) -> None:
-    """Move the target network a second time, as a faulty update would."""
-    state.method.target.follow(state.method.online, BYOL["tau_base"])
+@pytest.mark.variants
+@pytest.mark.parametrize(
+    ("table", "kind"), [("5b", "linear"), ("2a", "finetune"), ("4a", "segmentation"), ("4b", "depth")]
+)
+def test_evaluations_are_checked_before_their_encoder_is_trained(
+    table: str, kind: str, runs: RunsFolder, place: RunContext
+) -> None:
+    key = write_evaluation(runs, table, kind)
+    assert check(key, place, negate_outputs) is not None
+    shutil.rmtree(list_verdicts(runs)[0].parent)
+    assert check(key, place) is None
+
+
+@pytest.mark.variants
+@pytest.mark.parametrize("kind", ["pretrain", "linear", "finetune"])
+def test_the_check_keeps_its_tensors_on_the_device(
+    kind: str, accelerator: ModuleType, runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(compilation, "COMPILED_BLOCKS", ())
+    if kind == "pretrain":
+        key = write_spec(runs, pretrain_spec(BYOL))
+    else:
+        key = write_evaluation(runs, "5b" if kind == "linear" else "2a", kind)
+    assert check_compilation(key, replace(place, device=str(accelerator.DEVICE))) is None
+    assert len(list_verdicts(runs)) == 1
+
+
+def test_a_frozen_encoder_that_skips_its_norms_is_found(
+    runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(compile_comparison, "compile_blocks", lambda encoder: setattr(encoder, "bn1", nn.Identity()))
+    assert check(write_evaluation(runs, "5b", "linear"), place) is not None
+
+
+@pytest.mark.parametrize("precision", ["bfloat16", "float16"])
+@pytest.mark.parametrize("sign", [1, -1])
+def test_one_wrong_bias_is_found_in_fine_tuning(
+    precision: str, sign: int, runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def compile_wrongly(state: TrainingState) -> None:
+        state.method.encoder.bn1.bias.register_hook(lambda gradient: sign * gradient)
+
+    monkeypatch.setattr(compile_comparison, "compile_networks", compile_wrongly)
+    note = check(write_evaluation(runs, "2a", "finetune", precision=precision), place)
+    assert (note is None) == (sign == 1)
+
+
+@pytest.mark.variants
+@pytest.mark.parametrize("name", ["least squares", *(name for name in MECHANISMS if name != "least squares")])
+def test_no_loss_or_learning_rate_spoils_the_verdict(
+    name: str, runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(compilation, "COMPILED_BLOCKS", ())
+    monkeypatch.setattr(compile_comparison, "COMPARED_UPDATES", 2)
+    spec = mechanism_spec(name, precision="bfloat16")
+    spec = replace(spec, optimizer=replace(spec.optimizer, base_lr=1e12))
+    assert check(write_spec(runs, spec), place) is None
 
 
 @pytest.mark.slow
-def test_wrong_statistics_and_target_weights_are_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that wrong running statistics and target weights are found, even with bfloat16's tolerance.
+@pytest.mark.parametrize(
+    "build",
+    [supervised_spec, lambda: example_spec("dino")],
+    ids=["supervised", "dino"],
+)
+def test_other_pretrainings_pass_only_with_a_correct_compiler(
+    build: Callable[[], PretrainSpec], runs: RunsFolder, place: RunContext
+) -> None:
+    key = write_spec(runs, build())
+    assert check(key, place, negate_outputs) is not None
+    shutil.rmtree(list_verdicts(runs)[0].parent)
+    assert check(key, place) is None
 
-    Updates that process both views together take the place of compiled updates, because no fault is due to a compiler.
-    """
-    monkeypatch.setattr(compile_check, "TRIAL_UPDATES", 1)
-    monkeypatch.setattr(compile_check, "compile_networks", views_together)
-    found, _ = checked("eager", "bfloat16", lambda state: (lose_statistics(state), move_target_twice(state)))
-    tolerance = ROUNDING_TOLERANCES["bfloat16"]
-    assert not replace(found, tensor_difference=0.0).agrees("bfloat16")
-    assert [name for name, off in found.differences.items() if off > tolerance and name != "worst tensor"] == [
-        "running statistics",
-        "target network",
+
+def test_a_failing_compiler_is_an_error_and_no_verdict(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
+    key = write_spec(runs, tiny[0])
+    with pytest.raises(ConfigError, match="HARNESS_COMPILE=0"):
+        check(key, place, refuse_to_compile)
+    assert list_verdicts(runs) == []
+    with use_compiler(refuse_to_compile), pytest.raises(ConfigError, match="HARNESS_COMPILE=0"):
+        execute_run(key, replace(place, compiles=True))
+    assert execute_run(key, replace(place, compiles=False)).state == "done"
+
+
+@pytest.mark.parametrize("failure", [torch.OutOfMemoryError("full"), None], ids=["memory", "no number"])
+def test_a_check_that_cannot_be_completed_is_an_error_and_no_verdict(
+    failure: Exception | None, runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(compilation, "COMPILED_BLOCKS", ())
+    noise = [torch.full((16, 3, 16, 16), torch.nan)] * 2
+    monkeypatch.setattr(compile_check, "_draw_noise", Mock(side_effect=failure, return_value=noise))
+    with pytest.raises(ConfigError, match="HARNESS_COMPILE=0"):
+        check(write_spec(runs, tiny[0]), place)
+    assert list_verdicts(runs) == []
+
+
+@pytest.mark.slow
+def test_colours_that_cannot_be_compiled_are_an_error(
+    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(augment, "can_compile_kernels", lambda _device: True)
+    monkeypatch.setattr(augment, "_numba_make_views", lambda: None)
+    with use_compiler(refuse_to_compile), pytest.raises(ConfigError, match="HARNESS_COMPILE=0"):
+        execute_run(write_spec(runs, tiny[0]), place)
+
+
+def test_a_rehearsal_stores_the_verdict_for_the_real_runs(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
+    real = replace(tiny[0], seed=7, schedule=replace(tiny[0].schedule, update_batch=256, statistics_batch=128))
+    compiles, note = decide_compilation(real, place)
+    assert not compiles
+    assert note is not None
+    key = write_spec(runs.rehearsed, tiny[0].for_rehearsal())
+    check(key, replace(place, runs=str(runs.rehearsed.path), rehearsal=True))
+    assert decide_compilation(real, place) == (True, None)
+    with patch.object(compile_check, "device_name", return_value="another GPU"):
+        assert not decide_compilation(real, place)[0]
+    with patch.object(torch, "__version__", "3.0"):
+        assert not decide_compilation(real, place)[0]
+
+
+@pytest.mark.parametrize("switch", [True, False])
+def test_the_switch_replaces_the_check(switch: bool, runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
+    place = replace(place, compiles=switch)
+    assert check(write_spec(runs, tiny[0]), place, refuse_to_compile) is None
+    assert decide_compilation(tiny[0], place) == (switch, None)
+
+
+def test_a_gpu_without_a_c_compiler_is_named_and_not_checked(
+    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PATH", "")
+    monkeypatch.delenv("CC", raising=False)
+    monkeypatch.setattr(devices, "compiler_warning", devices.compiler_warning.__wrapped__)
+    monkeypatch.setattr(compile_check, "compiler_warning", devices.compiler_warning)
+    monkeypatch.setattr(compile_check, "can_compile_kernels", devices.can_compile_kernels)
+    place = replace(place, device="cuda:0")
+    note = check(write_spec(runs, tiny[0]), place)
+    assert "gcc" in note
+    assert decide_compilation(tiny[0], place) == (False, note)
+    assert list_verdicts(runs) == []
+
+
+def _decide_without_compiler_on_rank_1(rank: int, place: RunContext) -> tuple[bool, str | None]:
+    with patch.multiple(
+        compile_check,
+        can_compile_kernels=lambda _device: rank == 0,
+        compiler_warning=lambda _device: "no gcc" if rank == 1 else None,
+        _read_verdict=lambda *_: None,
+    ):
+        return decide_compilation(pretrain_spec(BYOL), place)
+
+
+@pytest.mark.slow
+def test_no_rank_compiles_if_one_cannot(place: RunContext) -> None:
+    assert run_on_two_ranks(_decide_without_compiler_on_rank_1, place) == [(False, "no gcc")] * 2
+
+
+@pytest.mark.slow
+def test_a_process_compiles_for_any_number_of_runs(
+    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    execute_run(write_spec(runs, tiny[0]), place)
+    monkeypatch.setattr(compilation, "RECOMPILE_LIMIT", 2)  # for the batches of the training and of the scoring
+    backend = Mock(side_effect=compile_correctly)
+    counts = []
+    with use_compiler(backend.__call__), torch._dynamo.config.patch(recompile_limit=2, accumulated_recompile_limit=16):
+        for seed, batch in enumerate((128, 64, 64)):
+            execute_run(write_spec(runs, replace(tiny[1], seed=seed, batch=batch)), replace(place, compiles=True))
+            counts.append(backend.call_count)
+    assert counts[0] < counts[1] == counts[2]
+
+
+def test_runs_share_a_check_only_if_they_compile_the_same_operations(tiny: Tiny) -> None:
+    byol, linear = tiny
+    same = [
+        replace(byol, seed=1),
+        replace(byol, objective=replace(byol.objective, tau_base=0.5, beta=1.0, temperature=0.1)),
+        replace(byol, model=replace(byol.model, projector=(48, 24), width=2)),
+        replace(linear, epochs=3),
     ]
-
-
-def test_a_gradient_of_the_wrong_length_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a gradient that is a fifth too short is found, although rounding may turn it by more than that."""
-    monkeypatch.setattr(compile_check, "TRIAL_UPDATES", 1)
-    monkeypatch.setattr(compile_check, "compile_networks", views_together)
-    found, _ = checked("eager", "float32", lambda state: [one.grad.mul_(0.8) for one in state.trained_parameters()])
-    assert found.gradient_difference < ROUNDING_TOLERANCES["bfloat16"]
-    assert not replace(found, tensor_difference=0.0).agrees("bfloat16")
-
-
-@pytest.mark.soak
-@pytest.mark.timeout(900)
-@pytest.mark.parametrize("damped", [True, False])
-def test_rounding_is_accepted_in_a_resnet50(damped: bool, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that the paper's network passes in bfloat16 if only its rounding differs, thanks to smaller residuals.
-
-    Compiled kernels do not round their intermediate results. An update in float32 takes their place here.
-    """
-    monkeypatch.setattr(compile_check, "compile_networks", views_together)
-    if not damped:
-        monkeypatch.setattr(compile_check, "damp_residuals", lambda _: None)
-        monkeypatch.setattr(compile_check, "TRIAL_UPDATES", 1)
-    spec = pretrain_spec(BYOL, update=16, statistics=16)
-    spec = replace(spec, model=replace(spec.model, encoder="resnet50", projector=(4096, 256), predictor=(4096, 256)))
-
-    def make(state: Any, number: int) -> Tensor:
-        state.method.autocast = partial(autocast_networks, "float32" if state.method.joins_views else "bfloat16", CPU)
-        state.step = state.total // 2
-        views = torch.randn(2, 16, 3, 64, 64, generator=torch.Generator().manual_seed(number))
-        return train_step(state, [views.unbind()])[0]
-
-    found = compare_compiled_updates(initial_state(spec), make)
-    print(found.differences)
-    assert replace(found, tensor_difference=0.0).agrees("bfloat16") == damped  # a run compares tensors in float32
-
-
-@pytest.mark.soak
-def test_single_tensors_of_a_resnet50_agree_in_float32(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that the tolerance for single tensors accepts the rounding of the norms that compiled networks use."""
-    monkeypatch.setattr(compile_check, "compile_networks", views_together)
-    spec = pretrain_spec(BYOL, precision="float32")
-    spec = replace(spec, model=replace(spec.model, encoder="resnet50", projector=(4096, 256), predictor=(4096, 256)))
-    views = torch.randn(2, 8, 3, 64, 64, generator=torch.Generator().manual_seed(0))
-
-    def make(state: TrainingState, _number: int) -> Tensor:
-        with patch("torch.compiler.is_compiling", return_value=state.method.joins_views):
-            return train_step(state, [views.unbind()])[0]
-
-    found = compare_compiled_updates(initial_state(spec), make, updates=1)
-    print(found.differences)
-    assert 0 < found.tensor_difference < TENSOR_TOLERANCE
+    other = [
+        replace(byol, precision="bfloat16"),
+        replace(byol, data=replace(byol.data, image_size=24)),
+        replace(byol, model=replace(byol.model, norm="group")),
+        replace(byol, model=replace(byol.model, encoder="resnet18")),
+        replace(byol, objective=replace(byol.objective, target="online")),
+    ]
+    specs: dict[str, Spec] = {run_key(spec): spec for spec in (byol, linear, *same, *other)}
+    assert list_runs_to_check(specs, specs) == [run_key(spec) for spec in (byol, linear, *other)]

@@ -290,17 +290,3 @@ def test_a_full_gpu_outside_an_update(
     monkeypatch.setattr(augment, "make_views", Mock(side_effect=torch.OutOfMemoryError("CUDA out of memory")))
     with pytest.raises(DeviceFullError, match="needs more than the GPU's 80 GB"):
         execute_run(write_spec(runs, tiny[0]), place)
-
-
-@pytest.mark.slow
-def test_uncompiled_colours_are_a_note_of_only_their_run(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(torch, "compile", lambda *_, **__: Mock(side_effect=RuntimeError("no such kernel")))
-    monkeypatch.setattr(augment, "can_compile_kernels", lambda _device: True)
-    monkeypatch.setattr(augment, "_numba_make_views", lambda: None)
-    with pytest.warns(UserWarning, match="no such kernel"):
-        pretraining = execute_run(write_spec(runs, tiny[0]), place)
-    evaluation = execute_run(write_spec(runs, tiny[1]), place)
-    assert pretraining.notes == ("colour operations run uncompiled, which is slower (no such kernel)",)
-    assert evaluation.notes == ()

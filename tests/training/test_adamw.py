@@ -12,10 +12,10 @@ from torch import Tensor, nn
 
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError
-from harness.execution import compile_check
 from harness.launch.cost import read_network_costs
 from harness.specs.pretraining import PretrainSpec, peak_learning_rate
 from harness.specs.pretraining_checks import check_pretrain
+from harness.training import compile_comparison
 from harness.training.optimizers import build_optimizer
 from harness.training.state import TrainingState
 from harness.training.step import train_step
@@ -134,11 +134,11 @@ def test_plans_count_the_second_moment() -> None:
     assert spec.gpu_bytes(costs, {}, 1) - spec_with().gpu_bytes(costs, {}, 1) == pytest.approx(held, rel=0.01)
 
 
-def test_the_trial_of_compiled_updates_does_not_magnify_rounding(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_comparison_of_compiled_updates_does_not_magnify_rounding(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that gradients that agree give targets that agree, although AdamW's first step is the gradient's sign."""
     spec = pretrain_spec(BYOL)
     state = initial_state(replace(spec, optimizer=replace(spec.optimizer, name="adamw", base_lr=0.1, trust=None)))
-    monkeypatch.setattr(compile_check, "compile_networks", lambda fast, _backend: fast.join_views())
+    monkeypatch.setattr(compile_comparison, "compile_networks", TrainingState.join_views)
 
     def update(one: TrainingState, _number: int) -> torch.Tensor:
         rounding = 1e-3 * one.method.joins_views
@@ -146,8 +146,8 @@ def test_the_trial_of_compiled_updates_does_not_magnify_rounding(monkeypatch: py
         one.step = one.total // 2
         return train_step(one, [tuple(views)])[0]
 
-    check = compile_check.compare_compiled_updates(state, update, updates=1)
-    assert 0 < check.target_difference < 2 * check.gradient_difference
+    differences = compile_comparison.compare_training(state, update, "float32")
+    assert 0 < differences["target network"] < 2 * differences["gradient"]
 
 
 def test_the_order_of_exclusions_is_not_in_the_key() -> None:

@@ -12,14 +12,15 @@ import torch
 from torch import Tensor
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.execution import compile_check
 from harness.specs.pretraining import PretrainSpec
 from harness.training import compilation, invariants
 from harness.training.batches import draw_noise_views
+from harness.training.compile_comparison import compare_training, find_faults
 from harness.training.distributed import CPU, Ranks
 from harness.training.pretraining import Pretraining
 from harness.training.state import TrainingState
 from harness.training.step import train_step
+from tests.support.compilers import compile_correctly, use_compiler
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.custom_methods import (
     EXAMPLE_METHODS,
@@ -154,8 +155,8 @@ def test_an_overflow_leaves_queue_and_centre_alone(name: str, accelerator: Modul
 
 
 @pytest.mark.parametrize("name", ["moco", "dino"])
-def test_the_trial_of_compiled_updates(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a module passes the trial when its views are joined, and fails it if only its buffers go wrong."""
+def test_the_comparison_of_compiled_updates(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a module passes the comparison when its views are joined, and fails if only its buffers go wrong."""
     monkeypatch.setattr(compilation, "COMPILED_BLOCKS", ())
     spec = example_spec(name, precision="float64")
     state = initial_state(spec, method_file=EXAMPLE_METHODS[name])
@@ -166,9 +167,10 @@ def test_the_trial_of_compiled_updates(name: str, monkeypatch: pytest.MonkeyPatc
             buffer.neg_()
         return loss
 
-    right = compile_check.compare_compiled_updates(state, lambda trial, _: update(trial, spec), updates=1)
-    wrong = compile_check.compare_compiled_updates(state, spoil_buffers, updates=1)
-    assert (right.agrees("float64"), wrong.agrees("float64")) == (True, False)
+    right = compare_training(state, lambda trial, _: update(trial, spec), "float64")
+    wrong = compare_training(state, spoil_buffers, "float64")
+    assert not find_faults(right, "float64")
+    assert list(find_faults(wrong, "float64")) == ["target network"]
 
 
 @pytest.mark.slow
@@ -177,8 +179,9 @@ def test_traced_heads_of_a_module(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(compilation, "COMPILED_BLOCKS", (compilation.MLP,))  # all blocks would take a minute
     spec = example_spec("dino", precision="float64")
     state = initial_state(spec, method_file=EXAMPLE_METHODS["dino"])
-    check = compile_check.compare_compiled_updates(state, lambda trial, _: update(trial, spec), "eager", 2)
-    assert check.agrees("float64")
+    with use_compiler(compile_correctly):
+        differences = compare_training(state, lambda trial, _: update(trial, spec), "float64")
+    assert not find_faults(differences, "float64")
 
 
 def test_a_network_in_evaluation_mode_gets_its_batch_unchanged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -6,16 +6,19 @@ from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
-import torch
 
-from harness.data.augmentation import augment
-from harness.data.storage.prepared_dataset import Dataset, open_dataset
-from harness.execution.compile_check import compare_compiled_updates
+from harness.data.storage.prepared_dataset import open_dataset
+from harness.execution import compile_check
+from harness.execution.context import RunContext
 from harness.specs.pretraining import PretrainSpec
+from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.spec_file import write_spec
 from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining
+from tests.support.compilers import compile_correctly, negate_outputs, use_compiler
 from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
 from tests.support.runs.task_checks import assert_same_on_two_ranks
 
@@ -50,34 +53,13 @@ def test_two_processes_share_the_statistics_of_foreign_batch_norms(data: Path, t
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", ["convnext_atto", "vit_tiny_patch16_224"])
-def test_the_trial_of_compilation_is_not_misled_by_stochastic_depth(name: str, digits: Dataset) -> None:
-    """Check that blocks are compiled, that both variants drop the same paths, and that wrong code is still found."""
-    graphs = []
-
-    def correct(graph: torch.fx.GraphModule, _inputs: list[torch.Tensor]) -> Any:
-        graphs.append(graph)
-        return graph.forward
-
-    def wrong(graph: torch.fx.GraphModule, _inputs: list[torch.Tensor]) -> Any:
-        return lambda *inputs: tuple(-output for output in graph.forward(*inputs))
-
-    with closing(Pretraining(backbone_spec(name), digits, Ranks.join(8, 8))) as task:
-        for backend in (correct, wrong):
-            torch.compiler.reset()
-            check = compare_compiled_updates(task.state, task.trial_update, backend, 1)
-            assert check.agrees("float32") == (backend is correct), check
-    assert any("gelu" in graph.code for graph in graphs)
-
-
-def test_the_trial_has_the_memory_layout_of_the_training(digits: Dataset, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check the strides at every convolution, for each of which torch would compile code that no trial has seen."""
-    monkeypatch.setattr(augment, "_numba_make_views", lambda: None)  # augment as on a GPU
-    strides = []
-    with closing(Pretraining(backbone_spec("test_efficientnet"), digits, Ranks.join(8, 8))) as task:
-        for layer in task.state.method.modules():
-            if isinstance(layer, torch.nn.Conv2d):
-                layer.register_forward_pre_hook(lambda _layer, given: strides.append(given[0].stride()))
-        task.update(0, next(task.feed(0)))
-        trained = len(strides)
-        task.trial_update(task.state, 0)
-    assert strides[trained:] == strides[:trained] != []
+@pytest.mark.parametrize("compiler", [compile_correctly, negate_outputs])
+def test_the_check_of_compiled_code_is_not_misled_by_stochastic_depth(
+    name: str, compiler: Any, runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(compile_check, "can_compile_kernels", lambda _device: True)
+    backend = Mock(side_effect=compiler)
+    with use_compiler(backend.__call__):
+        note = compile_check.check_compilation(write_spec(runs, backbone_spec(name)), place)
+    assert (note is None) == (compiler is compile_correctly), note
+    assert any("gelu" in call.args[0].code for call in backend.call_args_list)

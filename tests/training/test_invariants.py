@@ -12,6 +12,7 @@ import torch
 from harness.data.storage.prepared_dataset import Dataset
 from harness.methods.base import Method
 from harness.methods.catalogue import build_method
+from harness.models.norm import set_process_group
 from harness.specs.pretraining import PretrainSpec
 from harness.training.batch_plan import BatchPlan
 from harness.training.batches import TrainingBatch
@@ -20,6 +21,7 @@ from harness.training.invariants import CHECK_EVERY, FirstUpdatesCheck, Invarian
 from harness.training.pretraining import Pretraining
 from harness.training.state import TrainingState
 from harness.training.step import train_step
+from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
 from tests.support.runs.small_pretrainings import (
     BYOL,
@@ -182,3 +184,18 @@ def test_the_loss_range_of_a_custom_method() -> None:
         first.record(step, torch.arange(8), torch.tensor(loss))
     with pytest.raises(InvariantError, match="update 2: the loss is -1, but vicreg only allows 0 to inf"):
         first.check()
+
+
+def _update_with_and_without_exchange(rank: int) -> None:
+    spec = pretrain_spec(BYOL, update=64, statistics=64)
+    shared, unshared = initial_state(spec), initial_state(spec)
+    set_process_group(unshared.method, None)
+    for state in (shared, unshared):
+        train_step(state, [noise_views(32, rank)])
+    check_state(shared, spec)
+    with pytest.raises(InvariantError, match="HARNESS_COMPILE=0"):
+        check_state(unshared, spec)
+
+
+def test_processes_that_exchange_no_batch_statistics_are_found() -> None:
+    run_on_two_ranks(_update_with_and_without_exchange)

@@ -9,7 +9,6 @@ numba is installed, augment_numba.py replaces the functions of this file, and te
 from __future__ import annotations
 
 import functools
-import warnings
 from collections.abc import Callable, Mapping
 
 import numpy as np
@@ -18,7 +17,6 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from harness.core.devices import can_compile_kernels, copy_arrays_to_device
-from harness.core.errors import first_line
 from harness.data.augmentation.filters import LUMA_WEIGHTS, blur_kernel_width
 from harness.data.augmentation.random_params import ViewParams
 
@@ -62,9 +60,8 @@ def make_views_torch(
         on_device = copy_arrays_to_device(arrays, crops.device)
         x = _apply_randaugment(crops, params).permute(0, 3, 1, 2).to(dtype).div_(255)
         if coloured:
-            x = (compiled_colours() if can_compile_kernels(x.device) else jitter_and_grayscale)(
-                x, {name: on_device[name] for name in COLOUR_PARAMS}
-            )
+            change_colours = _compile_colours() if can_compile_kernels(x.device) else jitter_and_grayscale
+            x = change_colours(x, {name: on_device[name] for name in COLOUR_PARAMS})
         x = _apply_to_rows(on_device["blurred"], x, lambda part: gaussian_blur(part, on_device["sigma"], taps))
         x = _apply_to_rows(on_device["solarized"], x, solarize)
         return normalize(x.clamp_(0, 1), mean, std)
@@ -111,37 +108,9 @@ def jitter_and_grayscale(x: Tensor, params: Mapping[str, Tensor]) -> Tensor:
     return _in_layout_of(original, torch.where(_per_image(params["grayscale"]), to_grayscale(x), x))
 
 
-class CompiledColours:
-    """Calls `jitter_and_grayscale` compiled for the GPU, or uncompiled once the compiler has failed.
-
-    Attributes:
-        failure: a sentence for the user if the compiler has failed, and None otherwise.
-
-    """
-
-    def __init__(self) -> None:
-        self.failure: str | None = None
-
-    @functools.cached_property
-    def _compiled(self) -> Callable[[Tensor, Mapping[str, Tensor]], Tensor]:
-        return torch.compile(jitter_and_grayscale, dynamic=False)
-
-    def __call__(self, x: Tensor, params: Mapping[str, Tensor]) -> Tensor:
-        if self.failure is None:
-            try:
-                return self._compiled(x, params)
-            except torch.OutOfMemoryError:  # the uncompiled operations need even more memory
-                raise
-            except Exception as error:  # the compiler may raise many types of errors
-                self.failure = f"colour operations run uncompiled, which is slower ({first_line(error)})"
-                warnings.warn(self.failure, stacklevel=2)  # only the first rank's failure becomes a note of the run
-        return jitter_and_grayscale(x, params)
-
-
 @functools.cache
-def compiled_colours() -> CompiledColours:
-    """Return the colour operations that all views of a run share; each run clears this cache."""
-    return CompiledColours()
+def _compile_colours() -> Callable[[Tensor, Mapping[str, Tensor]], Tensor]:
+    return torch.compile(jitter_and_grayscale, dynamic=False)
 
 
 def adjust_brightness(x: Tensor, delta: Tensor) -> Tensor:

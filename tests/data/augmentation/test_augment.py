@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Callable
 from dataclasses import replace
-from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -233,22 +231,6 @@ def test_compiled_colour_operations_equal_the_plain_ones(noise: np.ndarray, seco
     x = torch.rand(len(noise), 3, 16, 16)
     graph = torch.compile(augment.jitter_and_grayscale, fullgraph=True, backend="aot_eager")
     torch.testing.assert_close(graph(x, on), augment.jitter_and_grayscale(x, on))
-
-
-def test_colours_survive_a_failing_compiler(
-    noise: np.ndarray, second_view: ViewSpec, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Check that views are made without the compiler if it fails, with one warning and no second try."""
-    d = random_draws(replace(second_view, grayscale=0.5), len(noise), 24, 30)
-    crops = crop_and_resize(torch.from_numpy(noise), d, 16)
-    expected = augment.make_views_torch(crops, d, MEAN, STD)
-    broken = Mock(side_effect=RuntimeError("no such kernel"))
-    monkeypatch.setattr(torch, "compile", lambda *_, **__: broken)
-    monkeypatch.setattr(augment, "can_compile_kernels", lambda _device: True)
-    monkeypatch.setattr(augment, "compiled_colours", functools.cache(augment.CompiledColours))
-    with pytest.warns(UserWarning, match="no such kernel") as warned:
-        assert all(torch.equal(augment.make_views_torch(crops, d, MEAN, STD), expected) for _ in range(2))
-    assert len(warned) == broken.call_count == 1
 
 
 def test_linear_training_views_are_crops_and_flips(noise: np.ndarray) -> None:

@@ -161,14 +161,9 @@ def test_the_shared_encoder_is_compiled_once(
     """Check that the shared encoder is compiled once, because each copy would cost memory and minutes."""
     compiled: list[ResNet] = []
 
-    def compile_encoder(encoder: ResNet, *_: object) -> ResNet:
-        compiled.append(encoder)
-        return encoder
-
-    monkeypatch.setattr(frozen_encoder, "all_ranks_can_compile", lambda *_: True)
-    monkeypatch.setattr(frozen_encoder, "compile_encoder", compile_encoder)
+    monkeypatch.setattr(frozen_encoder, "compile_blocks", compiled.append)
     keys = [put(runs, spec) for spec in (plain, clipped)]
-    assert execute_run(keys[0], place, keys[1:]).state == "done"
+    assert execute_run(keys[0], replace(place, compiles=True), keys[1:]).state == "done"
     assert len(compiled) == 1
 
 

@@ -1,0 +1,77 @@
+"""Say which runs compile their networks, and which of them compile the same code; this needs no torch.
+
+Only the blocks of a network are compiled, not the loss or the optimizer. Runs that differ in those, in their length or
+their dataset therefore share one check (compile_check.py). So do runs that differ in the size of a batch or a head, or
+in the depth and width of one of our ResNets: their kernels do the same operations on more or fewer numbers.
+"""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterable, Mapping
+
+from harness.specs.backbone import find_backbone
+from harness.specs.base import EncoderSpec, EvaluationSpec, RunSpec, Spec
+from harness.specs.datasets import DATASETS
+from harness.specs.depth import DepthSpec
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.segmentation import SegmentationSpec
+
+# Compilation takes minutes, in which a GPU is predicted to compute the features of about so many images without it.
+COMPILED_FROM_IMAGES = 200_000
+FROZEN_KINDS = ("linear", "knn", "logistic")
+# The ResNets that only repeat the blocks of a shallower one, which is checked in their place.
+SHALLOWER_RESNETS = {"resnet34": "resnet18", "resnet101": "resnet50", "resnet152": "resnet50", "resnet200": "resnet50"}
+
+
+def list_runs_to_check(keys: Iterable[str], specs: Mapping[str, Spec]) -> list[str]:
+    """Return one of these runs for each distinct compiled code; `specs` also holds their encoders and candidates."""
+    first_keys: dict[str, str] = {}
+    for key in keys:
+        run = specs[key]
+        assert isinstance(run, RunSpec), "only runs are executed"
+        spec = run.training_spec(specs)
+        if is_compiled(spec):
+            encoder = specs[spec.subject] if isinstance(spec, EvaluationSpec) else spec
+            first_keys.setdefault(json.dumps(describe_compiled_code(spec, encoder)), key)
+    return list(first_keys.values())
+
+
+def is_compiled(spec: RunSpec) -> bool:
+    """Return whether compiling pays off for a run on a GPU; it does not for detection, whose images differ in size."""
+    if spec.kind in ("knn", "logistic"):
+        return DATASETS[spec.data.dataset].train_images >= COMPILED_FROM_IMAGES
+    return spec.kind in ("pretrain", "linear", "finetune", "segmentation", "depth")
+
+
+def describe_compiled_code(spec: RunSpec, encoder: Spec) -> dict[str, object]:
+    """Return the settings that determine which operations a run compiles; a pretraining is its own `encoder`."""
+    assert isinstance(encoder, EncoderSpec), "a run trains or evaluates an encoder"
+    name, _, norm = encoder.architecture
+    backbone = find_backbone(encoder)
+    code: dict[str, object] = {
+        "kind": "frozen" if spec.kind in FROZEN_KINDS else spec.kind,
+        "encoder": backbone.cost_name if backbone else SHALLOWER_RESNETS.get(name, name),
+        "norm": norm,
+        "padding": backbone.imported.padding if backbone and backbone.imported else "torch",
+        "images": list_image_shapes(spec),
+        "precision": getattr(spec, "precision", "float32"),
+    }
+    if isinstance(spec, PretrainSpec):
+        objective = spec.objective
+        code["method"] = objective.method.sha256 if objective.method else None
+        code["passes without gradients"] = objective.target in ("ema", "constant", "stop_gradient")
+        code["hidden layers"] = max(len(spec.model.projector), len(spec.model.predictor or ())) > 1
+        code["output norm"] = spec.model.output_norm
+    return code
+
+
+def list_image_shapes(spec: RunSpec) -> list[tuple[int, int]]:
+    """Return the height and width of each view that a run's network gets."""
+    if isinstance(spec, PretrainSpec):
+        return [(size, size) for _, size in spec.sized_views()]
+    if isinstance(spec, SegmentationSpec):
+        return [(spec.crop, spec.crop)]
+    if isinstance(spec, DepthSpec):
+        return [spec.crop]
+    return [(spec.data.image_size, spec.data.image_size)]
