@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from argparse import ArgumentParser
 from collections import Counter
-from collections.abc import Iterable, Iterator
 from dataclasses import asdict
-from itertools import groupby
 from typing import Any
 
 from rich.console import Console
@@ -16,8 +14,9 @@ from harness.commands.arguments import add_json
 from harness.commands.grammar import add_study_arguments, make_study
 from harness.commands.output import print_json
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
-from harness.core.check_result import CheckResult
-from harness.study.study import check_site_answers
+from harness.core.notice import print_line
+from harness.launch.doctor.checks import require_answering_storage
+from harness.launch.doctor.findings import Finding
 
 STATE_COLOURS = {"ok": "green", "warn": "yellow", "fail": "bold red"}
 
@@ -30,31 +29,28 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 
 def doctor(json: bool, **arguments: Any) -> int:
-    """Print one line for each check; return 1 if a check fails, else 0."""
-    pending = check_site_answers() or make_study(arguments).doctor()  # making a study already reads the storage
-    results = list(pending if json else _print_results(pending))
+    """Print one line for each finding; return 1 if a check fails, else 0."""
+    require_answering_storage()  # making a study already reads it
+    findings = []
+    for finding in make_study(arguments).doctor():
+        findings.append(finding)
+        if not json:
+            _print_finding(finding)
+    states: Counter[str] = Counter(finding.state for finding in findings)
     if json:
-        print_json([asdict(result) for result in results])
-    return 1 if any(result.state == "fail" for result in results) else 0
+        print_json([asdict(finding) for finding in findings])
+    else:
+        print_line(", ".join(f"{states[state]} {state}" for state in STATE_COLOURS))
+    return 1 if states["fail"] else 0
 
 
-def _print_results(results: Iterable[CheckResult]) -> Iterator[CheckResult]:
-    """Print and yield each result as soon as it is known; nodes with the same good result share one line."""
-    console, states = Console(), Counter[str]()
-    for (name, state, _), alike in groupby(
-        results, lambda result: (result.name, result.state, result.state == "ok" or result)
-    ):
-        group = list(alike)
-        states[state] += len(group)
-        first = group[0]
-        where = f" on {first.node}" if first.node else ""
-        more = f" and {len(group) - 1} more" if len(group) > 1 else ""
-        line = Text(f"{state:5}", style=STATE_COLOURS[state])
-        line.append(f"{name}{where}{more}: {first.found}", style="default")
-        line.append(f"; {first.remedy}" if first.remedy else "", style="default")
-        console.print(line, soft_wrap=True)
-        yield from group
-    console.print(", ".join(f"{states[state]} {state}" for state in STATE_COLOURS))
+def _print_finding(finding: Finding) -> None:
+    """Print columns of fixed widths, since later lines are not known yet, and the remedy below the last one."""
+    state = Text(f"{finding.state:4}", style=STATE_COLOURS[finding.state])
+    subject = f"  {finding.check:7}  {finding.where:12}  "
+    Console().print(Text.assemble(state, subject, finding.found), soft_wrap=True)
+    if finding.remedy:
+        print_line(" " * (len(state) + len(subject)) + f"-> {finding.remedy}")
 
 
 def check_job(_gpus: dict[str, Any], words: list[str], /, **arguments: Any) -> JobCommand:

@@ -84,7 +84,7 @@ def ui(port: int) -> int:
     try:
         experiment = store.experiment_id()
     except TrackingError as error:
-        raise ConfigError(str(error), "`harness doctor` says how to fix this") from None
+        raise ConfigError(str(error), "see 'When it fails' in docs/mlflow.md") from None
     try:
         save_runs_view(store)
         page = runs_view_url(address, experiment)

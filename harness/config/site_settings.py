@@ -11,7 +11,7 @@ from urllib.parse import parse_qsl, urlsplit
 
 from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
 from harness.core.errors import ConfigError
-from harness.core.paths import default_home
+from harness.core.paths import default_home, nearest_existing_path
 
 SITE_VARIABLES = {
     "home": "HARNESS_HOME",
@@ -144,8 +144,7 @@ def resolve_folder(setting: SiteSetting | None) -> Path | None:
     if setting is None:
         return None
     folder = Path(setting.text).resolve()
-    # folders that do not exist are created later
-    existing = next(path for path in (folder, *folder.parents) if os.path.exists(path))
+    existing = nearest_existing_path(folder)  # folders that do not exist are created later
     if existing == folder and not folder.is_dir():
         raise setting.error("is a file; name a folder")
     if not existing.is_dir():

@@ -149,6 +149,11 @@ def _is_checkout(folder: Path) -> bool:
     return (folder / "experiments" / "recipes").is_dir()
 
 
+def nearest_existing_path(path: Path) -> Path:
+    """Return an absolute path if it exists, and otherwise the nearest path above it that does."""
+    return next(candidate for candidate in (path, *path.parents) if os.path.exists(candidate))
+
+
 def display_path(path: Path) -> str:
     """Return a path as a person would type it: relative if it lies below the working directory."""
     return _relative_path(path, os.getcwd())

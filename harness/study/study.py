@@ -14,19 +14,15 @@ from harness.config.expanded_table import ExpandedTable, describe_size_differenc
 from harness.config.experiment import Experiment
 from harness.config.experiment_files import is_file_name
 from harness.config.layered_config import assume_splits
-from harness.config.profile import read_profile
 from harness.config.site_settings import data_folder, experiments_folder
 from harness.core.breakpoints import refuse_breakpoints
-from harness.core.check_result import CheckResult, fail_result
 from harness.core.errors import ConfigError
 from harness.core.in_use import hold_packages
 from harness.core.notice import Say, print_line, print_notice
 from harness.core.paths import display_path
-from harness.core.redaction import escape_controls, mask_secrets
 from harness.core.working_folder import hide_working_folder
 from harness.launch.cost import find_gpu
-from harness.launch.doctor.runner import CHECK_TIMEOUT_S, Check, run_checks, run_in_thread
-from harness.launch.doctor.storage import STORAGE_REMEDY
+from harness.launch.doctor.findings import Finding
 from harness.launch.gpus import ClusterGpus, check_no_bfloat16, predict_resources
 from harness.launch.plan import Plan
 from harness.launch.progress import RunSnapshot, read_snapshots
@@ -37,7 +33,7 @@ from harness.reporting.tables.difference import tabulate_differences
 from harness.reporting.winners import resolve_best_baseline
 from harness.specs.datasets import register_custom_datasets
 from harness.study.addresses import find_best_cell
-from harness.study.datasets import find_absent_datasets, inspect_datasets, table10_datasets, warn_of_missing_datasets
+from harness.study.datasets import find_absent_datasets, inspect_datasets, warn_of_missing_datasets
 from harness.study.definitions import Source
 from harness.study.encoders import NotImportedError
 from harness.study.inputs import Importer
@@ -70,8 +66,6 @@ from harness.tracking.run_index import add_to_index
 
 if TYPE_CHECKING:
     import pandas as pd
-
-TRACKING_REMEDY = "check that the server or database at MLFLOW_TRACKING_URI answers"
 
 
 class RunsFailedError(RuntimeError):
@@ -201,26 +195,13 @@ class Study:
         """Return the progress of every run, no matter which process executes it."""
         return read_snapshots(self._plan_and_warn(self.selection.requested), self.site.runs)
 
-    def doctor(self) -> Iterator[CheckResult]:
-        """Check whether the runs can work on this machine or cluster, and yield each result as soon as it is known."""
-        from harness.launch.doctor.all_checks import list_checks  # noqa: PLC0415  # imports the readers of datasets
+    def doctor(self) -> Iterator[Finding]:
+        """Check whether the runs can work on this machine or cluster, and yield each finding as soon as it is known."""
+        from harness.launch.doctor.checks import run_checks  # noqa: PLC0415  # imports numpy
 
-        requested, machine = self.selection.requested, read_profile(self.profile)[0].machine
-        if failures := check_site_answers():
-            yield from failures
-            return
-        site = read_site()
-        plan = run_in_thread(lambda: plan_runs(requested, self.profile, site, measured=False))
-        checks = list_checks(plan, machine, table10_datasets(self.selection.tables, self.profile).values(), site)
+        make_plan = partial(plan_runs, self.selection.requested, self.profile, self.site, measured=False)
         with hide_working_folder():
-            for one in run_checks(
-                [*checks, Check("mlflow", partial(_check_mlflow, site.tracking_uri), TRACKING_REMEDY)]
-            ):
-                yield replace(
-                    one,
-                    found=escape_controls(mask_secrets(one.found)),
-                    remedy=escape_controls(mask_secrets(one.remedy)),
-                )
+            yield from run_checks(self.site, make_plan)
 
     @hide_working_folder()
     def check(self, *, gpus: int | None = None, gpu: str | None = None) -> Estimate:
@@ -390,22 +371,6 @@ class Study:
                 save_experiment(best, expansion)
             self._say(describe_winners(expansion))
         return bool(searches)
-
-
-def check_site_answers() -> list[CheckResult]:
-    """Return a failure if the storage of the site does not answer, and otherwise nothing."""
-    try:
-        run_in_thread(read_site).result(CHECK_TIMEOUT_S)
-    except TimeoutError:  # resolving a path accesses its disk or network storage
-        problem = f"HARNESS_HOME or HARNESS_DATA did not answer within {CHECK_TIMEOUT_S:g} s"
-        return [fail_result("site", problem, STORAGE_REMEDY)]
-    return []
-
-
-def _check_mlflow(uri: str) -> CheckResult:
-    from harness.tracking.health import check_mlflow  # noqa: PLC0415  # importing MLflow takes seconds
-
-    return check_mlflow(uri)
 
 
 def _running_progress(plan: Plan, site: Site) -> dict[str, float]:

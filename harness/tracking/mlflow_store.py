@@ -1,4 +1,4 @@
-"""Store runs in MLflow; only this file and health.py import mlflow."""
+"""Store runs in MLflow."""
 
 from __future__ import annotations
 

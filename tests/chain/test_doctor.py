@@ -1,63 +1,73 @@
-"""Test the printed lines, the JSON and the exit codes of `harness doctor` in a temporary project folder."""
+"""Run `harness doctor` against a real Ray cluster of two nodes on this machine."""
 
 from __future__ import annotations
 
 import json
+import os
+import re
+import signal
+from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+pytest.importorskip("ray")
+from ray.cluster_utils import Cluster
+
 from harness.cli import main
-from tests.support.checkout import Checkout
+from harness.data.preparation.prepare import prepare_dataset
+from harness.launch.doctor import workers
+from harness.launch.ray_cluster import connect_to_ray
+from tests.support.ray_settings import RAY_HEAD_OPTIONS
 
-pytestmark = pytest.mark.slow
-CHECKS = [
-    *("python", "packages", "images", "checkout", "HARNESS_HOME", "HARNESS_DATA", "open files", "shared memory"),
-    *("memory", "gpus", "ray", "room", "runs", "disk", "dataset digits", "mlflow"),
-]
-
-
-def test_a_machine_without_faults(own_checkout: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that each check prints one line, in a fixed order, and that warnings do not count as failures."""
-    (own_checkout / "requirements.lock").write_text("numpy==1.0 \\\n    --hash=sha256:00\n")
-    before = sorted(own_checkout.rglob("*"))
-    code = main(["doctor", "table5b"])  # a process of its own would import torch, Ray and MLflow again
-    said = capsys.readouterr()
-    assert code == 0, said
-    *lines, last = said.out.splitlines()
-    assert [line[5:].partition(":")[0] for line in lines] == CHECKS
-    states = {line[5:].partition(":")[0]: line[:5].strip() for line in lines}
-    assert set(states.values()) == {"ok", "warn"}
-    assert (states["packages"], states["HARNESS_HOME"], states["mlflow"]) == ("warn", "ok", "ok")
-    assert "numpy" in lines[1]
-    assert "`make setup`" in lines[1]
-    warnings = list(states.values()).count("warn")
-    assert last == f"{len(CHECKS) - warnings} ok, {warnings} warn, 0 fail"
-    assert sorted(own_checkout.rglob("*")) == before
+pytestmark = [pytest.mark.slow, pytest.mark.ray, pytest.mark.timeout(900)]
 
 
-def test_a_machine_with_several_faults(tmp_path: Path) -> None:
-    """Check that each of several faults is reported with its remedy, and that the exit code is 1."""
-    checkout = Checkout(tmp_path)
-    variables = {
-        "HARNESS_HOME": "/proc/home",
-        "HARNESS_DATA": "/sys/kernel",
-        "HARNESS_THREADS": "4096",
-        "MLFLOW_TRACKING_URI": "postgresql+psycopg2://user:secret@127.0.0.1:1/mlflow",
-    }
-    ended = checkout.harness("doctor", "5b", "--profile", "imagenet", "--json", **variables)
-    assert ended.returncode == 1, ended.stdout + ended.stderr
-    found = json.loads(ended.stdout)
-    assert all(list(one) == ["name", "state", "found", "remedy", "node"] for one in found)
-    assert all(one["remedy"] for one in found if one["state"] != "ok")
-    failed = {one["name"] for one in found if one["state"] == "fail"}
-    assert failed >= {"HARNESS_HOME", "HARNESS_DATA", "room", "disk", "dataset imagenet", "mlflow"}
-    assert "secret" not in ended.stdout + ended.stderr
-    assert "Traceback" not in ended.stderr
+@pytest.fixture(scope="module")
+def address() -> Iterator[str]:
+    cluster = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS)
+    cluster.add_node(num_cpus=1)
+    cluster.add_node(num_cpus=1)
+    yield cluster.address
+    cluster.shutdown()
 
 
-def test_an_unknown_table_is_no_finding(tmp_path: Path) -> None:
-    """Check that an unknown table gives exit code 2 and a one-line error instead of counting as a failed check."""
-    ended = Checkout(tmp_path).harness("doctor", "table5c")
-    assert (ended.returncode, ended.stdout, ended.stderr.count("\n")) == (2, "", 1)
-    assert "unknown table '5c'" in ended.stderr
+def test_every_subject_is_checked_and_no_file_is_left(
+    address: str, elsewhere: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    prepare_dataset("places365-stand-in", elsewhere / "data", lambda _: None)
+    monkeypatch.setenv("RAY_ADDRESS", address)
+    monkeypatch.setenv("HARNESS_DATA", str(elsewhere / "data"))
+    monkeypatch.setenv("HARNESS_SCRATCH", str(elsewhere / "absent"))
+    monkeypatch.setenv("HARNESS_THREADS", "2")
+    before = sorted(elsewhere.rglob("*"))
+
+    assert main(["doctor", "13", "--seeds", "1", "--json"]) == 1
+    findings = json.loads(capsys.readouterr().out)
+    *others, loader, network = findings
+    assert [(finding["check"], finding["state"]) for finding in others] == [
+        ("storage", "ok"),
+        ("data", "ok"),
+        ("ray", "ok"),
+        ("runs", "fail"),  # no node has two cores
+        ("storage", "ok"),
+        ("storage", "ok"),
+        ("storage", "warn"),
+    ], findings
+    assert re.match(r"[1-9][\d,]* images/s", loader["found"]), loader
+    assert (network["state"], network["where"]) == ("ok", "2 nodes")
+    assert sorted(elsewhere.rglob("*")) == before
+
+
+def test_a_worker_that_dies_or_hangs_gives_one_line_and_is_not_asked_again(
+    address: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    with connect_to_ray(address):
+        dying, hanging = workers.start_workers(None)
+        answers, (death,) = workers.ask_workers({dying: partial(os._exit, 1), hanging: os.getpid}, "first", "")
+        assert list(answers) == [hanging]
+        monkeypatch.setattr(workers, "WORKER_LIMIT_S", 0.0)
+        answers, (hang,) = workers.ask_workers({dying: os.getpid, hanging: signal.pause}, "second", "")
+        assert (answers, death.state, hang.state) == ({}, "fail", "fail")
+        assert workers.ask_workers({dying: os.getpid, hanging: os.getpid}, "third", "") == ({}, [])

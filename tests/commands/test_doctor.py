@@ -1,82 +1,113 @@
-"""Test the output of `harness doctor`: one line for each finding, one for all healthy nodes, and no passwords."""
+"""Test what `harness doctor` finds without asking a node; tests/chain/test_doctor.py has real nodes."""
 
 from __future__ import annotations
 
+import json
+import os
+import shutil
+import socket
+import sys
 import threading
-from collections.abc import Callable, Iterable
-from dataclasses import replace
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from harness.cli import main
-from harness.core.check_result import CheckResult, fail_result, ok_result, warn_result
-from harness.study import study
+from harness.launch.doctor import checks
 
-pytestmark = pytest.mark.usefixtures("elsewhere")
-Told = Callable[..., tuple[int, list[str]]]
+Doctor = Callable[..., tuple[int, list[dict[str, str]]]]
+
+
+def replace_nodes(monkeypatch: pytest.MonkeyPatch, program: str) -> None:
+    monkeypatch.setattr(checks, "NODES_COMMAND", (sys.executable, "-S", "-c", program))
 
 
 @pytest.fixture
-def told(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Told:
-    """Return a function that runs `harness doctor` with given findings, and returns its exit code and output lines."""
+def doctor(elsewhere: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> Doctor:
+    """Return a function that gives the exit code of the command, and its findings that are not `ok`."""
+    monkeypatch.setenv("HARNESS_DATA", str(elsewhere / "data"))
+    replace_nodes(monkeypatch, "")
 
-    def tell(findings: Iterable[CheckResult]) -> tuple[int, list[str]]:
-        monkeypatch.setattr("harness.launch.doctor.all_checks.list_checks", lambda *_: [])
-        monkeypatch.setattr(study, "run_checks", lambda _: iter(findings))
-        code = main(["doctor", "5b"])
-        return code, capsys.readouterr().out.splitlines()
+    def run(*words: str) -> tuple[int, list[dict[str, str]]]:
+        code = main(["doctor", *words, "--seeds", "1", "--json"])
+        problems = [finding for finding in json.loads(capsys.readouterr().out) if finding["state"] != "ok"]
+        assert all(problem["remedy"] for problem in problems)
+        return code, problems
 
-    return tell
-
-
-def test_each_finding_is_one_line(told: Told) -> None:
-    """Check that `harness doctor` prints each finding on one unbroken line, so that it can be searched and copied."""
-    long = "x" * 300
-    code, lines = told(
-        [ok_result("a", long), warn_result("b", "[found]", "do this"), fail_result("c", "found", "do `that`")]
-    )
-    assert code == 1
-    assert lines == [f"ok   a: {long}", "warn b: [found]; do this", "fail c: found; do `that`", "1 ok, 1 warn, 1 fail"]
+    return run
 
 
-def test_warnings_are_no_failures(told: Told) -> None:
-    """Check that the exit code of `harness doctor` is 0 if there are warnings but no failures."""
-    assert told([warn_result("a", "found", "do this")])[0] == 0
+@pytest.fixture
+def hang() -> Iterator[Callable[..., object]]:
+    ended = threading.Event()
+    yield lambda *_, **__: ended.wait()
+    ended.set()
 
 
-def test_healthy_nodes_share_a_line(told: Told) -> None:
-    """Check that healthy nodes share one line of output, so that a faulty node among 64 is easy to see."""
-    well = [replace(ok_result("memory", f"{number} GB"), node=f"node-{number}") for number in range(63)]
-    code, lines = told([*well, replace(fail_result("memory", "1 GB", "more"), node="node-63"), *[well[0]] * 2])
-    assert code == 1
-    assert lines == [
-        "ok   memory on node-0 and 62 more: 0 GB",
-        "fail memory on node-63: 1 GB; more",
-        "ok   memory on node-0 and 1 more: 0 GB",
-        "65 ok, 0 warn, 1 fail",
-    ]
+def test_data_without_which_nothing_starts_is_a_failure(doctor: Doctor) -> None:
+    code, (problem,) = doctor("5b", "--cell", "byol", "--profile", "cifar10")
+    assert (code, problem["state"], problem["check"]) == (1, "fail", "data")
+    assert "harness prepare cifar10" in problem["remedy"]
 
 
-def test_the_same_fault_on_two_nodes_is_reported_twice(told: Told) -> None:
-    """Check that `harness doctor` prints a separate line for each node that has the same fault."""
-    faults = [replace(fail_result("gpus", "none", "a driver"), node=name) for name in ("a", "b")]
-    assert told(faults)[1][:2] == ["fail gpus on a: none; a driver", "fail gpus on b: none; a driver"]
+def test_data_that_only_some_cells_need_is_a_warning(doctor: Doctor) -> None:
+    code, (problem,) = doctor("byol_r50_300ep", "--grid", "data.dataset=digits,cifar100")
+    assert (code, problem["state"]) == (0, "warn")
+    assert "harness prepare cifar100" in problem["remedy"]
 
 
-def test_passwords_are_not_printed(told: Told) -> None:
-    """Check that passwords in the error message of a library are not printed."""
-    _, lines = told([fail_result("mlflow", "at https://user:secret@host/ is 401", "open https://user:secret@host/")])
-    assert "secret" not in "\n".join(lines)
-    assert "host/" in lines[0]
+def test_a_full_disk(doctor: Doctor, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=1000))
+    code, (problem,) = doctor("5b")
+    assert (code, problem["check"], problem["where"]) == (1, "storage", "HARNESS_HOME")
 
 
-def test_storage_that_does_not_respond_at_the_start(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+def test_a_closed_port_of_mlflow_is_a_warning_without_the_password(
+    doctor: Doctor, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that a mount that does not respond while paths are resolved is reported as a failure after the timeout."""
-    never = threading.Event()
-    monkeypatch.setattr(study, "read_site", never.wait)
-    monkeypatch.setattr(study, "CHECK_TIMEOUT_S", 0.2)
-    assert main(["doctor", "5b"]) == 1
-    assert "HARNESS_HOME or HARNESS_DATA did not answer within 0.2 s" in capsys.readouterr().out
-    never.set()
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        uri = f"postgresql+psycopg2://user:secret@127.0.0.1:{server.getsockname()[1]}/mlflow"
+        monkeypatch.setenv("MLFLOW_TRACKING_URI", uri)
+        assert doctor("5b") == (0, [])
+    code, (problem,) = doctor("5b")
+    assert (code, problem["check"]) == (0, "mlflow")
+    assert "secret" not in str(problem)
+
+
+def test_checks_of_nodes_that_crash_give_a_line_without_passwords(
+    doctor: Doctor, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    replace_nodes(monkeypatch, "raise OSError('lost https://user:secret@head/')")
+    code, (problem,) = doctor("5b")
+    assert (code, problem["check"]) == (1, "ray")
+    assert "lost https://***@head/" in problem["found"]
+
+
+def test_a_ray_that_hangs_gives_a_line(doctor: Doctor, monkeypatch: pytest.MonkeyPatch) -> None:
+    replace_nodes(monkeypatch, "import signal; signal.pause()")
+    monkeypatch.setattr(checks, "SILENCE_LIMIT_S", 0.0)
+    monkeypatch.setattr(checks, "EXIT_LIMIT_S", 0.0)
+    code, (problem,) = doctor("5b")
+    assert (code, problem["check"]) == (1, "ray")
+
+
+def test_a_home_that_hangs_while_planning_gives_a_line(
+    doctor: Doctor, hang: Callable[..., object], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("harness.study.study.plan_runs", hang)
+    monkeypatch.setattr(checks, "WORKER_LIMIT_S", 0.0)
+    code, (problem,) = doctor("5b")
+    assert (code, problem["where"]) == (1, "HARNESS_HOME")
+
+
+@pytest.mark.usefixtures("elsewhere")
+def test_a_file_system_that_hangs_from_the_start_gives_a_line(
+    hang: Callable[..., object], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(os, "statvfs", hang)
+    monkeypatch.setattr(checks, "STORAGE_LIMIT_S", 0.0)
+    assert main(["doctor", "5b"]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert "HARNESS_HOME" in line

@@ -14,7 +14,6 @@ from harness.config.expand import expand_table
 from harness.config.experiment import table_ids
 from harness.core.errors import ConfigError
 from harness.launch.cost import MachineSpeeds
-from harness.launch.doctor.cluster import check_runs_fit
 from harness.launch.gpus import GPU_MEMORY_KEY, NO_BFLOAT16_KEY
 from harness.launch.machines import find_machine
 from harness.launch.plan import make_plan
@@ -160,7 +159,7 @@ def test_the_plan_gives_runs_as_many_gpus_as_a_sweep(
         ("h100", [{"CPU": 64.0, "GPU": 2.0, GPU_MEMORY_KEY: 80.0}], "needs 92 GB a GPU on 2 GPUs"),
     ],
 )
-def test_plan_doctor_and_sweep_refuse_alike(
+def test_plan_and_sweep_refuse_alike(
     capsys: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
     home: Path,
@@ -168,7 +167,7 @@ def test_plan_doctor_and_sweep_refuse_alike(
     nodes: list[dict[str, float]],
     reason: str,
 ) -> None:
-    """Check that plan, doctor and sweep give the same reason if runs cannot use the GPUs of a cluster."""
+    """Check that plan and sweep give the same reason if runs cannot use the GPUs of a cluster."""
     pytest.importorskip("ray.tune")
     from harness.launch import driver as sweep  # noqa: PLC0415  # imports Ray
 
@@ -178,10 +177,8 @@ def test_plan_doctor_and_sweep_refuse_alike(
     refused = capsys.readouterr().err
     site = Site(home=home, data=home, tracking_uri="")
     plan = make_plan([expand_table("5b", "imagenet")], site.runs, MachineSpeeds(find_machine(gpu, "here")))
-    found = check_runs_fit(plan, site, nodes)
     with pytest.raises(ConfigError, match=reason) as error:
         sweep.execute_plan(plan, site, pytest.fail)
-    assert (found.state, found.found) == ("fail", error.value.problem)
     assert str(error.value) in refused
 
 

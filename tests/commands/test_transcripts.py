@@ -12,7 +12,6 @@ import re
 import shlex
 import shutil
 import sys
-from concurrent.futures import Future
 from contextlib import redirect_stderr, redirect_stdout
 from pathlib import Path
 from types import SimpleNamespace
@@ -23,9 +22,7 @@ from PIL import Image
 from harness.cli import VERBS, main
 from harness.config.profile import PRECISION_VARIABLE
 from harness.config.site_settings import SITE_VARIABLES
-from harness.core.check_result import ok_result, warn_result
-from harness.launch.doctor import all_checks
-from harness.launch.doctor.runner import Check
+from harness.launch.doctor.findings import Finding
 from harness.launch.driver_base import DriverOutcome
 from harness.launch.gpus import ClusterGpus
 from harness.launch.plan import Plan
@@ -38,7 +35,7 @@ from tests.support.yaml_files import edit_yaml
 
 TRANSCRIPTS, PROMPT = GOLDEN_FOLDER / "transcripts", "$ harness "
 # a time, and the free space
-VARYING = re.compile(r"\d+(?= s data)|[\d.]+ \w?B(?= are free)")
+VARYING = re.compile(r"\d+(?= s data)|[\d.]+ \w?B(?= are free| free,)")
 DIAGNOSTICS = {"pretrain.loss": 0.5, "pretrain.spread": 0.9, "pretrain.effective_rank": 12.0}
 
 
@@ -63,10 +60,10 @@ def invent_results(plan: Plan, site: Site, *_: object, **__: object) -> DriverOu
     return DriverOutcome((), (), {}, 5.0, 10.0 * len(plan.missing), ClusterGpus(0))
 
 
-def list_invented_checks(plan: Future[Plan], *_: object) -> list[Check]:
+def invent_findings(*_: object) -> list[Finding]:
     return [
-        Check("machine", lambda: warn_result("machine", "what was found", "what to do"), ""),
-        Check("runs", lambda: all_checks._check_run_states(plan.result()), ""),
+        Finding("ok", "gpus", "node1 +7", "what was found"),
+        Finding("warn", "loader", "node3", "what was found", "what to do"),
     ]
 
 
@@ -78,8 +75,7 @@ def any_machine(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
     monkeypatch.setattr(sys, "stdin", io.StringIO())
     monkeypatch.setitem(sys.modules, "harness.launch.driver", SimpleNamespace(execute_plan=invent_results))
-    monkeypatch.setattr(all_checks, "list_checks", list_invented_checks)
-    monkeypatch.setattr("harness.study.study._check_mlflow", lambda _uri: ok_result("mlflow", "what was found"))
+    monkeypatch.setattr("harness.launch.doctor.checks.check_nodes", invent_findings)
     monkeypatch.setattr("harness.core.progress_bar.LINE_INTERVAL_S", float("inf"))
 
 

@@ -77,7 +77,7 @@ def test_every_verb_takes_every_target(verb: str, target: str, monkeypatch: pyte
     assert {spec.schedule.epochs for spec in expected.values() if spec.is_pretraining} == {7}
     outcome = SimpleNamespace(finished=(), failed=(), skipped=(), start_s=0.0, execution_s=0.0, gpus=ClusterGpus(0))
     monkeypatch.setattr("harness.launch.driver.execute_plan", execute := Mock(return_value=outcome))
-    monkeypatch.setattr("harness.launch.doctor.all_checks.list_checks", lambda plan, *_: plan.result() and [])
+    monkeypatch.setattr("harness.launch.doctor.checks.check_nodes", lambda *_: [])
     monkeypatch.setattr("harness.study.plans.make_plan", planned := Mock(wraps=make_plan))
 
     assert main([verb, target, "--set", "schedule.epochs=7", "--seeds", "1"]) == 0

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 from packaging.requirements import Requirement
+from packaging.specifiers import SpecifierSet
 
 from harness.core.in_use import hold_packages
-from harness.launch.doctor.packages import read_lock_file
 from tests.support import CHECKOUT
 
 # In place of uv: keep the file that would be installed, name some installed packages, and note which are removed.
@@ -23,6 +23,17 @@ UV = """case $2 in
   freeze) printf '%s\\n' numpy==2 nvidia-nccl-cu13==2 torch==2 ;;
   uninstall) echo "${*:6}" >removed ;;
 esac"""
+
+
+def read_lock_file(lock: Path) -> dict[str, SpecifierSet]:
+    """Return the versions in a lock file that apply to this platform."""
+    versions = {}
+    for line in lock.read_text().splitlines():
+        if line[:1].isalnum():
+            requirement = Requirement(line.rstrip(" \\"))
+            if requirement.marker is None or requirement.marker.evaluate():
+                versions[requirement.name] = requirement.specifier
+    return versions
 
 
 def run_setup(folder: Path, **variables: str) -> subprocess.CompletedProcess[str]:

@@ -20,7 +20,6 @@ import pytest
 
 from harness.core import storage_failures
 from harness.core.atomic_write import write_atomically
-from harness.launch.doctor.storage import check_local_folder
 from harness.study import running
 from harness.tracking import sqlite_file
 from harness.tracking.attempt import Attempt, attempt_is_over, begin_attempt
@@ -107,9 +106,7 @@ def test_the_database_is_used_in_turns_and_closed_after_each(tmp_path: Path, mon
 
 def test_storage_without_file_locks_is_used_without_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     file = tmp_path / "my home" / "mlflow.db"
-    assert "no file locks" not in check_local_folder("HARNESS_HOME", tmp_path).found
     monkeypatch.setattr(fcntl, "lockf", Mock(side_effect=OSError(errno.ENOSYS, "not implemented")))
-    assert "no file locks" in check_local_folder("HARNESS_HOME", tmp_path).found
     store = open_tracking_store(f"sqlite:///{file}")
     store.experiment_id()
     with closing(sqlite3.connect(file, isolation_level=None)) as other:

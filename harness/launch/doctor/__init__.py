@@ -1,1 +1,1 @@
-"""Check, before a sweep starts, whether this machine or a cluster can make the tables. The checks leave no files."""
+"""Check what fails on clusters: GPUs, network, storage, loader and data. Start at checks.py."""

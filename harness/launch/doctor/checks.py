@@ -1,0 +1,178 @@
+"""Run the checks of `harness doctor`: first those that need only this machine, then those of nodes.py."""
+
+from __future__ import annotations
+
+import json
+import os
+import pickle
+import shutil
+import socket
+import subprocess
+import sys
+import tempfile
+import textwrap
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from urllib.parse import urlsplit
+
+from harness.core.errors import ConfigError, DataError, UserError, first_line
+from harness.core.paths import nearest_existing_path
+from harness.core.redaction import escape_controls, mask_secrets
+from harness.core.units import format_bytes
+from harness.data.preparation.inventory import find_missing_datasets, require_image_lists
+from harness.data.storage.dataset_names import is_generated, list_commands_to_prepare
+from harness.launch.doctor.findings import (
+    STORAGE_LIMIT_S,
+    STORAGE_REMEDY,
+    WORKER_LIMIT_S,
+    Finding,
+    call_with_time_limit,
+    explain_error,
+)
+from harness.launch.plan import Plan
+from harness.launch.simulation import simulate_schedule
+from harness.launch.site import Site, read_site
+from harness.specs.datasets import MANIFEST
+
+NODES_COMMAND = (sys.executable, "-m", "harness.launch.doctor.nodes")
+SILENCE_LIMIT_S = 3 * WORKER_LIMIT_S  # a check asks the nodes at most twice, so after this time Ray itself hangs
+EXIT_LIMIT_S = 30.0  # for stopping a local Ray
+MLFLOW_LIMIT_S = 10.0
+DEFAULT_PORTS = {"http": 80, "https": 443, "postgresql": 5432, "mysql": 3306, "mssql": 1433}
+
+
+def require_answering_storage() -> None:
+    """Raise ConfigError if the file system of the home or the data hangs, because nothing can be planned then."""
+
+    def ask_file_systems() -> None:
+        site = read_site()
+        for folder in (site.home, site.data):
+            os.statvfs(nearest_existing_path(folder))  # unlike stat, this is not answered from a cache
+
+    try:
+        call_with_time_limit(ask_file_systems, STORAGE_LIMIT_S)
+    except OSError as error:
+        raise ConfigError(f"HARNESS_HOME or HARNESS_DATA: {error}", STORAGE_REMEDY) from None
+
+
+def run_checks(site: Site, make_plan: Callable[[], Plan]) -> Iterator[Finding]:
+    """Yield each finding as soon as it is known, without the passwords that the errors of libraries may hold."""
+    for finding in _run_checks(site, make_plan):
+        found = escape_controls(mask_secrets(finding.found))
+        remedy = escape_controls(mask_secrets(finding.remedy))
+        yield replace(finding, found=found, remedy=remedy)
+
+
+def _run_checks(site: Site, make_plan: Callable[[], Plan]) -> Iterator[Finding]:
+    try:
+        plan = call_with_time_limit(make_plan, WORKER_LIMIT_S)
+        yield call_with_time_limit(lambda: check_free_space(plan, site), STORAGE_LIMIT_S)
+    except OSError as error:
+        yield explain_error("storage", "HARNESS_HOME", error, STORAGE_REMEDY)
+        return
+    try:
+        yield from call_with_time_limit(lambda: check_datasets(plan, site), STORAGE_LIMIT_S)
+    except (OSError, UserError) as error:
+        yield explain_error("data", "HARNESS_DATA", error, STORAGE_REMEDY)
+    yield from check_mlflow(site.tracking_uri)
+    yield from check_nodes(plan, site)
+
+
+def check_free_space(plan: Plan, site: Site) -> Finding:
+    """Compare the free space of the home with the most that the missing runs need if they run one after another."""
+    free = shutil.disk_usage(nearest_existing_path(site.home)).free
+    needed = simulate_schedule(plan.missing).peak_disk_bytes
+    found = f"{format_bytes(free)} free, {format_bytes(needed)} needed"
+    if free < needed:
+        remedy = "free some space (`harness clean` deletes caches), or set HARNESS_HOME to another folder"
+        return Finding("fail", "storage", "HARNESS_HOME", found, remedy)
+    return Finding("ok", "storage", "HARNESS_HOME", found)
+
+
+def check_datasets(plan: Plan, site: Site) -> list[Finding]:
+    """Check that the datasets of the missing runs are prepared; without some, the other runs can still start."""
+    needed = {run.dataset for run in plan.missing}
+    absent = find_missing_datasets(needed, site.data)
+    findings = []
+    if present := sorted(needed - absent.keys()):
+        findings.append(Finding("ok", "data", "", ", ".join(present)))
+    failures = _explain_absent_datasets(absent, site)
+    if plan.without_datasets(absent).runs and not plan.all_pretrainings_wait_for(absent):
+        failures = [replace(failure, state="warn") for failure in failures]
+    findings += failures
+
+    splits = set()
+    for run in plan.missing:
+        if run.dataset not in absent and not is_generated(run.dataset):
+            splits.add((run.dataset, run.spec.training_split))
+    require_image_lists(splits, site.data)
+    return findings
+
+
+def _explain_absent_datasets(absent: Mapping[str, DataError], site: Site) -> list[Finding]:
+    """Return one line for all datasets that were never prepared, and one for each that is damaged."""
+    never_prepared = []
+    failures = []
+    for name, error in absent.items():
+        if (site.data / name / MANIFEST).exists():
+            failures.append(explain_error("data", "", error, f"run `harness prepare {name} --check`"))
+        else:
+            never_prepared.append(name)
+    if never_prepared:
+        commands = ", ".join(list_commands_to_prepare(never_prepared))
+        failures.append(Finding("fail", "data", "", f"not prepared: {', '.join(never_prepared)}", f"run {commands}"))
+    return failures
+
+
+def check_mlflow(uri: str) -> list[Finding]:
+    """Check that the port of MLflow's server or database is open; a local file has no port, and gets no line."""
+    remedy = "start it, or correct MLFLOW_TRACKING_URI; `harness mlflow sync` sends finished runs later"
+    try:
+        parts = urlsplit(uri)
+        port = parts.port or DEFAULT_PORTS.get(parts.scheme.partition("+")[0])
+    except ValueError:  # its message could quote a password
+        return [Finding("warn", "mlflow", "", "MLFLOW_TRACKING_URI is no valid address", remedy)]
+    if not parts.hostname or not port:
+        return []
+    try:
+        socket.create_connection((parts.hostname, port), MLFLOW_LIMIT_S).close()
+    except OSError as error:
+        return [Finding("warn", "mlflow", parts.hostname, f"port {port}: {first_line(error)}", remedy)]
+    return [Finding("ok", "mlflow", parts.hostname, f"port {port} answers")]
+
+
+def check_nodes(plan: Plan, site: Site) -> Iterator[Finding]:
+    """Run nodes.py in a process of its own, because Ray blocks or ends a process whose head stops answering."""
+    remedy = "check the head with `ray status`"
+    reading, writing = os.pipe()  # not its standard output, on which libraries print
+    with (
+        tempfile.TemporaryFile() as request,
+        tempfile.TemporaryFile("w+", errors="replace") as log,
+        os.fdopen(reading) as findings,
+    ):
+        pickle.dump((plan, site), request)
+        request.seek(0)
+        command = [*NODES_COMMAND, str(writing)]
+        process = subprocess.Popen(command, stdin=request, stdout=log, stderr=log, pass_fds=[writing])
+        os.close(writing)
+        try:
+            while line := call_with_time_limit(findings.readline, SILENCE_LIMIT_S):
+                yield Finding(**json.loads(line))
+        except TimeoutError as error:
+            yield explain_error("ray", "", error, remedy)
+            return
+        finally:
+            _end_process(process)
+        if process.returncode:
+            log.seek(0)
+            last_line = log.read().strip().rpartition("\n")[2]
+            found = textwrap.shorten(f"the checks ended with {process.returncode}: {last_line}", 160)
+            yield Finding("fail", "ray", "", found, remedy)
+
+
+def _end_process(process: subprocess.Popen[bytes]) -> None:
+    try:
+        process.wait(EXIT_LIMIT_S)
+    except subprocess.TimeoutExpired:
+        process.kill()
+        process.wait()

@@ -1,0 +1,64 @@
+"""The result of a check, and the time limit that turns a check that hangs into one that fails."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from concurrent.futures import Future, wait
+from dataclasses import dataclass
+from typing import Literal, TypeVar
+
+from harness.core.errors import UserError, first_line
+
+STORAGE_LIMIT_S = 60.0  # for a few operations on a file system
+WORKER_LIMIT_S = 180.0  # for an answer of a node; importing torch from shared storage can take minutes
+STORAGE_REMEDY = "check with `df` that the file system is mounted and answers"
+
+Result = TypeVar("Result")
+
+
+@dataclass(frozen=True)
+class Finding:
+    """One line of `harness doctor`.
+
+    Attributes:
+        state: `fail` must be mended before runs can work; `warn` makes them slower or leaves some out.
+        check: The subject, such as `gpus` or `storage`.
+        where: The node, dataset or server that was checked; empty for the whole cluster.
+        found: The measurement or the problem.
+        remedy: The advice for a warning or a failure.
+
+    """
+
+    state: Literal["ok", "warn", "fail"]
+    check: str
+    where: str
+    found: str
+    remedy: str = ""
+
+
+def explain_error(check: str, where: str, error: BaseException, remedy: str) -> Finding:
+    """Return the failure of a check that raised an error; `remedy` is for an error that has none of its own."""
+    if isinstance(error, UserError):
+        return Finding("fail", check, where, error.problem, error.remedy or remedy)
+    return Finding("fail", check, where, first_line(error), remedy)
+
+
+def call_with_time_limit(function: Callable[[], Result], seconds: float) -> Result:
+    """Return the result of a function, or raise TimeoutError, which is an OSError, and leave the function behind.
+
+    A call that waits for a dead file server cannot be interrupted. So it gets a daemon thread, for which Python does
+    not wait at its exit, as it would for the threads of an executor.
+    """
+    future: Future[Result] = Future()
+
+    def call() -> None:
+        try:
+            future.set_result(function())
+        except Exception as error:
+            future.set_exception(error)
+
+    threading.Thread(target=call, name="doctor", daemon=True).start()
+    if not wait([future], seconds).done:
+        raise TimeoutError(f"no answer within {seconds:g} s")
+    return future.result()

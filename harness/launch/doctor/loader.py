@@ -1,0 +1,174 @@
+"""Time the loader of a pretraining on all workers at once, from a cold page cache and then from a warm one."""
+
+from __future__ import annotations
+
+import math
+import os
+import secrets
+import time
+from collections.abc import Generator, Sequence
+from contextlib import closing
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import cast
+
+import numpy as np
+import torch
+
+from harness.core.array_types import Integers
+from harness.core.errors import DataError
+from harness.core.wording import pluralize
+from harness.data.augmentation.random_params import ViewParams, draw_view_params
+from harness.data.loading.batch import Batch
+from harness.data.loading.loader import Loader
+from harness.data.loading.sampler import epoch_permutation
+from harness.data.storage.prepared_dataset import Dataset, open_dataset
+from harness.launch.doctor.findings import (
+    STORAGE_LIMIT_S,
+    STORAGE_REMEDY,
+    Finding,
+    call_with_time_limit,
+    explain_error,
+)
+from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes
+from harness.launch.machines import assumed_tflops_by_device
+from harness.launch.plan import Plan, PlannedRun
+from harness.launch.site import Site
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.views import ViewSpec
+from harness.training.batches import CHUNK_IMAGES
+
+TIMED_S = 10.0
+BATCH = 128
+
+
+@dataclass(frozen=True)
+class Reading:
+    """The images that one worker loads: their positions in a file, and the views with their sizes."""
+
+    file: Path
+    positions: Integers
+    views: Sequence[tuple[ViewSpec, int]]
+    threads: int
+
+
+@dataclass(frozen=True)
+class LoaderSpeed:
+    """The images per second of one worker, read from storage and from the page cache, and the name of its GPU."""
+
+    cold: float
+    warm: float
+    gpu_name: str
+
+
+def check_loader(workers: Sequence[Worker], plan: Plan, site: Site) -> list[Finding]:
+    """Report the worker that is furthest from the speed of its device; nothing if no pretraining decodes JPEG files."""
+    try:
+        chosen = call_with_time_limit(partial(_choose_pretraining, plan, site), STORAGE_LIMIT_S)
+        if chosen is None:
+            return []
+        run, dataset = chosen
+        positions = call_with_time_limit(partial(dataset.positions, run.spec.training_split), STORAGE_LIMIT_S)
+    except (OSError, DataError) as error:
+        return [explain_error("loader", "HARNESS_DATA", error, STORAGE_REMEDY)]
+
+    # No two workers read the same image, and a second call reads other images than the file server has just cached.
+    order = positions[epoch_permutation(len(positions), seed=secrets.randbits(31), epoch=0)]
+    file = dataset.beton_path(run.spec.training_split)
+    views = cast(PretrainSpec, run.spec).sized_views()
+    readings = {}
+    for rank, worker in enumerate(workers):
+        share = order[rank :: len(workers)][:CHUNK_IMAGES]
+        readings[worker] = Reading(file, share, views, worker.threads)
+
+    # Two rounds, so that all workers have started and compiled before any is timed.
+    remedy = f"check the file system there, and the files with `harness prepare {run.dataset} --check`"
+    calls = {worker: partial(prepare_cold_read, reading) for worker, reading in readings.items()}
+    prepared, failures = ask_workers(calls, "loader", remedy)
+    timings = {worker: partial(time_loader, readings[worker], worker.gpu) for worker in prepared}
+    speeds, later_failures = ask_workers(timings, "loader", remedy)
+    findings = merge_nodes(failures + later_failures)
+    if speeds:
+        needed = {worker: _predict_images_per_s(run, plan, speed.gpu_name) for worker, speed in speeds.items()}
+        slowest = min(speeds, key=lambda worker: speeds[worker].cold / needed[worker])
+        finding = judge_loader(speeds[slowest], needed[slowest], slowest.threads, bool(site.scratch))
+        findings.append(replace(finding, where=slowest.host))
+    return findings
+
+
+def _choose_pretraining(plan: Plan, site: Site) -> tuple[PlannedRun, Dataset] | None:
+    """Return the missing pretraining that needs the most JPEG files per second, among those with prepared data."""
+    pretrainings = [run for run in plan.missing if run.spec.is_pretraining]
+    fastest_by_dataset: dict[str, PlannedRun] = {}
+    for run in sorted(pretrainings, key=lambda run: run.images_per_s, reverse=True):
+        fastest_by_dataset.setdefault(run.dataset, run)
+    for name, run in fastest_by_dataset.items():
+        try:
+            dataset = open_dataset(name, site.data)
+        except DataError:  # the check of the data has reported it
+            continue
+        if dataset.manifest.encoding == "jpeg":
+            return run, dataset
+    return None
+
+
+def _predict_images_per_s(run: PlannedRun, plan: Plan, gpu_name: str) -> float:
+    """Return the speed of a run on a GPU; without a known GPU, that on the device of the plan."""
+    planned_tflops = plan.speeds.machine.assumed_tflops
+    return run.images_per_s * assumed_tflops_by_device().get(gpu_name, planned_tflops) / planned_tflops
+
+
+def judge_loader(speed: LoaderSpeed, needed: float, threads: int, has_scratch: bool) -> Finding:
+    """Blame the cores if even cached images come too slowly, and otherwise the storage, unless runs read a copy."""
+    speeds = f"{speed.cold:,.0f} images/s cold, {speed.warm:,.0f} warm"
+    found = f"{speeds} on {pluralize(threads, 'core')}; {needed:,.0f} needed"
+    if speed.warm < needed:
+        cores = math.ceil(threads * needed / speed.warm)
+        remedy = f"give each worker {cores} cores, or store smaller images (docs/imagenet.md)"
+        return Finding("warn", "loader", "", found, remedy)
+    if speed.cold < needed and not has_scratch:
+        remedy = "set HARNESS_SCRATCH to a folder on each node's own disk, to which runs then copy the dataset"
+        return Finding("warn", "loader", "", found, remedy)
+    return Finding("ok", "loader", "", found)
+
+
+def prepare_cold_read(reading: Reading) -> None:
+    """Compile the loader with one image, and ask the kernel to drop the file from this node's page cache."""
+    with _open_loader(reading) as loader:
+        list(_load_batches(loader, reading, reading.positions[:1]))
+    with reading.file.open("rb") as file:
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
+def time_loader(reading: Reading, gpu: int | None) -> LoaderSpeed:
+    with _open_loader(reading) as loader:
+        cold_images, cold_s = _time_batches(_load_batches(loader, reading, reading.positions))
+        warm_images, warm_s = _time_batches(_load_batches(loader, reading, reading.positions[:cold_images]))
+    gpu_name = "" if gpu is None else torch.cuda.get_device_name(gpu)
+    return LoaderSpeed(cold_images / cold_s, warm_images / warm_s, gpu_name)
+
+
+def _open_loader(reading: Reading) -> Loader:
+    sizes = tuple(size for _, size in reading.views)
+    return Loader(reading.file, BATCH, sizes, reading.threads)
+
+
+def _load_batches(loader: Loader, reading: Reading, positions: Integers) -> Generator[Batch, None, None]:
+    def draw_views(_part: range, index: Integers, height: Integers, width: Integers) -> tuple[ViewParams, ...]:
+        draw = partial(draw_view_params, seed=0, epoch=np.zeros_like(index), index=index, height=height, width=width)
+        return tuple(draw(view, view_number=number) for number, (view, _) in enumerate(reading.views))
+
+    yield from loader.batches(positions, draw_views)
+
+
+def _time_batches(batches: Generator[Batch, None, None]) -> tuple[int, float]:
+    """Load batches until they or the time run out; return the number of images and the seconds."""
+    began = time.monotonic()
+    images = 0
+    with closing(batches):  # or the loader would go on reading ahead
+        for batch in batches:
+            images += len(batch.index)
+            if time.monotonic() - began > TIMED_S:
+                break
+        return images, time.monotonic() - began

@@ -1,0 +1,124 @@
+"""Check the Ray cluster that runs would use, or start a local Ray as they would. checks.py runs this as a process."""
+
+from __future__ import annotations
+
+import json
+import os
+import pickle
+import sys
+from collections.abc import Iterator, Sequence
+from dataclasses import asdict
+from functools import partial
+
+import ray
+import torch
+
+from harness.core.devices import require_gpu
+from harness.core.errors import ConfigError
+from harness.core.units import format_bytes
+from harness.core.wording import pluralize
+from harness.launch.capacity import check_demands_fit, describe_idle_gpus
+from harness.launch.doctor.findings import Finding, explain_error
+from harness.launch.doctor.loader import check_loader
+from harness.launch.doctor.network import check_network
+from harness.launch.doctor.storage import check_storage
+from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes, start_workers
+from harness.launch.gpus import predict_resources, summarize_gpus
+from harness.launch.nodes import node_resources
+from harness.launch.plan import Plan
+from harness.launch.ray_cluster import connect_to_ray
+from harness.launch.site import Site
+from harness.launch.versions import check_node_versions
+from harness.specs.datasets import register_custom_datasets
+
+MIN_FREE_FRACTION = 0.8  # with less of its memory free, another process is using a GPU
+
+
+def main() -> None:
+    """Read the plan and the site from stdin, and write a line for each finding to the pipe that the argument names."""
+    plan, site = pickle.load(sys.stdin.buffer)  # noqa: S301  # written by our own process
+    pipe = int(sys.argv[1])
+    os.set_inheritable(pipe, False)  # the processes of a local Ray must not keep it open
+    with os.fdopen(pipe, "w") as output:
+        for finding in check_cluster(plan, site):
+            print(json.dumps(asdict(finding)), file=output, flush=True)
+
+
+def check_cluster(plan: Plan, site: Site) -> Iterator[Finding]:
+    try:
+        with connect_to_ray(site.ray_address):
+            yield check_ray(site)
+            yield check_runs_fit(plan, site)
+            workers = start_workers(site.threads)
+            gpus = check_gpus(workers)
+            yield from gpus
+            storage = check_storage(workers, site)
+            yield from storage
+            if not any(finding.state == "fail" for finding in storage):
+                yield from check_loader(workers, plan, site)
+            # NCCL would wait for a broken GPU, and its buffers could take the memory of a run on a busy one.
+            if all(finding.state == "ok" for finding in gpus):
+                yield from check_network(workers)
+    except ConfigError as error:
+        yield explain_error("ray", "", error, "start the cluster, or unset RAY_ADDRESS to use this machine")
+
+
+def check_ray(site: Site) -> Finding:
+    """Report the size of the cluster and its lost nodes, unless a node has other packages than this machine."""
+    if not site.is_local:
+        try:
+            check_node_versions()
+        except ConfigError as error:
+            return explain_error("ray", "", error, "set up the node like this machine")
+    alive = [node["NodeManagerHostname"] for node in ray.nodes() if node["Alive"]]
+    cores = int(ray.cluster_resources().get("CPU", 0))
+    gpus = int(ray.cluster_resources().get("GPU", 0))
+    found = f"{pluralize(len(alive), 'node')}, {pluralize(cores, 'core')}, {pluralize(gpus, 'GPU')}"
+    lost = {node["NodeManagerHostname"] for node in ray.nodes()} - set(alive)  # Ray gives up a node that hangs
+    if lost:
+        remedy = "start Ray there again, or continue with the others"
+        return Finding("warn", "ray", "", f"{found}; lost: {', '.join(sorted(lost))}", remedy)
+    return Finding("ok", "ray", "", found)
+
+
+def check_runs_fit(plan: Plan, site: Site) -> Finding:
+    """Check that the cluster has the cores, GPUs and GPU memory for each missing run."""
+    register_custom_datasets(site.data)
+    try:
+        nodes = node_resources()
+        gpus = summarize_gpus(nodes)
+        check_demands_fit(nodes, predict_resources(plan, site, gpus).values())
+    except ConfigError as error:
+        return explain_error("runs", "", error, "request more GPUs, or check HARNESS_WORKERS and HARNESS_THREADS")
+    if plan.speeds.machine.memory_gb and not gpus.count:
+        remedy = "set RAY_ADDRESS to a cluster with GPUs, or submit a job (docs/slurm.md)"
+        return Finding("warn", "runs", "", "the profile is made for GPUs, but Ray has none", remedy)
+    if idle := describe_idle_gpus(nodes, site.threads):
+        problem, remedy = idle
+        return Finding("warn", "runs", "", problem, remedy)
+    return Finding("ok", "runs", "", f"{len(plan.missing)} to do, and each fits")
+
+
+def check_gpus(workers: Sequence[Worker]) -> list[Finding]:
+    """Check that torch can compute on each GPU, and that nothing else fills its memory."""
+    calls = {worker: partial(_try_gpu, worker.gpu) for worker in workers if worker.gpu is not None}
+    answers, findings = ask_workers(calls, "gpus", "check with `nvidia-smi` there that the GPU answers")
+    for worker, (name, free, total) in answers.items():
+        if free < MIN_FREE_FRACTION * total:
+            found = f"GPU {worker.gpu} has only {format_bytes(free)} of {format_bytes(total)} free"
+            findings.append(Finding("warn", "gpus", worker.host, found, "`nvidia-smi` shows who uses the rest"))
+        else:
+            findings.append(Finding("ok", "gpus", worker.host, f"{name}, {format_bytes(total)}"))
+    return merge_nodes(findings)
+
+
+def _try_gpu(number: int) -> tuple[str, int, int]:
+    """Compute on a GPU and make it that of this process; return its name, and its free and total bytes."""
+    require_gpu(f"cuda:{number}")
+    torch.cuda.set_device(number)
+    free, total = torch.cuda.mem_get_info()
+    return torch.cuda.get_device_name(), free, total
+
+
+if __name__ == "__main__":
+    main()

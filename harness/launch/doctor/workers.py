@@ -1,0 +1,98 @@
+"""Start a process wherever a run would have a worker, and ask all of them at once."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, TypeVar
+
+import ray
+from ray.exceptions import RayError, RayTaskError
+
+from harness.core.errors import first_line
+from harness.launch.doctor.findings import WORKER_LIMIT_S, Finding, explain_error
+from harness.launch.nodes import pin_to_node
+
+Answer = TypeVar("Answer")
+
+
+class _Process:
+    def call(self, function: Callable[[], Answer]) -> Answer:
+        return function()
+
+
+@dataclass(eq=False)
+class Worker:
+    """A process for one GPU of a node, or in a cluster without GPUs for a whole node.
+
+    Attributes:
+        gpu: The number of its GPU within the node.
+        threads: The cores that the worker of a run would have.
+        is_lost: Whether it has died or hangs, so that later checks do not wait for it again.
+
+    """
+
+    host: str
+    address: str
+    gpu: int | None
+    threads: int
+    actor: Any
+    is_lost: bool = False
+
+
+def start_workers(threads: int | None) -> list[Worker]:
+    """Start the workers. They reserve nothing, so they also start on a busy cluster, and see all GPUs of a node."""
+    resource = "GPU" if ray.cluster_resources().get("GPU") else "CPU"
+    process = ray.remote(num_cpus=0)(_Process)
+    workers = []
+    for node in sorted(ray.nodes(), key=lambda node: node["NodeManagerHostname"]):
+        offered = node["Resources"]
+        if not node["Alive"] or offered.get(resource, 0) < 1:
+            continue
+        gpus: Sequence[int | None] = range(int(offered["GPU"])) if resource == "GPU" else [None]
+        cores = max(1, int(offered.get("CPU", 0)) // len(gpus))
+        host = node["NodeManagerHostname"]
+        for gpu in gpus:
+            actor = process.options(scheduling_strategy=pin_to_node(node["NodeID"])).remote()
+            workers.append(Worker(host, node["NodeManagerAddress"], gpu, threads or cores, actor))
+    return workers
+
+
+def ask_workers(
+    calls: Mapping[Worker, Callable[[], Answer]], check: str, remedy: str
+) -> tuple[dict[Worker, Answer], list[Finding]]:
+    """Call a function in each worker; return the answers, and a failure for each that raises, dies or hangs."""
+    pending = {worker: worker.actor.call.remote(call) for worker, call in calls.items() if not worker.is_lost}
+    if not pending:
+        return {}, []
+    ready, _ = ray.wait(list(pending.values()), num_returns=len(pending), timeout=WORKER_LIMIT_S)
+    answers = {}
+    failures = []
+    for worker, answer in pending.items():
+        if answer not in ready:
+            worker.is_lost = True
+            ray.kill(worker.actor)
+            failures.append(Finding("fail", check, worker.host, f"no answer within {WORKER_LIMIT_S:g} s", remedy))
+            continue
+        try:
+            answers[worker] = ray.get(answer)
+        except RayTaskError as error:
+            failures.append(explain_error(check, worker.host, error.cause, remedy))
+        except RayError as error:
+            worker.is_lost = True
+            failures.append(Finding("fail", check, worker.host, first_line(error), "read Ray's logs on that node"))
+    return answers, failures
+
+
+def merge_nodes(findings: Iterable[Finding]) -> list[Finding]:
+    """Join equal findings in one line, such as that for `node1 +7`, so that one faulty node among many stands out."""
+    hosts_by_finding: dict[Finding, set[str]] = {}
+    for finding in findings:
+        hosts_by_finding.setdefault(replace(finding, where=""), set()).add(finding.where)
+    merged = []
+    for finding, hosts in hosts_by_finding.items():
+        where = min(hosts)
+        if len(hosts) > 1:
+            where += f" +{len(hosts) - 1}"
+        merged.append(replace(finding, where=where))
+    return merged

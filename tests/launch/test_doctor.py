@@ -1,0 +1,99 @@
+"""Test the checks of a node by `harness doctor` with faults and hardware that this machine does not have."""
+
+from __future__ import annotations
+
+import errno
+import os
+import shutil
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+pytest.importorskip("ray")
+
+from harness.core.errors import ConfigError
+from harness.data.augmentation.random_params import crop_flip_view
+from harness.data.preparation.prepare import prepare_dataset
+from harness.data.storage.prepared_dataset import open_dataset
+from harness.launch.doctor.findings import Finding
+from harness.launch.doctor.loader import LoaderSpeed, Reading, judge_loader, prepare_cold_read
+from harness.launch.doctor.network import NetworkSpeed, judge_network
+from harness.launch.doctor.nodes import check_ray
+from harness.launch.doctor.storage import create_probe, try_leases, try_writing
+from harness.launch.doctor.workers import merge_nodes
+from harness.launch.site import Site
+
+
+def test_a_node_with_a_folder_of_its_own_is_noticed(tmp_path: Path) -> None:
+    with pytest.raises(ConfigError, match="not shared"):
+        try_writing(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("operation", "faulty"),
+    [
+        pytest.param("link", Mock(side_effect=OSError(errno.EPERM, "not permitted")), id="no links"),
+        pytest.param("link", shutil.copy, id="links replace"),
+        pytest.param("rename", lambda _, target: shutil.rmtree(target), id="folders replace"),
+    ],
+)
+def test_storage_that_could_give_a_run_to_two_processes_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, operation: str, faulty: object
+) -> None:
+    probe = create_probe(tmp_path)
+    try_leases(probe)
+    monkeypatch.setattr(os, operation, faulty)
+    with pytest.raises(ConfigError, match="link"):
+        try_leases(probe)
+
+
+def test_the_file_leaves_the_page_cache_before_the_loader_is_timed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    prepare_dataset("pets-stand-in", tmp_path, lambda _: None)
+    dataset = open_dataset("pets-stand-in", tmp_path)
+    reading = Reading(dataset.beton_path("train"), dataset.positions("train"), [(crop_flip_view((0.1, 1), 0.5), 8)], 1)
+    monkeypatch.setattr(os, "posix_fadvise", advise := Mock(wraps=os.posix_fadvise))
+    prepare_cold_read(reading)
+    assert advise.call_args.args[1:] == (0, 0, os.POSIX_FADV_DONTNEED), "nothing may be read ahead after this"
+
+
+@pytest.mark.parametrize(
+    ("cold", "warm", "has_scratch", "state", "remedy"),
+    [
+        (2100, 3000, False, "ok", ""),
+        (400, 3000, False, "warn", "HARNESS_SCRATCH"),
+        (400, 3000, True, "ok", ""),
+        (400, 500, True, "warn", "16 cores"),
+    ],
+)
+def test_a_slow_loader_is_blamed_on_storage_or_cores(
+    cold: float, warm: float, has_scratch: bool, state: str, remedy: str
+) -> None:
+    finding = judge_loader(LoaderSpeed(cold, warm, ""), needed=2000, threads=4, has_scratch=has_scratch)
+    assert finding.state == state
+    assert remedy in finding.remedy
+
+
+@pytest.mark.parametrize(
+    ("gb_s", "transport", "nodes", "state"),
+    [(40.0, "IB", 2, "ok"), (3.0, "IB", 2, "warn"), (12.0, "Socket", 2, "warn"), (3.0, "Socket", 1, "ok")],
+)
+def test_one_slow_gpu_decides_about_the_network(gb_s: float, transport: str, nodes: int, state: str) -> None:
+    speeds = [NetworkSpeed(45.0, "IB"), NetworkSpeed(gb_s, transport)]
+    assert judge_network(speeds, nodes, on_gpus=True).state == state
+
+
+def test_a_host_that_ray_has_given_up_is_named_unless_it_is_back(monkeypatch: pytest.MonkeyPatch) -> None:
+    states = [("back", False), ("back", True), ("frozen", False)]
+    monkeypatch.setattr("ray.nodes", lambda: [{"NodeManagerHostname": host, "Alive": alive} for host, alive in states])
+    monkeypatch.setattr("ray.cluster_resources", lambda: {"CPU": 8.0})
+    finding = check_ray(Site(home=Path("/home"), data=Path("/data"), tracking_uri=""))
+    assert (finding.state, "frozen" in finding.found, "back" in finding.found) == ("warn", True, False)
+
+
+def test_one_faulty_node_stands_out_among_many() -> None:
+    healthy = [Finding("ok", "gpus", f"node{number // 8}", "H100") for number in range(56)]
+    faulty = [Finding("fail", "gpus", "node7", "no driver", "install one")] * 8
+    assert [finding.where for finding in merge_nodes(healthy + faulty)] == ["node0 +6", "node7"]
