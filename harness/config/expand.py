@@ -23,6 +23,7 @@ def expand_experiment(
     experiment: Experiment, profile: str, cell: str | None = None, also: Collection[int] = ()
 ) -> ExpandedTable:
     """Return the runs of an experiment, or of one `cell`, at the scale of a profile; `also` are further seeds."""
+    stops_early = experiment.search is not None and experiment.search.stop_early
     experiment = experiment.as_sweep()
     rules = Profile.read(profile)
     profile_file, _ = rules.files[0]
@@ -65,6 +66,7 @@ def expand_experiment(
         profile_file.tuned_on,
         note,
         {one.name: custom[one.row] for one in cells if one.row in custom},
+        stops_early,
     )
 
 

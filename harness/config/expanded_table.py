@@ -139,6 +139,7 @@ class ExpandedTable:
         tuned_on: the tables on which the profile was tuned, as in `ProfileFile`.
         note: what the profile says about this table; usually nothing.
         custom_cells: the cells that repeat BYOL's with the user's methods and encoders.
+        stops_early: whether these are the trials of a search that gives poor ones up.
 
     """
 
@@ -152,6 +153,7 @@ class ExpandedTable:
     tuned_on: tuple[str, ...] | None = None
     note: str = ""
     custom_cells: Mapping[str, CustomCell] = field(default_factory=dict)
+    stops_early: bool = False
 
     @property
     def name(self) -> str:

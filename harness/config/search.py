@@ -25,12 +25,14 @@ class SearchConfig:
         over: for each setting, a range such as `log:0.05:1`, or a list of values.
         trials: the number of combinations, which are the same for every method.
         seeds: the number of new seeds with which each method's best combination is trained.
+        stop_early: whether ASHA gives up trainings that are behind those of the same method.
 
     """
 
     over: dict[str, Any] = field(default_factory=dict)
     trials: int = 20
     seeds: int = 3
+    stop_early: bool = False
 
 
 @dataclass(frozen=True)

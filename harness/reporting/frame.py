@@ -75,10 +75,16 @@ def tabulate_seed(experiment: str, cell: str, result: SeedResult, metric: str) -
 
 
 def score_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> dict[str, float]:
-    """Return the mean on the validation split of each cell in which every seed has such a score."""
+    """Return the mean on the validation split of each cell in which every seed has such a score.
+
+    A trial that was stopped early has lost, and scores minus infinity.
+    """
     metrics = {replicate.cell: replicate.validation_metric for replicate in expansion.replicates}
     scores = frame[frame["metric"] == frame["cell"].map(metrics)].groupby("cell")["value"]
-    return {str(cell): mean(values) for cell, values in scores if all(map(math.isfinite, values))}
+    means = {str(cell): mean(values) for cell, values in scores if all(map(math.isfinite, values))}
+    if expansion.stops_early:
+        means |= dict.fromkeys(frame["cell"][frame["state"] == "stopped"], -math.inf)
+    return means
 
 
 def list_hidden_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> set[str]:

@@ -107,16 +107,16 @@ def _count_numbers(table: Table) -> TableProgress:
         table,
         expected=len(ours),
         known=sum(number.ours is not None or number.diverged > 0 for number in ours),
-        final=sum(
-            number.status == "complete" or (number.status == "diverged" and _has_ended(number)) for number in ours
-        ),
+        final=sum(map(_is_final, ours)),
     )
 
 
-def _has_ended(number: CellNumber) -> bool:
-    """Return whether no seed of a number with diverged seeds is still to come.
+def _is_final(number: CellNumber) -> bool:
+    """Return whether no seed of a number is still to come.
 
     A diverged seed has a value, the chance level, only if the metric counts guesses.
     """
+    if number.status != "diverged":
+        return number.status in ("complete", "stopped")
     without_value = number.diverged if METRICS[number.metric].guesses is None else 0
     return number.seeds + without_value >= number.seeds_required

@@ -37,9 +37,9 @@ class SeedResult:
 
     @property
     def state(self) -> str:
-        """Return a single state for all runs of this seed: done, diverged, failed, outdated or pending."""
+        """Return a single state for all runs of this seed: done, diverged, stopped, failed, outdated or pending."""
         for stored in (self.evaluation, self.encoder):
-            if stored is not None and stored.state in ("failed", "diverged"):
+            if stored is not None and stored.state in ("failed", "diverged", "stopped"):
                 return stored.state
         if self.evaluation is None and any(
             candidate is not None and candidate.state == "failed" for candidate in self.candidates

@@ -54,7 +54,7 @@ def _choose_winners(trials: ExpandedTable, results: Results) -> dict[str, str]:
     winners = {}
     for cells in trials.group_cells_by_row():
         row = trials.declared[cells[0]].row
-        if found[row] not in scores:
+        if not math.isfinite(scores.get(found[row], math.nan)):
             raise ConfigError(f"no trial of {row} in '{trials.name}' has a result", "add --trials, or try other ranges")
         winners[row] = found[row]
     return winners
@@ -71,6 +71,8 @@ def _describe_search(search: SearchConfig, trials: ExpandedTable) -> str:
     titles = title_settings(trials.experiment, search.over)
     ranges = _describe_ranges(parse_search_space(search.over), titles)
     choice = "the best on the validation split was repeated with new seeds"
+    if search.stop_early:
+        choice = f"poor ones could be stopped early, and {choice}"
     return f"Quasi-random search with {join_words(counts)} ({'; '.join(ranges)}); {choice}."
 
 

@@ -76,7 +76,11 @@ def _find_leftovers(runs: RunsFolder, key: str, record: Record | None) -> Iterat
     for path in sorted(folder.glob("attempt-*/checkpoints")):
         if path.parent != last_attempt:
             yield measure_garbage(path, "checkpoints of an earlier attempt")
-    if record is not None and record.state in ("done", "retired") and (last_attempt / "checkpoints").is_dir():
+    if (
+        record is not None
+        and record.state in ("done", "stopped", "retired")
+        and (last_attempt / "checkpoints").is_dir()
+    ):
         yield measure_garbage(last_attempt / "checkpoints", f"the run is {record.state}")
 
 

@@ -65,6 +65,7 @@ _STATUS = {
     "done": "FINISHED",
     "failed": "FAILED",
     "diverged": "FINISHED",
+    "stopped": "KILLED",
     "retired": "KILLED",
 }
 

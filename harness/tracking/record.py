@@ -13,7 +13,8 @@ from harness.core.from_dict import from_dict
 from harness.core.storage_failures import read_file
 from harness.specs.metrics import DirectionCounts
 
-RunState = Literal["running", "done", "failed", "diverged", "retired"]
+# A search has given a `stopped` run up. Any other experiment that needs it continues it from its checkpoint.
+RunState = Literal["running", "done", "failed", "diverged", "stopped", "retired"]
 FINISHED_STATES: tuple[RunState, ...] = ("done", "diverged")
 CHECKSUM_FIELD = "checksum"
 

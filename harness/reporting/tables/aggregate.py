@@ -12,7 +12,7 @@ from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.marks import MARK_COLUMNS, MarkCounts
 from harness.reporting.tables.verdict import Verdict, standard_deviation
 
-NumberStatus = Literal["complete", "partial", "pending", "outdated", "failed", "diverged", "quoted"]
+NumberStatus = Literal["complete", "partial", "pending", "outdated", "failed", "diverged", "stopped", "quoted"]
 
 
 @dataclass(frozen=True)
@@ -104,4 +104,6 @@ def _status(states: list[str]) -> NumberStatus:
         return "outdated"
     if "diverged" in states:
         return "diverged"
+    if set(states) == {"stopped"}:
+        return "stopped"
     return "partial" if "done" in states else "pending"

@@ -139,4 +139,6 @@ def _absence_lines(table: Table, ours: list[CellNumber], of_paper: list[CellNumb
 def _describe_absence(number: CellNumber) -> str:
     if number.status in ("failed", "outdated", "diverged"):
         return number.status
+    if number.status == "stopped":
+        return "stopped early"
     return "data not prepared" if number.commands or not number.seeds_required else "no result yet"
