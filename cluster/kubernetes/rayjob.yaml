@@ -111,12 +111,11 @@ spec:
               - name: ray-worker
                 image: registry.example/byol-harness:0.2.0-cuda
                 envFrom: *site
-                # When the pod is deleted, its runs save their progress and continue on other nodes. If the whole cluster is
-                # deleted, the sweep stops all runs.
+                # When the cluster is deleted, its runs get time to save their progress.
                 lifecycle:
                   preStop:
                     exec:
-                      command: [sh, -c, 'ray drain-node --reason DRAIN_NODE_REASON_PREEMPTION --reason-message deleted; sleep 40']
+                      command: [sleep, "40"]
                 resources:
                   requests: {cpu: "96", memory: 480Gi, nvidia.com/gpu: "8"}
                   limits: {cpu: "96", memory: 480Gi, nvidia.com/gpu: "8"}

@@ -66,7 +66,3 @@ worker_start_ray_commands:
     ulimit -Sn "$(ulimit -Hn)"; PYTHONSAFEPATH=1 RAY_AUTH_MODE=token RAY_USAGE_STATS_ENABLED=0
     ~/byol-tables/.venv/bin/ray start --address=$RAY_HEAD_IP:6379 --object-store-memory=200000000
     --temp-dir=/tmp/byol-ray/ray
-  # Lets runs save their progress before EC2 takes the machine back. With nohup, the script outlives this SSH session.
-  - >-
-    RAY_AUTH_MODE=token RAY_ADDRESS=$RAY_HEAD_IP:6379 nohup setsid --fork ~/byol-tables/cluster/ray/spot_notice.sh
-    ~/byol-tables/.venv/bin/ray </dev/null >/tmp/byol-ray/spot_notice.log 2>&1

@@ -92,6 +92,7 @@ RAY_ADDRESS=$(find_address) || fail "$SLURMD_NODENAME has no IPv4 address"
 RAY_AUTH_TOKEN=$(od -An -N32 -tx1 /dev/urandom | tr -d ' \n')
 folder=$(mktemp -d "/tmp/job-$SLURM_JOB_ID-XXXX")
 export RAY_ADDRESS RAY_AUTH_TOKEN RAY_AUTH_MODE=token RAY_USAGE_STATS_ENABLED=0 HARNESS_REQUEUE_FILE=$folder/requeue
+export RAY_prestart_worker_first_driver=0 # Ray would start an idle Python for each core of the first node
 export PYTHONSAFEPATH=1 # no Python of this job, Ray's daemons included, imports modules from the working folder
 trap 'rm -rf "$folder"' EXIT
 trap ': >"$HARNESS_REQUEUE_FILE"' TERM

@@ -13,7 +13,7 @@ from harness.core.notice import print_line, print_notice
 from harness.core.paths import postpone_home
 from harness.core.redaction import escape_controls
 from harness.execution.progress_file import read_progress
-from harness.launch.progress import describe_run_counts, run_title
+from harness.launch.progress import count_runs, run_title
 from harness.launch.site import Site, read_site
 from harness.tracking.attempt import attempt_seems_over
 from harness.tracking.run_index import read_all_indexes
@@ -49,7 +49,7 @@ def status(json: bool, **arguments: Any) -> int:
         )
     for snapshot in snapshots:
         print_line(f"{snapshot.status:12} {snapshot.fraction_done:4.0%}  {snapshot.describe()}")
-    print_line(describe_run_counts(snapshots))
+    print_line(count_runs([snapshot.status for snapshot in snapshots]))
     return 0
 
 

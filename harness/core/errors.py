@@ -5,6 +5,7 @@ from __future__ import annotations
 import errno
 
 GLOO_ERROR_MARKER = "gloo/transport/"  # text by which gloo's errors about broken connections are recognised
+PROCESS_DIED = "its process died: killed, crashed, out of memory, or lost with its node"
 
 
 class UserError(Exception):
@@ -27,6 +28,13 @@ class UserError(Exception):
 def first_line(error: BaseException) -> str:
     """Return the first line of an error message; if the message is empty, return the type of the error."""
     return (str(error).strip().splitlines() or [type(error).__name__])[0]
+
+
+def describe_error(error: BaseException) -> str:
+    """Return an error in one line, with its type unless it was written for the user."""
+    if isinstance(error, UserError):
+        return first_line(error)
+    return f"{type(error).__name__}: {first_line(error)}"
 
 
 def is_disk_full(error: BaseException) -> bool:

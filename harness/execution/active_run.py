@@ -40,7 +40,7 @@ from harness.tracking.spec_file import read_spec
 from harness.training import loop
 from harness.training.checkpoint import Checkpoints
 from harness.training.compilation import compile_networks
-from harness.training.distributed import Ranks, broadcast_from_rank0, gather_objects, world_and_rank
+from harness.training.distributed import Ranks, broadcast_from_rank0, world_and_rank
 from harness.training.finetune_task import FinetuneTask
 from harness.training.loop import Diverged
 from harness.training.pretraining import Pretraining
@@ -216,20 +216,12 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
     if folder is None:
         return record
     attempt = own[0] if own else None
-    nodes = gather_objects(context.node) if context.node else []
-    stop_files = {context.stop, *(f"{context.stop}-{node}" for node in nodes)} if context.stop else ()
-    observer_args = (
-        folder,
-        attempt.raise_if_taken_over if attempt else skip_takeover_check,
-        stop_requested,
-        stop_files,
-    )
+    guard = attempt.raise_if_taken_over if attempt else skip_takeover_check
     try:
-        observer = (
-            RehearsalObserver(*observer_args, interrupts=spec.is_pretraining)
-            if context.rehearsal
-            else RunObserver(*observer_args)
-        )
+        if context.rehearsal:
+            observer: RunObserver = RehearsalObserver(folder, guard, stop_requested, interrupts=spec.is_pretraining)
+        else:
+            observer = RunObserver(folder, guard, stop_requested)
     except OSError:  # the earlier progress cannot be read
         if attempt is not None:
             attempt.release()

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import gc
 import json
+from collections.abc import Iterable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -80,6 +81,12 @@ def decide_compilation(run: RunSpec, context: RunContext) -> tuple[bool, str | N
     sizes = [getattr(spec, "model", None), spec.update_batch, spec.statistics_batch, world_and_rank()[0]]
     forget_other_code([_describe_check(spec, context), sizes])
     return True, None
+
+
+def check_compilations(keys: Iterable[str], context: RunContext) -> list[str]:
+    """Check the compiled code of these runs, and return their different notes."""
+    notes = [check_compilation(key, context) for key in keys]
+    return [note for note in dict.fromkeys(notes) if note]
 
 
 def check_compilation(key: str, context: RunContext) -> str | None:

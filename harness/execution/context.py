@@ -17,10 +17,6 @@ class RunContext:
     gpu_share: the fraction of a GPU that each worker has, if the device is a GPU.
     evaluated_on: for pretrainings, by key, the dataset with classes on which their encoder will be evaluated.
     compiles: True to compile networks without a check, False to compile nothing, and None to follow the check.
-    stop: path of a file that requests a stop as soon as it exists; empty if there is no such file. A file with the same
-        path, followed by `-` and the id of a node, requests a stop only from the runs on this node.
-    node: Ray's id of the node on which this process runs; empty if Ray has not started the process.
-    versions: the versions of Python and of packages that the node must have; empty if they need not be compared.
     scratch: the folder on the node's own disk to which datasets are copied; if no folder is set, datasets are read from
         `data`.
     recomputes: whether a pretraining uses activation checkpointing in the encoder's blocks, which saves memory.
@@ -41,9 +37,6 @@ class RunContext:
     online_knn: bool = False
     evaluated_on: dict[str, str] = field(default_factory=dict)
     compiles: bool | None = None
-    stop: str = ""
-    node: str = ""
-    versions: dict[str, str] = field(default_factory=dict)
     scratch: str = ""
     recomputes: bool = False
     rehearsal: bool = False

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import signal
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from pathlib import Path
 
 from harness.core.devices import wait_for_gpu
@@ -39,10 +39,9 @@ class RehearsalObserver(RunObserver):
         folder: Path,
         guard: Callable[[], None],
         stop_requested: Callable[[], bool],
-        stop_files: Collection[str],
         interrupts: bool,
     ) -> None:
-        super().__init__(folder, guard, stop_requested, stop_files)
+        super().__init__(folder, guard, stop_requested)
         self._interrupted, self._interrupts = folder.parent / "interrupted", interrupts
         self._killed = folder.parents[2] / KILLED_FILE
         self._task: Task | None = None

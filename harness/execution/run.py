@@ -49,8 +49,8 @@ def execute_run(
     log. `companions` are the keys of linear evaluations that use the same image features as this run, and are trained
     together with it if possible.
 
-    Raises RunBusyError if another process works on the run. Raises Stopped if a stop is requested by `stop_requested`
-    or by the file context.stop. A stop does not change the run's record, and the run can be resumed.
+    Raises RunBusyError if another process works on the run. Raises Stopped once `stop_requested` returns True,
+    which is asked after every update. A stop does not change the run's record, and the run can be resumed.
     """
     log = RunLog(log_path(RunsFolder(Path(context.runs)), key), world_and_rank()[1])
     with log.copy_output():

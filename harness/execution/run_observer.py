@@ -3,15 +3,13 @@
 from __future__ import annotations
 
 import json
-import math
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
 
 from harness.core.atomic_write import write_atomically
 from harness.core.notice import print_notice
-from harness.core.storage_failures import is_listed
 from harness.evaluation.work_meter import WorkMeter
 from harness.execution.progress_file import read_progress
 from harness.specs.diagnosis import Diagnosis, diagnose_pretraining
@@ -39,9 +37,6 @@ class RunObserver:
 
     An evaluation counts its images in `meter`. Before a file is written, `guard` is called, which raises an error if
     another process has taken over the run.
-
-    A stop is requested if `stop_requested` returns True or one of the files in `stop_files` exists. The observer looks
-    for these files at most once a second, because shared storage may be slow.
     """
 
     def __init__(
@@ -49,11 +44,10 @@ class RunObserver:
         folder: Path,
         guard: Callable[[], None],
         stop_requested: Callable[[], bool] = never_stop,
-        stop_files: Collection[str] = (),
     ) -> None:
         self.guard = guard
-        self._stop_requested, self._stop_files = stop_requested, stop_files
-        self._stopping, self._stop_checked_at = False, -math.inf
+        self._stop_requested = stop_requested
+        self._stopping = False
         self._spool = MetricLog(folder / SPOOL_FILE)
         self._path = folder / "progress.json"
         before = read_progress(folder)
@@ -148,18 +142,8 @@ class RunObserver:
 
     def stopping(self) -> bool:
         """Return whether a stop was requested; after the first True, the result is always True."""
-        self._stopping = self._stopping or self._stop_requested() or self._stop_file_exists()
+        self._stopping = self._stopping or self._stop_requested()
         return self._stopping
-
-    def _stop_file_exists(self) -> bool:
-        now = time.monotonic()
-        if now - self._stop_checked_at < FILE_INTERVAL_S:
-            return False
-        self._stop_checked_at = now
-        try:
-            return any(is_listed(Path(path)) for path in self._stop_files)
-        except OSError:  # shared storage fails now and then, and the next look follows soon
-            return False
 
     def share_time(self, run_count: int) -> None:
         """From now on, count only 1 / `run_count` of the elapsed time as the cost of this run."""

@@ -8,7 +8,7 @@ from collections.abc import Callable, Collection, Iterable, Sequence
 from dataclasses import dataclass, replace
 from functools import cache, cached_property
 from pathlib import Path
-from typing import Literal
+from typing import Any, Literal
 
 from harness.config.expanded_table import ExpandedTable
 from harness.core.storage_failures import shared_path_exists
@@ -23,7 +23,10 @@ from harness.tracking.mlflow_tags import NAME_TAG
 from harness.tracking.record import FINISHED_STATES, Record, RecordError
 from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
 
-RunStatus = Literal["done", "diverged", "failed", "running", "interrupted", "outdated", "missing", "unreadable"]
+RunStatus = Literal[
+    "done", "diverged", "stopped", "failed", "running", "interrupted", "outdated", "missing", "unreadable"
+]
+ENDED_STATUSES = (*FINISHED_STATES, "stopped")  # of runs that need no more work
 # Shorter pretrainings follow each other directly, because a change between kinds of runs may need new processes.
 LONG_PRETRAINING_HOURS = 0.25
 
@@ -36,6 +39,8 @@ class PlannedRun:
     changed_files: the files that have changed since they computed a finished run.
     row_name: if the first cell belongs to a sweep or a custom row, what its table calls it, such as `τ base 0.9`.
     seed_position: 0 if the first seed of any table needs the run, else 1 if a second seed does, and so on.
+    swept: the values that its first cell has for the settings that a sweep varies.
+    rivals: in a search that stops poor trials early, the name of the trials with which the run's trial is compared.
     """
 
     key: str
@@ -47,6 +52,8 @@ class PlannedRun:
     changed_files: tuple[str, ...] = ()
     row_name: str = ""
     seed_position: int = 0
+    swept: tuple[tuple[str, Any], ...] = ()
+    rivals: str = ""
 
     @property
     def kind(self) -> str:
@@ -66,7 +73,7 @@ class PlannedRun:
 
     @property
     def finished(self) -> bool:
-        return self.status in FINISHED_STATES
+        return self.status in ENDED_STATUSES
 
     @property
     def tables(self) -> set[str]:
@@ -188,6 +195,7 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: Mac
     encoders: dict[str, EncoderSpec] = {}
     cells = defaultdict[str, list[str]](list)
     row_names: dict[str, str] = {}
+    swept: dict[str, tuple[tuple[str, Any], ...]] = {}
     seeds: dict[str, int] = {}
     positions: dict[str, int] = {}
     runs_before_sharing = 0
@@ -198,6 +206,7 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: Mac
         for replicate in expansion.replicates:
             cell = f"{expansion.name}:{replicate.cell}"
             row_names[cell] = expansion.row_names.get(replicate.cell, "")
+            swept[cell] = tuple(expansion.declared[replicate.cell].combination.items())
             position = table_seeds.index(replicate.seed)
             for key in replicate.keys:
                 if key not in specs:  # an encoder that needs no run
@@ -209,10 +218,11 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: Mac
                     cells[key].append(cell)
 
     all_specs = {**encoders, **specs}
+    rivals = _find_rivals(expansions)
     reader = _StatusReader(runs, attempt_seems_over)
     planned = []
     for key, spec in specs.items():
-        status, record = reader.read(key, spec)
+        status, record = reader.read(key, spec, rivals[key])
         changed_files: tuple[str, ...] = ()
         if record is not None and status in FINISHED_STATES:
             changed_files = find_changed_files(record.code_digests, runs)
@@ -226,10 +236,35 @@ def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: Mac
             changed_files=changed_files,
             row_name=row_names[cells[key][0]],
             seed_position=positions[key],
+            swept=swept[cells[key][0]],
+            rivals=rivals[key],
         )
         planned.append(run)
     profile = expansions[0].profile if expansions else ""  # tables without runs have no profile
     return Plan(profile, _order_runs(planned), encoders, runs_before_sharing, speeds, expansions)
+
+
+def _find_rivals(expansions: Sequence[ExpandedTable]) -> dict[str, str]:
+    """Return for each key the name of the trials among which it may be stopped early: one method's, in one search.
+
+    The name is empty for a run that anything else needs, which is therefore trained to its end.
+    """
+    rivals: dict[str, str] = {}
+    for expansion in expansions:
+        for replicate in expansion.replicates:
+            cell = expansion.declared[replicate.cell]
+            name = ""
+            if expansion.stops_early and cell.trial:
+                name = f"{expansion.name}:{cell.row}:{replicate.seed}"
+            for key in replicate.keys:
+                if rivals.setdefault(key, name) != name:
+                    rivals[key] = ""
+    return rivals
+
+
+def describe_stop(rivals: str) -> str:
+    """Return the reason in the record of a run that was stopped early, by which its search recognises it."""
+    return f"stopped early among the trials of {rivals}"
 
 
 def _order_runs(runs: Sequence[PlannedRun]) -> tuple[PlannedRun, ...]:
@@ -251,16 +286,16 @@ def _order_runs(runs: Sequence[PlannedRun]) -> tuple[PlannedRun, ...]:
 
 
 def read_status(
-    runs: RunsFolder, key: str, spec: Spec, is_free: Callable[[Path], bool] = attempt_seems_over
+    runs: RunsFolder, key: str, spec: Spec, is_free: Callable[[Path], bool] = attempt_seems_over, rivals: str = ""
 ) -> RunStatus:
     """Return the state of a run; `is_free(folder)` says whether no process works on the run in `folder`.
 
     A run that has started but not ended is `running` while a process holds its lease. A run is `interrupted` if no
     process holds its lease; it can continue from its last checkpoint. If a pretraining has diverged, its evaluations
     count as diverged too, because there is no encoder to evaluate. A finished run is `outdated` if its inputs have
-    changed or are gone.
+    changed or are gone. A pretraining and its evaluations are `stopped` only among the `rivals` to which it has lost.
     """
-    return _StatusReader(runs, is_free).read(key, spec)[0]
+    return _StatusReader(runs, is_free).read(key, spec, rivals)[0]
 
 
 class _StatusReader:
@@ -272,28 +307,33 @@ class _StatusReader:
         self._read_record = cache(runs.read)
         self._check = InputCheck(self._read_record, runs.datasets)
 
-    def read(self, key: str, spec: Spec) -> tuple[RunStatus, Record | None]:
+    def read(self, key: str, spec: Spec, rivals: str) -> tuple[RunStatus, Record | None]:
         """Return the state of a run, and the record from which it was read; None if this record no longer counts."""
         try:
             record = self._read_record(key)
             is_outdated = record is not None and self._check.is_outdated(record)
-            is_open = record is None or is_outdated or record.state in ("retired", "failed")
-            if is_open and self._encoder_has_diverged(spec):
-                return "diverged", None
+            is_open = record is None or is_outdated or record.state in ("retired", "failed", "stopped")
+            if is_open and (end := self._find_early_end(key, spec, rivals)):
+                return end, None
         except RecordError:
             return "unreadable", None
         if is_outdated:
             return OUTDATED, None
         if record is None or record.state == "retired":
             return "missing", record
-        if record.state == "running" and self._is_free(self._runs.attempt_folder(key)):
+        is_idle = record.state == "running" and self._is_free(self._runs.attempt_folder(key))
+        if is_idle or record.state == "stopped":
             return "interrupted", record
         return record.state, record
 
-    def _encoder_has_diverged(self, spec: Spec) -> bool:
-        encoder_key = find_encoder_key(spec)
-        record = None if encoder_key is None else self._read_record(encoder_key)
-        return record is not None and record.state == "diverged" and not self._check.is_outdated(record)
+    def _find_early_end(self, key: str, spec: Spec, rivals: str) -> RunStatus | None:
+        """Return `diverged` or `stopped` if the pretraining that a run is or evaluates has ended so."""
+        record = self._read_record(find_encoder_key(spec) or key)
+        if record is None or self._check.is_outdated(record):
+            return None
+        if record.state == "stopped" and record.error == describe_stop(rivals):
+            return "stopped"
+        return "diverged" if record.state == "diverged" else None
 
 
 def total_device_hours(runs: Iterable[PlannedRun]) -> float:

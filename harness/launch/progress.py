@@ -1,25 +1,71 @@
-"""Read from disk how far the runs of a plan have come."""
+"""Show how far runs have come. Each run writes this to its folder, so it does not matter which process executes it."""
 
 from __future__ import annotations
 
-import heapq
+import shutil
+import threading
 import time
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import nullcontext, suppress
 from dataclasses import dataclass
+from typing import Self
 
+from rich.console import Console
+from rich.live import Live
+from rich.text import Text
+
+from harness.core.errors import describe_error
+from harness.core.notice import Say
 from harness.core.redaction import escape_controls
 from harness.core.units import format_duration, format_time_left
 from harness.execution.progress_file import RunProgress, read_progress
-from harness.launch.plan import Plan, PlannedRun, read_status
+from harness.launch.plan import ENDED_STATUSES, Plan, PlannedRun, read_status
+from harness.launch.queue import RunQueue
 from harness.specs.diagnosis import Diagnosis
-from harness.tracking.record import FINISHED_STATES
+from harness.tracking.attempt import attempt_seems_over
 from harness.tracking.runs_folder import RunsFolder
 
-# A run is reported if it makes no update for the usual time of STALL_UPDATES updates, and for at least
-# MIN_STALL_TIMEOUT_S, because compiling or scoring a network can take several minutes.
-STALL_UPDATES, MIN_STALL_TIMEOUT_S = 100, 900.0
-# number of runs whose state is read from shared storage at each refresh; each run takes about eight file operations
-RUNS_PER_POLL = 8
+POLL_INTERVAL_S = 1.0
+RUNS_PER_SECOND = 8  # the most that are read, because storage that many machines share is easily overloaded
+# A log gets a summary after a twentieth of the elapsed time, within these limits, with a row for a few runs.
+MIN_SUMMARY_S, MAX_SUMMARY_S = 20.0, 600.0
+RUNS_IN_SUMMARY = 2
+LOG_COLUMNS = 100
+# After `on_result`, there is a pause of so many times its duration, so that it needs at most 2 % of a core.
+PAUSE_FACTOR, MIN_PAUSE_S = 50, 10.0
+# The speed counts as known MIN_WATCHED_S after the first progress, if MIN_FRACTION of the work has been done since. A
+# sweep of days needs hours for that, so LONG_WATCHED_S is always enough.
+MIN_WATCHED_S, MIN_FRACTION, LONG_WATCHED_S = 20.0, 0.05, 900.0
+
+
+def run_title(run: PlannedRun) -> str:
+    """Return a title such as `pretrain table5b:byol seed 0`; add how many other table cells need the same run."""
+    more = f" (+{len(run.cells) - 1})" if len(run.cells) > 1 else ""
+    cell = f"{run.cells[0].partition(':')[0]} ({run.row_name})" if run.row_name else run.cells[0]
+    return f"{run.kind} {cell}{more} seed {run.seed}"
+
+
+def name_runs(runs: Sequence[PlannedRun]) -> str:
+    """Return the titles of the first three runs, and the number of the others; empty if there are no runs."""
+    more = f" and {len(runs) - 3} more" if len(runs) > 3 else ""
+    return ", ".join(map(run_title, runs[:3])) + more
+
+
+def describe_notes(notes: Iterable[tuple[PlannedRun, str]]) -> list[str]:
+    """Return one line for each different note, which names the runs that have it."""
+    runs_by_note: dict[str, dict[str, PlannedRun]] = {}
+    for run, note in notes:
+        runs_by_note.setdefault(note, {})[run.key] = run
+    return [f"{name_runs([*runs.values()])}: {escape_controls(note)}" for note, runs in runs_by_note.items()]
+
+
+def count_runs(statuses: Sequence[str]) -> str:
+    """Return a text such as `3 of 17 runs finished, 1 failed`."""
+    text = f"{sum(status in ENDED_STATUSES for status in statuses)} of {len(statuses)} runs finished"
+    if failed := statuses.count("failed"):
+        text += f", {failed} failed"
+    return text
 
 
 @dataclass(frozen=True)
@@ -32,7 +78,7 @@ class RunSnapshot:
 
     @property
     def fraction_done(self) -> float:
-        if self.status in FINISHED_STATES:
+        if self.status in ENDED_STATUSES:
             return 1.0
         if self.status in ("missing", "outdated"):  # the run starts again, so its old progress does not count
             return 0.0
@@ -48,159 +94,230 @@ class RunSnapshot:
         return (self.progress.total - self.progress.done) / self.progress.steady_updates_per_s
 
     @property
-    def loss(self) -> float | None:
-        return self.progress.loss if self.progress else None
-
-    @property
     def diagnosis(self) -> Diagnosis | None:
         """Return whether a pretraining is learning; None for other runs, and if its progress does not count."""
         if self.status == "diverged" and self.run.spec.is_pretraining:
             return Diagnosis("diverged")
-        return self.progress.diagnosis if self.progress and self.status in ("running", "done") else None
+        if self.progress and self.status in ("running", "done"):
+            return self.progress.diagnosis
+        return None
 
     @property
     def phase(self) -> str | None:
         """Return at which images a running evaluation is, such as `features of train: 512 of 2,525 images`."""
-        phase = self.progress.phase if self.progress and self.status == "running" else None
-        if phase is None:
+        if self.status != "running" or self.progress is None or self.progress.phase is None:
             return None
+        phase = self.progress.phase
         # the first batch of a process waits until loader and network are compiled, which can take a minute
         so_far = f"{phase.done:,} of" if phase.done else "preparing the first batch of"
         return f"{escape_controls(phase.name)}: {so_far} {phase.total:,} images"
 
     def describe(self) -> str:
-        """Return the run's title and, while it is running, its phase, loss, diagnosis and remaining time."""
+        """Return the run's title and, while it is running, its loss, phase, diagnosis and remaining time."""
         parts = [run_title(self.run)]
-        if self.status == "running":
-            parts += [] if self.phase is None else [self.phase]
-            parts += [] if self.loss is None else [f"loss {self.loss:.4g}"]
-            parts += [] if self.diagnosis is None else [self.diagnosis.describe()]
-            parts += [] if self.eta_s is None else [format_time_left(self.eta_s)]
+        if self.status == "running" and self.progress:
+            if self.progress.loss is not None:
+                parts.append(f"loss {self.progress.loss:.4g}")
+            if self.phase:
+                parts.append(self.phase)
+            if self.diagnosis:
+                parts.append(self.diagnosis.describe())
+            if self.eta_s is not None:
+                parts.append(format_time_left(self.eta_s))
         elif self.diagnosis and self.diagnosis.state == "collapsed":
             parts.append(self.diagnosis.describe())
         return ", ".join(parts)
 
 
-def stall_timeout_s(progress: RunProgress) -> float:
-    """Return for how many seconds a run may make no update before it is reported."""
-    return max(MIN_STALL_TIMEOUT_S, STALL_UPDATES / progress.updates_per_s)
-
-
 def read_snapshots(plan: Plan, runs: RunsFolder) -> list[RunSnapshot]:
-    """Return the current state of every run in the plan.
-
-    The state is read from disk, so it does not matter which process executes the run.
-    """
-    return [read_snapshot(run, runs) for run in plan.runs]
-
-
-def read_snapshot(run: PlannedRun, runs: RunsFolder) -> RunSnapshot:
-    return RunSnapshot(run, read_status(runs, run.key, run.spec), read_progress(runs.attempt_folder(run.key)))
+    """Return the current state of every run in the plan."""
+    snapshots = []
+    for run in plan.runs:
+        status = read_status(runs, run.key, run.spec, rivals=run.rivals)
+        snapshots.append(RunSnapshot(run, status, read_progress(runs.attempt_folder(run.key))))
+    return snapshots
 
 
-def run_title(run: PlannedRun) -> str:
-    """Return a title such as `pretrain table5b:byol seed 0`; add how many other table cells need the same run."""
-    more = f" (+{len(run.cells) - 1})" if len(run.cells) > 1 else ""
-    cell = f"{run.cells[0].partition(':')[0]} ({run.row_name})" if run.row_name else run.cells[0]
-    return f"{run.kind} {cell}{more} seed {run.seed}"
+class RemainingTime:
+    """Predicts the end from the speed at which the work advances, but not before this speed is known.
 
-
-def name_runs(runs: Sequence[PlannedRun]) -> str:
-    """Return the titles of the first three runs, and the number of the others; empty if there are no runs."""
-    return ", ".join(map(run_title, runs[:3])) + (f" and {len(runs) - 3} more" if len(runs) > 3 else "")
-
-
-def describe_notes(notes: Iterable[tuple[PlannedRun, str]]) -> list[str]:
-    """Return one line for each different note, which names the runs that have it."""
-    runs_by_note: dict[str, dict[str, PlannedRun]] = {}
-    for run, note in notes:
-        runs_by_note.setdefault(note, {})[run.key] = run
-    return [f"{name_runs([*runs.values()])}: {escape_controls(note)}" for note, runs in runs_by_note.items()]
-
-
-def describe_run_counts(snapshots: list[RunSnapshot]) -> str:
-    """Return a text that says how many runs have finished and how many have failed."""
-    done = sum(snapshot.status in FINISHED_STATES for snapshot in snapshots)
-    failed = sum(snapshot.status == "failed" for snapshot in snapshots)
-    failures = f", {failed} failed" if failed else ""
-    return f"{done} of {len(snapshots)} runs finished{failures}"
-
-
-def describe_progress(snapshots: list[RunSnapshot], elapsed_s: float, remaining_s: float | None) -> str:
-    """Return the same text as `describe_run_counts`, followed by the elapsed time and, if known, the remaining time."""
-    eta = "" if remaining_s is None else f", {format_time_left(remaining_s)}"
-    return f"{describe_run_counts(snapshots)}; elapsed {format_duration(elapsed_s)}{eta}"
-
-
-class ProgressPoller:
-    """The last known state of every run in a plan.
-
-    Storage that many machines share cannot answer thousands of requests a second. Each call of `poll` therefore reads
-    only RUNS_PER_POLL runs again: first those that have not been read for the longest time. Runs that are being
-    executed are read before all others, and finished runs are not read again.
+    The speed is that of the later half of the time since the first progress, so that the start does not count.
     """
 
-    def __init__(self, plan: Plan, runs: RunsFolder, begun: Container[str] = ()) -> None:
-        """Read all runs once; `begun` contains the keys of the runs that this driver has begun so far."""
-        self._runs, self._begun = runs, begun
-        self._snapshots = {snapshot.run.key: snapshot for snapshot in read_snapshots(plan, runs)}
-        # for each run, the number of the last call of `poll` that read it
-        self._read_in_poll = dict.fromkeys(self._snapshots, 0)
-        self._polls = 0
-        self._queued: set[str] = set()  # the runs in `begun` that `poll` has noticed
-        # for each run: its number of updates, and when it last changed
-        self._last_change: dict[str, tuple[int, float]] = {}
-        self._reported: set[str] = set()
+    def __init__(self, hours_before: float) -> None:
+        self._hours_before = hours_before
+        self._first: tuple[float, float] | None = None  # the elapsed seconds and the work at the first progress
+        self._recent: deque[tuple[float, float]] = deque()
+
+    def predict_s(self, hours_done: float, hours_left: float, elapsed_s: float) -> float | None:
+        """Take note of the work in planned device-hours, and return the seconds that are left, if they are known."""
+        if self._first is None:
+            if hours_done <= self._hours_before:
+                return None
+            self._first = elapsed_s, hours_done
+        first_s, first_hours = self._first
+        self._recent.append((elapsed_s, hours_done))
+        while len(self._recent) > 2 and self._recent[1][0] <= (first_s + elapsed_s) / 2:
+            self._recent.popleft()
+        watched_hours = hours_done - first_hours
+        has_seen_much = watched_hours >= MIN_FRACTION * (watched_hours + hours_left)
+        needed_s = MIN_WATCHED_S if has_seen_much else LONG_WATCHED_S
+        since_s, hours_then = self._recent[0]
+        if elapsed_s - first_s < needed_s or hours_done <= hours_then:
+            return None
+        return hours_left * (elapsed_s - since_s) / (hours_done - hours_then)
+
+
+def _format_row(snapshot: RunSnapshot) -> str:
+    """Return a running run in columns, such as ` 42%  loss 1.234  pretrain table5b:byol seed 0  learning`."""
+    loss, remark = "", snapshot.phase or ""
+    if snapshot.progress is None:
+        remark = "starting"
+    elif snapshot.progress.loss is not None:
+        loss = f"loss {snapshot.progress.loss:.4g}"
+    if diagnosis := snapshot.diagnosis:
+        remark = diagnosis.verdict if diagnosis.knn is None else f"kNN {diagnosis.knn:.1f}, {diagnosis.verdict}"
+    return f"{snapshot.fraction_done:4.0%}  {loss:11}  {run_title(snapshot.run)}  {remark}".rstrip()
+
+
+class Progress:
+    """Shows the runs of a queue from a thread, inside a `with` block.
+
+    A terminal gets a row for each running run, redrawn every second. A log gets a line for each run that ends, and a
+    summary now and then. While there are new results and further runs, `on_result` is called now and then.
+    """
+
+    def __init__(
+        self, queue: RunQueue, say: Say, on_result: Callable[[], None] | None = None, *, redraws: bool = True
+    ) -> None:
+        self._queue, self._say, self._on_result = queue, say, on_result
+        self._console = Console(markup=False)
+        self._redraws = redraws and self._console.is_terminal
+        self._snapshots = {run.key: RunSnapshot(run, run.status, None) for run in queue.plan.runs}
+        for run in queue.plan.missing:
+            if run.status in ("interrupted", "running"):
+                self._read(run, run.status)
+        self._remaining = RemainingTime(self._count_hours()[0])
+        self._started = self._summarized_at = time.monotonic()
+        self._last_rows: list[str] = []
+        self._said_ends: set[str] = set()
         self._said_notes: set[str] = set()
+        self._has_new_result = False
+        self._next_call_at = 0.0
+        self._closed = threading.Event()
+        self._thread = threading.Thread(target=self._watch, name="progress", daemon=True)
 
-    def snapshots(self) -> list[RunSnapshot]:
-        return list(self._snapshots.values())
+    def __enter__(self) -> Self:
+        self._thread.start()
+        return self
 
-    def poll(self, everything: bool = False) -> list[RunSnapshot]:
-        """Read some unfinished runs again, or all with `everything`, and return the last known state of every run."""
-        self._polls += 1
-        unfinished = [snapshot.run.key for snapshot in self.snapshots() if snapshot.status not in FINISHED_STATES]
-        for key in unfinished:
-            # a run that has just begun waits for its turn; otherwise, new short runs would take all turns
-            if key in self._begun and key not in self._queued:
-                self._queued.add(key)
-                self._read_in_poll[key] = self._polls - 1
-        for key in unfinished if everything else heapq.nsmallest(RUNS_PER_POLL, unfinished, self._read_priority):
-            self._read_in_poll[key] = self._polls
-            snapshot = self._snapshots[key] = read_snapshot(self._snapshots[key].run, self._runs)
-            done = snapshot.progress.done if snapshot.progress else 0
-            if snapshot.status != "running" or self._last_change.get(key, (-1, 0.0))[0] != done:
-                self._last_change[key] = done, time.monotonic()
-        return self.snapshots()
+    def __exit__(self, *_error: object) -> None:
+        self._closed.set()
+        self._thread.join()
+        self._say_ends()
 
-    def describe_new_notes(self) -> list[str]:
-        """Report each note of running runs, such as that they are not compiled, only once however many have it."""
-        new_notes = [
-            (snapshot.run, note)
-            for snapshot in self._snapshots.values()
-            if snapshot.progress and snapshot.status == "running"
-            for note in snapshot.progress.notes
-            if note not in self._said_notes
-        ]
-        self._said_notes.update(note for _, note in new_notes)
-        return describe_notes(new_notes)
+    def _watch(self) -> None:
+        live = Live(console=self._console, transient=True)
+        with live if self._redraws else nullcontext():
+            while not self._closed.wait(max(POLL_INTERVAL_S, len(self._queue.list_running()) / RUNS_PER_SECOND)):
+                self._say_ends()
+                running = self._read_running()
+                self._say_notes(running)
+                lines = self._describe(running)
+                if self._redraws:
+                    live.update(Text("\n".join(lines)))
+                else:
+                    self._summarize(lines)
+                self._pass_on_results()
 
-    def describe_stalled_runs(self) -> Iterator[str]:
-        """Report each run that makes no more updates, for example because its node is frozen, but only once."""
-        for key, (done, since) in self._last_change.items():
-            snapshot, stalled_s = self._snapshots[key], time.monotonic() - since
-            progress = snapshot.progress
-            if snapshot.status != "running" or key in self._reported or progress is None or progress.updates_per_s <= 0:
+    def _read(self, run: PlannedRun, status: str) -> RunSnapshot:
+        progress = self._snapshots[run.key].progress
+        with suppress(OSError):  # shared storage fails now and then
+            folder = self._queue.runs.attempt_folder(run.key)
+            if status != "running" or not attempt_seems_over(folder):  # or else its next attempt has not yet begun
+                progress = read_progress(folder)
+        self._snapshots[run.key] = RunSnapshot(run, status, progress)
+        return self._snapshots[run.key]
+
+    def _read_running(self) -> list[RunSnapshot]:
+        keys = set(self._queue.list_running())
+        return [self._read(run, "running") for run in self._queue.plan.runs if run.key in keys]
+
+    def _say_ends(self) -> None:
+        """Name the runs that have ended since the last call; on a terminal, only those that have not ended well."""
+        for key, status in dict(self._queue.ended).items():
+            if key in self._said_ends:
                 continue
-            if done < progress.total and stalled_s > stall_timeout_s(progress):
-                self._reported.add(key)
-                usual = f"{1 / progress.updates_per_s:.2g} s"
-                problem = f"no update for {format_duration(stalled_s)}, although an update usually takes {usual}"
-                remedy = "if its process hangs, end it, and the sweep continues the run"
-                yield f"{run_title(snapshot.run)}: {problem}; {remedy}"
+            self._said_ends.add(key)
+            run = self._snapshots[key].run
+            snapshot = self._read(run, status)
+            self._has_new_result |= not run.spec.is_candidate
+            if snapshot.progress is None and status != "failed":  # it was never executed
+                continue
+            has_collapsed = snapshot.diagnosis and snapshot.diagnosis.state == "collapsed"
+            word = "collapsed" if has_collapsed else status
+            if word != "done" or not self._redraws:
+                spent = f" in {format_duration(snapshot.progress.spent_s)}" if snapshot.progress else ""
+                self._say(f"{word}: {run_title(run)}{spent}")
 
-    def _read_priority(self, key: str) -> tuple[bool, int]:
-        # every tenth call of `poll` first reads the runs that were not being executed so far, because other drivers may
-        # have begun them
-        executed = self._snapshots[key].status == "running" or key in self._begun
-        return executed == (self._polls % 10 == 0), self._read_in_poll[key]
+    def _say_notes(self, running: list[RunSnapshot]) -> None:
+        """Say each note of the runs once, however many have it."""
+        notes = []
+        for snapshot in running:
+            if snapshot.progress:
+                notes += [(snapshot.run, note) for note in snapshot.progress.notes if note not in self._said_notes]
+        self._said_notes.update(note for _, note in notes)
+        for line in describe_notes(notes):
+            self._say(line)
+
+    def _count_hours(self) -> tuple[float, float]:
+        """Return the planned device-hours of the work that is done, and of the work that is left."""
+        done = left = 0.0
+        for snapshot in self._snapshots.values():
+            hours = snapshot.run.cost.device_hours
+            if snapshot.status == "stopped":
+                done += hours * snapshot.progress.fraction_done if snapshot.progress else 0.0
+                continue
+            done += hours * snapshot.fraction_done
+            if snapshot.run.key in self._queue.left:
+                left += hours * (1 - snapshot.fraction_done)
+        return done, left
+
+    def _describe(self, running: list[RunSnapshot]) -> list[str]:
+        """Return a line on all runs, and a row for each running one; none is wider than the terminal."""
+        elapsed_s = time.monotonic() - self._started
+        remaining_s = self._remaining.predict_s(*self._count_hours(), elapsed_s)
+        own_ends_s = [snapshot.eta_s for snapshot in running if snapshot.eta_s is not None]
+        if own_ends_s and len(own_ends_s) == len(self._queue.left):  # the last runs know their ends best
+            remaining_s = max(own_ends_s)
+        lines = [f"{count_runs([one.status for one in self._snapshots.values()])} in {format_duration(elapsed_s)}"]
+        if remaining_s is not None:
+            lines[0] += f", {format_time_left(remaining_s)}"
+        lines += map(_format_row, running)
+        columns = shutil.get_terminal_size((LOG_COLUMNS, 0)).columns
+        return [line if len(line) <= columns else f"{line[: columns - 1]}…" for line in lines]
+
+    def _summarize(self, lines: list[str]) -> None:
+        now = time.monotonic()
+        if now - self._summarized_at < min(max(MIN_SUMMARY_S, (now - self._started) / 20), MAX_SUMMARY_S):
+            return
+        self._summarized_at = now
+        if lines[1:] != self._last_rows:  # as long as a run waits in pdb, nothing disturbs the prompt
+            self._last_rows = lines[1:]
+            for line in lines[: 1 + RUNS_IN_SUMMARY]:
+                self._say(line)
+
+    def _pass_on_results(self) -> None:
+        began = time.monotonic()
+        if not (self._on_result and self._has_new_result and self._queue.left) or began < self._next_call_at:
+            return
+        self._has_new_result = False
+        try:
+            self._on_result()
+        except Exception as error:  # days of training must not end because of a preliminary table
+            line = f"the results so far could not be reported ({describe_error(error)}); the runs continue"
+            if line not in self._said_notes:
+                self._said_notes.add(line)
+                self._say(line)
+        now = time.monotonic()
+        self._next_call_at = now + max(MIN_PAUSE_S, PAUSE_FACTOR * (now - began))

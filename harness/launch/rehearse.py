@@ -1,10 +1,12 @@
-"""Divide the images among the runs of a rehearsal, and predict how long the rehearsal takes."""
+"""Execute the short runs of a rehearsal differently from full ones, and predict how long they take."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
+from harness.execution.context import RunContext
 from harness.launch.gpus import Resources
 from harness.launch.plan import PlannedRun
 from harness.specs.base import REHEARSED_UPDATES
@@ -12,6 +14,18 @@ from harness.specs.pretraining import REHEARSED_EPOCHS
 
 # The least and the most minutes in which a run on GPUs starts its processes and compiles. Predicted, not measured.
 START_MINUTES = (2, 4)
+RANK_TIMEOUT_S = 300.0  # for a process that does not answer; full runs wait longer
+
+
+def adapt_context(context: RunContext, runs: Sequence[PlannedRun]) -> RunContext:
+    """Return the settings with which the short runs are executed."""
+    return replace(
+        context,
+        rehearsal=True,
+        rehearsal_starts=assign_images(runs),
+        silent_rank_s=RANK_TIMEOUT_S,
+        checkpoint_seconds=0.0,
+    )
 
 
 def assign_images(runs: Sequence[PlannedRun]) -> dict[str, int]:

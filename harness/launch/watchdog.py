@@ -1,31 +1,81 @@
-"""End the processes of runs that hang, so that these runs are tried again."""
+"""End the processes of runs that hang, which Ray cannot notice; Tune then tries these runs again."""
 
 from __future__ import annotations
 
-import math
-import time
-from collections.abc import Callable
+import threading
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
+from typing import Self
 
 import ray
-from ray.tune import Callback
 
 from harness.core.lease import LeaseOwner, last_heartbeat_ns, read_lease
+from harness.core.notice import Say
 from harness.core.units import format_duration
 from harness.execution.progress_file import read_progress
-from harness.launch.nodes import pin_to_node
-from harness.launch.progress import stall_timeout_s
-from harness.tracking.runs_folder import RunsFolder
+from harness.launch.cluster import pin_to_node
+from harness.launch.queue import RunQueue
 
 POLL_INTERVAL_S = 60.0
-# Polling a run takes about four file operations, so with more runs than this, they are polled less often.
-RUNS_PER_POLL = 120
-# The live view reports a run after `stall_timeout_s` seconds without an update. After STALL_TIMEOUT_FACTOR times as
-# many seconds, the process of the run is ended.
-STALL_TIMEOUT_FACTOR = 4
-HEARTBEAT_TIMEOUT_S = 900.0  # a process is ended if it does not renew its lease for this long
+HEARTBEAT_TIMEOUT_S = 900.0  # for a process that does not renew its lease
+# For a process that makes no update: the usual time of so many updates, and enough to compile or score a network.
+STALL_UPDATES = 400
+MIN_STALL_TIMEOUT_S = 3600.0
+
+
+class Watchdog:
+    """Watches the runs of this command from a thread, inside a `with` block.
+
+    It counts its polls and not the time, so that a driver that was suspended itself ends no run.
+    """
+
+    def __init__(self, queue: RunQueue, say: Say) -> None:
+        self._queue, self._say = queue, say
+        self._closed = threading.Event()
+        self._last_seen: dict[tuple[Path, str], tuple[int | None, float]] = {}
+
+    def __enter__(self) -> Self:
+        threading.Thread(target=self._watch, name="watchdog", daemon=True).start()
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        self._closed.set()
+
+    def _watch(self) -> None:
+        while not self._closed.wait(POLL_INTERVAL_S):
+            self.poll()
+
+    def poll(self) -> None:
+        for key in self._queue.list_taken():
+            with suppress(OSError):  # shared storage fails now and then
+                folder = self._queue.runs.attempt_folder(key)
+                owner = read_lease(folder)
+                if owner and (problem := self._find_problem(folder)):
+                    self._say(f"{folder}: {problem}; its process {owner.pid} on {owner.host} is ended")
+                    kill_process(owner)
+
+    def _find_problem(self, folder: Path) -> str:
+        silent_s = self._count_unchanged_s(folder, "heartbeat", last_heartbeat_ns(folder))
+        if silent_s >= HEARTBEAT_TIMEOUT_S:
+            return f"no sign of life for {format_duration(silent_s)}"
+        progress = read_progress(folder)
+        if progress is None or progress.done == progress.total or progress.updates_per_s <= 0:
+            return ""
+        # A resumed run inherits its progress, and may then copy its dataset to a new node for hours.
+        first_seen, _ = self._last_seen.setdefault((folder, "first"), (progress.done, 0.0))
+        if progress.done == first_seen:
+            return ""
+        stalled_s = self._count_unchanged_s(folder, "updates", progress.done)
+        if stalled_s > max(MIN_STALL_TIMEOUT_S, STALL_UPDATES / progress.updates_per_s):
+            return f"no update for {format_duration(stalled_s)}"
+        return ""
+
+    def _count_unchanged_s(self, folder: Path, name: str, value: int | None) -> float:
+        """Note a value of an attempt, and return for how many seconds it has been the same."""
+        before = self._last_seen.get((folder, name))
+        unchanged_s = before[1] + POLL_INTERVAL_S if before and before[0] == value else 0.0
+        self._last_seen[folder, name] = value, unchanged_s
+        return unchanged_s
 
 
 def kill_process(owner: LeaseOwner) -> None:
@@ -34,68 +84,3 @@ def kill_process(owner: LeaseOwner) -> None:
     for node in ray.nodes():
         if node["Alive"] and node["NodeManagerHostname"] == owner.host:
             kill.options(scheduling_strategy=pin_to_node(node["NodeID"])).remote(owner)
-
-
-class Watchdog(Callback):
-    """Ends the process of each run that makes no more updates, for example because the process is frozen.
-
-    Ray then reports that the process has died, and the run is tried again like every run that has lost its worker. A
-    process that still renews its lease is ended only if this object has seen it make updates, because copying a dataset
-    to the node before the first update can take hours. The time is measured in polls, so it does not count while this
-    process is stopped too.
-    """
-
-    def __init__(
-        self,
-        runs: RunsFolder,
-        say: Callable[[str], None],
-        kill: Callable[[LeaseOwner], None] = kill_process,
-        clock: Callable[[], float] = time.monotonic,
-    ) -> None:
-        self._runs, self._say, self._kill, self._clock = runs, say, kill, clock
-        self._polled_at, self._interval_s = -math.inf, POLL_INTERVAL_S
-        # for each attempt: its number of updates, and for how many seconds this number has not changed
-        self._updates: dict[Path, tuple[int, float]] = {}
-        # for each attempt: the last renewal of its lease, and for how many seconds there was no other
-        self._heartbeats: dict[Path, tuple[int | None, float]] = {}
-
-    def on_step_begin(self, iteration: int, trials: list[Any], **_info: Any) -> None:
-        """Poll all runs that Ray Tune is executing, unless the last poll was too recent."""
-        if self._clock() - self._polled_at < self._interval_s:
-            return
-        self._polled_at = self._clock()
-        updates, self._updates = self._updates, {}
-        heartbeats, self._heartbeats = self._heartbeats, {}
-        running = [trial.config["key"] for trial in trials if trial.status == "RUNNING"]
-        for key in running:
-            with suppress(OSError):  # shared storage fails now and then
-                folder = self._runs.attempt_folder(key)
-                owner = read_lease(folder)
-                if owner and (
-                    problem := self._check_heartbeat(folder, heartbeats) or self._check_updates(folder, updates)
-                ):
-                    self._say(f"{folder}: {problem}; its process {owner.pid} on {owner.host} is ended")
-                    self._kill(owner)
-        self._interval_s = POLL_INTERVAL_S * max(1.0, len(running) / RUNS_PER_POLL)
-
-    def _check_heartbeat(self, folder: Path, before: dict[Path, tuple[int | None, float]]) -> str | None:
-        """Describe the problem if the lease was not renewed for HEARTBEAT_TIMEOUT_S."""
-        beat = last_heartbeat_ns(folder)
-        last, silent_s = before.get(folder, (None, 0.0))
-        silent_s = silent_s + self._interval_s if beat == last else 0.0
-        if silent_s >= HEARTBEAT_TIMEOUT_S:
-            return f"no sign of life for {format_duration(silent_s)}"
-        self._heartbeats[folder] = beat, silent_s
-        return None
-
-    def _check_updates(self, folder: Path, before: dict[Path, tuple[int, float]]) -> str | None:
-        """Describe the problem if the process has made updates, but none for a long time."""
-        progress = read_progress(folder)
-        if progress is None or progress.done == progress.total or progress.updates_per_s <= 0:
-            return None
-        done, stalled_s = before.get(folder, (progress.done, -math.inf))
-        stalled_s = stalled_s + self._interval_s if done == progress.done else 0.0
-        if stalled_s > STALL_TIMEOUT_FACTOR * stall_timeout_s(progress):
-            return f"no update for {format_duration(stalled_s)}"
-        self._updates[folder] = progress.done, stalled_s
-        return None

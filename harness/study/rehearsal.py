@@ -98,11 +98,11 @@ def _execute_short_runs(plan: Plan, runs: RehearsedRuns, site: Site, say: Say) -
     problems = [f"{run_title(run)}: its data is not prepared" for run in plan.runs if run.key in lacking]
     if not ready.missing:
         return problems, ClusterGpus(0)
-    from harness.launch.driver import execute_plan  # noqa: PLC0415  # imports Ray
+    from harness.launch.tune import execute_plan  # noqa: PLC0415  # imports Ray
 
     outcome = execute_plan(ready, site, say, runs)
     records = site.runs.read_all(run.key for run in ready.missing)
-    problems += describe_failures(outcome, records, site)
+    problems += describe_failures(ready, outcome, records, site)
     recorded = [(run, records[run.key]) for run in ready.missing if run.key in records]
     problems += describe_notes((run, note) for run, record in recorded for note in record.notes)
     problems += [f"{run_title(run)}: {record.error}" for run, record in recorded if record.state == "diverged"]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 
@@ -13,8 +13,9 @@ from harness.core.errors import ConfigError
 from harness.core.notice import Say, print_notice
 from harness.core.paths import display_path
 from harness.core.storage_failures import CACHE_POLL_S, CLIENT_CACHE_S
+from harness.core.units import format_duration
 from harness.execution.run_log import log_path
-from harness.launch.driver_base import DriverOutcome
+from harness.launch.driver import Outcome
 from harness.launch.gpus import find_local_machine
 from harness.launch.machines import Machine
 from harness.launch.plan import Plan, PlannedRun, read_status, retire_lost_candidates, total_device_hours
@@ -46,7 +47,7 @@ from harness.tracking.sync import BackgroundSync
 
 def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, debug: bool) -> list[str]:
     """Prepare the datasets and execute the missing runs; return a sentence for each run that has not finished."""
-    started, profile = time.monotonic(), selection.profile
+    profile = selection.profile
     if lost := retire_lost_candidates(plan, site.runs):
         titles = ", ".join(run_title(run) for run in plan.runs if run.key in lost)
         say(f"to be repeated, because their networks were deleted after another choice: {titles}")
@@ -61,43 +62,45 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
         say(f"{count_finished(plan.runs)} of {len(plan.runs)} runs are finished; {left}")
         return problems
 
-    local, data_s = _find_other_machine(plan, site), time.monotonic() - started
+    local = _find_other_machine(plan, site)
     announce_work(price_on_machine(ready, local, site) if local else ready, say, with_ray=not debug)
     advise_on_stand_ins(plan.expansions, say)
     suggest_bfloat16(ready, site, say)
     rewrite = partial(_rewrite_tables, selection, site, say, set())
-    outcome = (_execute_here if debug else _execute_with_ray)(ready, site, say, rewrite)
-    for run in wait_for_records([run for run in ready.missing if run.key in outcome.finished], site):
+    execute = _execute_here if debug else _execute_with_ray
+    started = time.monotonic()
+    outcome = execute(ready, site, say, rewrite)
+    done = [run for run in ready.missing if outcome.statuses.get(run.key) == "done"]
+    for run in wait_for_records(done, site):
         problems.append(f"{run_title(run)} has finished, but this host does not see its record; repeat the command")
         print_notice(problems[-1])
     records = _read_records(ready, site)
     notes = describe_notes(
         (run, note) for run in ready.missing if run.key in records for note in records[run.key].notes
     )
-    failures = describe_failures(outcome, records, site)
+    failures = describe_failures(ready, outcome, records, site)
     for line in (*failures, *notes):
         print_notice(line)
-    say(_describe_times(list(records.values()), outcome, data_s))
+    say(f"the runs took {format_duration(time.monotonic() - started)}")
     return [
         *problems,
         *(failures or (f"{run_title(run)} has no readable result" for run in ready.missing if _has_failed(run, site))),
     ]
 
 
-def _execute_here(plan: Plan, site: Site, say: Say, on_result: Callable[[], None]) -> DriverOutcome:
-    from harness.launch.in_process import execute_in_process  # noqa: PLC0415  # imports torch
+def _execute_here(plan: Plan, site: Site, say: Say, on_result: Callable[[], None]) -> Outcome:
+    from harness.launch.debug import execute_in_process  # noqa: PLC0415  # imports torch
 
     return execute_in_process(plan, site, say, on_result)
 
 
-def _execute_with_ray(plan: Plan, site: Site, say: Say, on_result: Callable[[], None]) -> DriverOutcome:
-    start, started = "starting Ray and" if site.is_local else "connecting to Ray and starting", time.monotonic()
-    say(f"{start} the workers, which can take a minute; results in {site.home}")
-    from harness.launch.driver import execute_plan  # noqa: PLC0415  # imports Ray
+def _execute_with_ray(plan: Plan, site: Site, say: Say, on_result: Callable[[], None]) -> Outcome:
+    say(f"starting the workers, which can take a minute; results in {display_path(site.home)}")
+    from harness.launch.tune import execute_plan  # noqa: PLC0415  # imports Ray
 
     store, keys, begun = open_tracking_store(site.tracking_uri), [run.key for run in plan.missing], set[str]()
     with BackgroundSync(site.runs, store, keys, begun, plan.mlflow_tags(), print_notice):
-        return execute_plan(plan, site, say, begun=begun, command_started=started, on_result=on_result)
+        return execute_plan(plan, site, say, begun=begun, on_result=on_result)
 
 
 def _rewrite_tables(selection: Selection, site: Site, say: Say, shown: set[str]) -> None:
@@ -148,7 +151,7 @@ def _read_records(plan: Plan, site: Site) -> dict[str, Record]:
             records[run.key] = record
     if errors:
         lost = f"{len(errors)} of {len(plan.missing)} records cannot be read ({errors[0]})"
-        print_notice(f"{lost}; notes and times of these runs are left out")
+        print_notice(f"{lost}; the notes of these runs are left out")
     return records
 
 
@@ -160,25 +163,20 @@ def _has_failed(run: PlannedRun, site: Site) -> bool:
         return True
 
 
-def describe_failures(outcome: DriverOutcome, records: Mapping[str, Record], site: Site) -> list[str]:
+def describe_failures(plan: Plan, outcome: Outcome, records: Mapping[str, Record], site: Site) -> list[str]:
     """Return why each run has failed, with the path of its log, and which runs were skipped for that."""
-    lines = []
-    for run in outcome.failed:
-        record, log = records.get(run.key), log_path(site.runs, run.key)
-        reason = outcome.reasons.get(run.key) or (record.error if record and record.state == "failed" else None)
-        lines.append(f"{run_title(run)} failed: {reason or 'unknown error'} (log: {display_path(log)})")
-    return lines + [f"{run_title(run)} was not run, because a run that it depends on failed" for run in outcome.skipped]
-
-
-def _describe_times(records: Sequence[Record], outcome: DriverOutcome, data_s: float) -> str:
-    """Say where the time went; the seconds of runs that were executed at the same time are added up."""
-    all_s, first_s = (sum(record.cost.get(name, 0.0) for record in records) for name in ("wall_s", "first_update_s"))
-    pretraining_s = sum(record.cost.get("wall_s", 0.0) for record in records if record.kind == "pretrain")
-    return (
-        f"{data_s:.0f} s data, {outcome.start_s:.0f} s start, {outcome.execution_s:.0f} s runs. "
-        f"Worker time: {pretraining_s:.0f} s pretraining and {all_s - pretraining_s:.0f} s evaluation, "
-        f"of which {first_s:.0f} s until the first updates (compiling, features)"
-    )
+    failed, skipped = [], []
+    for run in plan.missing:
+        status = outcome.statuses.get(run.key)
+        if status == "skipped":
+            skipped.append(f"{run_title(run)} was not run, because a run that it depends on failed")
+        elif status == "failed":
+            reason = outcome.errors.get(run.key)
+            if reason is None and run.key in records:  # it has failed in another command
+                reason = records[run.key].error
+            log = display_path(log_path(site.runs, run.key))
+            failed.append(f"{run_title(run)} failed: {reason or 'unknown error'} (log: {log})")
+    return failed + skipped
 
 
 def plan_execution(selection: Selection, site: Site, say: Say) -> Plan:

@@ -41,7 +41,7 @@ from harness.core.storage_failures import (
     shared_path_exists,
 )
 from harness.tracking.inputs import inputs_differ
-from harness.tracking.record import FINISHED_STATES, Record, add_checksum
+from harness.tracking.record import FINISHED_STATES, Record, RunState, add_checksum
 from harness.tracking.runs_folder import RECORD_FILE, SPOOL_FILE, STARTED_FILE, RunsFolder, attempt_number
 
 # A new attempt gets these files from the previous attempt. Checkpoints are copied before the log of metrics, so that
@@ -164,14 +164,14 @@ def attempt_seems_over(folder: Path) -> bool:
     return _has_ended(folder) or seems_abandoned(folder)
 
 
-def record_failure(runs: RunsFolder, key: str, error: str) -> None:
-    """Record that a run has failed, and why; change nothing if the run has ended or a process still works on it."""
+def end_idle_run(runs: RunsFolder, key: str, state: RunState, reason: str) -> None:
+    """Record why a run ends without a result; change nothing if it has ended or a process still works on it."""
     record = runs.read(key)
     if record is None or record.state != "running":
         return
     attempt = begin_attempt(runs, key, lambda _: record)
     if isinstance(attempt, Attempt):
-        attempt.end(record.with_end("failed", time.time(), error=error))
+        attempt.end(record.with_end(state, time.time(), error=reason))
         attempt.release()
 
 

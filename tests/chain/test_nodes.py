@@ -11,7 +11,6 @@ import shutil
 import signal
 import socket
 import subprocess
-import sys
 from collections.abc import Iterator
 from importlib.metadata import version
 from pathlib import Path
@@ -97,10 +96,8 @@ def pids_of_young_runs(checkout: Checkout) -> dict[str, int]:
     return found
 
 
-def last_update(attempt: Path) -> int:
-    """Return the number of updates that an attempt has reported, with those of earlier attempts."""
-    progress = read_progress(attempt)
-    return progress.done if progress else 0
+def last_checkpoint(attempt: Path) -> str:
+    return max((path.name for path in attempt.glob("checkpoints/checkpoint-*.pt")), default="")
 
 
 def node_of(cluster: Cluster, pid: int) -> Any:
@@ -117,13 +114,6 @@ def kill_node_of(cluster: Cluster, pid: int) -> set[int]:
         os.kill(one, signal.SIGKILL)
     cluster.remove_node(node, allow_graceful=False)
     return everything
-
-
-def drain_node(cluster: Cluster, node: Any) -> None:
-    """Tell Ray that a node will soon be shut down."""
-    command = [str(Path(sys.executable).with_name("ray")), "drain-node", "--address", cluster.address]
-    reason = ["--reason", "DRAIN_NODE_REASON_PREEMPTION", "--reason-message", "test"]
-    subprocess.run([*command, "--node-id", node.node_id, *reason], check=True, capture_output=True)
 
 
 def raylet_pid(node: Any) -> int:
@@ -188,34 +178,28 @@ def test_a_node_with_another_version_of_torch_is_refused(
     cluster.remove_node(node, allow_graceful=False)
 
 
-@pytest.mark.slow
-def test_a_run_survives_a_drained_node_and_a_dead_node(cluster: Cluster, other_code: str, tmp_path: Path) -> None:
-    """Check that a run loses no update when Ray drains its node, and no bit of its results when its next node dies.
+@pytest.mark.parametrize("deaths", [pytest.param(1, marks=pytest.mark.slow), pytest.param(4, marks=pytest.mark.soak)])
+def test_a_run_that_advances_survives_its_nodes(cluster: Cluster, other_code: str, deaths: int, tmp_path: Path) -> None:
+    """Check more deaths than Tune retries; after the last, the run must wait until its lease has expired.
 
-    Ray drains the node of a spot machine before it is shut down. All nodes use the code of the driver.
+    All nodes use the code of the driver.
     """
-    checkout = Checkout(tmp_path, epochs=3, cells={"long": {}}, pause_s=3.0)
+    checkout = Checkout(tmp_path, epochs=3 * deaths, cells={"long": {}}, pause_s=3.0)
     runs, pipes = RunsFolder(checkout.home / "runs"), {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-    cluster.add_node(num_cpus=2, env_vars=python_path(other_code))
     with Child(**checkout.command(*COMMAND, **cluster_variables(cluster), HARNESS_THREADS="1"), **pipes) as driver:
-        ((key, pid),) = driver.until(lambda: pids_of_young_runs(checkout)).items()
-        drained, second = node_of(cluster, pid), runs.run_folder(key) / "attempt-2"
-        drain_node(cluster, drained)
-        owner = driver.until(lambda: read_lease(second))
-        saved = last_update(runs.run_folder(key) / "attempt-1")
-        driver.until(lambda: last_update(second) > saved)
-        assert node_of(cluster, owner.pid) is not drained
-        assert MetricLog(second / "spool.jsonl").history()[1] == 0, "an update was repeated, because it was not saved"
-        cluster.remove_node(drained, allow_graceful=False)
-
-        assert move_leases_to_other_host(checkout, kill_node_of(cluster, owner.pid)) == {key}
-        checkout.hurry()
-        cluster.add_node(num_cpus=2, env_vars=python_path(other_code))
+        (key,) = driver.until(lambda: pids_of_young_runs(checkout))
+        saved = ""
+        for death in range(1, deaths + 1):
+            folder = runs.run_folder(key) / f"attempt-{death}"
+            driver.until(lambda folder=folder, saved=saved: last_checkpoint(folder) > saved)
+            saved = last_checkpoint(folder)
+            dead = kill_node_of(cluster, read_lease(folder).pid)
+            if death == deaths:
+                assert move_leases_to_other_host(checkout, dead) == {key}
+                checkout.hurry()
+            cluster.add_node(num_cpus=2, env_vars=python_path(other_code))
         output, complaint = driver.communicate()
     assert (driver.returncode, complaint) == (0, ""), output
-    failures = _lines(runs.run_folder(key) / "attempts.jsonl")
-    assert {line["fault"] for line in failures} == {"node or worker"}
-    assert "node.example" in {line["node"] for line in failures}
     done = finished_records(runs)
     assert len(done) == 2
     _assert_as_undisturbed(runs, done, checkout.home / "data", tmp_path / "undisturbed")
@@ -253,11 +237,7 @@ def test_runs_of_a_dead_node_continue_on_others(
     done = finished_records(runs)
     assert len(done) == 3
     assert {record.kind: record.environment["world"] for record in done.values()} == {"pretrain": 2, "linear": 1}
-    attempts = {path.parent.name: _lines(path) for path in runs.path.glob("*/attempts.jsonl")}
-    assert lost <= attempts.keys(), "each interrupted attempt must be recorded"
-    assert all(line["fault"] == "node or worker" for lines in attempts.values() for line in lines)
-    assert {line["node"] for key in lost for line in attempts[key]} == {"node.example"}
-    for key in done.keys() - attempts.keys():
+    for key in done.keys() - lost:
         assert MetricLog(runs.attempt_folder(key) / "spool.jsonl").history()[1] == 0, (
             "a run without a failed attempt was started twice"
         )
@@ -265,10 +245,6 @@ def test_runs_of_a_dead_node_continue_on_others(
     assert "3 of 3 runs are finished; nothing is left to run" in again.stdout
     ended = {key: done[key] for key in done if key in lost or done[key].spec.get("subject") in lost}
     _assert_as_undisturbed(runs, ended, checkout.home / "data", checkout.home.parent / "undisturbed")
-
-
-def _lines(path: Path) -> list[dict[str, Any]]:
-    return [json.loads(line) for line in path.read_text().splitlines()]
 
 
 def _assert_as_undisturbed(runs: RunsFolder, done: dict[str, Record], data: Path, home: Path) -> None:
@@ -315,39 +291,14 @@ def test_a_run_continues_after_the_death_of_its_controller(tmp_path: Path) -> No
     assert driver.returncode == 0, said + complaint
     runs = RunsFolder(checkout.home / "runs")
     assert key in finished_records(runs)
-    assert {line["fault"] for line in _lines(runs.run_folder(key) / "attempts.jsonl")} == {"node or worker"}
-
-
-@pytest.mark.soak
-def test_a_late_node_with_other_versions_gets_no_more_runs(tmp_path: Path) -> None:
-    """Check that the sweep stops counting such a node, and that runs avoid it although it has the most free CPUs."""
-    checkout, said = Checkout(tmp_path, epochs=4, cells={"long": {}}, pause_s=0.2), tmp_path / "said"
-    nodes = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS)
-    command = checkout.command(*COMMAND, **cluster_variables(nodes))
-    try:
-        nodes.add_node(num_cpus=1)
-        with said.open("w") as out, Child(**command, stdout=out, stderr=subprocess.PIPE) as driver:
-            (pid,) = driver.until(lambda: pids_of_young_runs(checkout)).values()
-            kill_node_of(nodes, pid)
-            late = nodes.add_node(num_cpus=8, env_vars=python_path(fake_other_torch(tmp_path / "packages")))
-            # the sweep reports the dead node and the refused node in either order, or in the same line
-            driver.until(lambda: "0 new, 1 living" in said.read_text().partition("has torch 0.0.1")[2])
-            nodes.add_node(num_cpus=1)
-            _, complaint = driver.communicate()
-        assert psutil.pid_exists(raylet_pid(late)), "other users of the cluster may need the node"
-    finally:
-        nodes.shutdown()
-    assert driver.returncode == 0, said.read_text() + complaint
-    assert said.read_text().count("has torch 0.0.1") == 1, "the evaluation was sent to the node too"
 
 
 @pytest.mark.slow
 def test_the_end_of_the_driver_and_of_the_head(cluster: Cluster, tmp_path: Path) -> None:
-    """Check that SIGTERM ends a sweep after saving its progress, and that a dead Ray head is reported in one line."""
+    """Check that SIGTERM ends a sweep after saving its progress, and that a dead head ends it too."""
     checkout = Checkout(tmp_path, epochs=100, cells={"long": {}}, pause_s=0.2)
-    checkout.change("launch/head_liveness.py", "HEAD_TIMEOUT_S = 30.0", "HEAD_TIMEOUT_S = 8.0")
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-    command = checkout.command(*COMMAND, **cluster_variables(cluster))
+    command = checkout.command(*COMMAND, **cluster_variables(cluster), RAY_gcs_rpc_server_reconnect_timeout_s="8")
     with Child(**command, **pipes) as driver:
         (key,) = driver.until(lambda: pids_of_young_runs(checkout))
         driver.send_signal(signal.SIGTERM)
@@ -368,6 +319,3 @@ def test_the_end_of_the_driver_and_of_the_head(cluster: Cluster, tmp_path: Path)
                 os.kill(process.process.pid, signal.SIGKILL)
         said, complaint = driver.communicate()
     assert driver.returncode == 1, said + complaint
-    gone = "harness: Ray's head, or the raylet of this machine, has not answered for 8 s, so this sweep ends; "
-    assert complaint == f"{gone}{RESUME_HINT}\n"
-    assert not list((checkout.home / "ray").iterdir()), "Ray's temporary files must be deleted"

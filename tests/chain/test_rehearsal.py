@@ -28,7 +28,7 @@ def test_faults_at_the_end_of_a_run_are_found(tmp_path: Path) -> None:
 def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
     """Check that a rehearsal reports the reason if one of two ranks dies or hangs in the last update."""
     checkout = Checkout(tmp_path, cells={"dying": {}, "hanging": {"objective.normalization": "layer"}})
-    checkout.change("launch/driver.py", "REHEARSAL_RANK_TIMEOUT_S = 300.0", "REHEARSAL_RANK_TIMEOUT_S = 20.0")
+    checkout.change("launch/rehearse.py", "RANK_TIMEOUT_S = 300.0", "RANK_TIMEOUT_S = 20.0")
     checkout.plant(
         "training/pretraining.py",
         "        self._last = loss, outputs = ",
@@ -40,7 +40,7 @@ def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
     assert ended.returncode == 1, ended.stdout + ended.stderr
     found = problems_by_row(ended)
     assert "its process died" in found["dying"]
-    assert "did not answer in time" in found["hanging"]
+    assert "Timed out" in found["hanging"]
 
 
 @pytest.mark.soak

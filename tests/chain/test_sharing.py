@@ -15,14 +15,12 @@ pytestmark = [pytest.mark.soak, pytest.mark.ray, pytest.mark.timeout(1200)]
 ONE_GPU = '{"GPU": 1}'
 
 
-def test_small_runs_share_a_gpu(tmp_path: Path) -> None:
-    """Check that several small runs use the same GPU at the same time.
-
-    launch/test_packing.py tests how fractions of a GPU add up.
-    """
+def test_runs_share_a_gpu_on_request(tmp_path: Path) -> None:
     checkout = Checkout(tmp_path, epochs=3, pause_s=0.3)  # the pause makes a run last until the next run has started
-    checkout.change("launch/trial.py", "on_gpu = demand.gpu > 0", "on_gpu = False")
-    ended = checkout.harness("run", "table5b", "--seeds", "1", RAY_OVERRIDE_RESOURCES=ONE_GPU)
+    checkout.change("launch/trial.py", '"cuda:0" if resources.gpu else "cpu"', '"cpu"')
+    checkout.change("launch/trial.py", 'require_gpu("cuda" if device == "cpu" else device)', "pass")
+    variables = {"RAY_OVERRIDE_RESOURCES": ONE_GPU, "HARNESS_GPU_SHARE": "0.5", "HARNESS_COMPILE": "0"}
+    ended = checkout.harness("run", "table5b", "--seeds", "1", **variables)
     assert ended.returncode == 0, ended.stdout + ended.stderr
     records = _records(checkout)
     assert {record.kind for record in records} == {"pretrain", "linear"}

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
-from harness.launch.driver_base import driver_folder
+from harness.launch.driver import driver_folder
 from harness.launch.site import read_site
 
 

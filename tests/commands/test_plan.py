@@ -169,9 +169,10 @@ def test_plan_and_sweep_refuse_alike(
 ) -> None:
     """Check that plan and sweep give the same reason if runs cannot use the GPUs of a cluster."""
     pytest.importorskip("ray.tune")
-    from harness.launch import driver as sweep  # noqa: PLC0415  # imports Ray
+    from harness.launch import tune as sweep  # noqa: PLC0415  # imports Ray
 
-    monkeypatch.setattr(sweep, "connect_and_check_nodes", lambda _: nullcontext(nodes))
+    monkeypatch.setattr(sweep, "connect_to_ray", nullcontext)
+    monkeypatch.setattr(sweep, "node_resources", lambda: nodes)
     gpus = sum(int(node["GPU"]) for node in nodes)
     assert main(["plan", "5b", *IMAGENET, "--gpu", gpu, "--gpus", str(gpus)]) == 2
     refused = capsys.readouterr().err

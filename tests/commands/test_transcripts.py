@@ -23,7 +23,7 @@ from harness.cli import VERBS, main
 from harness.config.profile import PRECISION_VARIABLE
 from harness.config.site_settings import SITE_VARIABLES
 from harness.launch.doctor.findings import Finding
-from harness.launch.driver_base import DriverOutcome
+from harness.launch.driver import Outcome
 from harness.launch.gpus import ClusterGpus
 from harness.launch.plan import Plan
 from harness.launch.site import Site
@@ -35,11 +35,11 @@ from tests.support.yaml_files import edit_yaml
 
 TRANSCRIPTS, PROMPT = GOLDEN_FOLDER / "transcripts", "$ harness "
 # a time, and the free space
-VARYING = re.compile(r"\d+(?= s data)|[\d.]+ \w?B(?= are free| free,)")
+VARYING = re.compile(r"(?<=the runs took )[\d:]+|[\d.]+ \w?B(?= are free| free,)")
 DIAGNOSTICS = {"pretrain.loss": 0.5, "pretrain.spread": 0.9, "pretrain.effective_rank": 12.0}
 
 
-def invent_results(plan: Plan, site: Site, *_: object, **__: object) -> DriverOutcome:
+def invent_results(plan: Plan, site: Site, *_: object, **__: object) -> Outcome:
     """Stand in for Ray's driver, because trained numbers differ among machines; later cells get lower scores."""
     for place, replicate in enumerate(one for expansion in plan.expansions for one in expansion.replicates):
         choice = {"metric": replicate.validation_metric, "candidates": ["a"], "chosen": "a", "scores": [91.0 - place]}
@@ -57,7 +57,7 @@ def invent_results(plan: Plan, site: Site, *_: object, **__: object) -> DriverOu
                 cost={"wall_s": 10.0, "update_s": 0.5},
             )
             site.runs.write(record)
-    return DriverOutcome((), (), {}, 5.0, 10.0 * len(plan.missing), ClusterGpus(0))
+    return Outcome({}, {}, ClusterGpus(0))
 
 
 def invent_findings(*_: object) -> list[Finding]:
@@ -74,7 +74,7 @@ def any_machine(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
     monkeypatch.setattr(sys, "stdin", io.StringIO())
-    monkeypatch.setitem(sys.modules, "harness.launch.driver", SimpleNamespace(execute_plan=invent_results))
+    monkeypatch.setitem(sys.modules, "harness.launch.tune", SimpleNamespace(execute_plan=invent_results))
     monkeypatch.setattr("harness.launch.doctor.checks.check_nodes", invent_findings)
     monkeypatch.setattr("harness.core.progress_bar.LINE_INTERVAL_S", float("inf"))
 

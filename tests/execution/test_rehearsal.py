@@ -21,7 +21,6 @@ from harness.execution.active_run import ActiveRun, start_run
 from harness.execution.context import KILLED_FILE, RunContext
 from harness.execution.rehearsal import CheckpointLostError, RehearsalObserver
 from harness.execution.run import DiskFullError, execute_run
-from harness.launch.failures import describe_lost_worker
 from harness.specs import base
 from harness.specs.base import REHEARSED_UPDATES
 from harness.specs.linear import LinearSpec
@@ -134,7 +133,7 @@ def test_several_workers_are_not_started_again(runs: RunsFolder) -> None:
     folder.mkdir(parents=True)
 
     def stops_after_an_update() -> bool:
-        observer = RehearsalObserver(folder, lambda: None, lambda: False, (), interrupts=True)
+        observer = RehearsalObserver(folder, lambda: None, lambda: False, interrupts=True)
         observer.progress(TrainingProgress(done=1, total=64, seconds=1.0, resumed_at=0))
         return observer.stopping()
 
@@ -201,7 +200,7 @@ def _hangs_on_one_rank(rank: int, context: RunContext, key: str) -> str | None:
     try:
         execute_run(key, context)
     except RuntimeError as error:
-        return describe_lost_worker(error)
+        return str(error)
     return None
 
 
@@ -211,9 +210,7 @@ def test_a_hanging_rank_is_reported(runs: RunsFolder, rehearsal: RunContext, tin
     key = write_spec(runs, tiny[0])
     with pytest.raises(Stopped):
         execute_run(key, rehearsal)
-    assert run_on_two_ranks(_hangs_on_one_rank, rehearsal, key, silent_rank_s=HANGS_S / 4)[0] == (
-        "another rank did not answer in time: it hung or was stopped"
-    )
+    assert "Timed out" in run_on_two_ranks(_hangs_on_one_rank, rehearsal, key, silent_rank_s=HANGS_S / 4)[0]
 
 
 def _exchange_from_the_cpu(_rank: int, context: RunContext, key: str) -> str | None:

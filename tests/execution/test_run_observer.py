@@ -80,32 +80,10 @@ def test_time_shared_with_companions_is_divided(tmp_path: Path, monkeypatch: pyt
     assert (again.spent_s, again.companions_s) == (13 + 5, 10)
 
 
-def test_a_stop_file_requests_a_stop(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a run looks for the stop file once a second, and still stops if the file is deleted afterwards."""
-    clock, stop = [100.0], tmp_path / "stop"
-    monkeypatch.setattr(module.time, "monotonic", lambda: clock[0])
-    watched, never_requested = RunObserver(tmp_path, free, stop_files=[str(stop)]), RunObserver(tmp_path, free)
-    assert not watched.stopping()
-    stop.touch()
-    clock[0] += 0.9
-    assert not watched.stopping(), "the stop file must not be checked twice within a second"
-    clock[0] += 0.1
-    assert watched.stopping()
-    stop.unlink()
-    clock[0] += 5
-    assert watched.stopping()
-    assert not never_requested.stopping()
-
-
-def test_this_process_can_request_a_stop(tmp_path: Path) -> None:
-    """Check that a stop requested by this process takes effect immediately, with or without a stop file."""
-    asked = [False]
-    for stop in ((), (str(tmp_path / "stop"),)):
-        watched = RunObserver(tmp_path, free, lambda: asked[0], stop)
-        assert not watched.stopping()
-        asked[0] = True
-        assert watched.stopping()
-        asked[0] = False
+def test_a_request_to_stop_is_never_forgotten(tmp_path: Path) -> None:
+    answers = iter([False, True, False])
+    watched = RunObserver(tmp_path, free, lambda: next(answers))
+    assert [watched.stopping() for _ in range(3)] == [False, True, True]
 
 
 def test_a_resumed_run_reports_each_step_once(tmp_path: Path) -> None:

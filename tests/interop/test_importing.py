@@ -23,7 +23,7 @@ from harness.execution.encoders import load_encoder
 from harness.execution.run import execute_run
 from harness.interop.importing import import_encoder
 from harness.launch.cost import MachineSpeeds
-from harness.launch.driver_base import check_imported_encoders
+from harness.launch.driver import check_imported_encoders
 from harness.launch.machines import find_machine
 from harness.launch.plan import make_plan
 from harness.launch.site import Site

@@ -18,8 +18,7 @@ from harness.launch.cost import MachineSpeeds, RunCost
 from harness.launch.gpus import ClusterGpus, Resources, predict_resources
 from harness.launch.machines import find_machine
 from harness.launch.plan import Plan, PlannedRun, make_plan
-from harness.launch.retries import RetryCounter
-from harness.launch.scheduler import Scheduler
+from harness.launch.queue import RunQueue
 from harness.launch.simulation import SYNC_OVERHEAD_IMAGES, kept_disk_bytes, predict_run_hours, simulate_schedule
 from harness.launch.site import Site
 from harness.specs.costs import WorkloadShape
@@ -73,32 +72,22 @@ def run_graphs(draw: st.DrawFn) -> list[PlannedRun]:
 
 
 def driven(todo: list[PlannedRun], places: int) -> float:
-    """Return the time at which the last run ends if the real scheduler assigns a run whenever a slot is free."""
+    """Return the time at which the last run ends if the real queue hands out a run whenever a slot is free."""
     plan = Plan("imagenet", tuple(todo), {}, 0, MachineSpeeds(find_machine("h100", "here")))
-    demands = {run.key: Resources(workers=1, cpus=1, gpu=0.0) for run in todo}
-    nodes, attempts = {"node": {"CPU": float(places)}}, RetryCounter(RunsFolder(Path()))
-    frontier = Scheduler(
-        plan.missing, {"finished"}, lambda run: run.status, demands, lambda: nodes, attempts, pytest.fail
-    )
-    numbers = {run.key: number for number, run in enumerate(todo)}
-    going: list[tuple[float, int, str]] = []
-    clock, trials = 0.0, 0
-    while True:
-        while isinstance(answer := frontier.suggest(str(trials)), dict):
-            number = numbers[answer["key"]]
-            heapq.heappush(going, (clock + todo[number].cost.device_hours, number, str(trials)))
-            trials += 1
-        if not going:
-            assert not frontier.skipped
-            assert trials == len(todo)
-            return clock
-        clock, _, trial = heapq.heappop(going)
-        frontier.on_trial_complete(trial, {"state": "done"})
+    queue = RunQueue(plan, RunsFolder(Path("no runs")))
+    going: list[tuple[float, int]] = []
+    clock = 0.0
+    while queue.left:
+        for run in queue.list_ready():
+            if len(going) < places and queue.take(run):
+                heapq.heappush(going, (clock + run.cost.device_hours, todo.index(run)))
+        clock, number = heapq.heappop(going)
+        queue.end(todo[number], "done")
+    return clock
 
 
 @given(todo=run_graphs(), places=st.integers(1, 4))
-def test_the_prediction_uses_the_scheduler_of_a_sweep(todo: list[PlannedRun], places: int) -> None:
-    """Check that the predicted hours equal those of a simulation with the sweep's own scheduler."""
+def test_the_prediction_follows_the_order_of_a_command(todo: list[PlannedRun], places: int) -> None:
     assert wall_hours(todo, places) == driven(todo, places)
 
 

@@ -25,7 +25,7 @@ from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 
 pytest.importorskip("ray.tune")
-from harness.launch.driver import execute_plan
+from harness.launch.tune import execute_plan
 
 PHOTOS = "pets-stand-in"  # a dataset of JPEGs with many sizes, which FFCV reads
 WITHIN = 1e-4  # tolerance for float32; for float64, tests/training/test_distributed.py uses 1e-8
@@ -66,7 +66,7 @@ def test_two_workers_make_the_same_updates_as_one(
     plan = planned(replace(two_cells, cells=(replicate.cell,), replicates=(replicate,)))
     said = list[str]()
     outcome = execute_plan(plan, Site(home=runs.path.parent, data=data, tracking_uri="", workers=2), said.append)
-    assert (outcome.failed, outcome.skipped) == ((), ()), said
+    assert set(outcome.statuses.values()) == {"done"}, said
 
     alone = RunsFolder(tmp_path / "alone")
     write_spec(alone, photos)

@@ -22,16 +22,27 @@ from tests.support.processes import Child
 
 pytest.importorskip("ray.tune")
 from harness.launch import watchdog
-from harness.launch.ray_cluster import connect_to_ray
+from harness.launch.cluster import connect_to_ray
 from harness.launch.watchdog import POLL_INTERVAL_S, Watchdog, kill_process
 
 
-def test_a_run_that_makes_no_more_updates_is_ended(runs: RunsFolder, hold: Callable[[str], Attempt]) -> None:
+@pytest.fixture
+def killed(monkeypatch: pytest.MonkeyPatch) -> list[LeaseOwner]:
+    owners: list[LeaseOwner] = []
+    monkeypatch.setattr(watchdog, "kill_process", owners.append)
+    return owners
+
+
+@pytest.fixture
+def hanging(runs: RunsFolder) -> Watchdog:
+    return Watchdog(SimpleNamespace(runs=runs, list_taken=lambda: ["run"]), print)
+
+
+def test_a_run_that_makes_no_more_updates_is_ended(
+    hanging: Watchdog, killed: list[LeaseOwner], hold: Callable[[str], Attempt]
+) -> None:
     """Check that a process is ended an hour after its last update, but neither before its first nor after its last."""
     folder, now = hold("run").folder, [0.0]
-    killed, said = list[LeaseOwner](), list[str]()
-    hanging = Watchdog(runs, said.append, killed.append, lambda: now[0])
-    trials = [SimpleNamespace(status=status, config={"key": "run"}) for status in ("TERMINATED", "RUNNING")]
 
     def wait(hours: float, done: int) -> int:
         """Let a run that has made `done` of 100 updates make no more for some hours; return how often it was ended."""
@@ -40,16 +51,14 @@ def test_a_run_that_makes_no_more_updates_is_ended(runs: RunsFolder, hold: Calla
         for _ in range(round(hours * 3600 / POLL_INTERVAL_S)):
             now[0] += POLL_INTERVAL_S
             os.utime(folder / LEASE_FILE, (now[0], now[0]))
-            hanging.on_step_begin(0, trials)
+            hanging.poll()
         return len(killed)
 
     assert wait(5.0, done=10) == 0, "these updates may be those of the previous attempt"
     assert wait(0.9, done=11) == 0
-    now[0] += 36_000  # the sweep itself was stopped
     assert wait(0.9, done=12) == 0
-    assert wait(0.2, done=12) == 1
+    assert wait(8 / 60, done=12) == 1
     assert killed == [LeaseOwner.this_process()]
-    assert f"its process {os.getpid()} on" in said[0]
     assert wait(0.5, done=99) == 1
     assert wait(5.0, done=100) == 1, "scoring a network takes time"
 
@@ -67,40 +76,25 @@ def test_a_frozen_process_can_be_killed() -> None:
 
 @pytest.mark.parametrize("scoring", [False, True], ids=["starting", "scoring"])
 def test_a_process_that_does_not_renew_its_lease_is_ended(
-    runs: RunsFolder, hold: Callable[[str], Attempt], scoring: bool
+    hanging: Watchdog, killed: list[LeaseOwner], hold: Callable[[str], Attempt], scoring: bool
 ) -> None:
     """Check that a process is ended if it freezes at a time at which no updates are expected."""
-    attempt, now, killed, said = hold("run"), [0.0], list[LeaseOwner](), list[str]()
+    attempt = hold("run")
     attempt.release()
     write_lease(attempt.folder)  # nothing renews this lease
     if scoring:
         seen = RunProgress(done=100, total=100, updates_per_s=1.0, spent_s=0.0, time_unix_s=0.0)
         (attempt.folder / "progress.json").write_text(json.dumps(asdict(seen)))
-    hanging = Watchdog(runs, said.append, killed.append, lambda: now[0])
 
     def look(times: int) -> list[LeaseOwner]:
         for _ in range(times):
-            now[0] += 100 * POLL_INTERVAL_S  # only the number of looks counts
-            hanging.on_step_begin(0, [SimpleNamespace(status="RUNNING", config={"key": "run"})])
+            hanging.poll()
         return killed
 
     assert look(15) == []
     os.utime(attempt.folder / LEASE_FILE, (1, 1))
     assert look(15) == []
     assert look(1) == [LeaseOwner.this_process()]
-    assert "no sign of life for 15" in said[0]
-
-
-@pytest.mark.parametrize("running", [120, 512, 4000])
-def test_more_runs_do_not_cost_more_reads(runs: RunsFolder, monkeypatch: pytest.MonkeyPatch, running: int) -> None:
-    """Check that shared storage is asked about two runs a second on average, however large the cluster is."""
-    now, read = [0.0], list[object]()
-    monkeypatch.setattr(watchdog, "read_lease", read.append)
-    hanging = Watchdog(runs, pytest.fail, pytest.fail, lambda: now[0])
-    trials = [SimpleNamespace(status="RUNNING", config={"key": "run"})] * running
-    for now[0] in range(4000):
-        hanging.on_step_begin(0, trials)
-    assert len(read) == pytest.approx(2 * 4000, abs=running / 2)
 
 
 @pytest.mark.ray

@@ -13,7 +13,7 @@ import pytest
 pytest.importorskip("ray")
 import ray
 
-from harness.launch.ray_cluster import connect_and_check_nodes
+from harness.launch.cluster import connect_to_ray
 
 pytestmark = pytest.mark.ray
 
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.ray
 @pytest.fixture(scope="module", autouse=True)
 def local_ray() -> Iterator[None]:
     """Start a local Ray as a sweep does, and compute something to make sure that its processes have started."""
-    with connect_and_check_nodes(None):
+    with connect_to_ray(None):
         assert ray.get(ray.remote(lambda: 1).remote()) == 1
         yield
 

@@ -209,7 +209,7 @@ def test_one_missing_dataset_holds_back_only_its_cells(
 
     def execute(plan: Plan, *_: object) -> SimpleNamespace:
         started.update(run.key for run in plan.missing)
-        return SimpleNamespace(finished=(), failed=(), skipped=(), start_s=0.0, execution_s=0.0)
+        return SimpleNamespace(statuses={}, errors={})
 
     monkeypatch.setattr("harness.study.running._execute_with_ray", execute)
     assert main(["run", "3", other_table, "--profile", "imagenet", "--seeds", "1"]) == 1

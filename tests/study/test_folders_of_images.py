@@ -19,7 +19,7 @@ from harness.data.raw_files.synthetic import write_file
 from harness.data.storage.prepared_dataset import Dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.launch.driver_base import DriverOutcome, find_labelled_datasets
+from harness.launch.driver import Outcome, find_labelled_datasets
 from harness.launch.plan import Plan
 from harness.launch.site import Site
 from harness.specs.pretraining import PretrainSpec
@@ -96,7 +96,7 @@ def test_knn_follows_a_training_without_labels(tmp_path: Path, monkeypatch: pyte
     """Check kNN on the images of `--evaluate-on`: from update 0, once despite a resume, and without any effect."""
     planned, splits, positions = list[tuple[Plan, Site]](), set[tuple[str, str]](), Dataset.positions
 
-    def interrupt(plan: Plan, site: Site, *_: object) -> DriverOutcome:
+    def interrupt(plan: Plan, site: Site, *_: object) -> Outcome:
         planned.append((plan, site))
         raise Stopped(0)
 

@@ -34,7 +34,7 @@ def _instant_runs(own_checkout: Path, write: Callable[..., Record], monkeypatch:
     def execute(plan: Plan, *_: object) -> SimpleNamespace:
         for run in plan.missing:
             write(run.spec, "done", results={"linear_imagenet.top1": 61.5, "linear_imagenet.top5": 80.0})
-        return SimpleNamespace(finished=(), failed=(), skipped=(), start_s=0.0, execution_s=0.0)
+        return SimpleNamespace(statuses={}, errors={})
 
     monkeypatch.chdir(own_checkout)
     monkeypatch.setenv("HARNESS_HOME", str(own_checkout))

@@ -38,9 +38,9 @@ def sweeping(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[], None]], 
     def replace_by(act: Callable[[], None]) -> None:
         def execute_plan(*_: object, **__: object) -> SimpleNamespace:
             act()
-            return SimpleNamespace(finished=(), failed=(), skipped=(), reasons={}, start_s=0.0, execution_s=0.0)
+            return SimpleNamespace(statuses={}, errors={})
 
-        monkeypatch.setitem(sys.modules, "harness.launch.driver", SimpleNamespace(execute_plan=execute_plan))
+        monkeypatch.setitem(sys.modules, "harness.launch.tune", SimpleNamespace(execute_plan=execute_plan))
 
     return replace_by
 

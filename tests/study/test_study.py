@@ -75,8 +75,8 @@ def test_every_verb_takes_every_target(verb: str, target: str, monkeypatch: pyte
     declare(["run", "byol_r50_300ep", "--name", "saved"])
     expected = {run.key: run.spec for run in Study(target, set={"schedule.epochs": 7}, seeds=1).plan().todo}
     assert {spec.schedule.epochs for spec in expected.values() if spec.is_pretraining} == {7}
-    outcome = SimpleNamespace(finished=(), failed=(), skipped=(), start_s=0.0, execution_s=0.0, gpus=ClusterGpus(0))
-    monkeypatch.setattr("harness.launch.driver.execute_plan", execute := Mock(return_value=outcome))
+    outcome = SimpleNamespace(statuses={}, errors={}, gpus=ClusterGpus(0))
+    monkeypatch.setattr("harness.launch.tune.execute_plan", execute := Mock(return_value=outcome))
     monkeypatch.setattr("harness.launch.doctor.checks.check_nodes", lambda *_: [])
     monkeypatch.setattr("harness.study.plans.make_plan", planned := Mock(wraps=make_plan))
 

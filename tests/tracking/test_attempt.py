@@ -22,8 +22,8 @@ from harness.tracking.attempt import (
     attempt_seems_over,
     begin_attempt,
     end_dead_attempt,
+    end_idle_run,
     find_busy_attempts,
-    record_failure,
 )
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
@@ -251,15 +251,15 @@ def test_storage_without_links_across_folders(start: Callable[..., Attempt], mon
 
 
 def test_fail_records_a_reason_only_for_interrupted_runs(runs: RunsFolder, start: Callable[..., Attempt]) -> None:
-    """Check that `record_failure` gives an idle run a reason, and never changes a run that has ended."""
-    record_failure(runs, "b" * 16, "nothing")
+    """Check that `end_idle_run` gives an idle run a reason, and never changes a run that has ended."""
+    end_idle_run(runs, "b" * 16, "failed", "nothing")
     assert runs.read("b" * 16) is None
     attempt = start()
-    record_failure(runs, KEY, "it is busy")
+    end_idle_run(runs, KEY, "failed", "it is busy")
     attempt.raise_if_taken_over()
     attempt.release()
-    record_failure(runs, KEY, "rank 1 is gone")
-    record_failure(runs, KEY, "something else")
+    end_idle_run(runs, KEY, "failed", "rank 1 is gone")
+    end_idle_run(runs, KEY, "failed", "something else")
     found = runs.read(KEY)
     assert found is not None
     assert (found.state, found.error) == ("failed", "rank 1 is gone")

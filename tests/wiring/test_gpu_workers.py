@@ -51,6 +51,7 @@ class DeclaredCluster:
 
     def __init__(self, nodes: list[dict[str, float]], monkeypatch: pytest.MonkeyPatch) -> None:
         self.runs: list[Handed] = []
+        self.checks: list[tuple[str, str]] = []  # the kind of each run whose compiled code is checked, and the device
         self._device = torch.device("cpu")
         listed = [{"NodeID": str(number), "Alive": True, "Resources": node} for number, node in enumerate(nodes)]
         monkeypatch.setattr(ray, "init", lambda **_: None)
@@ -62,11 +63,21 @@ class DeclaredCluster:
         monkeypatch.setattr(tune, "get_context", lambda: SimpleNamespace(get_trial_id=lambda: "trial"))
         monkeypatch.setattr(ray.train.torch, "TorchTrainer", self._build_trainer)
         monkeypatch.setattr(ray.train.torch, "get_device", lambda: self._device)
-        monkeypatch.setattr("harness.launch.nodes.draining_nodes", set)
-        monkeypatch.setattr("harness.launch.driver.head_liveness_check", lambda: lambda: True)
+        monkeypatch.setattr(ray, "remote", self._build_task)
+        monkeypatch.setattr(ray, "get", lambda answers: answers)
+        monkeypatch.setattr("harness.execution.compile_check.check_compilation", self._note_check)
+        monkeypatch.setattr(ray.train, "get_context", lambda: SimpleNamespace(get_world_rank=lambda: 1))
+        monkeypatch.setattr(ray, "get_runtime_context", lambda: SimpleNamespace(get_node_id=lambda: "0"))
         monkeypatch.setattr("harness.launch.trial.require_gpu", lambda _: None)
         monkeypatch.setattr("harness.launch.trial.execute_run", self._note_run)
-        monkeypatch.setenv("TUNE_MAX_PENDING_TRIALS_PG", "1")  # the driver would set it for the rest of the tests
+
+    def _build_task(self, num_gpus: int = 0, **_: object) -> Callable:
+        """Return a decorator like `ray.remote`; only a task that asks for a GPU is ever executed."""
+        return lambda function: SimpleNamespace(remote=function if num_gpus == 1 else None)
+
+    def _note_check(self, key: str, context: RunContext) -> None:
+        assert not self.runs, "every run needs the verdict"
+        self.checks.append((read_spec(RunsFolder(Path(context.runs)), key, RunSpec).kind, context.device))
 
     def _build_tuner(self, trial: tuple[Callable, Callable], tune_config: tune.TuneConfig, **_: Any) -> Any:
         trainable, resources = trial
@@ -76,7 +87,8 @@ class DeclaredCluster:
             while isinstance(config := searcher.suggest("trial"), dict):
                 self.runs.append(Handed(resources(config).required_resources))
                 trainable(config)
-                searcher.on_trial_complete("trial", {"state": "done"})
+                searcher.on_trial_result("trial", {"state": "done"})
+                searcher.on_trial_complete("trial")
             raise StudyEnded
 
         return SimpleNamespace(fit=fit)
@@ -93,10 +105,10 @@ class DeclaredCluster:
 
         return SimpleNamespace(fit=fit)
 
-    def _note_run(self, key: str, context: RunContext, _companions: list[str]) -> Any:
+    def _note_run(self, key: str, context: RunContext, *_: object) -> Any:
         self.runs[-1].spec = read_spec(RunsFolder(Path(context.runs)), key, RunSpec)
         self.runs[-1].workers.append(context)
-        return SimpleNamespace(state="done")
+        return SimpleNamespace(state="done", error=None, validation_score={})
 
 
 @pytest.fixture(autouse=True)
@@ -124,15 +136,13 @@ def describe_node(gpus: int, memory_gb: float) -> dict[str, float]:
 
 
 @pytest.mark.parametrize(
-    ("nodes", "placement", "recomputes"),
+    ("nodes", "recomputes"),
     [
-        ([describe_node(4, SMALL_GPU_GB)], "STRICT_PACK", True),
-        ([describe_node(2, LARGE_GPU_GB), describe_node(2, LARGE_GPU_GB)], "PACK", False),
+        ([describe_node(4, SMALL_GPU_GB)], True),
+        ([describe_node(2, LARGE_GPU_GB), describe_node(2, LARGE_GPU_GB)], False),
     ],
 )
-def test_a_run_on_four_gpus(
-    nodes: list[dict[str, float]], placement: str, recomputes: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_a_run_on_four_gpus(nodes: list[dict[str, float]], recomputes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HARNESS_WORKERS", "4")
     monkeypatch.setenv("HARNESS_COMPILE", "0")
     monkeypatch.setenv("HARNESS_SCRATCH", "/local/disk")
@@ -141,13 +151,14 @@ def test_a_run_on_four_gpus(
     start_study(batch=4 * IMAGES_PER_GPU)
     pretraining, _ = cluster.runs
 
+    assert not cluster.checks
     assert not pretraining.trial_resources.keys() & {"CPU", "GPU"}, "the workers need all of them"
     assert pretraining.trainer["torch_config"].backend == "nccl"
     assert pretraining.trainer["torch_config"].timeout_s == 900
     scaling = pretraining.trainer["scaling_config"]
     assert scaling.use_gpu
     assert scaling.resources_per_worker == {"CPU": 6, "GPU": 1}
-    assert scaling.placement_strategy == placement
+    assert scaling.placement_strategy == "PACK"
 
     assert pretraining.spec.precision == "bfloat16"
     assert [worker.device for worker in pretraining.workers] == ["cuda:0", "cuda:1", "cuda:2", "cuda:3"]
@@ -188,6 +199,7 @@ def test_runs_on_half_a_gpu_get_half_of_its_cores(monkeypatch: pytest.MonkeyPatc
     cluster = DeclaredCluster([describe_node(1, LARGE_GPU_GB)], monkeypatch)
     start_study(batch=IMAGES_PER_GPU)
 
+    assert cluster.checks == [("pretrain", "cuda:0"), ("linear", "cuda:0")]
     assert len(cluster.runs) == 2
     for run in cluster.runs:
         assert run.trial_resources == {"CPU": 3, "GPU": 0.5}
@@ -218,8 +230,9 @@ def test_debugging_on_a_gpu(memory_gb: float, recomputes: bool, monkeypatch: pyt
         raise StudyEnded
 
     monkeypatch.setenv("HARNESS_THREADS", "5")
-    monkeypatch.setattr("harness.launch.in_process.list_local_gpus", lambda: [("GPU", memory_gb * 10**9, True)])
-    monkeypatch.setattr("harness.launch.in_process.execute_run", note_run)
+    monkeypatch.setattr("harness.launch.debug.list_local_gpus", lambda: [("GPU", memory_gb * 10**9, True)])
+    monkeypatch.setenv("HARNESS_COMPILE", "0")
+    monkeypatch.setattr("harness.launch.debug.execute_run", note_run)
     start_study(batch=IMAGES_PER_GPU, debug=True)
 
     (worker,) = workers

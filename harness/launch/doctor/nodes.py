@@ -17,18 +17,21 @@ from harness.core.devices import require_gpu
 from harness.core.errors import ConfigError
 from harness.core.units import format_bytes
 from harness.core.wording import pluralize
-from harness.launch.capacity import check_demands_fit, describe_idle_gpus
+from harness.launch.cluster import (
+    check_all_nodes,
+    check_resources_fit,
+    connect_to_ray,
+    describe_idle_gpus,
+    node_resources,
+)
 from harness.launch.doctor.findings import Finding, explain_error
 from harness.launch.doctor.loader import check_loader
 from harness.launch.doctor.network import check_network
 from harness.launch.doctor.storage import check_storage
 from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes, start_workers
 from harness.launch.gpus import predict_resources, summarize_gpus
-from harness.launch.nodes import node_resources
 from harness.launch.plan import Plan
-from harness.launch.ray_cluster import connect_to_ray
 from harness.launch.site import Site
-from harness.launch.versions import check_node_versions
 from harness.specs.datasets import register_custom_datasets
 
 MIN_FREE_FRACTION = 0.8  # with less of its memory free, another process is using a GPU
@@ -67,7 +70,7 @@ def check_ray(site: Site) -> Finding:
     """Report the size of the cluster and its lost nodes, unless a node has other packages than this machine."""
     if not site.is_local:
         try:
-            check_node_versions()
+            check_all_nodes()
         except ConfigError as error:
             return explain_error("ray", "", error, "set up the node like this machine")
     alive = [node["NodeManagerHostname"] for node in ray.nodes() if node["Alive"]]
@@ -87,7 +90,7 @@ def check_runs_fit(plan: Plan, site: Site) -> Finding:
     try:
         nodes = node_resources()
         gpus = summarize_gpus(nodes)
-        check_demands_fit(nodes, predict_resources(plan, site, gpus).values())
+        check_resources_fit(nodes, predict_resources(plan, site, gpus).values())
     except ConfigError as error:
         return explain_error("runs", "", error, "request more GPUs, or check HARNESS_WORKERS and HARNESS_THREADS")
     if plan.speeds.machine.memory_gb and not gpus.count:

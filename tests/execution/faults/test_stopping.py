@@ -79,13 +79,13 @@ def test_a_stop_file_ends_a_run(runs: RunsFolder, place: RunContext, tiny: Tiny,
     key, stop = write_spec(runs, tiny[0]), tmp_path / "stop"
     stop.touch()
     with pytest.raises(Stopped) as end:
-        execute_run(key, replace(place, stop=str(stop), checkpoint_seconds=3600.0))
+        execute_run(key, replace(place, checkpoint_seconds=3600.0), stop_requested=stop.exists)
     assert end.value.step == 1
     assert checkpoints(runs.attempt_folder(key)) == ["checkpoint-000000001.pt"]
     assert read_status(runs, key, tiny[0]) == "interrupted"
     assert "Traceback" not in log_path(runs, key).read_text()
     stop.unlink()
-    record = execute_run(key, replace(place, stop=str(stop)))
+    record = execute_run(key, place, stop_requested=stop.exists)
     other = RunsFolder(tmp_path / "undisturbed")
     whole = execute_run(write_spec(other, tiny[0]), replace(place, runs=str(other.path)))
     assert (record.state, record.results) == ("done", whole.results)
@@ -95,21 +95,20 @@ def test_a_stop_file_ends_a_run(runs: RunsFolder, place: RunContext, tiny: Tiny,
 def rank_main(_rank: int, place: RunContext, key: str) -> str:
     """Execute the run on one of two ranks and return the name of the exception that ended it."""
     try:
-        execute_run(key, place)
+        execute_run(key, place, stop_requested=lambda: True)
     except Exception as error:  # the test checks the type of the exception
         return type(error).__name__
     return "its end"
 
 
 @pytest.mark.slow
-def test_rank_0_stops_all_ranks(runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
+def test_rank_0_stops_all_ranks(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     """Check that after a stop request rank 0 saves and stops, and the other rank fails at its next collective."""
     encoder = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
     write_spec(runs, encoder)
     spec = replace(tiny[1], subject=run_key(encoder))
-    key, stop = write_spec(runs, spec), tmp_path / "stop"
-    stop.touch()
-    place = replace(place, stop=str(stop), checkpoint_seconds=3600.0)
+    key = write_spec(runs, spec)
+    place = replace(place, checkpoint_seconds=3600.0)
     told = run_on_two_ranks(rank_main, place, key)
     assert told[0] == "Stopped"
     assert told[1] != "Stopped"

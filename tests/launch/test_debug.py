@@ -15,14 +15,13 @@ import pytest
 
 from harness.config.expanded_table import ExpandedTable
 from harness.config.method_file import METHOD_SOURCES
-from harness.core.driver_shutdown import StoppedBySignal
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.execution.run_log import log_path
 from harness.execution.run_observer import RunObserver
-from harness.launch import in_process, scheduler
-from harness.launch.driver_base import write_specs
-from harness.launch.in_process import execute_in_process
+from harness.launch import debug, queue
+from harness.launch.debug import execute_in_process
+from harness.launch.driver import write_specs
 from harness.launch.plan import Plan
 from harness.launch.site import Site
 from harness.specs.linear import LinearSpec
@@ -35,7 +34,7 @@ from tests.support.runs.custom_methods import custom_method_spec, write_module_m
 Planning = Callable[..., Plan]
 DEBUGGED = """import pickle, sys
 from harness.config.method_file import METHOD_SOURCES
-from harness.launch.in_process import execute_in_process
+from harness.launch.debug import execute_in_process
 plan, site, sources = pickle.load(open(sys.argv[1], "rb"))
 METHOD_SOURCES.update(sources)
 try:
@@ -72,13 +71,13 @@ def plan_cell(
 def test_ctrl_c_changes_no_number(plan_cell: Planning, site: Site, place: RunContext) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(RunObserver, "resumed", lambda *_: signal.raise_signal(signal.SIGINT))
-        with pytest.raises(StoppedBySignal):
+        with pytest.raises(KeyboardInterrupt):
             execute_in_process(plan_cell(), site, print)
     plan, said = plan_cell(), list[str]()
     assert [run.status for run in plan.runs] == ["interrupted", "missing"]
     outcome = execute_in_process(plan, site, said.append)
-    assert (outcome.failed, outcome.skipped) == ((), ())
-    assert said == ["running: pretrain table5b:byol seed 0", "running: linear table5b:byol seed 0"]
+    assert outcome.statuses == {run.key: "done" for run in plan.runs}
+    assert sum(line.startswith("done: ") for line in said) == 2
     write_specs(plan, alone := RunsFolder(site.home / "alone"))
     for key, record in site.runs.read_all(run.key for run in plan.runs).items():
         expected = execute_run(key, replace(place, runs=str(alone.path)))
@@ -89,8 +88,8 @@ def test_a_mistake_is_executed_once(plan_cell: Planning, site: Site, capsys: pyt
     plan = plan_cell("print('rows:', len(z)); z @ torch.ones(5)")
     training, probe = plan.runs
     outcome = execute_in_process(plan, site, print)
-    assert (outcome.failed, outcome.skipped) == ((training,), (probe,))
-    assert "method.py: line 15" in outcome.reasons[training.key]
+    assert outcome.statuses == {training.key: "failed", probe.key: "skipped"}
+    assert "method.py: line 15" in outcome.errors[training.key]
     assert capsys.readouterr().out.count("rows: 4") == 1
     assert "rows: 4\nTraceback" in log_path(site.runs, training.key).read_text()
 
@@ -99,12 +98,11 @@ def test_a_mistake_is_executed_once(plan_cell: Planning, site: Site, capsys: pyt
 def test_a_busy_run_is_continued_once_it_is_free(
     plan_cell: Planning, site: Site, hold: Callable[[str], Attempt], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    plan, said = plan_cell(), list[str]()
+    plan = plan_cell()
     other = hold(plan.runs[0].key)
-    monkeypatch.setattr(scheduler, "STATUS_POLL_INTERVAL_S", 0.0)
-    monkeypatch.setattr(in_process, "time", SimpleNamespace(monotonic=float, sleep=lambda _: other.release()))
-    execute_in_process(plan, site, said.append)
-    assert said[1] == "waiting for another process: pretrain table5b:byol seed 0"
+    monkeypatch.setattr(queue, "POLL_INTERVAL_S", 0.0)
+    monkeypatch.setattr(debug, "time", SimpleNamespace(monotonic=float, sleep=lambda _: other.release()))
+    execute_in_process(plan, site, print)
     assert not plan_cell().missing
 
 

@@ -1,0 +1,230 @@
+"""Connect to a Ray cluster or start a local Ray, and find out what its nodes have."""
+
+from __future__ import annotations
+
+import logging
+import os
+import platform
+import socket
+import sys
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, chdir, contextmanager
+from importlib.metadata import PackageNotFoundError, version
+from tempfile import TemporaryDirectory
+
+import ray
+from ray._private import ray_constants
+from ray.exceptions import GetTimeoutError, RayError, RayTaskError
+from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
+
+from harness.core.errors import ConfigError, first_line
+from harness.core.parallel_map import usable_cores
+from harness.core.paths import PACKAGE_FOLDER
+from harness.core.redaction import mask_secrets
+from harness.core.working_folder import SAFE_PATH_VARIABLE, runs_from_working_folder
+from harness.launch import RAY_ENVIRONMENT
+from harness.launch.gpus import GPU_MEMORY_KEY, Resources, describe_resources, extra_gpu_resources, list_local_gpus
+
+Node = Mapping[str, float]  # the resources of a node, by the names that Ray gives them
+
+CONNECT_TIMEOUT_S = 5.0
+NODE_TIMEOUT_S = 120.0  # a new node first has to unpack the code and start a process
+START_ATTEMPTS = 3
+OBJECT_STORE_BYTES = 100 * 2**20  # a small object store is enough, because runs exchange data in files
+# The first message of an HTTP/2 connection, with an empty SETTINGS frame. A gRPC server answers with a SETTINGS frame
+# of its own, whose fourth byte is the type of the frame.
+HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes((0, 0, 0, 4, 0, 0, 0, 0, 0))
+HTTP2_SETTINGS_TYPE = b"\x04"
+# These packages affect results, or let the nodes communicate. Nodes without FFCV make the same views, so it may differ.
+CHECKED_PACKAGES = ("torch", "torchvision", "numpy", "scipy", "scikit-learn", "safetensors", "ray")
+
+
+@contextmanager
+def connect_to_ray(address: str | None) -> Iterator[None]:
+    """Connect to Ray for a `with` block. Without an address, start a local Ray, and stop it afterwards."""
+    logging.getLogger("ray.tune").setLevel(logging.CRITICAL)  # the harness reports each failure in one line
+    with ExitStack() as stack:
+        # Ray puts the working folder on the module path of its workers, which would then execute a downloaded folder.
+        with chdir(os.curdir if runs_from_working_folder() else sys.prefix):
+            if address is None or address == "local":
+                _start_local_ray(stack.enter_context(_private_ray_folder()))
+            else:
+                _join_cluster(address)
+        stack.callback(ray.shutdown)
+        yield
+
+
+def _private_ray_folder() -> TemporaryDirectory[str]:
+    """Return a folder that only this user can enter, because Ray makes its sockets and logs writable for everyone."""
+    return TemporaryDirectory(prefix="ray-", dir=os.environ.get("RAY_TMPDIR"), ignore_cleanup_errors=True)
+
+
+def _start_local_ray(folder: str) -> None:
+    """Start a Ray in `folder`; try again if a busy machine needs more than the 30 s that Ray allows for its start."""
+    for _ in range(START_ATTEMPTS):
+        # Ray has no public way to listen on 127.0.0.1 alone, except for a variable that it reads when it is imported.
+        ray_constants.ENABLE_RAY_CLUSTER = False
+        try:
+            ray.init(
+                address="local",
+                num_cpus=usable_cores(),
+                object_store_memory=OBJECT_STORE_BYTES,
+                include_dashboard=False,
+                log_to_driver=False,
+                logging_level="ERROR",
+                _temp_dir=f"{folder}/ray",
+            )
+            return
+        except Exception as error:
+            ray.shutdown()
+            if "timed out during startup" not in str(error):  # Ray has no special exception for this
+                raise
+        finally:
+            ray_constants.ENABLE_RAY_CLUSTER = True
+    problem = f"Ray did not start here in {START_ATTEMPTS} attempts of 30 s: the machine is too busy"
+    raise ConfigError(problem, "run the same command again")
+
+
+def _join_cluster(address: str) -> None:
+    """Connect to a cluster, whose nodes then import the code of this process."""
+    if address != "auto":
+        _check_reachable(address)
+    # a local Ray inherits the variables of this process, but the nodes of a cluster do not
+    variables = {name: os.environ[name] for name in RAY_ENVIRONMENT} | {SAFE_PATH_VARIABLE: "1"}
+    try:
+        ray.init(
+            address=address,
+            log_to_driver=False,
+            logging_level="ERROR",
+            runtime_env={"env_vars": variables, "py_modules": [str(PACKAGE_FOLDER)]},
+        )
+    except (ConnectionError, RuntimeError, ValueError) as error:
+        raise ConfigError(f"RAY_ADDRESS={mask_secrets(address)}: {first_line(error)}") from None
+
+
+def _check_reachable(address: str) -> None:
+    """Raise ConfigError if no Ray answers at the address; `ray.init` would wait a long time before it fails."""
+    setting = f"RAY_ADDRESS={mask_secrets(address)}"
+    if address.startswith("ray://"):
+        raise ConfigError(f"{setting}: ray:// addresses are not supported", "use host:6379")
+    host, _, port = address.rpartition(":")
+    if not (host and port.isdecimal() and 0 < int(port) < 2**16):
+        raise ConfigError(f"{setting}: must be host:port, auto or local")
+    try:
+        with socket.create_connection((host.strip("[]"), int(port)), timeout=CONNECT_TIMEOUT_S) as connection:
+            if os.environ.get("RAY_USE_TLS", "0") == "0":  # a server that uses TLS expects an encrypted message
+                connection.sendall(HTTP2_PREFACE)
+                if connection.recv(4)[3:] != HTTP2_SETTINGS_TYPE:
+                    raise OSError("another service answered")
+    except OSError as error:
+        remedy = "start Ray there, or unset RAY_ADDRESS to use a local one"
+        raise ConfigError(f"{setting}: no Ray answers there ({error})", remedy) from None
+
+
+def list_nodes() -> dict[str, dict[str, float]]:
+    """Return the resources of each living node, by Ray's id of the node."""
+    return {node["NodeID"]: node["Resources"] for node in ray.nodes() if node["Alive"]}
+
+
+def pin_to_node(node: str) -> NodeAffinitySchedulingStrategy:
+    return NodeAffinitySchedulingStrategy(node, soft=False)
+
+
+def node_resources() -> list[dict[str, float]]:
+    """Return the resources of each living node, with facts about its GPUs; raise ConfigError if they are unusable."""
+    nodes = list_nodes()
+    list_gpus = ray.remote(num_cpus=0, max_calls=1, max_retries=0)(list_local_gpus)
+    answers = {}
+    for node, resources in nodes.items():
+        if resources.get("GPU", 0) >= 1 and GPU_MEMORY_KEY not in resources:
+            answers[node] = list_gpus.options(scheduling_strategy=pin_to_node(node)).remote()
+    for node, answer in answers.items():
+        try:
+            nodes[node] |= extra_gpu_resources(ray.get(answer, timeout=NODE_TIMEOUT_S))
+        except RayError as error:  # a node that gives no answer is still used, because each run tries its GPU
+            if isinstance(error, RayTaskError) and isinstance(error.cause, ConfigError):
+                raise error.cause from None
+    return list(nodes.values())
+
+
+def package_versions() -> dict[str, str]:
+    """Return the versions of Python and of the packages that must be equal on all nodes."""
+    versions = {"Python": platform.python_version()}
+    for package in CHECKED_PACKAGES:
+        try:
+            versions[package] = version(package)
+        except PackageNotFoundError:
+            versions[package] = "none"
+    return versions
+
+
+def check_this_node(versions: Mapping[str, str], folders: Iterable[str]) -> None:
+    """Raise ConfigError if this node has other versions than the driver, or lacks one of the shared folders."""
+    name = socket.gethostname()
+    for package, installed in package_versions().items():
+        if installed != versions[package]:
+            remedy = "install the same requirements.lock on all nodes, or share one .venv"
+            raise ConfigError(f"node {name} has {package} {installed} instead of {versions[package]}", remedy)
+    for folder in folders:
+        if not os.path.isdir(folder):
+            remedy = "mount HARNESS_HOME and HARNESS_DATA at the same paths on all nodes"
+            raise ConfigError(f"node {name} has no folder {folder}", remedy)
+
+
+def check_all_nodes(folders: Sequence[str] = ()) -> None:
+    """Raise ConfigError if a node cannot execute the runs of this driver."""
+    check = ray.remote(num_cpus=0)(check_this_node)
+    answers = {}
+    for node in ray.nodes():
+        if node["Alive"]:
+            pinned = check.options(scheduling_strategy=pin_to_node(node["NodeID"]))
+            answers[pinned.remote(package_versions(), folders)] = node
+    for answer, node in answers.items():
+        name = node["NodeManagerHostname"]
+        try:
+            ray.get(answer, timeout=NODE_TIMEOUT_S)
+        except GetTimeoutError:
+            remedy = "remove this node from the cluster, or restart it"
+            raise ConfigError(f"node {name} did not answer within {NODE_TIMEOUT_S:g} s", remedy) from None
+        except RayError as error:
+            if isinstance(error, RayTaskError) and isinstance(error.cause, ConfigError):
+                raise error.cause from None
+            if node["NodeID"] in list_nodes():  # a node that has died meanwhile is in nobody's way
+                reason = str(error).strip().splitlines()[-1]
+                problem = f"node {name} cannot run the harness ({reason})"
+                raise ConfigError(problem, "set it up like this machine") from None
+
+
+def count_places(nodes: Iterable[Node], resources: Resources) -> int:
+    """Return for how many workers with these resources the nodes have room while they are idle."""
+    places = 0
+    for node in nodes:
+        by_cores = int(node.get("CPU", 0) // resources.cpus)
+        if resources.gpu:
+            places += min(by_cores, int(node.get("GPU", 0)) * int(1 / resources.gpu))
+        else:
+            places += by_cores
+    return places
+
+
+def check_resources_fit(nodes: Sequence[Node], requests: Iterable[Resources]) -> None:
+    """Raise ConfigError if a run needs more than the whole cluster has, because it would wait for ever."""
+    for resources in dict.fromkeys(requests):
+        places = count_places(nodes, resources)
+        if places < resources.workers:
+            problem = f"a run asks for {describe_resources(resources)}, but Ray's nodes have room for {places}"
+            raise ConfigError(problem, "lower HARNESS_WORKERS or HARNESS_THREADS")
+
+
+def describe_idle_gpus(nodes: Sequence[Node], threads: int | None) -> tuple[str, str] | None:
+    """Return the problem and its remedy if workers of `threads` cores cannot use all GPUs of the nodes."""
+    if threads is None:
+        return None
+    gpus = sum(int(node.get("GPU", 0)) for node in nodes)
+    idle = gpus - count_places(nodes, Resources(workers=1, cpus=threads, gpu=1.0))
+    if not idle:
+        return None
+    return (
+        f"with {threads} threads for each worker, no cores are left for {idle} of {gpus} GPUs, which stay idle",
+        "unset HARNESS_THREADS and `threads` in the site's file, so that the GPUs of a node share its cores",
+    )

@@ -1,0 +1,75 @@
+"""Execute the missing runs of a plan in this process, without Ray, so that `print` and pdb work."""
+
+from __future__ import annotations
+
+import os
+import time
+from bdb import BdbQuit
+from collections.abc import Callable
+from dataclasses import replace
+
+from harness.core.errors import describe_error
+from harness.core.notice import Say
+from harness.core.parallel_map import usable_cores
+from harness.execution.compile_check import check_compilations
+from harness.execution.compiled_runs import list_runs_to_check
+from harness.execution.context import RunContext
+from harness.execution.run import execute_run
+from harness.launch.driver import Outcome, check_imported_encoders, make_run_context, write_specs
+from harness.launch.gpus import extra_gpu_resources, list_local_gpus, predict_resources, summarize_gpus
+from harness.launch.plan import Plan, PlannedRun
+from harness.launch.progress import Progress, run_title
+from harness.launch.queue import POLL_INTERVAL_S, RunQueue
+from harness.launch.site import Site
+from harness.tracking.attempt import RunBusyError
+
+
+def execute_in_process(plan: Plan, site: Site, say: Say, on_result: Callable[[], None] | None = None) -> Outcome:
+    """Execute one run after the other, on the first GPU if there is one; none is retried or stopped early.
+
+    Raises KeyboardInterrupt if the user quits pdb.
+    """
+    check_imported_encoders(plan, site.runs)
+    first_gpu = list_local_gpus()[:1]
+    node = {"CPU": max(usable_cores(), site.threads or 1), "GPU": len(first_gpu), **extra_gpu_resources(first_gpu)}
+    gpus = summarize_gpus([node])
+    resources = predict_resources(plan, replace(site, workers=1, gpu_share=1.0), gpus)
+    write_specs(plan, site.runs)
+    context = replace(make_run_context(plan, site), device="cuda:0" if first_gpu else "cpu")
+    if os.environ.get("PYTHONBREAKPOINT", "").startswith("ray."):  # left by an earlier Ray, as in a notebook
+        del os.environ["PYTHONBREAKPOINT"]
+    if first_gpu:
+        for note in check_compilations(list_runs_to_check([run.key for run in plan.missing], plan.specs), context):
+            say(note)
+
+    queue = RunQueue(plan, site.runs)
+    with Progress(queue, say, on_result, redraws=False):  # a display that is redrawn would hide the prompt of pdb
+        while queue.left:
+            run = next(queue.list_ready(), None)
+            if run is None:  # all that is left waits for another command
+                time.sleep(POLL_INTERVAL_S)
+            elif group := queue.take(run):
+                say(f"running: {', '.join(map(run_title, group))}")
+                own = resources[run.key]
+                _execute_group(group, replace(context, threads=own.cpus, recomputes=own.recomputes), queue)
+    return Outcome(queue.ended, queue.errors, gpus)
+
+
+def _execute_group(group: list[PlannedRun], context: RunContext, queue: RunQueue) -> None:
+    run, *companions = group
+    try:
+        record = execute_run(run.key, context, [companion.key for companion in companions])
+    except RunBusyError:
+        queue.put_back(run)
+    except Exception as error:
+        if _has_quit_debugger(error):
+            raise KeyboardInterrupt from None
+        queue.fail(run, describe_error(error))
+    else:
+        queue.end(run, record.state)
+    for companion in companions:
+        queue.put_back(companion)
+
+
+def _has_quit_debugger(error: BaseException | None) -> bool:
+    return error is not None and (isinstance(error, BdbQuit) or _has_quit_debugger(error.__cause__))

@@ -1,0 +1,142 @@
+"""Keep the missing runs of a plan in their order, and know which of them can start; this needs no Ray."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import suppress
+
+from harness.launch.plan import ENDED_STATUSES, Plan, PlannedRun, read_status
+from harness.specs.base import find_encoder_key
+from harness.tracking.attempt import end_dead_attempt, end_idle_run
+from harness.tracking.record import RecordError
+from harness.tracking.runs_folder import RunsFolder
+
+POLL_INTERVAL_S = 2.0  # between two looks at a run on which another process works
+RUNS_PER_POLL = 20  # more such runs are looked at less often, to spare the shared storage
+
+
+class RunQueue:
+    """The runs that a command has to execute. Another command may work on the same runs at the same time.
+
+    A run is taken, and then either ends or is put back. It is ready once all runs that it needs have ended.
+
+    Attributes:
+        left: the runs that have not ended, by key, in the order of the plan.
+        ended: the last status of the others, by key; `skipped` if a run that they need has failed.
+        errors: why each failed run has failed, by key.
+        begun: the keys of all runs that were ever taken.
+
+    """
+
+    def __init__(self, plan: Plan, runs: RunsFolder, begun: set[str] | None = None) -> None:
+        self.plan, self.runs = plan, runs
+        self.left = {run.key: run for run in plan.missing}
+        self.ended: dict[str, str] = {}
+        self.errors: dict[str, str] = {}
+        self.begun = set() if begun is None else begun
+        self._taken: set[str] = set()
+        self._busy_until: dict[str, float] = {}  # when to look again at each run on which another process works
+        self._checkpoints: dict[str, str] = {}  # the last checkpoint of each run when it was last taken
+        for run in plan.runs:
+            if run.key not in self.left:
+                self._end_dependents(run, run.status)
+
+    def list_taken(self) -> list[str]:
+        """Return the keys of the runs on which this command works; any thread may ask."""
+        return list(self._taken)
+
+    def list_running(self) -> list[str]:
+        """Return the keys of the runs on which this or another command works; any thread may ask."""
+        return [*self.list_taken(), *self._busy_until.copy()]
+
+    def list_ready(self) -> Iterator[PlannedRun]:
+        """Yield the runs that can start now, in the order of the plan."""
+        for run in list(self.left.values()):
+            if run.key in self._taken or run.key not in self.left:
+                continue
+            if any(key in self.left for key in run.spec.needs):
+                continue
+            if time.monotonic() < self._busy_until.get(run.key, 0.0):
+                continue
+            if run.key not in self._busy_until or self._is_free(run):
+                yield run
+
+    def take(self, run: PlannedRun) -> list[PlannedRun]:
+        """Return a ready run and its companions, which are trained on the same features; nothing if it is not free."""
+        if not self._is_free(run):
+            return []
+        group = [run]
+        if features := run.spec.shared_features:
+            free = [other for other in self.left.values() if other is not run and other.key not in self._taken]
+            group += [other for other in free if other.spec.shared_features == features]
+        for member in group:
+            self._busy_until.pop(member.key, None)
+            self._taken.add(member.key)
+            self.begun.add(member.key)
+        self._checkpoints[run.key] = self._find_last_checkpoint(run)
+        return group
+
+    def put_back(self, run: PlannedRun) -> None:
+        """Return a run to its place. Its record is read before it is taken again, so it may also have finished."""
+        self._taken.discard(run.key)
+
+    def end(self, run: PlannedRun, status: str) -> None:
+        """Remove a run, and with it the runs that cannot be executed after this outcome."""
+        self.ended[run.key] = status
+        del self.left[run.key]
+        self._taken.discard(run.key)
+        self._busy_until.pop(run.key, None)
+        self._end_dependents(run, status)
+
+    def fail(self, run: PlannedRun, error: str) -> None:
+        """Give a run up, and say so in its record, which a process that has died could not do."""
+        with suppress(OSError, RecordError):  # the command still reports the failure
+            end_idle_run(self.runs, run.key, "failed", error)
+        self.errors[run.key] = error
+        self.end(run, "failed")
+
+    def has_advanced(self, run: PlannedRun) -> bool:
+        """Return whether a run has saved a checkpoint since it was taken, or first found in another's hands."""
+        return self._find_last_checkpoint(run) > self._checkpoints[run.key]
+
+    def _is_free(self, run: PlannedRun) -> bool:
+        """Read the state of a run, and return whether it still has to be executed and no process works on it."""
+        try:
+            status = read_status(self.runs, run.key, run.spec, end_dead_attempt, run.rivals)
+        except OSError:  # shared storage fails now and then
+            status = "running"
+        was_busy = self._busy_until.pop(run.key, None) is not None
+        if status == "running":
+            if run.key not in self._checkpoints:
+                self._checkpoints[run.key] = self._find_last_checkpoint(run)
+            pause_s = POLL_INTERVAL_S * max(1, len(self._busy_until) / RUNS_PER_POLL)
+            self._busy_until[run.key] = time.monotonic() + pause_s
+            return False
+        if status in ENDED_STATUSES:
+            self.end(run, status)
+            return False
+        # two commands would otherwise take turns for ever at a run that always fails
+        has_failed_elsewhere = status == "failed" and was_busy and not self.has_advanced(run)
+        if has_failed_elsewhere or status == "unreadable":
+            self.end(run, "failed")
+            return False
+        return True
+
+    def _end_dependents(self, run: PlannedRun, status: str) -> None:
+        if status == "done":
+            return
+        for other in list(self.left.values()):
+            if other.key not in self.left or run.key not in other.spec.needs:
+                continue
+            if status not in ENDED_STATUSES:
+                self.end(other, "skipped")
+            elif find_encoder_key(other.spec) == run.key:  # a choice, however, does without a diverged candidate
+                self.end(other, status)
+
+    def _find_last_checkpoint(self, run: PlannedRun) -> str:
+        try:
+            names = [path.name for path in self.runs.attempt_folder(run.key).glob("checkpoints/checkpoint-*.pt")]
+        except OSError:
+            return self._checkpoints.get(run.key, "")
+        return max(names, default="")

@@ -1,0 +1,402 @@
+"""Execute the missing runs of a plan with Ray Tune.
+
+Each run is a trial. A `Searcher` hands the runs out in the order of the plan, as soon as the runs that they need have
+ended. Ray places them on its nodes, tries failed ones again, and stops the poor trials of a search by ASHA.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from dataclasses import asdict, dataclass, replace
+from functools import partial
+from typing import Any
+
+import ray
+from ray import tune
+from ray.exceptions import RayError, RayTaskError
+from ray.tune.schedulers import ASHAScheduler, FIFOScheduler
+from ray.tune.search import Searcher
+from ray.util.placement_group import PlacementGroup, remove_placement_group
+
+from harness.core.driver_shutdown import DriverShutdown
+from harness.core.errors import PROCESS_DIED, ConfigError, UserError, describe_error
+from harness.core.notice import Say
+from harness.core.wording import pluralize
+from harness.execution.compiled_runs import list_runs_to_check
+from harness.execution.context import RunContext
+from harness.launch.cluster import (
+    Node,
+    check_all_nodes,
+    check_resources_fit,
+    connect_to_ray,
+    count_places,
+    describe_idle_gpus,
+    list_nodes,
+    node_resources,
+    package_versions,
+)
+from harness.launch.driver import (
+    Outcome,
+    TrialSetup,
+    check_imported_encoders,
+    driver_folder,
+    make_run_context,
+    write_specs,
+)
+from harness.launch.gpus import (
+    ClusterGpus,
+    RehearsedRuns,
+    Resources,
+    choose_resources,
+    describe_resources,
+    describe_widths,
+    summarize_gpus,
+)
+from harness.launch.plan import Plan, PlannedRun, describe_stop
+from harness.launch.progress import Progress, run_title
+from harness.launch.queue import RunQueue
+from harness.launch.rehearse import adapt_context, describe_duration
+from harness.launch.site import Site
+from harness.launch.slurm import is_job_short_of_nodes, request_requeue
+from harness.launch.watchdog import Watchdog
+from harness.tracking.attempt import end_idle_run
+from harness.tracking.record import FINISHED_STATES, RecordError
+
+RETRIES = 2  # of a trial that raises an error or loses a process
+REHEARSAL_RETRIES = 1  # a rehearsal kills one of its runs on purpose
+NODE_POLL_INTERVAL_S = 5.0
+# ASHA compares trainings by this accuracy after so many tenths of their updates, and continues the best third.
+# It drops at first in the trainings that end best, so an earlier comparison misleads (docs/sweeps.md).
+ASHA_METRIC = "pretrain.knn_valid"
+ASHA_TENTHS = 4
+ASHA_REDUCTION = 3
+
+
+def execute_plan(
+    plan: Plan,
+    site: Site,
+    say: Say,
+    rehearsed: RehearsedRuns | None = None,
+    begun: set[str] | None = None,
+    on_result: Callable[[], None] | None = None,
+) -> Outcome:
+    """Execute every missing run of the plan; if this process dies, the progress of the runs is kept.
+
+    With `rehearsed`, the plan has short versions of the full runs. The key of each run is added to `begun` when it
+    begins, and `on_result` is called now and then while there are new results.
+
+    Raises StoppedBySignal, which is a KeyboardInterrupt, if a signal asks the driver to end.
+    """
+    check_imported_encoders(plan, site.runs)
+    with DriverShutdown() as shutdown, driver_folder(site) as folder, connect_to_ray(site.ray_address):
+        if not site.is_local:
+            check_all_nodes([str(folder), str(site.data)])
+        gpus, resources = _choose_resources(plan, site, rehearsed, say)
+        write_specs(plan, site.runs)
+        context = make_run_context(plan, site)
+        if rehearsed:
+            context = adapt_context(context, plan.missing)
+        if gpus.count and site.compiles is None:
+            _check_compiled_code(plan, context, gpus, say)
+        setup = TrialSetup(context, folder, package_versions())
+
+        queue = RunQueue(plan, site.runs, begun)
+        searcher = PlanSearcher(queue, resources, setup, say)
+        shutdown.let_runs_finish(setup.stop_file(), searcher.close, say)
+        with Progress(queue, say, on_result), Watchdog(queue, say):
+            _fit_tuner(searcher, setup)
+        shutdown.raise_if_stopped()
+        if queue.left:
+            raise KeyboardInterrupt  # Tune returns without an error when it is interrupted
+        return Outcome(queue.ended, queue.errors, gpus)
+
+
+def _choose_resources(
+    plan: Plan, site: Site, rehearsed: RehearsedRuns | None, say: Say
+) -> tuple[ClusterGpus, dict[str, Resources]]:
+    """Return the GPUs of the cluster and the resources of each run; check that the nodes have them, and name them."""
+    nodes = node_resources()
+    gpus = summarize_gpus(nodes)
+    try:
+        resources = rehearsed.choose_resources(site, gpus) if rehearsed else choose_resources(plan, site, gpus)
+        check_resources_fit(nodes, resources.values())
+    except ConfigError:
+        if is_job_short_of_nodes(len(nodes)):
+            say("a node is missing; the job needs other nodes")
+            request_requeue()
+        raise
+    if idle := describe_idle_gpus(nodes, site.threads):
+        say("; ".join(idle))
+    if summary := describe_widths(resources.values()):
+        say(summary)
+    if rehearsed and gpus.count:
+        say(describe_duration(plan.missing, resources, gpus.count))
+    return gpus, resources
+
+
+def _check_compiled_code(plan: Plan, context: RunContext, gpus: ClusterGpus, say: Say) -> None:
+    """Let the GPUs compare compiled with plain code wherever no verdict is stored; raise UserError if they cannot."""
+    keys = list_runs_to_check([run.key for run in plan.missing], plan.specs)
+    if not keys:
+        return
+    say(f"checking {pluralize(len(keys), 'form')} of compiled code; a new one takes minutes")
+    check = ray.remote(num_cpus=gpus.cores_per_gpu, num_gpus=1)(_check_on_gpu)
+    context = replace(context, device="cuda:0", threads=gpus.cores_per_gpu)
+    count = min(len(keys), gpus.count)
+    notes = []
+    try:
+        for own_notes in ray.get([check.remote(keys[first::count], context) for first in range(count)]):
+            notes += own_notes
+    except RayError as error:
+        if isinstance(error, RayTaskError) and isinstance(error.cause, UserError):
+            raise error.cause from None
+        remedy = "set HARNESS_COMPILE=0 to compile nothing"
+        raise ConfigError(f"compiled code cannot be checked ({describe_error(error)})", remedy) from None
+    for note in dict.fromkeys(notes):
+        say(note)
+
+
+def _check_on_gpu(keys: list[str], context: RunContext) -> list[str]:
+    from harness.execution.compile_check import check_compilations  # noqa: PLC0415  # imports torch
+
+    return check_compilations(keys, context)
+
+
+def _fit_tuner(searcher: PlanSearcher, setup: TrialSetup) -> None:
+    own_node = ray.get_runtime_context().get_node_id()
+    tuner = tune.Tuner(
+        tune.with_resources(partial(_run_trial, setup=setup), partial(request_resources, own_node=own_node)),
+        tune_config=tune.TuneConfig(
+            search_alg=searcher,
+            scheduler=EarlyStopping(searcher),
+            num_samples=-1,  # the searcher says when there are no more runs
+            reuse_actors=True,  # a new process needs many seconds to import torch and to compile the loader
+            trial_dirname_creator=lambda trial: trial.trial_id,
+        ),
+        run_config=tune.RunConfig(
+            name="runs",
+            storage_path=str(setup.folder),  # a temporary folder is enough, because the runs have their own
+            failure_config=tune.FailureConfig(max_failures=REHEARSAL_RETRIES if setup.context.rehearsal else RETRIES),
+            callbacks=[Recovery(searcher)],
+            verbose=0,
+        ),
+    )
+    tuner.fit()
+
+
+def _run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
+    from harness.launch.trial import run_trial  # noqa: PLC0415  # imports torch, which the driver does without
+
+    run_trial(config, setup)
+
+
+def request_resources(config: dict[str, Any], own_node: str) -> tune.PlacementGroupFactory:
+    """Return what Tune reserves for a trial.
+
+    Ray Train reserves its workers itself. Their trial stays on the driver's node, as Ray's guide advises, so that the
+    loss of any other node leaves Ray Train's controller alive.
+    """
+    resources = Resources(**config["resources"])
+    if resources.workers == 1:
+        return tune.PlacementGroupFactory([{"CPU": resources.cpus, "GPU": resources.gpu}])
+    return tune.PlacementGroupFactory([{"memory": 2**20}], bundle_label_selector=[{"ray.io/node-id": own_node}])
+
+
+@dataclass
+class _Trial:
+    """A trial that Tune has not completed, with the state and the error that it has last reported."""
+
+    run: PlannedRun
+    companions: list[PlannedRun]
+    resources: Resources
+    state: str = "waiting"
+    error: str = PROCESS_DIED
+    has_lost_to_rivals: bool = False
+
+
+class PlanSearcher(Searcher):
+    """Gives Tune the runs of a queue, as many at a time as the cluster has CPUs and GPUs; Ray decides where they run.
+
+    No run overtakes an earlier one that is ready, because narrow runs would take every GPU that a wide one waits for.
+    """
+
+    def __init__(self, queue: RunQueue, resources: dict[str, Resources], setup: TrialSetup, say: Say) -> None:
+        super().__init__()
+        self._queue, self._resources, self._setup, self._say = queue, resources, setup, say
+        self._trials: dict[str, _Trial] = {}
+        self._is_closed = False
+        self._nodes: dict[str, Node] = dict(list_nodes())
+        self._nodes_polled_at = time.monotonic()
+        self._too_wide: set[Resources] = set()  # for the nodes that are left
+
+    def __getstate__(self) -> None:
+        """Give Tune nothing to save, because the next command finds the state of every run in its record."""
+
+    def save(self, checkpoint_path: str) -> None:
+        """Save nothing, for the same reason."""
+
+    def close(self) -> None:
+        """Start no more runs."""
+        self._is_closed = True
+
+    def suggest(self, trial_id: str) -> dict[str, Any] | str | None:
+        """Return the config of the next trial, None if no run can start yet, or FINISHED."""
+        if not self._is_closed:
+            self._poll_nodes()
+            for run in self._queue.list_ready():
+                resources = self._resources[run.key]
+                if resources in self._too_wide:
+                    continue
+                if not self._has_room(resources):
+                    return None
+                if group := self._queue.take(run):
+                    self._trials[trial_id] = _Trial(run, group[1:], resources)
+                    return _describe_trial(self._trials[trial_id])
+        if self._trials or (self._queue.left and not self._is_closed):
+            return None
+        return str(Searcher.FINISHED)
+
+    def _has_room(self, resources: Resources) -> bool:
+        trials = [trial for trial in self._trials.values() if trial.resources not in self._too_wide]
+        # The sums can promise more than Ray finds, if runs share GPUs or other jobs use the cluster.
+        if any(trial.state == "waiting" and trial.resources.workers > resources.workers for trial in trials):
+            return False
+        wanted = [resources, *(trial.resources for trial in trials)]
+        cpus = sum(one.workers * one.cpus for one in wanted)
+        gpus = round(sum(one.workers * one.gpu for one in wanted), 4)  # Ray counts in ten-thousandths
+        return cpus <= self._count("CPU") and gpus <= self._count("GPU")
+
+    def _count(self, resource: str) -> float:
+        return sum(node.get(resource, 0) for node in self._nodes.values())
+
+    def _poll_nodes(self) -> None:
+        """Notice nodes that have left or joined. A run for which too few are left waits, and lets the others pass."""
+        if time.monotonic() - self._nodes_polled_at < NODE_POLL_INTERVAL_S:
+            return
+        self._nodes_polled_at = time.monotonic()
+        nodes = list_nodes()
+        if nodes.keys() == self._nodes.keys():
+            return
+        gone = len(self._nodes.keys() - nodes.keys())
+        new = len(nodes.keys() - self._nodes.keys())
+        self._say(f"Ray's nodes: {gone} gone, {new} new, {len(nodes)} living")
+        self._nodes = dict(nodes)
+        needed = {self._resources[key] for key in self._queue.left}
+        too_wide = {one for one in needed if count_places(nodes.values(), one) < one.workers}
+        for resources in too_wide - self._too_wide:
+            outcome = "the job needs other nodes" if request_requeue() else "such runs wait for a new node"
+            self._say(f"the nodes have no room for {describe_resources(resources)}; {outcome}")
+        self._too_wide = too_wide
+
+    def on_trial_result(self, trial_id: str, result: dict[str, Any]) -> None:
+        trial = self._trials[trial_id]
+        trial.state = result["state"]
+        trial.error = result.get("error", PROCESS_DIED)
+
+    def on_trial_complete(self, trial_id: str, result: dict[str, Any] | None = None, error: bool = False) -> None:
+        trial = self._trials.pop(trial_id)
+        if trial.state in FINISHED_STATES:
+            self._queue.end(trial.run, trial.state)
+        elif trial.has_lost_to_rivals:
+            with suppress(OSError, RecordError):  # without its record, the run would only be trained to its end
+                end_idle_run(self._queue.runs, trial.run.key, "stopped", describe_stop(trial.run.rivals))
+                self._setup.stop_file(trial.run.key).unlink()
+            self._queue.put_back(trial.run)
+        elif trial.state == "interrupted" or self._is_closed:
+            self._queue.put_back(trial.run)
+        elif error and self._queue.has_advanced(trial.run) and not self._setup.context.rehearsal:
+            # Tune's retries are used up, but a run of weeks may lose any number of nodes.
+            self._say(f"retrying {run_title(trial.run)}: {trial.error}")
+            self._queue.put_back(trial.run)
+        else:
+            self._queue.fail(trial.run, trial.error)
+        for companion in trial.companions:
+            self._queue.put_back(companion)
+        if error:
+            self._release_workers(trial_id)
+
+    def on_trial_retry(self, trial_id: str) -> None:
+        trial = self._trials[trial_id]
+        self._say(f"retrying {run_title(trial.run)}: {trial.error}")
+        trial.state, trial.error = "waiting", PROCESS_DIED
+        self._release_workers(trial_id)
+
+    def _release_workers(self, trial_id: str) -> None:
+        """Free the CPUs and GPUs of Ray Train; without a dashboard, Ray keeps them after its controller has died."""
+        with suppress(OSError, ValueError):  # the run has one worker, or its workers have not started
+            group_id = bytes.fromhex(self._setup.placement_file(trial_id).read_text())
+            remove_placement_group(PlacementGroup(ray.PlacementGroupID(group_id)))
+
+    def stop_early(self, trial_id: str) -> None:
+        """Ask the run of a trial to stop for good."""
+        trial = self._trials[trial_id]
+        with suppress(OSError):  # the run would only be trained further
+            self._setup.stop_file(trial.run.key).touch()
+            trial.has_lost_to_rivals = True
+
+
+def _describe_trial(trial: _Trial) -> dict[str, Any]:
+    run = trial.run
+    return {
+        "key": run.key,
+        "cell": run.cells[0],
+        "seed": run.seed,
+        "swept": dict(run.swept),
+        "rivals": run.rivals,
+        "updates": int(run.spec.updates),
+        "resources": asdict(trial.resources),
+        "companions": [companion.key for companion in trial.companions],
+    }
+
+
+class Recovery(tune.Callback):
+    """Tells the searcher when Tune tries a trial again."""
+
+    def __init__(self, searcher: PlanSearcher) -> None:
+        self._searcher = searcher
+
+    def on_trial_recover(self, iteration: int, trials: list[Any], trial: Any, **_info: Any) -> None:
+        self._searcher.on_trial_retry(trial.trial_id)
+
+
+class EarlyStopping(FIFOScheduler):
+    """Keeps one ASHA for each group of rivals, so that a method is only ever compared with itself.
+
+    A trial that ASHA gives up is asked to stop by itself. If Tune ended it, its workers would keep their GPUs.
+    """
+
+    def __init__(self, searcher: PlanSearcher) -> None:
+        super().__init__()
+        self._searcher = searcher
+        self._ashas: dict[str, ASHAScheduler] = {}
+
+    def on_trial_add(self, tune_controller: Any, trial: Any) -> None:
+        rivals = trial.config["rivals"]
+        if not rivals:
+            return
+        if rivals not in self._ashas:
+            self._ashas[rivals] = ASHAScheduler(
+                time_attr="tenths",
+                metric=ASHA_METRIC,
+                mode="max",
+                max_t=10,
+                grace_period=ASHA_TENTHS,
+                reduction_factor=ASHA_REDUCTION,
+            )
+        self._ashas[rivals].on_trial_add(tune_controller, trial)
+
+    def on_trial_result(self, tune_controller: Any, trial: Any, result: dict[str, Any]) -> str:
+        asha = self._ashas.get(trial.config["rivals"])
+        # ASHA would count the later accuracy of a resumed run for a comparison that the run has missed
+        is_compared = result.get("tenths") == ASHA_TENTHS
+        if asha and is_compared and asha.on_trial_result(tune_controller, trial, result) == asha.STOP:
+            self._searcher.stop_early(trial.trial_id)
+        return str(self.CONTINUE)
+
+    def choose_trial_to_run(self, tune_controller: Any) -> None:
+        """Choose none, so that Tune starts all trials in their order.
+
+        FIFOScheduler would give the process of a finished trial to one whose own is just starting, and end that.
+        """

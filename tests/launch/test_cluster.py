@@ -1,0 +1,141 @@
+"""Check the connection to Ray: problems are reported within seconds, in one sentence."""
+
+from __future__ import annotations
+
+import socket
+import threading
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from harness.core.errors import ConfigError
+from harness.launch.gpus import Resources
+from tests.support.old_driver import OLD_DRIVER_MESSAGE, install_old_driver
+
+pytest.importorskip("ray")
+from ray.exceptions import RayTaskError, WorkerCrashedError
+
+from harness.launch import cluster
+from harness.launch.cluster import connect_to_ray
+
+
+def test_a_closed_port_is_reported_at_once(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a closed port is reported without calling Ray, which would retry for minutes."""
+    monkeypatch.setattr(cluster.ray, "init", pytest.fail)
+    with socket.socket() as free:
+        free.bind(("127.0.0.1", 0))
+        address = f"127.0.0.1:{free.getsockname()[1]}"  # the port is taken, but nobody listens there
+        with pytest.raises(ConfigError, match="no Ray answers there"), connect_to_ray(address):
+            pass
+
+
+@pytest.mark.parametrize("said", [b"", b"SSH-2.0-OpenSSH_9.2\r\n"], ids=["a dead tunnel", "another service"])
+def test_another_service_than_ray_is_reported_at_once(said: bytes, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(cluster.ray, "init", pytest.fail)
+    with socket.create_server(("127.0.0.1", 0)) as server:
+
+        def answer() -> None:
+            connection, _ = server.accept()
+            connection.sendall(said)
+            connection.close()
+
+        threading.Thread(target=answer, daemon=True).start()
+        address = f"127.0.0.1:{server.getsockname()[1]}"
+        with pytest.raises(ConfigError, match="no Ray answers there"), connect_to_ray(address):
+            pass
+
+
+def test_an_address_that_does_not_answer_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a connection to an address behind a silent firewall ends with an error after a few seconds."""
+    tried: list[tuple[object, float]] = []
+
+    def swallowed(address: object, timeout: float) -> None:
+        tried.append((address, timeout))
+        raise TimeoutError("timed out")
+
+    monkeypatch.setattr(cluster.socket, "create_connection", swallowed)
+    with (
+        pytest.raises(ConfigError, match=r"RAY_ADDRESS=head:6379: no Ray answers there"),
+        connect_to_ray("head:6379"),
+    ):
+        pass
+    assert tried == [(("head", 6379), cluster.CONNECT_TIMEOUT_S)]
+    assert cluster.CONNECT_TIMEOUT_S <= 6
+
+
+@pytest.mark.parametrize("address", ["head", "head:", ":6379", "head:port", "head:99999"])
+def test_a_malformed_address_is_explained(address: str) -> None:
+    """Check that the error for a malformed RAY_ADDRESS explains the valid format."""
+    with pytest.raises(ConfigError, match="must be host:port"), connect_to_ray(address):
+        pass
+
+
+def test_the_ray_client_is_refused() -> None:
+    """Check that ray:// addresses are refused: the sweep would run without this process's terminal and signals."""
+    refusal = r"ray://\*\*\*@head:10001: ray:// addresses are not supported; use host:6379"
+    with pytest.raises(ConfigError, match=refusal), connect_to_ray("ray://user:secret@head:10001"):
+        pass
+
+
+@pytest.mark.parametrize("busy", [1, cluster.START_ATTEMPTS])
+def test_a_slow_start_of_ray_is_retried(busy: int, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that Ray's startup is retried after its timeout of 30 s on a busy machine, a limited number of times."""
+    begun: list[str] = []
+
+    def init(address: str, **_options: object) -> None:
+        begun.append(address)
+        if len(begun) <= busy:
+            raise Exception("The current node timed out during startup. This could happen")  # Ray's real message
+
+    monkeypatch.setattr(cluster.ray, "init", init)
+    monkeypatch.setattr(cluster.ray, "shutdown", lambda: None)
+    if busy == cluster.START_ATTEMPTS:
+        with pytest.raises(ConfigError, match="too busy; run the same command again"), connect_to_ray(None):
+            pass
+    else:
+        with connect_to_ray(None):
+            pass
+    assert begun == ["local"] * min(busy + 1, cluster.START_ATTEMPTS)
+
+
+def test_other_errors_of_ray_are_not_retried(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that errors in Ray's startup that waiting cannot fix are raised unchanged."""
+    monkeypatch.setattr(cluster.ray, "init", lambda **_options: (_ for _ in ()).throw(OSError("no sockets left")))
+    with pytest.raises(OSError, match="no sockets left"), connect_to_ray(None):
+        pass
+
+
+def test_a_driver_that_is_too_old_is_refused_before_any_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def ask_node(*_: object, **__: object) -> object:
+        try:
+            return cluster.list_local_gpus()
+        except Exception as error:
+            raise RayTaskError("list_local_gpus", "", error).as_instanceof_cause() from None
+
+    install_old_driver(tmp_path, monkeypatch)
+    monkeypatch.setattr(cluster, "ray", Mock(get=ask_node))
+    monkeypatch.setattr(cluster, "pin_to_node", str)
+    monkeypatch.setattr(cluster, "list_nodes", lambda: {"a1": {"GPU": 1.0}})
+    with pytest.raises(ConfigError, match=OLD_DRIVER_MESSAGE):
+        cluster.node_resources()
+    cluster.ray.get = Mock(side_effect=WorkerCrashedError)
+    assert cluster.node_resources() == [{"GPU": 1.0}], "a lost process says nothing about the GPU"
+
+
+@pytest.mark.parametrize(
+    ("cpus", "gpu", "places"),
+    [(4, 1.0, 5), (8, 1.0, 3), (1, 0.3, 18), (5, 0.0, 7)],
+    ids=["GPUs", "cores", "shares", "CPUs"],
+)
+def test_a_run_is_refused_if_its_workers_fit_on_no_nodes(cpus: int, gpu: float, places: int) -> None:
+    nodes = [{"CPU": 16, "GPU": 2}, {"CPU": 14, "GPU": 4}, {"CPU": 10}]
+    cluster.check_resources_fit(nodes, [Resources(workers=places, cpus=cpus, gpu=gpu)])
+    with pytest.raises(ConfigError, match=f"room for {places}"):
+        cluster.check_resources_fit(nodes, [Resources(workers=places + 1, cpus=cpus, gpu=gpu)])
+
+
+def test_gpus_without_cores_are_named() -> None:
+    nodes = [{"CPU": 16, "GPU": 8}]
+    assert cluster.describe_idle_gpus(nodes, threads=2) is None
+    assert "4 of 8 GPUs" in cluster.describe_idle_gpus(nodes, threads=4)[0]

@@ -1,0 +1,153 @@
+"""Check in which order the runs of a plan become ready, also beside a second command."""
+
+from __future__ import annotations
+
+import errno
+from collections.abc import Callable
+from unittest.mock import Mock
+
+import pytest
+
+from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
+from harness.launch import queue as queue_module
+from harness.launch.plan import Plan, PlannedRun
+from harness.launch.queue import RunQueue
+from harness.specs.base import find_encoder_key
+from harness.tracking.attempt import Attempt
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import RunsFolder
+
+Planning = Callable[..., Plan]
+Holding = Callable[[str], Attempt]
+
+
+@pytest.fixture(autouse=True)
+def _no_pause(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(queue_module, "POLL_INTERVAL_S", 0.0)
+
+
+@pytest.fixture
+def queue(planned: Planning, two_cells: ExpandedTable, runs: RunsFolder) -> RunQueue:
+    return RunQueue(planned(two_cells), runs)
+
+
+def take_ready(queue: RunQueue) -> list[PlannedRun]:
+    return [run for run in queue.list_ready() if queue.take(run)]
+
+
+def find_probe(queue: RunQueue, pretraining: PlannedRun) -> PlannedRun:
+    (probe,) = (run for run in queue.plan.runs if find_encoder_key(run.spec) == pretraining.key)
+    return probe
+
+
+def end_attempt(attempt: Attempt, state: str) -> None:
+    attempt.end(attempt.record.with_end(state, 1.0))
+    attempt.release()
+
+
+def test_an_evaluation_waits_only_for_its_own_encoder(queue: RunQueue) -> None:
+    byol, simclr, untrained = take_ready(queue)
+    assert [byol.kind, simclr.kind, untrained.kind] == ["pretrain", "pretrain", "linear"]
+    assert take_ready(queue) == []
+    queue.end(simclr, "done")
+    assert take_ready(queue) == [find_probe(queue, simclr)]
+
+
+@pytest.mark.parametrize(("end", "of_probe"), [("failed", "skipped"), ("diverged", "diverged"), ("stopped", "stopped")])
+def test_an_encoder_without_a_result_is_not_evaluated(queue: RunQueue, end: str, of_probe: str) -> None:
+    byol, *_ = take_ready(queue)
+    queue.end(byol, end)
+    assert queue.ended == {byol.key: end, find_probe(queue, byol).key: of_probe}
+    assert take_ready(queue) == []
+
+
+@pytest.mark.parametrize(("end", "is_chosen"), [("done", True), ("diverged", True), ("failed", False)])
+def test_a_choice_needs_an_outcome_of_every_candidate(
+    planned: Planning, runs: RunsFolder, end: str, is_chosen: bool
+) -> None:
+    table = expand_table("8", "laptop", seeds=1, cell="byol")
+    replicate = table.replicates[0]
+    queue = RunQueue(planned(table), runs)
+    (pretraining,) = take_ready(queue)
+    queue.end(pretraining, "done")
+    *others, last = take_ready(queue)
+    for candidate in others:
+        queue.end(candidate, "done")
+    assert take_ready(queue) == []
+    queue.end(last, end)
+    assert [run.key for run in take_ready(queue)] == ([replicate.evaluation_key] if is_chosen else [])
+
+
+def test_a_run_that_is_put_back_keeps_its_place(queue: RunQueue) -> None:
+    byol, simclr, _ = take_ready(queue)
+    queue.end(simclr, "done")
+    queue.put_back(byol)
+    assert take_ready(queue) == [byol, find_probe(queue, simclr)]
+
+
+def test_probes_of_the_same_features_are_taken_together(
+    planned: Planning, runs: RunsFolder, write: Callable[..., Record]
+) -> None:
+    table = expand_table("7", "laptop", seeds=1)
+    for replicate in table.replicates:
+        if replicate.pretraining:
+            write(replicate.encoder, "done")
+    queue = RunQueue(planned(table), runs)
+    groups = [queue.take(run) for run in queue.list_ready()]
+    assert max(map(len, groups)) > 1
+    assert sum(map(len, groups)) == len(queue.left)
+    assert all(len({run.spec.shared_features for run in group}) == 1 for group in groups)
+
+
+def test_the_run_of_another_command_is_waited_for(queue: RunQueue, hold: Holding) -> None:
+    byol = queue.plan.runs[0]
+    other = hold(byol.key)
+    assert byol not in take_ready(queue)
+    assert byol.key in queue.list_running()
+    end_attempt(other, "done")
+    assert take_ready(queue) == [find_probe(queue, byol)]
+
+
+def test_the_run_of_a_command_that_has_ended_is_continued(queue: RunQueue, hold: Holding) -> None:
+    byol = queue.plan.runs[0]
+    other = hold(byol.key)
+    take_ready(queue)
+    other.release()
+    assert take_ready(queue) == [byol]
+
+
+@pytest.mark.parametrize("has_advanced", [False, True])
+def test_a_run_that_fails_in_another_command_is_repeated_only_if_it_advances(
+    queue: RunQueue, hold: Holding, has_advanced: bool
+) -> None:
+    byol = queue.plan.runs[0]
+    other = hold(byol.key)
+    take_ready(queue)
+    if has_advanced:
+        (other.folder / "checkpoints").mkdir()
+        (other.folder / "checkpoints" / "checkpoint-000000005.pt").touch()
+    end_attempt(other, "failed")
+    assert take_ready(queue) == ([byol] if has_advanced else [])
+    assert (byol.key in queue.left) == has_advanced
+
+
+def test_a_run_that_has_failed_before_the_command_is_repeated(queue: RunQueue, hold: Holding) -> None:
+    byol = queue.plan.runs[0]
+    end_attempt(hold(byol.key), "failed")
+    assert byol in take_ready(queue)
+
+
+def test_a_run_whose_state_cannot_be_read_is_asked_again(queue: RunQueue, monkeypatch: pytest.MonkeyPatch) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr(queue_module, "read_status", Mock(side_effect=OSError(errno.ESTALE, "Stale file handle")))
+        assert take_ready(queue) == []
+    assert len(take_ready(queue)) == 3
+
+
+def test_the_record_of_a_dead_run_gets_the_reason(queue: RunQueue, hold: Holding, runs: RunsFolder) -> None:
+    byol, *_ = take_ready(queue)
+    hold(byol.key).release()
+    queue.fail(byol, "its process died")
+    record = runs.read(byol.key)
+    assert (record.state, record.error) == ("failed", "its process died")

@@ -1,0 +1,301 @@
+"""Check what Ray Tune is given and what it does with it: order, retries, and early stopping.
+
+tests/chain/test_nodes.py kills whole nodes.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+import threading
+import time
+from collections.abc import Callable
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any
+from unittest.mock import Mock, patch
+
+import pytest
+
+from harness import Study
+from harness.config.expand import expand_table
+from harness.config.expanded_table import ExpandedTable
+from harness.core.lease import read_lease
+from harness.execution.context import RunContext
+from harness.launch.driver import TrialSetup
+from harness.launch.gpus import Resources
+from harness.launch.plan import Plan
+from harness.launch.queue import RunQueue
+from harness.launch.site import Site
+from harness.specs.base import find_encoder_key
+from harness.tracking.attempt import Attempt, begin_attempt
+from harness.tracking.record import Record
+from harness.tracking.runs_folder import RunsFolder
+from tests.support.ray_settings import RAY_HEAD_OPTIONS
+
+pytest.importorskip("ray.tune")
+import ray.train.torch
+from ray.cluster_utils import Cluster
+
+from harness.launch import trial, tune
+
+Planning = Callable[..., Plan]
+NODE = {"CPU": 8.0, "GPU": 8.0}
+
+
+def on_gpus(count: int) -> Resources:
+    return Resources(workers=count, cpus=1, gpu=1.0)
+
+
+class Handout:
+    """Asks a searcher for trials as Tune does, on nodes that only report their resources."""
+
+    def __init__(self, plan: Plan, widths: list[int], folder: Path, runs: RunsFolder) -> None:
+        self.queue, self.said = RunQueue(plan, runs), list[str]()
+        self.keys = [run.key for run in plan.missing]
+        resources = dict.fromkeys(self.keys, on_gpus(1)) | dict(zip(self.keys, map(on_gpus, widths), strict=False))
+        self.setup = TrialSetup(RunContext(runs=str(runs.path), data="", commit=""), folder, {})
+        self.searcher = tune.PlanSearcher(self.queue, resources, self.setup, self.said.append)
+        self.configs: dict[str, dict[str, Any]] = {}
+        self._trial_ids: dict[int, str] = {}
+
+    def start(self) -> list[int]:
+        """Return the places in the plan of all runs that are handed out now."""
+        places = []
+        while isinstance(config := self.searcher.suggest(trial_id := str(len(self.configs))), dict):
+            self.configs[trial_id] = config
+            places.append(self.keys.index(config["key"]))
+            self._trial_ids[places[-1]] = trial_id
+        return places
+
+    def trial(self, place: int) -> SimpleNamespace:
+        return SimpleNamespace(trial_id=self._trial_ids[place], config=self.configs[self._trial_ids[place]])
+
+    def report(self, place: int, state: str) -> None:
+        self.searcher.on_trial_result(self._trial_ids[place], {"state": state})
+
+    def end(self, place: int, state: str = "done", error: bool = False) -> None:
+        self.report(place, state)
+        self.searcher.on_trial_complete(self._trial_ids[place], error=error)
+
+
+@pytest.fixture
+def nodes(monkeypatch: pytest.MonkeyPatch) -> dict[str, dict[str, float]]:
+    living = {"a": NODE, "b": NODE}
+    monkeypatch.setattr(tune, "list_nodes", living.copy)
+    monkeypatch.setattr(tune, "NODE_POLL_INTERVAL_S", 0.0)
+    return living
+
+
+@pytest.fixture
+def hand_out(planned: Planning, runs: RunsFolder, tmp_path: Path, nodes: object) -> Callable[..., Handout]:
+    """Return a function that queues pretrainings of Table 5b, one for each width."""
+
+    def make(*widths: int) -> Handout:
+        plan = planned(expand_table("5b", "laptop", seeds=3))
+        pretrainings = tuple(run for run in plan.runs if run.spec.is_pretraining)[: len(widths)]
+        return Handout(replace(plan, runs=pretrainings), list(widths), tmp_path, runs)
+
+    return make
+
+
+def test_a_wide_run_starts_as_soon_as_enough_gpus_are_free_anywhere(hand_out: Callable[..., Handout]) -> None:
+    assert hand_out(1, 1, 1, 1, 8).start() == [0, 1, 2, 3, 4]
+
+
+def test_no_narrow_run_overtakes_a_wide_one(hand_out: Callable[..., Handout]) -> None:
+    trials = hand_out(8, 1, 8, 1)
+    trials.start()
+    trials.report(0, "running")
+    assert trials.start() == [1]
+    trials.end(0)
+    assert trials.start() == [2]
+    assert trials.start() == [], "Ray has not yet found the GPUs of the wide run"
+    trials.report(2, "running")
+    assert trials.start() == [3]
+
+
+def test_a_run_that_fits_on_no_node_waits_for_a_new_one(
+    hand_out: Callable[..., Handout], nodes: dict[str, dict[str, float]]
+) -> None:
+    trials = hand_out(16, 8)
+    del nodes["b"]
+    assert trials.start() == [1]
+    trials.end(1)
+    assert trials.searcher.suggest("trial") is None
+    nodes["c"] = NODE
+    assert trials.start() == [0]
+
+
+@pytest.mark.parametrize(("width", "is_requeued"), [(8, False), (16, True)])
+def test_a_slurm_job_is_requeued_only_for_a_node_that_it_needs(
+    hand_out: Callable[..., Handout],
+    nodes: dict[str, dict[str, float]],
+    width: int,
+    is_requeued: bool,
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setenv("HARNESS_REQUEUE_FILE", str(tmp_path / "requeue"))
+    trials = hand_out(width)
+    trials.start()
+    del nodes["b"]
+    trials.start()
+    assert (tmp_path / "requeue").exists() == is_requeued
+
+
+def test_a_run_that_advances_survives_any_number_of_failed_trials(
+    hand_out: Callable[..., Handout], hold: Callable[[str], Attempt]
+) -> None:
+    trials = hand_out(1)
+    for update in range(30):
+        assert trials.start() == [0]
+        attempt = hold(trials.keys[0])
+        (attempt.folder / "checkpoints").mkdir(exist_ok=True)
+        (attempt.folder / "checkpoints" / f"checkpoint-{update:09d}.pt").touch()
+        attempt.release()
+        trials.end(0, "running", error=True)
+    assert trials.start() == [0]
+    trials.end(0, "running", error=True)
+    assert trials.queue.ended == {trials.keys[0]: "failed"}
+
+
+def test_no_run_starts_after_a_signal(hand_out: Callable[..., Handout]) -> None:
+    trials = hand_out(16, 16)
+    trials.start()
+    trials.searcher.close()
+    assert trials.searcher.suggest("trial") is None
+    trials.end(0, "interrupted")
+    assert trials.searcher.suggest("trial") == tune.Searcher.FINISHED
+    assert list(trials.queue.left) == trials.keys
+
+
+def search(**changes: Any) -> Study:
+    options = {"over": {"optimizer.base_lr": "log:0.02:2"}, "trials": 3, "stop_early": True, "name": "mine"}
+    return Study(method=["byol", "simclr"], say=lambda _: None, **(options | changes))
+
+
+@pytest.mark.usefixtures("elsewhere", "nodes")
+def test_asha_compares_each_method_with_itself_and_a_stopped_trial_stays_stopped(
+    runs: RunsFolder, hold: Callable[[str], Attempt], tmp_path: Path
+) -> None:
+    trials = Handout(search().plan().plan, [], tmp_path, runs)
+    asha = tune.EarlyStopping(trials.searcher)
+    places = trials.start()[:6]
+    assert [trials.trial(place).config["swept"].keys() for place in places] == [{"optimizer.base_lr"}] * 6
+    for place, accuracy in zip(places, (80, 40, 70, 50, 90, 30), strict=True):  # BYOL and SimCLR in turns
+        asha.on_trial_add(None, trials.trial(place))
+        asha.on_trial_result(None, trials.trial(place), {"tenths": tune.ASHA_TENTHS, tune.ASHA_METRIC: accuracy})
+    stopped = [place for place in places if trials.setup.stop_file(trials.keys[place]).exists()]
+    assert stopped == [2, 5]
+
+    hold(trials.keys[2]).release()
+    trials.end(2, "interrupted")
+    assert trials.start() == []
+    (probe,) = (run.key for run in trials.queue.plan.runs if find_encoder_key(run.spec) == trials.keys[2])
+    assert trials.queue.ended == {trials.keys[2]: "stopped", probe: "stopped"}
+
+    def is_to_do(study: Study) -> bool:
+        return trials.keys[2] in {run.key for run in study.plan().plan.missing}
+
+    assert not is_to_do(search())
+    assert not is_to_do(search(trials=5))
+    assert is_to_do(search(stop_early=False))
+    assert is_to_do(search(name="another"))
+
+
+@pytest.mark.ray
+@pytest.mark.slow
+@pytest.mark.timeout(1200)
+def test_runs_that_always_fail_do_not_hold_up_the_others(
+    tmp_path: Path,
+    data: Path,
+    runs: RunsFolder,
+    planned: Planning,
+    two_cells: ExpandedTable,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(tune, "RETRIES", 1)
+    plan = planned(two_cells)
+    dying, raising = (run for run in plan.runs if run.kind == "pretrain")
+    (runs.attempt_folder(raising.key) / "spool.jsonl").mkdir(parents=True)  # so the run cannot write this file
+    killed, is_over = set[int](), threading.Event()
+
+    def kill_every_attempt() -> None:
+        while not is_over.wait(0.05):
+            owner = read_lease(runs.attempt_folder(dying.key))
+            if owner is not None and owner.pid not in (*killed, os.getpid()):
+                killed.add(owner.pid)
+                os.kill(owner.pid, signal.SIGKILL)
+
+    threading.Thread(target=kill_every_attempt, daemon=True).start()
+    outcome = tune.execute_plan(plan, Site(home=tmp_path, data=data, tracking_uri=""), print)
+    is_over.set()
+
+    assert sorted(outcome.statuses.values()) == ["done", "failed", "failed", "skipped", "skipped"]
+    assert len(killed) == 2
+    assert "its process died" in outcome.errors[dying.key]
+    assert "IsADirectoryError" in outcome.errors[raising.key]
+    assert runs.read(dying.key).error == outcome.errors[dying.key]
+    assert not list((tmp_path / "ray").iterdir()), "Ray's temporary files must be deleted"
+
+
+def replace_training(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let the trials and workers of a real Ray only write a record, with their process; they need no real GPU."""
+
+    def write_record(config: dict[str, Any], setup: TrialSetup, _device: str) -> dict[str, str]:
+        if config["resources"]["workers"] == 1 or ray.train.get_context().get_world_rank() == 0:
+            facts = {"kind": "", "spec": {}, "commit": "", "environment": {"pid": os.getpid()}}
+            record = Record(key=config["key"], state="running", started_unix_s=time.time(), **facts)
+            attempt = begin_attempt(RunsFolder(Path(setup.context.runs)), record.key, lambda _: record)
+            attempt.end(record.with_end("done", time.time()))
+            attempt.release()
+        return {"state": "done"}
+
+    def run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
+        with_gloo = Mock(return_value=ray.train.torch.TorchConfig(backend="gloo"))
+        with patch.object(trial, "execute_on_worker", write_record), patch("ray.train.torch.TorchConfig", with_gloo):
+            trial.run_trial(config, setup)
+
+    monkeypatch.setattr(tune, "_run_trial", run_trial)
+
+
+@pytest.mark.ray
+@pytest.mark.slow
+@pytest.mark.timeout(1200)
+def test_trials_reuse_processes(
+    tmp_path: Path, runs: RunsFolder, planned: Planning, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    replace_training(monkeypatch)
+    plan = planned(expand_table("5b", "laptop", seeds=1))
+    outcome = tune.execute_plan(plan, Site(home=tmp_path, data=tmp_path, tracking_uri=""), print)
+    assert outcome.statuses == {run.key: "done" for run in plan.runs}
+    assert len({runs.read(run.key).environment["pid"] for run in plan.runs}) < len(plan.runs) / 2
+
+
+@pytest.mark.ray
+@pytest.mark.soak
+@pytest.mark.timeout(1200)
+def test_runs_of_mixed_widths_on_two_nodes_all_get_their_turn(
+    tmp_path: Path, runs: RunsFolder, planned: Planning, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    half, widths = Resources(workers=1, cpus=1, gpu=0.5), {3: on_gpus(4), 7: on_gpus(2), 8: on_gpus(3)}
+    plan = planned(expand_table("5b", "laptop", seeds=2))
+    plan = replace(plan, runs=tuple(run for run in plan.runs if run.spec.is_pretraining)[:12])
+    resources = {run.key: widths.get(place, half) for place, run in enumerate(plan.runs)}
+    replace_training(monkeypatch)
+    monkeypatch.setattr(tune, "choose_resources", lambda *_: resources)
+    cluster = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS)
+    try:
+        for _ in range(2):
+            cluster.add_node(num_cpus=4, num_gpus=2, resources={"gpu_memory_gb": 80})
+        site = Site(home=tmp_path, data=tmp_path, tracking_uri="", ray_address=cluster.address, compiles=False)
+        outcome = tune.execute_plan(plan, site, print)
+    finally:
+        cluster.shutdown()
+    assert outcome.statuses == dict.fromkeys(resources, "done")
+    starts = [runs.read(run.key).started_unix_s for run in plan.runs]
+    for wide in widths:
+        later_halves = [start for place, start in enumerate(starts) if place > wide and place not in widths]
+        assert starts[wide] < min(later_halves)
