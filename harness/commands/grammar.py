@@ -125,6 +125,7 @@ def add_study_arguments(parser: ArgumentParser) -> None:
         help="such as log:0.05:1, linear:0:0.5, int:10:50, 1-log:0.001:0.1, or a list of values",
     )
     add("--trials", type=positive_int, metavar="N", help="combinations to try for each method (default: 20)")
+    add("--stop-early", action=BooleanOptionalAction, help="give up trainings that are behind others, by ASHA")
 
 
 def make_study(arguments: Mapping[str, Any], say: Say = print_notice) -> Study:

@@ -35,7 +35,7 @@ from harness.core.from_dict import from_dict, unknown_name_message
 from harness.specs.datasets import DATASETS, register_custom_datasets
 from harness.study.inputs import Importer
 
-_SEARCH_KEYS = ("over", "trials")
+_SEARCH_KEYS = ("over", "trials", "stop_early")
 _NAMES_LENGTH = 40  # if the names of several rows are longer, the name of their experiment only counts them
 _OPTIONS = {"methods": "--method", "encoders": "--encoder", "labels": "--label"}
 _FILES_TO_WRITE = {
@@ -67,6 +67,7 @@ class Modifiers(TypedDict, total=False):
     differences: bool
     plus_minus: Literal["range", "std"]
     trials: int
+    stop_early: bool
 
 
 def to_plain(value: Any, key: str) -> Any:
