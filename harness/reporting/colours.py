@@ -1,0 +1,38 @@
+"""Give each method one colour, in every figure and on the HTML page."""
+
+from __future__ import annotations
+
+import re
+import zlib
+
+GREY = "#808080"
+# Most are Okabe and Ito's, which colour-blind readers can tell apart. All can be seen on white and on black.
+METHOD_COLOURS = {
+    "BYOL": "#0072b2",
+    "SimCLR": "#d55e00",
+    "Supervised": "#009e73",
+    "Untrained encoder": GREY,
+    "Before": GREY,
+}
+EXAMPLE_COLOURS = {
+    "Barlow Twins": "#e69f00",
+    "DINO": "#cc79a7",
+    "LeJEPA": "#999933",
+    "MoCo": "#8e5ec9",
+    "SimSiam": "#56b4e9",
+    "VICReg": "#c2185b",
+}
+
+
+def choose_colour(name: str) -> str:
+    """Return the colour of a method as `#rrggbb`, given the name that tables show, such as `SimCLR (repro)`.
+
+    What follows a comma, a colon or an opening bracket does not count, so `BYOL, τ base 0.9` is BYOL. The colour
+    depends on nothing but the name; two unknown names may therefore share one, and need different markers or dashes.
+    """
+    method = re.split(r"[,:(]", name)[0].strip()
+    known = METHOD_COLOURS | EXAMPLE_COLOURS
+    if method in known:
+        return known[method]
+    others = list(EXAMPLE_COLOURS.values())
+    return others[zlib.crc32(method.encode()) % len(others)]
