@@ -16,13 +16,8 @@ from harness.config.experiment_files import is_file_name
 from harness.core.errors import ConfigError
 from harness.core.notice import print_line
 from harness.core.working_folder import hide_working_folder
-from harness.launch.site import read_site
 from harness.study.addresses import (
     address_with_seed,
-    resolve_cell,
-    resolve_run_key,
-    suggest_missing_run,
-    warn_if_outdated,
 )
 from harness.study.encoders import load_named_encoder
 from harness.study.inputs import Importer
@@ -77,30 +72,9 @@ def results(*targets: Target, **options: Any) -> pd.DataFrame:
     return Study(targets, **options).results()
 
 
-def curves(address: str, seed: int | None = None, profile: str = "laptop") -> pd.DataFrame:
-    """Return the metrics that a pretraining and its evaluation have reported so far, with a row for each report.
-
-    The columns are `step` (the number of the update), `time` and the metrics. The evaluation counts its own updates,
-    and its rows follow those of the pretraining.
-
-    Args:
-        address: a cell such as `table5b:byol`, or the first characters of a run key for the metrics of this run alone.
-        seed: the seed of the cell; by default, its first seed.
-        profile: the scale of the experiments.
-
-    """
-    runs, address = read_site().runs, address_with_seed(address, seed)
-    keys = [resolve_run_key(address, profile, runs)]
-    if ":" in address:
-        keys.append(resolve_cell(address, profile).replicates[0].evaluation_key)
-    points = []
-    for key in dict.fromkeys(keys):
-        warn_if_outdated(key, runs)
-        points += runs.metric_log(key).read()
-    if not points:
-        raise ConfigError(f"{address} has reported no metrics yet", suggest_missing_run(address, profile))
-    reports = pd.DataFrame({"step": point.step, "time": point.time_unix_ms, **point.metrics} for point in points)
-    return reports.assign(time=pd.to_datetime(reports["time"], unit="ms", utc=True))
+def curves(*targets: Target, **options: Any) -> pd.DataFrame:
+    """Return `Study(targets, **options).curves()`: a row for each value that a pretraining has reported so far."""
+    return Study(targets, **options).curves()
 
 
 @hide_working_folder()

@@ -79,14 +79,14 @@ def test_results_are_those_of_the_table(home: Path) -> None:
     assert {path: path.stat().st_mtime_ns for path in home.rglob("*")} == before, "no file may be written"
 
 
-def test_curves_contain_every_report(home: Path) -> None:
-    """Check that `curves` returns the reports of the pretraining, then those of its evaluation, or those of one run."""
-    both, alone = harness.curves("table5b:byol", seed=0), harness.curves(ENCODER[:6])
-    assert list(both["step"]) == [*range(1, 21), *range(1, 18)]
-    assert both["pretrain.loss"].count() == len(alone) == 20
-    assert both["linear.loss"].count() == 17
-    assert both["time"].is_monotonic_increasing
-    assert len(harness.curves(INTERRUPTED)) == 12, "the curves of an unfinished run must be available"
+def test_curves_have_every_report_of_finished_and_unfinished_pretrainings(home: Path) -> None:
+    losses = harness.curves("table5b").query("metric == 'pretrain.loss'")
+    assert losses.groupby(["cell", "seed"]).size().to_dict() == {("byol", 0): 20, ("simclr", 0): 12}
+    byol = losses.query("cell == 'byol'")
+    reports = RunsFolder(home / "runs").metric_log(ENCODER).read()
+    assert list(byol["value"]) == [report.metrics["pretrain.loss"] for report in reports]
+    assert list(byol["update"]) == list(range(1, 21))
+    assert byol["epoch"].max() == pytest.approx(20 * 128 / 1297)
 
 
 def read_examples() -> list[str]:
@@ -125,8 +125,11 @@ def test_an_evaluation_stands_for_its_encoder_which_is_an_ordinary_module(home: 
     ("call", "said"),
     [
         (lambda: harness.results("tabel5b"), "unknown target 'tabel5b'; did you mean 'table5b'?"),
-        (lambda: harness.curves("5b:simclear"), "unknown cell 'simclear'; did you mean 'simclr'?"),
-        (lambda: harness.curves("5b:byol", seed=1), "no metrics yet; `harness run 5b --cell byol --seeds 2 --profile"),
+        (lambda: harness.load_encoder("5b:simclear"), "unknown cell 'simclear'; did you mean 'simclr'?"),
+        (
+            lambda: harness.load_encoder("5b:byol", seed=1),
+            "no encoder yet; `harness run 5b --cell byol --seeds 2 --pro",
+        ),
         (lambda: harness.load_encoder("5b:simclr"), "no encoder yet; `harness run 5b --cell simclr --profile laptop`"),
         (lambda: harness.load_encoder(INTERRUPTED), "no encoder yet; `harness status` shows its progress"),
         (lambda: harness.load_encoder(ENCODER, seed=0), "is not a cell, such as table5b:byol; leave out the seed"),

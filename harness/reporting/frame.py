@@ -10,13 +10,16 @@ from typing import TYPE_CHECKING
 from harness.config.expanded_table import ExpandedTable
 from harness.reporting.marks import MARK_COLUMNS, count_marks
 from harness.reporting.seed_results import SeedResult, collect_results
+from harness.specs.datasets import DATASETS
 from harness.specs.metrics import find_metric, is_test_metric
+from harness.tracking.inputs import OUTDATED
 from harness.tracking.results import Results
 
 if TYPE_CHECKING:
     import pandas as pd
 
 COLUMNS = ("experiment", "cell", "seed", "metric", "value", "state", "encoder_key", "evaluation_key", *MARK_COLUMNS)
+CURVE_COLUMNS = ("experiment", "cell", "seed", "metric", "update", "epoch", "value")
 
 
 def tabulate_results(
@@ -50,6 +53,25 @@ def tabulate_results(
     if hidden := list_hidden_cells(expansion, frame):
         frame = frame[~(frame["cell"].isin(hidden) & frame["metric"].map(is_test_metric))].reset_index(drop=True)
     return frame
+
+
+def tabulate_curves(expansion: ExpandedTable, results: Results) -> pd.DataFrame:
+    """Return a row for each value that the pretraining of a cell and seed has reported, unless it is outdated."""
+    import pandas as pd  # noqa: PLC0415  # a plan should not wait for it
+
+    runs = results.find(expansion.encoders())
+    rows = []
+    for replicate in expansion.replicates:
+        spec = replicate.pretraining
+        run = runs.get(replicate.encoder_key)
+        if spec is None or run is None or run.state == OUTDATED:
+            continue
+        images = DATASETS[spec.data.dataset].images(spec.data.split)
+        for point in results.curve(replicate.encoder_key):
+            epoch = point.step * spec.schedule.update_batch / images
+            for metric, value in point.metrics.items():
+                rows.append((expansion.name, replicate.cell, replicate.seed, metric, point.step, epoch, value))
+    return pd.DataFrame(rows, columns=CURVE_COLUMNS).astype({"epoch": float, "value": float})
 
 
 def tabulate_with_settings(expansions: Iterable[ExpandedTable], results: Results) -> pd.DataFrame:

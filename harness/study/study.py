@@ -27,7 +27,7 @@ from harness.launch.gpus import ClusterGpus, check_no_bfloat16, predict_resource
 from harness.launch.plan import Plan
 from harness.launch.progress import RunSnapshot, read_snapshots
 from harness.launch.site import Site, check_site_writable, check_tables_writable, read_site
-from harness.reporting.frame import tabulate_with_settings
+from harness.reporting.frame import tabulate_curves, tabulate_with_settings
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
 from harness.reporting.tables.difference import tabulate_differences
 from harness.reporting.winners import resolve_best_baseline
@@ -288,6 +288,17 @@ class Study:
         results = self._read_records()
         expansions = [resolve_best_baseline(one, results) for one in self.selection.expansions]
         return tabulate_differences(expansions, tabulate_with_settings(expansions, results))
+
+    def curves(self) -> pd.DataFrame:
+        """Return a row for each value that a pretraining has reported so far, such as `pretrain.loss`.
+
+        The columns are `experiment`, `cell`, `seed`, `metric`, `update`, `epoch` and `value`.
+        """
+        import pandas as pd  # noqa: PLC0415  # a plan should not wait for it
+
+        self._require_runs("tabulate")
+        results = self._read_records()
+        return pd.concat([tabulate_curves(one, results) for one in self.selection.expansions], ignore_index=True)
 
     def report(self, *, pdf: bool = False, columns: int = 1) -> Report:
         """Write the tables and figures from the runs that have finished, after sending MLflow what is new.

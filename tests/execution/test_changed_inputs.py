@@ -218,7 +218,7 @@ def test_an_outdated_encoder_is_not_handed_out_silently(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """Check `harness export`, `load_encoder` and `curves`, which give no number that a table could leave out."""
+    """Check `harness export` and `load_encoder`, which give no number that a table could leave out."""
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
     monkeypatch.setenv("HARNESS_DATA", str(tmp_path / "data"))
     key = execute(short[0]).key
@@ -226,12 +226,11 @@ def test_an_outdated_encoder_is_not_handed_out_silently(
     def count_warnings() -> int:
         assert main(["export", key, "--out", str(tmp_path / "encoder.safetensors")]) == 0
         harness.load_encoder(key)
-        harness.curves(key)
         return capsys.readouterr().err.count(f"{key} is outdated")
 
     assert count_warnings() == 0
     prepare_digits(tmp_path / "data", shift=1)
-    assert count_warnings() == 3
+    assert count_warnings() == 2
 
 
 def test_a_dataset_that_is_replaced_during_a_run_fails_it(
