@@ -22,7 +22,7 @@ HARNESS = exec .venv/bin/harness
 
 .DEFAULT_GOAL := help
 .PHONY: help setup tables figures plan report status doctor ui sync test test-all test-cluster soak calibrate check bench-loader
-.PHONY: bench-step bench-frozen accept paper docs format lock try-fresh
+.PHONY: bench-step bench-frozen accept findings paper docs format lock try-fresh
 .DELETE_ON_ERROR:
 
 ##@ Begin
@@ -70,6 +70,9 @@ report-table% report-figure%: .venv/ready ## write one table, or draw one figure
 
 report: .venv/ready ## write all tables, figures and the HTML page from finished runs [FROM=results.json]
 	@$(HARNESS) report $(or $(TABLES),tables) $(SCALE) $(if $(FROM),--from $(FROM))
+
+findings: .venv/ready ## set the papers' findings beside ours, from finished runs [FROM=results.json]
+	@$(HARNESS) report findings $(SCALE) $(if $(FROM),--from $(FROM))
 
 paper: .venv/ready ## write a reproducibility report as a PDF file from finished runs [TWO_COLUMNS=1] [FROM=results.json]
 	@$(HARNESS) report --pdf $(or $(TABLES),tables) $(SCALE) $(if $(FROM),--from $(FROM)) $(if $(TWO_COLUMNS),--columns 2)

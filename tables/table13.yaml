@@ -62,7 +62,6 @@ paper:
   simclr_places365_pets: {transfer.mean_per_class: {mean: 59.4}}
   simclr_places365_caltech101: {transfer.mean_per_class: {mean: 77.1}}
   simclr_places365_flowers: {transfer.mean_per_class: {mean: 85.9}}
-task: From Places365
 simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix E, Table 13
 notes:

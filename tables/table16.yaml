@@ -39,7 +39,6 @@ custom_row:
   as_column: true
   method_note: A custom recipe is not tuned again for this table's updates. The learning rate of LARS and SGD grows with the images
     of an update; that of Adam and AdamW, and the decay rate of a target network, stay as they are.
-task: Batch size
 simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix F.2, Table 16; means of three seeds
 notes:

@@ -61,6 +61,5 @@ custom_row:
   as_column: true
   method_note: The baseline of a custom method has its own views, and each row changes these. Removing what they lack changes
     nothing, and the symmetric row gives every view BYOL's blur and solarization of that row.
-task: Augmentations
 simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix F.3, Table 17; means of three seeds

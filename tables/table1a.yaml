@@ -30,7 +30,6 @@ paper:
   moco_v2: {linear_imagenet.top1: {mean: 71.1}}
   infomin: {linear_imagenet.top1: {mean: 73.0}, linear_imagenet.top5: {mean: 91.1}}
   byol: {linear_imagenet.top1: {mean: 74.3}, linear_imagenet.top5: {mean: 91.6}}
-task: Linear probe
 simclr: trained like the BYOL paper's reproduction, whereas the published number is from SimCLR's own paper
 source: Grill et al. 2020 (arXiv 2006.07733v3), Section 4, Table 1(a)
 notes:

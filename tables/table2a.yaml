@@ -29,7 +29,6 @@ paper:
   simclr_10pct: {semi.top1: {mean: 65.6}, semi.top5: {mean: 87.8}}
   byol_1pct: {semi.top1: {mean: 53.2}, semi.top5: {mean: 78.4}}
   byol_10pct: {semi.top1: {mean: 68.8}, semi.top5: {mean: 89.0}}
-task: Semi-supervised
 simclr: trained like the BYOL paper's reproduction, whereas the published number is from SimCLR's own paper
 source: Grill et al. 2020 (arXiv 2006.07733v3), Section 4, Table 2(a)
 notes:

@@ -142,7 +142,6 @@ paper:
   finetune_random_pets: {transfer.mean_per_class: {mean: 81.5}}
   finetune_random_caltech101: {transfer.mean_per_class: {mean: 72.6}}
   finetune_random_flowers: {transfer.mean_per_class: {mean: 92.0}}
-task: Transfer
 simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Section 4, Table 3; metrics from Table 10
 notes:

@@ -23,7 +23,6 @@ paper:
   simclr_repro_segmentation: {segmentation.miou: {mean: 75.2}}
   byol_detection: {detection.ap50: {mean: 77.5}}
   byol_segmentation: {segmentation.miou: {mean: 76.3}}
-task: VOC
 simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Section 4, Table 4(a)
 notes:

@@ -28,7 +28,6 @@ paper:
     depth.pct_1.25_3: {mean: 99.1}
     depth.rms: {mean: 0.541}
     depth.rel: {mean: 0.129}
-task: Depth
 simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Section 4, Table 4(b)
 notes:

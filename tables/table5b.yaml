@@ -22,7 +22,6 @@ paper:
   nopred_ema_beta0: {linear_imagenet.top1: {mean: 0.2}}
   nopred_online_beta0: {linear_imagenet.top1: {mean: 0.1}}
 shows_collapse: true
-task: Ablation
 simclr: the variant with BYOL's projector and loss scale, 69.4 in the paper, not its reproduction with 67.9
 source: Grill et al. 2020 (arXiv 2006.07733v3), Section 5, Table 5(b); means of three seeds
 doubts:

@@ -25,7 +25,6 @@ paper:
   simclr: {finetune.top1: {mean: 76.0}, finetune.top5: {mean: 93.1}}
   simclr_repro: {finetune.top1: {mean: 76.5}, finetune.top5: {mean: 93.5}}
   byol: {finetune.top1: {mean: 77.7}, finetune.top5: {mean: 93.9}}
-task: Fine-tuning
 simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix C.1, Table 8
 notes:

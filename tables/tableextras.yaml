@@ -28,7 +28,6 @@ paper:
   byol_1000ep: {linear_imagenet.top1: {mean: 74.3}, linear_imagenet.top5: {mean: 91.6}}
   batch_512: {linear_imagenet.top1: {mean: 73.7}}
   group_norm_1000ep: {linear_imagenet.top1: {mean: 73.9}}
-task: Extras
 simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (NeurIPS version), Section 5 and Appendices G, H and J.2; means of three seeds at 300 epochs;
   Richemond et al. 2020 (arXiv 2010.10241), the result with group norm

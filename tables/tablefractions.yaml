@@ -18,7 +18,6 @@ rows:
 paper:
   simclr_repro_100: {finetune.top1: {mean: 76.5}, finetune.top5: {mean: 93.5}}
   byol_100: {finetune.top1: {mean: 77.7}, finetune.top5: {mean: 93.9}}
-task: Label fractions
 simclr: the BYOL paper's reproduction, with SimCLR's projector and BYOL's augmentations
 source: Grill et al. 2020 (arXiv 2006.07733v3), Appendix C.1, Figure 4; the numbers at 100 % are from Table 8
 notes:

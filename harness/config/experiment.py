@@ -368,7 +368,7 @@ def _is_reserved(name: str) -> bool:
     return (
         is_id
         or name.startswith(("table", "figure"))
-        or name in ("results", "versus", *experiment_file_names("recipes"))
+        or name in ("results", "findings", *experiment_file_names("recipes"))
     )
 
 

@@ -1,4 +1,4 @@
-"""Write all tables, figures and claims of a profile to a single HTML page.
+"""Write all tables, figures and findings of a profile to a single HTML page.
 
 The page is written to tables/built/<profile>/index.html. The page loads nothing from the network.
 """
@@ -19,8 +19,8 @@ from markupsafe import Markup
 
 from harness.config.expanded_table import ExpandedTable
 from harness.core.atomic_write import write_atomically
-from harness.reporting.claims.judge import Judgement
 from harness.reporting.figures.drawing import FigureFile
+from harness.reporting.findings import HEADINGS, LEGEND, Judgement, caption_findings, format_judgement
 from harness.reporting.learning import SHOWN_METRICS, summarize_custom_pretrainings, summarize_learning
 from harness.reporting.page_curves import collect_curves
 from harness.reporting.page_outline import find_best_number, outline_page
@@ -44,8 +44,7 @@ IMAGE_TYPES = {".svg": "image/svg+xml", ".jpg": "image/jpeg"}
 class Page:
     """Everything that the page shows.
 
-    `run_progress` maps the key of each run that is being executed to its progress, from 0 to 1. `agreement` is the
-    figure that shows our numbers against the paper's.
+    `run_progress` maps the key of each run that is being executed to its progress, from 0 to 1.
     """
 
     profile: str
@@ -55,7 +54,6 @@ class Page:
     figures: tuple[FigureFile, ...] = ()
     judgements: tuple[Judgement, ...] = ()
     run_progress: Mapping[str, float] = field(default_factory=dict)
-    agreement: FigureFile | None = None
 
     @property
     def has_paper(self) -> bool:
@@ -114,7 +112,6 @@ def render_page(report: Page) -> str:
         statuses=Counter(number.status for number in numbers),
         verdicts=Counter(number.verdict.name for number in numbers if number.verdict),
         collapsed=sum(number.collapsed > 0 for number in numbers),
-        claims=Counter(judgement.state for judgement in report.judgements),
     )
 
 
@@ -131,6 +128,7 @@ def _template_environment() -> Environment:
     templates.policies["json.dumps_kwargs"] = {"sort_keys": True, "separators": (",", ":")}
     templates.filters["ours"] = lambda number: typeset_powers(format_our_number(number))
     templates.filters["powers"] = typeset_powers
+    templates.filters["findings_row"] = format_judgement
     templates.filters["image"] = _data_url
     templates.globals |= {"status_names": get_args(NumberStatus), "verdict_names": get_args(VerdictName)}
     templates.globals |= {
@@ -138,6 +136,9 @@ def _template_environment() -> Environment:
         "rows": html_body_rows,
         "legend": legend_lines,
         "notes": note_sections,
+        "findings_headings": HEADINGS,
+        "findings_legend": LEGEND,
+        "caption_findings": caption_findings,
     }
     return templates
 

@@ -66,17 +66,17 @@ class PageOutline:
 def outline_page(tables: Sequence[Table]) -> PageOutline:
     """Put the most telling table first, then the other finished ones, then those that have most of their numbers.
 
-    The most telling table is the finished one that decides the most claims of the papers; BYOL's own tables, whose ids
+    The most telling table is a finished one, if possible Table 5b; BYOL's own tables, whose ids
     are numbers, precede those of related papers. If none is finished, it is the one that has come furthest. The other
     tables keep their order.
     """
     counted = [_count_numbers(table) for table in tables]
     with_results = [progress for progress in counted if progress.needs_runs and progress.known]
 
-    def how_telling(progress: TableProgress) -> tuple[bool, float, bool, int, int]:
-        holding, failing, _ = progress.table.claim_counts
+    def how_telling(progress: TableProgress) -> tuple[bool, float, bool, bool, int]:
         is_of_byol = progress.table.layout.table[0].isdigit()
-        return progress.finished, progress.known / progress.expected, is_of_byol, holding + failing, progress.known
+        is_first = progress.table.layout.table == "5b"
+        return progress.finished, progress.known / progress.expected, is_of_byol, is_first, progress.known
 
     lead = max(with_results, key=how_telling, default=None)
     others = sorted((other for other in with_results if other is not lead), key=lambda other: not other.finished)

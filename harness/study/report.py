@@ -11,22 +11,19 @@ from harness.config.site_settings import home_folder
 from harness.core.errors import UserError
 from harness.core.paths import output_root
 from harness.launch.site import check_tables_writable
-from harness.reporting.claims.claims_yaml import read_claims
-from harness.reporting.claims.judge import collect_evidence, count_table_judgements, judge_claim
 from harness.reporting.figures.drawing import FigureFile
 from harness.reporting.figures.learning_curves import CurveReader
+from harness.reporting.findings import Judgement, judge_findings, render_findings_markdown, write_findings
 from harness.reporting.layouts.figure_layout import FigureLayout
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.page import Page, write_page
 from harness.reporting.paper.runs import summarize_runs
 from harness.reporting.seed_results import collect_results
-from harness.reporting.tables.agreement import measure_rank_agreement
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.markdown import render_markdown
 from harness.reporting.tables.number_text import format_our_number, format_paper_number
 from harness.reporting.tables.table import Table
-from harness.reporting.tables.versus import VERSUS_LAYOUT, build_versus_table
 from harness.reporting.tables.write import NOTES_SUFFIX, write_table
 from harness.reporting.winners import resolve_best_baseline
 from harness.study.datasets import join_commands
@@ -83,12 +80,9 @@ def build_tables(
     selection: Selection, results: Results, prepared: PreparedDatasets, origin: str = ""
 ) -> dict[str, Table]:
     """Return the tables by id, with the numbers of all runs that have finished so far, compared with the paper."""
-    expansions, claims, tables = _shown_runs(selection, results), read_claims(), {}
+    expansions = _shown_runs(selection, results)
+    tables = {}
     for name, layout in selection.layouts.items():
-        if layout is VERSUS_LAYOUT:
-            table = build_versus_table(selection.experiments[name], selection.profile, results)
-            tables[name] = replace(table, origin=origin)
-            continue
         expansion = expansions.get(name)
         shown = layout
         if expansion and (expansion.experiment.methods or expansion.experiment.encoders):
@@ -97,11 +91,7 @@ def build_tables(
                 layout, quoted=tuple(cell for cell in cells if cell not in {*expansion.cells, *layout.custom_rows})
             )
         collected = collect_results(expansion, results) if expansion else {}
-        table = replace(build_table(shown, expansion, collected, selection.profile, prepared), origin=origin)
-        if any(number.values for number in table.numbers.values()):
-            agreements = tuple(measure_rank_agreement(table.numbers.values()))
-            table = replace(table, agreements=agreements, claim_counts=count_table_judgements(claims, table))
-        tables[name] = table
+        tables[name] = replace(build_table(shown, expansion, collected, selection.profile, prepared), origin=origin)
     return tables
 
 
@@ -143,14 +133,12 @@ def write_report(
 
     def build_page(names: Sequence[str]) -> Page:
         shown = tuple(tables[name] for name in names)
-        evidence, claims = collect_evidence(shown), read_claims() if selection.experiments[names[0]].is_packaged else ()
         return Page(
             profile=selection.profile,
             tables=shown,
             expansions=tuple(expansions[name] for name in names if name in expansions),
             results=results,
             figures=tuple(files for layout, files in drawn.items() if layout.table_ids()[0] in names),
-            judgements=tuple(judge_claim(claim, evidence) for claim in claims),
             run_progress=progress,
         )
 
@@ -165,10 +153,24 @@ def write_report(
         report.add_files("drawn", files.paths)
     if empty := [layout.figure for layout in layouts if layout not in drawn]:
         report.lines.append(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
+    judgements = judge_findings(tables) if selection.request.findings else []
+    _add_findings(report, judgements, selection.profile, folders, kept)
     if selection.request.everything:
         papers = [name for name in selection.tables if selection.experiments[name].is_packaged]
-        _write_papers_page(report, build_page(papers), folders[papers[0]])
+        page = replace(build_page(papers), judgements=tuple(judgements))
+        report.add_files("page", [write_page(page, folders[papers[0]], "index")])
     return report
+
+
+def _add_findings(
+    report: Report, judgements: Sequence[Judgement], profile: str, folders: Mapping[str, Path], kept: Collection[str]
+) -> None:
+    """Print and write the findings, unless an empty table would replace one that was made with other settings."""
+    if not judgements:
+        return
+    report.lines += ["", *render_findings_markdown(judgements, profile).split("\n")]
+    if not kept or any(judgement.seeds for judgement in judgements):
+        report.add_files("written", write_findings(judgements, profile, folders[judgements[0].finding.table]))
 
 
 def _write_paper_figures(
@@ -192,17 +194,6 @@ def _write_custom_page(page: Page, folder: Path) -> Iterator[Path]:
         page = replace(page, figures=(files, *page.figures))
         yield from files.paths
     yield write_page(page, folder, "index" if folder.parent.name == table.layout.name else table.layout.name)
-
-
-def _write_papers_page(report: Report, page: Page, folder: Path) -> None:
-    """Write the page of all the papers' tables, with the figure of our numbers against theirs."""
-    from harness.reporting.figures import agreement_figure, write  # noqa: PLC0415  # imports matplotlib
-
-    if drawing := agreement_figure.plan_agreement_figure(page.tables):
-        files = write.write_drawing(drawing, folder)
-        page = replace(page, agreement=files)
-        report.add_files("drawn", files.paths)
-    report.add_files("page", [write_page(page, folder, "index")])
 
 
 def _list_table_files(report: Report, table: Table, paths: Sequence[Path]) -> None:

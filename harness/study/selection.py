@@ -30,6 +30,7 @@ from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.core.notice import print_notice
 from harness.core.wording import join_words, pluralize
+from harness.reporting.findings import read_findings
 from harness.reporting.layouts.custom_rows import add_custom_series
 from harness.reporting.layouts.experiment_layout import build_layout, describe_changes
 from harness.reporting.layouts.figure_layout import FigureLayout
@@ -37,7 +38,6 @@ from harness.reporting.layouts.figure_yaml import check_references, figure_ids, 
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.reporting.tables.difference import match_baseline_rows
-from harness.reporting.tables.versus import VERSUS_LAYOUT
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.study.definitions import Source
@@ -64,6 +64,7 @@ class Request:
         tables: the ids of those whose tables are requested, in the order in which the user has named them.
         figures: the ids of the papers' figures that are requested.
         drawn: the ids of the experiments that figures draw in place of the papers' tables.
+        findings: whether the table of the papers' findings is requested.
         everything: whether all tables and figures of the papers are requested, which then get an HTML page.
 
     """
@@ -72,6 +73,7 @@ class Request:
     tables: tuple[str, ...]
     figures: tuple[str, ...] = ()
     drawn: tuple[str, ...] = ()
+    findings: bool = False
     everything: bool = False
 
 
@@ -80,7 +82,7 @@ class Selection:
     """A request with its runs at a profile.
 
     Attributes:
-        expansions: the runs of the requested tables, and of those cells of others that the figures show.
+        expansions: the runs of the requested tables, and of those cells of others that the figures and findings show.
         patterns: the cells that are to be executed, with wildcards as in a shell; empty for all.
 
     """
@@ -103,7 +105,6 @@ class Selection:
     def layouts(self) -> dict[str, TableLayout]:
         """Return the layout of each experiment's table."""
         layouts = {expansion.table: build_layout(expansion) for expansion in self.expansions}
-        layouts[VERSUS_LAYOUT.table] = VERSUS_LAYOUT
         return {name: layouts.get(name) or read_table_layout(name, ()) for name in self.experiments}
 
     @cached_property
@@ -159,6 +160,7 @@ def select_experiments(
         _read_papers_table(name) for name in dict.fromkeys(name for one in figures for name in one.table_ids())
     ]
     bases = [*named, *(base for base in of_figures if base not in named)]
+    bases += [base for base in _read_tables_of_findings(targets, is_modified) if base not in bases]
     if "name" in changes and len(bases) > 1:
         raise ConfigError(f"--name: names one experiment, but these targets are {len(bases)}", "leave it out")
 
@@ -189,9 +191,20 @@ def select_experiments(
         tables=tuple(dict.fromkeys(experiment.id for base, experiment in made if base in named)),
         figures=tuple(figure.figure for figure in figures),
         drawn=tuple(experiment.id for base, experiment in made if base.is_packaged and experiment.has_runs),
+        findings="findings" in targets or (everything and not is_modified),
         everything=everything and not is_modified,
     )
     return _add_figures(request, expansions, importer.profile)
+
+
+def _read_tables_of_findings(targets: Sequence[Target], is_modified: bool) -> list[Experiment]:
+    """Return the tables that the target `findings` needs; none if it is not among the targets."""
+    if "findings" not in targets:
+        return []
+    if is_modified:
+        raise ConfigError("the findings are about the papers' tables as they are", "name a table to change it")
+    tables = dict.fromkeys(finding.table for finding in read_findings())
+    return [read_table(table) for table in tables]
 
 
 def _say_refusals(refusals: Mapping[str, list[str]], is_any_left: bool) -> None:
@@ -223,9 +236,13 @@ def _add_figures(request: Request, expansions: Mapping[str, ExpandedTable], prof
     by_table = {expansions[name].experiment.table: expansions[name] for name in request.drawn}
     shown = [expansions[name] for name in request.tables if name in expansions]
     figures = _adapt_figures([read_figure_layout(name)[0] for name in request.figures], by_table, shown)
+    findings = read_findings() if request.findings else ()
     needed = dict(expansions)
     for name in expansions.keys() - request.tables:
         cells = {one.cell for figure in figures for one in figure.cell_references() if one.table == name}
+        for finding in findings:
+            if finding.table == name:
+                cells.update(finding.cells)
         needed[name] = expansions[name].with_cells(cells)
     return Selection(request=request, profile=profile, figures=figures, expansions=tuple(needed.values()))
 
@@ -260,6 +277,8 @@ def read_targets(
     named = [one for one in named if one not in exclusions] or ["tables"]
     found, figures = list[Experiment](), list[str]()
     for target in named:
+        if target == "findings":  # it shows no table of its own
+            continue
         if isinstance(target, Experiment):
             found.append(target)
         elif target in ("tables", "figures"):
@@ -274,8 +293,9 @@ def read_targets(
         elif target.startswith("figure"):
             figures += _match_ids(target.removeprefix("figure"), figure_ids(), "figure", custom)
         else:
-            known = [*table_layout_ids(), VERSUS_LAYOUT.table]
-            found += map(_read_papers_table, _match_ids(target.removeprefix("table"), known, "table", custom))
+            found += map(
+                _read_papers_table, _match_ids(target.removeprefix("table"), table_layout_ids(), "table", custom)
+            )
     for target in exclusions:
         left_out = _match_ids(target.removeprefix("no-").removeprefix("table"), table_layout_ids(), "table", ())
         found = [one for one in found if one.id not in left_out]
@@ -293,7 +313,7 @@ def _match_ids(name: str, known: Sequence[str], noun: str, custom: Sequence[str]
     if parts := [one for one in known if one == name or (one[:-1] == name and one[-1].isalpha())]:
         return parts
     papers = [*(f"table{one}" for one in table_layout_ids()), *(f"figure{one}" for one in figure_ids())]
-    others = ["tables", "figures", *papers, *experiment_file_names("recipes"), *custom]
+    others = ["tables", "figures", "findings", *papers, *experiment_file_names("recipes"), *custom]
     raise ConfigError(
         unknown_name_message(name, known, noun if noun == "figure" or name[:1].isdigit() else "target", also=others)
     )

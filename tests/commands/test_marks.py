@@ -49,7 +49,7 @@ def marked_home(
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
     monkeypatch.setattr("harness.study.plans.open_tracking_store", lambda _uri: MemoryStore())
     for path in (own_checkout / "tables").glob("*.yaml"):
-        if path.name not in ("table5b.yaml", "claims.yaml"):
+        if path.name not in ("table5b.yaml", "findings.yaml"):
             path.unlink()
     with edit_yaml(own_checkout / "experiments" / "tables" / "table5b.yaml") as table:
         table["seeds"] = list(range(len(CAUSES) + 1))
@@ -75,9 +75,8 @@ def test_tables_and_page(marked_home: Path, capfd: pytest.CaptureFixture[str]) -
         for text in (*texts[2:], (out / "table5b.notes.md").read_text()):
             assert f"{mark.symbol} {mark.meaning.partition('{')[0]}" in text
         assert f"{mark.latex} 1/6" in (out / "table5b.tex").read_text()
-    for name in ("table5b.csv", "agreement.csv"):
-        byol, *_ = csv.DictReader((out / name).read_text().splitlines())
-        assert {mark: byol[mark] for mark in CAUSES} == dict.fromkeys(CAUSES, "1")
+    byol, *_ = csv.DictReader((out / "table5b.csv").read_text().splitlines())
+    assert {mark: byol[mark] for mark in CAUSES} == dict.fromkeys(CAUSES, "1")
 
 
 @pytest.mark.usefixtures("marked_home")

@@ -150,7 +150,6 @@ def test_the_report_holds_what_was_run(monkeypatch: pytest.MonkeyPatch) -> None:
     assert "digits~\\cite{harness:alpaydin1998}" in set_up
     assert "Initial target network" in text
     assert "Segmentation: " not in text
-    assert "5b:" not in text, "claims name rows as the tables do"
 
 
 @pytest.mark.slow

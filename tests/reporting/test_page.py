@@ -12,10 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.reporting.claims.claim import Claim
-from harness.reporting.claims.comparisons import IsAbove
-from harness.reporting.claims.judge import Judgement
 from harness.reporting.figures.drawing import FigureFile
+from harness.reporting.findings import Finding, Judgement
 from harness.reporting.page import Page, render_page, write_page
 from harness.reporting.provenance import server_address
 from harness.reporting.tables.csv import render_csv
@@ -98,11 +96,6 @@ def page(report: Page) -> Element:
 @pytest.fixture(scope="module")
 def small() -> Page:
     return sample_report(tables=("5b", "10"))
-
-
-def judgement(text: str, reason: str = "2 of 3 seeds") -> Judgement:
-    claim = Claim(id="one", text=text, source="Section 5", above=IsAbove(cells=("5b:byol",), than="5b:simclr"))
-    return Judgement(claim, "holds", reason)
 
 
 def test_every_number_is_on_the_page(report: Page, page: Element) -> None:
@@ -225,7 +218,7 @@ def test_the_page_loads_nothing_from_the_network(report: Page) -> None:
 
 
 def test_html_in_texts_is_escaped(small: Page) -> None:
-    """Check that HTML in YAML files, errors, notes and claims is shown as text."""
+    """Check that HTML in YAML files, errors and notes is shown as text."""
     table = find_table(small, "5b")
     rows = ({**table.layout.rows[0], "label": HOSTILE}, *table.layout.rows[1:])
     layout = replace(table.layout, rows=rows, caption=HOSTILE, source=HOSTILE, doubts=(HOSTILE,))
@@ -234,9 +227,8 @@ def test_html_in_texts_is_escaped(small: Page) -> None:
     key = table.numbers["byol", "linear_imagenet.top1"].run_keys[1]
     held = InMemoryResults(f"http://{HOSTILE}", dict(results.stored), dict(results.records))
     held.add(replace(results.records[key], error=HOSTILE, commit=HOSTILE, notes=(HOSTILE,)))
-    claims = (judgement(HOSTILE, HOSTILE),)
     tables = (replace(table, layout=layout), find_table(small, "10"))
-    root = read(replace(small, tables=tables, results=held, judgements=claims, profile=HOSTILE))
+    root = read(replace(small, tables=tables, results=held, profile=HOSTILE))
     assert len(list(root.all("script"))) == 2
     assert not list(root.all("img"))
     assert root.one("article", id="table5b").one("caption").text.startswith(f"Table 5b. {HOSTILE}. Ours: ")
@@ -323,16 +315,16 @@ def test_the_page_is_readable_without_javascript(small: Page) -> None:
             assert str(td.attributes["data-verdict"]) in td.text
 
 
-def test_claims_and_figures(small: Page, tmp_path: Path) -> None:
-    """Check that the page shows the papers' claims with state, reason and links to tables, and embeds the figures."""
+def test_findings_link_to_their_tables_and_figures_are_embedded(small: Page, tmp_path: Path) -> None:
     svg = tmp_path / "figure3a.svg"
     svg.write_text("<svg xmlns='http://www.w3.org/2000/svg'/>")
     drawings = (FigureFile(figure="3a", caption="Batch size", notes=("A <note>.",), paths=(svg,)),)
-    root = read(replace(small, figures=drawings, judgements=(judgement("A predictor matters."),)))
-    claim = root.one("section", id="claims").one("li", **{"data-state": "holds"})
-    assert "A predictor matters." in claim.text
-    assert "2 of 3 seeds." in claim.text
-    assert claim.one("a", href="#table5b").text == "Table 5b"
+    finding = Finding(text=HOSTILE, table="5b", above=("byol", "simclr"))
+    judgement = Judgement(finding=finding, published=3.1, ours=2.5, low=2, high=3, seeds=3, verdict="holds")
+    root = read(replace(small, figures=drawings, judgements=(judgement,)))
+    row = root.one("section", id="findings").one("tbody").one("tr")
+    assert [cell.text for cell in row.children] == [HOSTILE, "5b", "+3.1", "+2.50", "[+2.00, +3.00]", "3", "holds"]
+    assert row.one("a").attributes["href"] == "#table5b"
     assert "Batch size A <note>." in root.one("figure", id="figure3a").one("figcaption").text
     picture = root.one("figure", id="figure3a").one("img")
     assert (picture.attributes["src"] or "").startswith("data:image/svg+xml;base64,")

@@ -58,14 +58,13 @@ def test_a_page_without_results_says_how_to_begin() -> None:
     assert tables_in(page, "empty") == ["table15a", "table5b", "tableraft1"]
 
 
-def test_the_finished_table_that_decides_most_claims_leads() -> None:
-    """Check that claims choose among BYOL's finished tables, and that unfinished tables follow the finished ones."""
+def test_table_5b_leads_and_unfinished_tables_follow_the_finished_ones() -> None:
     sample = sample_report(tables=("16", "raft1", "5a", "5b"))
-    tables = [replace(find_table(sample, "16"), claim_counts=(9, 0, 0))]
-    for name, claims in (("raft1", (9, 0, 0)), ("5a", (1, 0, 9)), ("5b", (1, 1, 0))):
+    tables = [find_table(sample, "16")]
+    for name in ("raft1", "5a", "5b"):
         table = find_table(sample, name)
         numbers = {place: replace(one, status="complete", ours=50.0) for place, one in table.numbers.items()}
-        tables.append(replace(table, numbers=numbers, claim_counts=claims))
+        tables.append(replace(table, numbers=numbers))
     assert tables_in(read(replace(sample, tables=tuple(tables))), "tables") == [
         "table5b",
         "tableraft1",

@@ -63,10 +63,7 @@ def test_what_the_documents_say_about_the_laptop_profile(own_checkout: Path) -> 
     assert learned > 90
     assert sum("†" in line for line in table if line.startswith("|")) == len(collapsed)
     assert targets["stop_gradient"] > 90, "the documents say that a copy of the online network learns here"
-    with (built / "table5b.agreement.csv").open() as file:
-        measured = {row["measure"]: float(row["value"]) for row in csv.DictReader(file)}
-    assert measured["kendall_tau_b"] < 0, "the documents say that the order of the rows is not the paper's"
-    assert measured["spearman_rho"] < 0
+    assert numbers["simclr"] > numbers["byol"], "the documents say that the order of the rows is not the paper's"
 
 
 @pytest.mark.slow

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import tracemalloc
 from pathlib import Path
 
@@ -10,8 +9,6 @@ import pytest
 
 from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
-from harness.reporting.claims.claims_yaml import read_claims
-from tests.support import CHECKOUT
 
 LAUGHS = "a0: &a0 [x, x, x, x, x, x, x, x, x]\n" + "".join(
     f"a{i}: &a{i} [{', '.join([f'*a{i - 1}'] * 9)}]\n" for i in range(1, 12)
@@ -73,18 +70,6 @@ def test_large_and_deeply_nested_files_are_refused(content: str, words: str, tmp
 
 
 def test_aliases_can_be_used(tmp_path: Path) -> None:
-    """Check that YAML aliases work, because claims.yaml uses them for lists of cells."""
     path = tmp_path / "file.yaml"
     path.write_text("a: &x [1, {b: 2}]\nc: *x\nd: {e: *x}\n")
     assert read_yaml(path).data == {"a": [1, {"b": 2}], "c": [1, {"b": 2}], "d": {"e": [1, {"b": 2}]}}
-
-
-def test_the_claims_file_has_the_same_limits(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that the limits for YAML files also apply to claims.yaml."""
-    shutil.copytree(CHECKOUT / "experiments", tmp_path / "experiments")
-    (tmp_path / "tables").mkdir()
-    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
-    claims = tmp_path / "tables" / "claims.yaml"
-    claims.write_text(LAUGHS)
-    with pytest.raises(ConfigError, match=r"claims\.yaml:\d+: holds more than 100000 values"):
-        read_claims()

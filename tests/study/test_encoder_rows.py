@@ -128,7 +128,6 @@ def test_the_row_stands_beside_the_papers_in_files_of_its_own(
     assert rows.loc[["custom.mine", "custom.byol"], ["paper", "delta", "verdict"]].isna().all(axis=None)
     assert rows["verdict"].dropna().index.tolist() == ["byol"]
     assert rows.loc[["simclr", "custom.byol"], "status"].tolist() == ["quoted", "pending"]
-    assert "claims" not in (folder / f"table{table}.notes.md").read_text()
     assert r"Mine \& co" in (folder / f"table{table}.tex").read_text()
     page = (folder / f"table{table}.html").read_text()
     assert f'data-cell="{table}:custom.mine"' in page

@@ -100,7 +100,6 @@ class TableLayout:
         citations: for a label or the title of a group, the keys of the works in tables/references.bib that the paper
             cites for it.
         simclr: which SimCLR the table compares with BYOL, in words that follow its name.
-        task: what `tableversus` calls the table; it leaves out those without, which only repeat others.
         shows_collapse: whether small profiles, at which even a collapsed encoder may score well, add a column for the
             spread of the projections and a row for the untrained encoder.
         name, title: what commands and files, and what readers call the table. No file sets these and the following.
@@ -134,7 +133,6 @@ class TableLayout:
     quoted: tuple[str, ...] = ()
     citations: dict[str, tuple[str, ...]] = field(default_factory=dict)
     simclr: str = ""
-    task: str = ""
     shows_collapse: bool = False
     name: str = ""
     title: str = ""

@@ -12,7 +12,6 @@ from harness.reporting.marks import used_marks
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.number_text import format_our_number, format_paper_number, lacks_seeds
 from harness.reporting.tables.table import Table
-from harness.reporting.tables.versus import VERSUS_LAYOUT
 from harness.specs.metrics import METRICS, is_test_metric
 
 MAIN_CELLS = ("byol", "simclr", "simclr_repro", "raft")
@@ -21,8 +20,7 @@ MAX_TABLES, MAX_NAMED_CELLS = 3, 4
 
 def state_results(tables: Sequence[Table]) -> list[str]:
     """Return the result of each of the first tables, with its conclusions; a user's own precede the papers'."""
-    of_one_task = (table for table in tables if table.layout.table != VERSUS_LAYOUT.table)
-    ordered = sorted(of_one_task, key=lambda table: table.layout.table == table.layout.paper_table)
+    ordered = sorted(tables, key=lambda table: table.layout.table == table.layout.paper_table)
     stated = [(table, sentence) for table in ordered if (sentence := _state_result(table))][:MAX_TABLES]
     return [" ".join((sentence, *table.conclusions)) for table, sentence in stated]
 

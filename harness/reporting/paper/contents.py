@@ -2,11 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import replace
 
-from harness.reporting.claims.claims_yaml import read_claims
-from harness.reporting.claims.judge import Judgement, collect_evidence, judge_claim
 from harness.reporting.figures.drawing import Drawing
 from harness.reporting.figures.learning_curves import CurveReader
 from harness.reporting.figures.paper_figure import plan_paper_figure
@@ -30,8 +28,7 @@ def choose_tables(tables: Iterable[Table], finished: Collection[str], are_named:
         if are_named or keys - shown_keys or (keys and _measure_fullness(table) == 1):
             chosen.add(table.layout.table)
             shown_keys |= keys
-    # the report counts only the claims that it shows
-    return [replace(_drop_pending_rows(one), claim_counts=(0, 0, 0)) for one in begun if one.layout.table in chosen]
+    return [_drop_pending_rows(one) for one in begun if one.layout.table in chosen]
 
 
 def _measure_fullness(table: Table) -> float:
@@ -65,21 +62,3 @@ def choose_figures(
     ids = {table.layout.table for table in run}
     of_papers = (plan_paper_figure(layout, tables, curves) for layout in layouts if ids & set(layout.table_ids()))
     return list(filter(None, (*of_papers, *map(plan_sweep_figure, run))))
-
-
-def judge_shown_claims(tables: Sequence[Table]) -> Iterator[Judgement]:
-    """Yield the claims whose cells the tables show; on stand-in data, which decides few, only the decided ones."""
-    evidence = collect_evidence(tables)
-    names = {f"{one.layout.table}:{cell}": name for one in tables for cell, name in one.layout.cell_names().items()}
-    for claim in read_claims():
-        cells = {cell for conditions in claim.instances for condition in conditions for cell in condition.cells}
-        is_testable = all(cell in evidence and not evidence[cell][0].stand_in for cell in cells)
-        if (judgement := judge_claim(claim, evidence)).state != "undecided" or is_testable:
-            yield replace(judgement, reason=_name_cells(judgement.reason, cells, names))
-
-
-def _name_cells(text: str, cells: Iterable[str], names: Mapping[str, str]) -> str:
-    """Replace ids such as `5b:simclr`, which no printed table shows, by the names of their rows."""
-    for cell in sorted(cells, key=len, reverse=True):  # one id may begin with another
-        text = text.replace(cell, f'"{names.get(cell, cell)}"')
-    return text

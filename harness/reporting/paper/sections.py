@@ -7,7 +7,6 @@ from dataclasses import dataclass
 
 from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.paths import definitions_root
-from harness.reporting.claims.judge import Judgement
 from harness.reporting.figures.drawing import Drawing
 from harness.reporting.tables.table import Table
 
@@ -45,16 +44,13 @@ class Section:
     layout: SectionLayout
     tables: list[Table]
     figures: list[Drawing]
-    judgements: list[Judgement]
 
 
 def read_paper_file() -> PaperFile:
     return document_to_dataclass(PaperFile, read_yaml(definitions_root() / "tables" / "paper.yaml"))
 
 
-def build_sections(
-    tables: Sequence[Table], figures: Sequence[Drawing], judgements: Sequence[Judgement]
-) -> list[Section]:
+def build_sections(tables: Sequence[Table], figures: Sequence[Drawing]) -> list[Section]:
     """Return the sections that have something to show.
 
     A claim stands in the section of the first of its tables that is shown; if none is shown, it is left out.
@@ -68,15 +64,11 @@ def build_sections(
         tables=tuple(name for name in tables_by_id if not any(name in layout.tables for layout in layouts)),
         figures=tuple(name for name in figures_by_id if not any(name in layout.figures for layout in layouts)),
     )
-    first_tables = [
-        next((name for name in judgement.claim.tables if name in tables_by_id), None) for judgement in judgements
-    ]
     sections = [
         Section(
             layout,
             [tables_by_id[name] for name in layout.tables if name in tables_by_id],
             [figures_by_id[name] for name in layout.figures if name in figures_by_id],
-            [judgement for judgement, name in zip(judgements, first_tables, strict=True) if name in layout.tables],
         )
         for layout in (*layouts, rest)
     ]

@@ -6,7 +6,6 @@ import re
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from functools import cached_property
 from pathlib import Path
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined, select_autoescape
@@ -17,12 +16,10 @@ from harness.core.atomic_write import write_atomically
 from harness.core.version import VERSION
 from harness.core.wording import join_words
 from harness.reporting.deviations import format_setting
-from harness.reporting.figures.agreement_figure import plan_agreement_figure
 from harness.reporting.figures.drawing import Drawing
 from harness.reporting.figures.style import render_drawing
 from harness.reporting.page import TEMPLATE_FOLDER
 from harness.reporting.paper.abstract import state_results
-from harness.reporting.paper.contents import judge_shown_claims
 from harness.reporting.paper.protocol import describe_protocol
 from harness.reporting.paper.runs import RunSummary
 from harness.reporting.paper.sections import build_sections
@@ -32,7 +29,6 @@ from harness.reporting.tables.latex import LATEX_PACKAGES, render_latex
 from harness.reporting.tables.latex_text import escape_latex
 from harness.reporting.tables.notes import MISPRINTS_HEADING, note_sections
 from harness.reporting.tables.table import Table
-from harness.reporting.tables.versus import VERSUS_LAYOUT
 
 MAIN_FILE = "paper.tex"
 # the files that depend on the results; those of an earlier report must not outlast it
@@ -64,16 +60,6 @@ class Paper:
     runs: RunSummary
     two_columns: bool
 
-    @property
-    def primary_tables(self) -> list[Table]:
-        """Return the tables without `versus`, whose numbers would otherwise count twice."""
-        return [table for table in self.tables if table.layout.table != VERSUS_LAYOUT.table]
-
-    @cached_property
-    def agreement(self) -> Drawing | None:
-        """Return the figure of our numbers against the paper's; stand-in data cannot be compared with them."""
-        return plan_agreement_figure(table for table in self.primary_tables if not table.stand_in)
-
 
 class Latex(str):
     """A text that is LaTeX already; the template escapes every other value."""
@@ -88,7 +74,7 @@ def write_sources(paper: Paper, folder: Path) -> Path:
         texts[f"tables/{table.layout.name}.tex"] = render_latex(table)
         texts[f"tables/{table.layout.name}.csv"] = render_csv(table)
     files = {name: text.encode() for name, text in texts.items()}
-    for figure in filter(None, (*paper.figures, paper.agreement)):
+    for figure in paper.figures:
         files |= {f"figures/{figure.name}.{end}": content for end, content in render_drawing(figure, ["pdf"]).items()}
     for pattern in GENERATED_FILES:
         for earlier in folder.glob(pattern):
@@ -99,9 +85,9 @@ def write_sources(paper: Paper, folder: Path) -> Path:
 
 
 def render_main_file(paper: Paper) -> str:
-    sections = build_sections(paper.tables, paper.figures, list(judge_shown_claims(paper.tables)))
+    sections = build_sections(paper.tables, paper.figures)
     shown = [table for section in sections for table in section.tables]
-    numbers = [number for table in paper.primary_tables for number in table.numbers.values() if number.ours is not None]
+    numbers = [number for table in paper.tables for number in table.numbers.values() if number.ours is not None]
     # the report names the origin of its numbers only once
     notes = {one.layout.table: _list_our_notes(replace(one, origin="")) for one in shown}
     first_notes = next(iter(notes.values())) if len(notes) > 1 else []
@@ -120,7 +106,6 @@ def render_main_file(paper: Paper) -> str:
             numbers=numbers,
             statuses=Counter(number.status for number in numbers),
             verdicts=Counter(number.verdict.name for number in numbers if number.verdict),
-            claims=Counter(judgement.state for section in sections for judgement in section.judgements),
             seeds=sorted({number.seeds for number in numbers if number.seeds_required}),
             stand_in=any(table.stand_in for table in shown),
             protocol=describe_protocol(paper.expansions, paper.runs.finished),

@@ -31,8 +31,6 @@ class CellNumber:
     paper: PaperNumber | None
     status: NumberStatus
     run_keys: tuple[str, ...]
-    # for each seed, all settings that affect the runs; equal for two cells that differ only in settings without effect
-    condition: tuple[object, ...] = ()
     values: Mapping[int, float] = field(default_factory=dict)  # our result for each seed
     marks: MarkCounts = field(default_factory=dict)
     at_paper_scale: bool = False

@@ -82,7 +82,7 @@ def build_table(
         if cell in collected:
             cell_replicates = [replicate for replicate in replicates if replicate.cell == cell]
             number = _number_from_runs(cell, metric, seeds[cell, metric], cell_replicates, paper)
-            numbers[cell, metric] = replace(number, condition=conditions[cell], shows_std=shows_std)
+            numbers[cell, metric] = replace(number, shows_std=shows_std)
         elif (cell, metric) in protocol_values:
             protocol_number = _number_without_runs(cell, metric, paper, "complete", protocol_values[cell, metric])
             numbers[cell, metric] = replace(

@@ -82,28 +82,6 @@ def render_csv(table: Table) -> str:
     return out.getvalue()
 
 
-AGREEMENT_COLUMNS = ("table", "metric", "rows", "measure", "value")
-CLAIM_MEASURES = ("claims_hold", "claims_fail", "claims_undecided")
-
-
-def render_agreement_csv(table: Table) -> str:
-    """Return as CSV how similar our order of the rows is to the paper's, and how many of the papers' claims hold.
-
-    Claims that also refer to other tables are not counted.
-    """
-    out = io.StringIO()
-    writer = csv.writer(out, lineterminator="\n")
-    writer.writerow(AGREEMENT_COLUMNS)
-    for agreement in table.agreements:
-        for name, correlation in (("kendall_tau_b", agreement.kendall), ("spearman_rho", agreement.spearman)):
-            writer.writerow([table.layout.table, agreement.metric, agreement.rows, name, _format_number(correlation)])
-    writer.writerows(
-        [table.layout.table, "", "", name, count]
-        for name, count in zip(CLAIM_MEASURES, table.claim_counts, strict=True)
-    )
-    return out.getvalue()
-
-
 def _format_difference(difference: Difference | None) -> list[str]:
     if difference is None:
         return [""] * len(DIFFERENCE_COLUMNS)

@@ -45,7 +45,6 @@ def note_sections(table: Table) -> dict[str, list[str]]:
             *([f"Paper: {table.layout.source}."] if table.layout.shows_paper else []),
             *summarize_verdicts(table),
             *_verdict_notes(table),
-            *_agreement_notes(table),
         ],
         MISPRINTS_HEADING: [*table.layout.doubts],
     }
@@ -199,17 +198,6 @@ def _verdict_notes(table: Table) -> Iterator[str]:
             yield f"{title}: {'; '.join(listed)}."
     if any(number.verdict and number.seeds == 1 for number in table.numbers.values()):
         yield f"A single run is assumed to have the paper's spread, ± {PAPER_MAX_HIDDEN_HALF_RANGE} if it prints none."
-
-
-def _agreement_notes(table: Table) -> Iterator[str]:
-    """Yield the rank correlation with the paper for each metric, and how many claims about the table hold."""
-    for agreement in table.agreements:
-        by_metric = f" by {METRICS[agreement.metric].title}" if len(table.agreements) > 1 else ""
-        correlations = f"Kendall's tau-b {agreement.kendall:.2f}, Spearman's rho {agreement.spearman:.2f}"
-        yield f"Rank correlation with the paper, {agreement.rows} rows{by_metric}: {correlations}."
-    holding, failing, undecided = table.claim_counts
-    if any(table.claim_counts):
-        yield f"The papers' claims about this table: {holding} hold, {failing} fail, {undecided} undecided."
 
 
 def _missing_notes(table: Table) -> Iterator[str]:

@@ -11,7 +11,6 @@ from harness.config.expanded_table import ReplacedSetting
 from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE
 from harness.reporting.layouts.table_layout import NumberColumn, Row, TableLayout, cells_by_group
 from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.agreement import RankAgreement
 from harness.reporting.tables.difference import Difference
 from harness.reporting.tables.number_text import (
     MAX_HIDDEN_HALF_RANGE,
@@ -40,8 +39,6 @@ class Table:
         fewer_seeds: the number of requested seeds and the number of declared seeds; None if all declared seeds were
             requested.
         origin: a sentence that says where our numbers come from, if they do not come from the runs in HARNESS_HOME.
-        agreements: how similar our order of the rows is to the paper's, for each metric.
-        claim_counts: how many of the papers' claims about this table alone hold, fail, and are undecided.
         tuned_on: the tables by whose results the profile's settings were chosen; None if the profile does not say.
         in_float16: whether any of the runs uses float16, which only HARNESS_PRECISION or a user's sweep selects.
         differences, shows_differences: each number minus that of the baseline, and whether they have columns.
@@ -64,8 +61,6 @@ class Table:
     fewer_seeds: tuple[int, int] | None = None
     caveats: Mapping[str, list[str]] = field(default_factory=dict)  # those of the runs of each cell
     origin: str = ""
-    agreements: tuple[RankAgreement, ...] = ()
-    claim_counts: tuple[int, int, int] = (0, 0, 0)
     tuned_on: tuple[str, ...] | None = None
     in_float16: bool = False
     differences: Mapping[tuple[str, str], Difference] = field(default_factory=dict)

@@ -70,8 +70,8 @@ def estimate_paper_spread(paper: PaperNumber | None) -> float:
 
 
 @cache
-def critical_value(freedom: float, tests: int = 1) -> float:
-    """Return the critical value of a two-sided t-test, with Bonferroni's correction for this number of tests."""
+def critical_value(freedom: float) -> float:
+    """Return the critical value of a two-sided t-test."""
     from scipy import special  # noqa: PLC0415  # scipy takes a second to import
 
-    return float(special.stdtrit(freedom, 1 - (1 - CONFIDENCE) / 2 / tests))
+    return float(special.stdtrit(freedom, 1 - (1 - CONFIDENCE) / 2))

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from harness.core.atomic_write import write_atomically
 from harness.reporting.tables.citations import BIBLIOGRAPHY_FILE, read_bibliography
-from harness.reporting.tables.csv import render_agreement_csv, render_csv
+from harness.reporting.tables.csv import render_csv
 from harness.reporting.tables.latex import render_latex, render_tabular
 from harness.reporting.tables.latex_numbers import render_number_macros
 from harness.reporting.tables.markdown import render_markdown, render_notes
@@ -27,16 +27,9 @@ RENDERERS: dict[str, Callable[[Table], str]] = {
 def write_table(table: Table, folder: Path) -> list[Path]:
     """Write a file table<ID>.* for each of RENDERERS atomically to `folder`, and return their paths.
 
-    If the order of the rows or any claims can be compared with the paper, table<ID>.agreement.csv is written as well.
     A table that cites a paper gets the bibliography beside it.
     """
     written = []
-    agreement = folder / f"{table.layout.name}.agreement.csv"
-    if table.agreements or any(table.claim_counts):
-        write_atomically(agreement, render_agreement_csv(table).encode())
-        written.append(agreement)
-    else:
-        agreement.unlink(missing_ok=True)
     for suffix, render in RENDERERS.items():
         path = folder / f"{table.layout.name}.{suffix}"
         write_atomically(path, render(table).encode())

@@ -134,13 +134,6 @@ def test_a_number_that_no_run_recorded(table: Build) -> None:
     assert not any("¶" in line for line in note_lines(made))
 
 
-def test_claims_are_counted_even_if_all_are_undecided(table: Build) -> None:
-    """Check that the notes say how many of the papers' claims about it hold, fail or are undecided."""
-    told = "The papers' claims about this table: 0 hold, 0 fail, 4 undecided."
-    assert told in note_lines(replace(table(), claim_counts=(0, 0, 4)))
-    assert not any("claims about this table" in line for line in note_lines(table()))
-
-
 def test_the_verdict_on_a_single_run_is_marked(table: Build) -> None:
     """Check that a cell with one seed gets a verdict, and that the notes say on what this verdict rests."""
     lines = note_lines(table(results={"byol": ("70.0",)}, seeds=1))

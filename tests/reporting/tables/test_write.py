@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from harness.reporting.tables.agreement import measure_rank_agreement
 from harness.reporting.tables.citations import read_bibliography
 from harness.reporting.tables.table import Table
 from harness.reporting.tables.write import RENDERERS, write_table
@@ -31,23 +29,6 @@ def test_golden_forms(table: Build, profile: str, form: str) -> None:
     if os.environ.get("HARNESS_WRITE_GOLDEN"):
         path.write_text(text, encoding="utf-8")
     assert text == path.read_text(encoding="utf-8"), "the text has changed; see test_markdown.py"
-
-
-def test_the_file_with_correlations_and_claims(table: Build, tmp_path: Path) -> None:
-    """Check the file that contains rank correlations, and how many of the papers' claims hold or fail.
-
-    The file is removed if a table has neither rank correlations nor claims.
-    """
-    made = table("laptop")
-    counted = [f"5b,,,{name},{n}" for name, n in (("claims_hold", 3), ("claims_fail", 1), ("claims_undecided", 4))]
-    for orders in (tuple(measure_rank_agreement(made.numbers.values())), ()):
-        paths = write_table(replace(made, agreements=orders, claim_counts=(3, 1, 4)), tmp_path)
-        header, *lines = paths[0].read_text().splitlines()
-        assert header == "table,metric,rows,measure,value"
-        assert [line.split(",")[3] for line in lines[:-3]] == ["kendall_tau_b", "spearman_rho"] * len(orders)
-        assert lines[-3:] == counted
-    write_table(made, tmp_path)
-    assert not (tmp_path / "table5b.agreement.csv").exists(), "without results there is nothing to compare"
 
 
 def test_written_files(table: Build, tmp_path: Path) -> None:

@@ -1,0 +1,43 @@
+"""Simulate a reproduction at the papers' scale, whose seeds scatter around the published numbers."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from random import Random
+
+from harness.specs.metrics import METRICS
+from harness.study.selection import Selection
+from harness.tracking.store import TrackedRun
+from tests.support.generated_results import GeneratedResultsWithRecords
+
+SEED_NOISE = 0.15  # in points, or in percent of a number that is no percentage
+COLLAPSED_BELOW = 6  # the papers print no diagnostics, so their accuracy has to tell of a collapse
+
+
+class Reproduction(GeneratedResultsWithRecords):
+    """The results of all runs of a selection; `means` replaces published numbers, by cells such as `5b:byol`."""
+
+    def __init__(self, selection: Selection, seed: int = 0, means: Mapping[str, float] | None = None) -> None:
+        super().__init__(selection.expansions)
+        draw = Random(seed)
+        measured: dict[str, dict[str, float]] = {}  # by key, because tables share runs
+        for expansion in selection.expansions:
+            for replicate in expansion.replicates:
+                published = selection.layouts[expansion.table].paper.get(replicate.cell, {})
+                replaced = (means or {}).get(f"{expansion.table}:{replicate.cell}")
+                for metric, number in published.items():
+                    is_percent = METRICS[metric].unit == "percent"
+                    noise = SEED_NOISE if is_percent else SEED_NOISE * abs(number.mean) / 100
+                    key = replicate.encoder_key if metric.startswith("pretrain.") else replicate.evaluation_key
+                    results = measured.setdefault(key, {})
+                    if replaced is not None:
+                        results[metric] = draw.gauss(replaced, noise)
+                    results.setdefault(metric, draw.gauss(number.mean, noise))
+                    if metric.endswith("top1") and replicate.pretraining:
+                        self._store(replicate.encoder_key, {}, collapsed=results[metric] < COLLAPSED_BELOW)
+        for key, results in measured.items():
+            self._store(key, results, collapsed=self._stored[key].flags.get("collapsed", False))
+
+    def _store(self, key: str, results: Mapping[str, float], collapsed: bool) -> None:
+        results = {**self._stored[key].results, **results}
+        self._stored[key] = TrackedRun(key, f"run-{key}", "done", "", results, {"collapsed": collapsed})
