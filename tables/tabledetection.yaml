@@ -1,5 +1,6 @@
 # The layout of the table of three ways to train the detector, and the paper's numbers by cell and metric.
 table: detection
+title: Detection schedules
 caption: BYOL's object detection (VOC 2007), by its two published descriptions and by a common schedule
 metrics: [detection.ap50]
 columns: {encoder: Encoder, schedule: Schedule}

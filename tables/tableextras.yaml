@@ -1,11 +1,13 @@
 # The layout of the table of additional experiments, and the paper's numbers by cell and metric.
 table: extras
+title: Further experiments
 caption: Experiments that BYOL's authors mention only in their text (300 epochs unless stated, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1, linear_imagenet.top5]
 columns: {label: Variant, dimensions: Dimensions, batch: Batch size, epochs: Epochs}
 settings: {dimensions: "model.projector[-1]", batch: schedule.update_batch, epochs: schedule.epochs}
 citations: {Group norm and weight standardization: [richemond2020]}
 bold: {best: false}
+split: {beside_paper: [linear_imagenet.top5], alone: [linear_imagenet.top5]}
 rows:
   - {cell: byol, label: BYOL}
   - {cell: initial_scale_0.1, label: Initial weights times 0.1}

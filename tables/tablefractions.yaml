@@ -1,6 +1,7 @@
 # The layout of the table with the numbers of Figure 4, and the paper's numbers by cell and metric.
 table: fractions
-caption: Fine-tuning a ResNet-50 on balanced subsets of ImageNet's labels (Figure 4)
+title: Numbers of Figure 4
+caption: Fine-tuning a ResNet-50 on balanced subsets of ImageNet's labels
 metrics: [finetune.top1, finetune.top5]
 columns: {method: Method}
 groups:
@@ -11,6 +12,7 @@ groups:
   "20": {title: 20 %}
   "50": {title: 50 %}
   "100": {title: 100 %}
+split: {beside_paper: [finetune.top5], alone: [finetune.top5]}
 rows:
   - {cells: "supervised_{group}", method: Supervised}
   - {cells: "simclr_repro_{group}", method: SimCLR (repro)}

@@ -1,6 +1,7 @@
 # The layout of the table with the numbers of Figure 5, and the paper's numbers by cell and metric.
 table: fractions_encoders
-caption: Fine-tuning ResNets pretrained with BYOL on balanced subsets of ImageNet's labels (Figure 5)
+title: Numbers of Figure 5
+caption: Fine-tuning ResNets pretrained with BYOL on balanced subsets of ImageNet's labels
 metrics: [finetune.top1]
 columns: {architecture: Architecture, multiplier: Multiplier}
 custom_row: {name_in: architecture}

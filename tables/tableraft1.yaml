@@ -1,9 +1,11 @@
 # The layout of the RAFT paper's Table 1 and the paper's numbers, by cell and metric.
 table: raft1
+title: Table 1 of RAFT
 caption: Variants of BYOL and RAFT on CIFAR-10 (300 epochs, linear evaluation)
 metrics: [pretrain.align, pretrain.uniform, linear_raft.top1]
 columns: {model: Model, predictor: Predictor, cross_model: Cross-model weight}
 bold: {best: false}
+split: {beside_paper: [pretrain.uniform], alone: [pretrain.uniform]}
 rows:
   - {cell: rand_baseline, model: Rand-Baseline}
   - {cell: rand_baseline_lp, model: Rand-Baseline-LP, predictor: linear}

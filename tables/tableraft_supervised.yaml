@@ -1,5 +1,6 @@
 # The layout of the table with the supervised run of the RAFT paper's Figure 3.
 table: raft_supervised
+title: Supervised baseline of RAFT
 caption: Supervised training on CIFAR-10 (300 epochs, linear evaluation)
 metrics: [linear_raft.top1]
 columns: {model: Model}

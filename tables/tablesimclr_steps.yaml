@@ -1,11 +1,13 @@
 # The layout of a table that turns the recipe of SimCLR's own paper step by step into the SimCLR baseline of the BYOL
 # paper (Section 5), and the BYOL paper's numbers by cell and metric.
 table: simclr_steps
+title: Changes to SimCLR
 caption: SimCLR's changes one by one (300 epochs, linear evaluation on ImageNet)
 metrics: [linear_imagenet.top1, linear_imagenet.top5]
 columns: {label: SimCLR, scaled: Scaled loss, hidden: Hidden, output: Output, output_norm: Batch norm after it}
 settings: {hidden: "model.projector[0]", output: "model.projector[1]"}
 bold: {best: false}
+split: {beside_paper: [linear_imagenet.top5]}
 rows:
   - {cell: original, label: as its paper has it, scaled: false, hidden: 2048, output: 128, output_norm: true}
   - {cell: scaled, label: + scaled loss, scaled: true, hidden: 2048, output: 128, output_norm: true}

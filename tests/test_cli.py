@@ -238,7 +238,7 @@ def test_explain_and_report_before_the_first_run(
         "table5b.md",
         "table5b.notes.md",
         "table5b.numbers.tex",
-        "table5b.tabular.tex",
+        "table5b.ours.tex",
         "table5b.tex",
     ]
     assert not (tmp_path / "home" / "runs").exists()

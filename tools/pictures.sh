@@ -12,7 +12,7 @@ cd "$scratch"
 cat >paper.tex <<'LATEX'
 \documentclass{article}
 \usepackage[paperwidth=13.2cm,paperheight=8.8cm,margin=3mm]{geometry}
-\usepackage{booktabs,amssymb}
+\usepackage{booktabs,amssymb,graphicx}
 \pagestyle{empty}
 \begin{document}\input{table5b}\end{document}
 LATEX

@@ -15,11 +15,11 @@ from harness.config.profile import read_profile
 from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.atomic_write import write_atomically
 from harness.core.paths import definitions_root
+from harness.reporting.latex import escape_latex
 from harness.reporting.layouts.table_layout import PaperNumber
+from harness.reporting.markdown import escape_markdown
 from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.difference import Difference
-from harness.reporting.tables.latex_text import escape_latex
-from harness.reporting.tables.markdown import escape_markdown
 from harness.reporting.tables.table import Table
 
 HEADINGS = ("Finding", "Table", "Published", "Ours", "95 % interval", "Seeds", "Verdict")

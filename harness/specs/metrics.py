@@ -29,8 +29,10 @@ class Metric:
     higher_is_better: bool = True
 
     def format_value(self, value: float) -> str:
-        """Format a value of this metric for a table."""
-        return f"{value:.{self.digits}{'g' if self.unit == '1' else 'f'}}"
+        """Format a value of this metric for a table, with its trailing zeros."""
+        if self.unit == "1":
+            return f"{value:#.{self.digits}g}".removesuffix(".")
+        return f"{value:.{self.digits}f}"
 
     def chance(self, classes: int) -> float | None:
         """Return the score of random guessing, which tables show for a diverged encoder.

@@ -17,11 +17,11 @@ from harness.reporting.findings import Judgement, judge_findings, render_finding
 from harness.reporting.layouts.figure_layout import FigureLayout
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.layouts.table_layout import cells_by_group
+from harness.reporting.markdown import render_markdown
 from harness.reporting.page import Page, write_page
 from harness.reporting.paper.runs import summarize_runs
 from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.markdown import render_markdown
 from harness.reporting.tables.number_text import format_our_number, format_paper_number
 from harness.reporting.tables.table import Table
 from harness.reporting.tables.write import NOTES_SUFFIX, write_table
@@ -50,7 +50,7 @@ class Report:
         """Add files and a line that names them; those that differ only in their endings read `table5b.{csv,md}`."""
         root, endings = output_root(), dict[str, list[str]]()
         for path in paths:
-            # both a name and an ending may contain dots, as in resnet50.tv_in1k.tabular.tex
+            # both a name and an ending may contain dots, as in resnet50.tv_in1k.numbers.tex
             stem = min((other.stem for other in paths if path.name.startswith(f"{other.stem}.")), key=len)
             folder = path.parent.relative_to(root) if path.is_relative_to(root) else path.parent
             endings.setdefault(str(folder / stem), []).append(path.name.removeprefix(f"{stem}."))

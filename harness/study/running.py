@@ -22,7 +22,7 @@ from harness.launch.plan import Plan, PlannedRun, read_status, retire_lost_candi
 from harness.launch.progress import describe_notes, name_runs, run_title
 from harness.launch.site import Site
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
-from harness.reporting.tables.markdown import render_markdown
+from harness.reporting.markdown import render_markdown
 from harness.reporting.tables.write import write_table
 from harness.specs.pretraining import PretrainSpec
 from harness.study.datasets import ensure_datasets, table10_datasets

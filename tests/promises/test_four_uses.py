@@ -115,7 +115,7 @@ def test_a_comparison_gives_the_paired_difference_from_simclr_to_the_table_and_i
     folder = Path("home/experiments/barlow/laptop")
     shutil.rmtree(folder)
     assert main(["report", "barlow"]) == 0
-    endings = ("csv", "md", "notes.md", "tex", "tabular.tex", "numbers.tex", "svg", "png", "pdf", "figure.tex")
+    endings = ("csv", "md", "notes.md", "tex", "numbers.tex", "svg", "png", "pdf", "figure.tex")
     assert {path.name for path in folder.iterdir()} == {"index.html", *(f"barlow.{ending}" for ending in endings)}
     macros = (folder / "barlow.numbers.tex").read_text()
     for cell in (barlow, simclr):

@@ -12,9 +12,9 @@ from markdown_it import MarkdownIt
 
 from harness.reporting.figures.build import build_figure
 from harness.reporting.figures.paper_figure import draw_paper_figure
+from harness.reporting.latex import render_latex
 from harness.reporting.layouts.figure_yaml import read_figure_layout
-from harness.reporting.tables.latex import render_latex
-from harness.reporting.tables.markdown import render_markdown, render_notes
+from harness.reporting.markdown import render_markdown, render_notes
 from harness.reporting.tables.table import Table
 from tests.support.generated_results import figure_inputs
 

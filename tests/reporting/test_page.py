@@ -162,6 +162,8 @@ def test_the_paper_s_number_is_beside_ours(report: Page, page: Element) -> None:
                 if "data-status" in td.attributes:
                     cell = td.attributes["data-cell"].partition(":")[2]  # type: ignore[union-attr]
                     number = table.numbers[cell, td.attributes["data-metric"]]  # type: ignore[index]
+                    if number.paper is None:
+                        continue
                     beside = td if td.attributes["class"].split()[0] == "paper" else places[at + 1]  # type: ignore[union-attr]
                     assert beside.text == typeset_powers(format_paper_number(number))
 

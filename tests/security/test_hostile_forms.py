@@ -11,8 +11,8 @@ import yaml
 
 from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
-from harness.reporting.tables.latex_text import escape_latex
-from harness.reporting.tables.markdown import escape_markdown
+from harness.reporting.latex import escape_latex
+from harness.reporting.markdown import escape_markdown
 from tests.support import CHECKOUT
 
 HOSTILE = ("=cmd|' /C calc'!A0", "@SUM(1)", "+1(2)", "a,b", 'a"b', "a\tb", "a\nb", "<script>", "a|b", "../a", "\\input")

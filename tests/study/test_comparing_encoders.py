@@ -136,7 +136,7 @@ def test_names_and_lists_of_files_stay_short() -> None:
     assert modify_experiment(Experiment(), {"encoders": names}).name == "evaluate-3-encoders"
     name = modify_experiment(Experiment(), {"encoders": names[:2]}).name
     assert name == "evaluate-resnet50.tv_in1k-resnet18.a1_in1k"
-    files = [*(Path("out", f"{name}.{ending}") for ending in ("tabular.tex", "csv")), Path("out/index.html")]
+    files = [*(Path("out", f"{name}.{ending}") for ending in ("numbers.tex", "csv")), Path("out/index.html")]
     report = Report({})
     report.add_files("written", files)
-    assert report.lines == [f"written: out/{name}.{{tabular.tex,csv}}, out/index.html"]
+    assert report.lines == [f"written: out/{name}.{{numbers.tex,csv}}, out/index.html"]

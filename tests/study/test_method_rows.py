@@ -22,9 +22,9 @@ from harness.core.errors import ConfigError
 from harness.launch.site import read_site
 from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS
 from harness.reporting.layouts.table_layout import cells_by_group
+from harness.reporting.markdown import render_markdown
 from harness.reporting.paper.protocol import choose_baseline
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.markdown import render_markdown
 from harness.specs.pretraining import PretrainSpec
 from harness.study.definitions import unpack_definition
 from harness.study.report import report_folder

@@ -7,8 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from harness.reporting.tables.citations import CITE_MACROS, cite_source
-from harness.reporting.tables.latex_text import escape_latex
+from harness.reporting.latex import CITE_MACROS, cite_source, escape_latex
 
 if TYPE_CHECKING:  # matplotlib is slow to import
     from matplotlib.figure import Figure

@@ -10,8 +10,8 @@ from harness.reporting.figures.drawing import FIGURE_SUFFIXES, Drawing, FigureFi
 from harness.reporting.figures.learning_curves import CurveReader
 from harness.reporting.figures.paper_figure import plan_paper_figure
 from harness.reporting.figures.style import render_drawing
+from harness.reporting.latex import BIBLIOGRAPHY_FILE, read_bibliography
 from harness.reporting.layouts.figure_layout import FigureLayout
-from harness.reporting.tables.citations import BIBLIOGRAPHY_FILE, read_bibliography
 from harness.reporting.tables.table import Table
 
 

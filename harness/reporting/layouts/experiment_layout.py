@@ -288,7 +288,7 @@ def _write_caption(expansion: ExpandedTable) -> str:
 
     titles = {cell.row: "imported encoders" if cell.imported else title_row(experiment, cell) for cell in cells}
     main = dict.fromkeys(titles[cell.row] for cell in [cell for cell in cells if cell.trial] or cells[:1])
-    subject = f"the cells of Table {experiment.table}" if experiment.table else join_words(main)
+    subject = f"the cells of {_read_title(experiment.table)}" if experiment.table else join_words(main)
     varied = _join_titles(experiment, experiment.varied)
     if experiment.test == "none":
         topic = f"Trials of {varied} for {subject}"
@@ -300,6 +300,10 @@ def _write_caption(expansion: ExpandedTable) -> str:
         topic += f"{',' * bool(varied)} compared with {join_words(others)}"
     topic = topic[0].upper() + topic[1:] if cells[0].imported or experiment.table else topic
     return f"{experiment.caption.rstrip('. ') or topic} ({', '.join(filter(None, setup))})"
+
+
+def _read_title(table: str) -> str:
+    return read_table_layout(table, declared_cell_ids(table)).title
 
 
 def _join_titles(experiment: Experiment, settings: Iterable[str]) -> str:

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection
 from dataclasses import dataclass, field
 
-from harness.config.custom_rows import CUSTOM_PREFIX
 from harness.config.labels import describe_values
 from harness.specs.metrics import METRICS, is_test_metric
 
@@ -52,6 +51,14 @@ class BoldRule:
     best: bool = True
     across_groups: bool = False
     within: str | None = None
+
+
+@dataclass(frozen=True, kw_only=True)
+class Split:
+    """The groups or metrics before which LaTeX continues a wide table below, with the paper's numbers and without."""
+
+    beside_paper: tuple[str, ...] = ()
+    alone: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -102,7 +109,8 @@ class TableLayout:
         simclr: which SimCLR the table compares with BYOL, in words that follow its name.
         shows_collapse: whether small profiles, at which even a collapsed encoder may score well, add a column for the
             spread of the projections and a row for the untrained encoder.
-        name, title: what commands and files, and what readers call the table. No file sets these and the following.
+        title: what readers call the table, if not `Table` and its number.
+        name: what commands and files call the table. No file sets this and the following.
         paper_table: the id of the paper's table whose form this one has, if any.
         custom_rows: the label of the custom method or encoder in each cell that repeats one of BYOL's.
         row_names, metric_titles: names for cells and headings for metrics that take the place of the usual ones.
@@ -129,13 +137,14 @@ class TableLayout:
     merged: tuple[str, ...] = ()
     settings: dict[str, str] = field(default_factory=dict)
     bold: BoldRule = BoldRule()
+    split: Split = Split()
     custom_row: CustomRowLabels = CustomRowLabels()
     quoted: tuple[str, ...] = ()
     citations: dict[str, tuple[str, ...]] = field(default_factory=dict)
     simclr: str = ""
     shows_collapse: bool = False
-    name: str = ""
     title: str = ""
+    name: str = ""
     paper_table: str = ""
     custom_rows: dict[str, str] = field(default_factory=dict)
     row_names: dict[str, str] = field(default_factory=dict)
@@ -159,10 +168,6 @@ class TableLayout:
     def is_diagnostic(self, metric: str) -> bool:
         """Return whether a column only explains the scores beside it, and so has no ±, marks or published numbers."""
         return self.shows_collapse and metric == COLLAPSE_METRIC
-
-    def compares_group(self, group: str) -> bool:
-        """Return whether the columns of a group are the paper's, and so have a place for its numbers."""
-        return self.has_paper and not group.startswith(CUSTOM_PREFIX)
 
     def shows_result(self, cell: str, metric: str) -> bool:
         """Return whether the table shows our result for a cell and one of its metrics."""

@@ -35,7 +35,7 @@ def read_table_layout(table: str, cells: tuple[str, ...]) -> TableLayout:
     layout = replace(
         layout,
         name=f"table{table}",
-        title=f"Table {table}",
+        title=layout.title or f"Table {table}",
         paper_table=table,
         rows=tuple(_expand_rows(layout, document)),
         quoted=tuple(cell for pattern in layout.quoted for cell in _expand_group_pattern(layout, pattern).values()),
@@ -117,6 +117,8 @@ def _check_columns(layout: TableLayout, document: YamlDocument) -> None:
     for key, names in (("merged", layout.merged), ("settings", layout.settings), ("bold.within", within)):
         for name in names:
             _check_known(name, layout.columns, "column", document, key)
+    for name in (*layout.split.beside_paper, *layout.split.alone):
+        _check_known(name, [*layout.groups, *layout.metrics], "group or metric", document, "split")
     for name, setting in layout.settings.items():
         if not _is_field(PretrainSpec, setting.partition("[")[0]):
             raise document.error(f"settings.{name}", f"'{setting}' is not a pretraining setting")

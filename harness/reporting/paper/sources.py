@@ -18,15 +18,20 @@ from harness.core.wording import join_words
 from harness.reporting.deviations import format_setting
 from harness.reporting.figures.drawing import Drawing
 from harness.reporting.figures.style import render_drawing
+from harness.reporting.latex import (
+    BIBLIOGRAPHY_FILE,
+    LATEX_PACKAGES,
+    escape_latex,
+    join_keys,
+    read_bibliography,
+    render_latex,
+)
 from harness.reporting.page import TEMPLATE_FOLDER
 from harness.reporting.paper.abstract import state_results
 from harness.reporting.paper.protocol import describe_protocol
 from harness.reporting.paper.runs import RunSummary
 from harness.reporting.paper.sections import build_sections
-from harness.reporting.tables.citations import BIBLIOGRAPHY_FILE, join_keys, read_bibliography
 from harness.reporting.tables.csv import render_csv
-from harness.reporting.tables.latex import LATEX_PACKAGES, render_latex
-from harness.reporting.tables.latex_text import escape_latex
 from harness.reporting.tables.notes import MISPRINTS_HEADING, note_sections
 from harness.reporting.tables.table import Table
 

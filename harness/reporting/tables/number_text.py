@@ -46,14 +46,17 @@ def lacks_seeds(number: CellNumber) -> bool:
     return number.ours is not None and number.seeds < number.seeds_required
 
 
-def format_spread(spread: float, mean: float, metric: str) -> str:
+def format_spread(spread: float | None, number: CellNumber) -> str:
     """Return what follows ±, with the decimals and the power of ten of the mean: `0.00785 ± 0.00005`.
 
     A spread that would be rounded to zero keeps its first digit, unless the metric has a fixed number of decimals.
     """
-    if METRICS[metric].unit != "1" or not spread:
-        return METRICS[metric].format_value(spread)
-    digits, letter, exponent = METRICS[metric].format_value(mean).partition("e")
+    if spread is None or number.ours is None:
+        return ""
+    metric = METRICS[number.metric]
+    if metric.unit != "1" or not spread:
+        return metric.format_value(spread)
+    digits, letter, exponent = metric.format_value(number.ours).partition("e")
     scaled = spread / 10 ** int(exponent or 0)
     decimals = max(len(digits.partition(".")[2]), -Decimal(f"{scaled:.0e}").adjusted())
     return f"{scaled:.{decimals}f}{letter}{exponent}"
@@ -72,7 +75,7 @@ def split_our_number(number: CellNumber) -> NumberText:
     )
     return NumberText(
         MISSING_TEXT if number.ours is None else metric.format_value(number.ours),
-        format_spread(half_range, number.ours or 0.0, number.metric) if half_range > largest_hidden else "",
+        format_spread(half_range, number) if half_range > largest_hidden else "",
         " ".join(filter(None, marks)),
     )
 
@@ -81,8 +84,11 @@ def split_paper_number(number: CellNumber) -> NumberText:
     if number.paper is None:
         return NumberText(MISSING_TEXT)
     metric, half_range = METRICS[number.metric], number.paper.half_range
+    mean = metric.format_value(number.paper.mean)
+    if metric.unit == "1":  # the papers print two decimals, and further zeros would claim digits that they do not give
+        mean = re.sub(r"(\.\d\d\d*?)0+$", r"\1", mean)
     return NumberText(
-        metric.format_value(number.paper.mean),
+        mean,
         "" if half_range is None else metric.format_value(half_range),
         UNCERTAIN_MARK if number.paper.uncertain else "",
     )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Literal
 
 from harness.config.cells import is_before_training
@@ -100,6 +100,20 @@ class Table:
         return f"{subject}. Ours: {facts}." if self.layout.shows_paper else f"{subject}. {facts[0].upper()}{facts[1:]}."
 
 
+def drop_published_numbers(table: Table) -> Table:
+    """Return a table with our numbers alone, and so without the rows that only quote other work."""
+    numbers = {}
+    for place, number in table.numbers.items():
+        if number.status != "quoted":
+            numbers[place] = replace(number, paper=None, verdict=None)
+    differences = {}
+    for place, difference in table.differences.items():
+        differences[place] = replace(difference, number=replace(difference.number, paper=None))
+    cells = tuple(dict.fromkeys(cell for cell, _ in numbers))
+    layout = replace(table.layout, paper={}, source="", citations={})
+    return replace(table, layout=layout, numbers=numbers, differences=differences, cells=cells)
+
+
 def _describe_conditions(table: Table) -> Iterator[str]:
     """Yield what a reader must know before comparing our numbers with any others."""
     if table.layout.table == AUGMENTATION_TABLE:
@@ -153,7 +167,8 @@ def column_headings(table: Table, column: NumberColumn, side: Side) -> tuple[str
     if is_difference:
         names = {difference.baseline_name for difference in table.differences.values()}
         last += f" vs {names.pop() if len(names) == 1 else 'baseline'}"
-    return (*above, last, whose) if table.layout.shows_paper else (*above, last)
+    has_paper = any(number.paper for number in table.numbers.values())
+    return (*above, last, whose) if has_paper else (*above, last)
 
 
 def visible_rows(table: Table) -> list[Row]:
@@ -166,11 +181,10 @@ def column_sides(table: Table, column: NumberColumn) -> tuple[Side, ...]:
     numbers = [table.numbers[cell, column.metric] for cell in cells if (cell, column.metric) in table.numbers]
     if not numbers:
         return ()
-    is_papers = table.layout.compares_group(column.group) and not table.layout.is_diagnostic(column.metric)
-    has_paper = is_papers or any(number.paper for number in numbers)
+    has_paper = any(number.paper for number in numbers)
     compared = [table.differences.get((cell, column.metric)) for cell in cells if table.shows_differences]
     sides: dict[Side, bool] = {
-        "ours": not has_paper or any(number.status != "quoted" for number in numbers),
+        "ours": any(number.status != "quoted" for number in numbers),
         "paper": has_paper,
         "ours difference": any(compared),
         "paper difference": any(one and one.paper is not None for one in compared),

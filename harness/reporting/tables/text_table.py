@@ -1,9 +1,8 @@
-"""Arrange a table in rows and columns of text, from which Markdown and LaTeX are rendered."""
+"""Arrange a table in columns of text, which Markdown and LaTeX render."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.tables.bold import best_numbers
@@ -12,59 +11,46 @@ from harness.reporting.tables.table import Table, column_headings, column_sides,
 
 
 @dataclass(frozen=True)
-class TextCell:
-    """The text of one cell.
-
-    `rows` is the number of rows that the cell spans, or 0 if a cell above it spans this row too.
-    """
+class Entry:
+    """The text of one row in one column; a label is `repeated` if the table prints it only in a row above."""
 
     text: str
     bold: bool = False
-    rows: int = 1
+    repeated: bool = False
 
 
 @dataclass(frozen=True)
-class TextTable:
-    """A table arranged in rows and columns of text.
+class Column:
+    """A column with its headings from top to bottom; one of labels has neither a group nor a metric."""
 
-    Attributes:
-        labels: the headings of the columns with labels.
-        headings: the headings of each column of numbers, from top to bottom.
-        body: the rows; each has first its labels and then its numbers.
-
-    """
-
-    labels: tuple[str, ...]
-    headings: tuple[tuple[str, ...], ...]
-    body: tuple[tuple[TextCell, ...], ...]
+    headings: tuple[str, ...]
+    entries: list[Entry]
+    group: str = ""
+    metric: str = ""
 
 
-def build_text_table(table: Table) -> TextTable:
-    layout, best = table.layout, best_numbers(table)
-    columns = [(column, side) for column in layout.number_columns() for side in column_sides(table, column)]
-    body = []
-    for row in visible_rows(table):
-        cells = [TextCell(text) for text in format_row_labels(table, row)]
-        for column, side in columns:
-            entry = (cells_by_group(row).get(column.group, ""), column.metric, side)
-            cells.append(TextCell(format_entry(table, *entry), entry in best))
-        body.append(cells)
-    for place in reversed([list(layout.columns).index(name) for name in layout.merged]):
-        _merge_equal_labels(body, place)
-    headings = tuple(column_headings(table, column, side) for column, side in columns)
-    return TextTable(tuple(layout.columns.values()), headings, tuple(map(tuple, body)))
+def list_label_columns(table: Table) -> list[Column]:
+    rows = [format_row_labels(table, row) for row in visible_rows(table)]
+    columns = []
+    for place, (name, title) in enumerate(table.layout.columns.items()):
+        entries = []
+        above = None
+        for labels in rows:
+            up_to_here = labels[: place + 1]
+            entries.append(Entry(labels[place], repeated=name in table.layout.merged and up_to_here == above))
+            above = up_to_here
+        columns.append(Column((title,), entries))
+    return columns
 
 
-def _merge_equal_labels(body: list[list[TextCell]], column: int) -> None:
-    """Merge neighbouring cells in a column if their rows have equal texts up to and including this column."""
-    first = 0
-    for row in range(1, len(body) + 1):
-        if row < len(body) and _texts(body[row], column) == _texts(body[first], column):
-            body[row][column] = replace(body[row][column], rows=0)
-            continue
-        body[first][column] = replace(body[first][column], rows=row - first)
-        first = row
-
-
-def _texts(row: Sequence[TextCell], column: int) -> list[str]:
-    return [cell.text for cell in row[: column + 1]]
+def list_number_columns(table: Table) -> list[Column]:
+    best = best_numbers(table)
+    columns = []
+    for column in table.layout.number_columns():
+        for side in column_sides(table, column):
+            entries = []
+            for row in visible_rows(table):
+                place = (cells_by_group(row).get(column.group, ""), column.metric, side)
+                entries.append(Entry(format_entry(table, *place), bold=place in best))
+            columns.append(Column(column_headings(table, column, side), entries, column.group, column.metric))
+    return columns

@@ -7,8 +7,8 @@ import fnmatch
 from harness.config.expand import expand_table
 from harness.config.experiment import table_ids
 from harness.reporting.deviations import read_deviations
+from harness.reporting.latex import name_cited_works
 from harness.reporting.paper.protocol import Protocol, describe_protocol, find_dataset_source
-from harness.reporting.tables.citations import name_cited_works
 from harness.specs.datasets import REAL_DATASETS
 from tests.support import CHECKOUT
 

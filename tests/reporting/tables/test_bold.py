@@ -10,7 +10,7 @@ import pytest
 from harness.reporting.layouts.table_layout import BoldRule
 from harness.reporting.tables.bold import best_numbers
 from harness.reporting.tables.table import Table
-from harness.reporting.tables.text_table import build_text_table
+from harness.reporting.tables.text_table import list_number_columns
 
 Build = Callable[..., Table]
 
@@ -39,8 +39,8 @@ BOLD = {
 @pytest.mark.parametrize("table", BOLD)
 def test_the_best_numbers_of_the_paper_are_bold(example: Build, table: str) -> None:
     """Check that the best numbers of the paper are bold; for errors and losses, these are the smallest."""
-    printed = build_text_table(example(table, "none"))
-    assert sorted(entry.text for row in printed.body for entry in row if entry.bold) == sorted(BOLD[table])
+    columns = list_number_columns(example(table, "none"))
+    assert sorted(entry.text for column in columns for entry in column.entries if entry.bold) == sorted(BOLD[table])
 
 
 def test_our_best_number_is_bold_once_all_cells_are_finished(table: Build) -> None:

@@ -13,9 +13,9 @@ from scipy import stats
 from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
+from harness.reporting.markdown import render_markdown
 from harness.reporting.tables.difference import match_baseline_rows, paired_interval, welch_interval
 from harness.reporting.tables.footer import legend_lines
-from harness.reporting.tables.markdown import render_markdown
 from harness.reporting.tables.table import Table, format_entry
 from harness.reporting.tables.write import write_table
 from harness.study.report import build_tables
@@ -159,7 +159,7 @@ def test_the_macros_warn_of_a_difference_whose_missing_seed_is_not_told(tmp_path
     text = r"\harnessconclusion{5b} \input{table5b}"
     for macro in ("difference", "interval", "paperdifference", "std"):
         text += rf" \harness{macro}{{5b}}{{byol}}{{top1}} \harness{macro}{{5b}}{{pred_ema_beta1}}{{top1}}"
-    preamble = r"\documentclass[twocolumn]{article}\usepackage{booktabs,amssymb}\input{table5b.numbers}"
+    preamble = r"\documentclass[twocolumn]{article}\usepackage{booktabs,amssymb,graphicx}\input{table5b.numbers}"
     (tmp_path / "main.tex").write_text(rf"{preamble}\begin{{document}}{text}\end{{document}}")
     (warning,) = (line for line in compile_latex(tmp_path / "main.tex").log.splitlines() if "harness Warning" in line)
     assert "BYOL: 1 of 3" in warning

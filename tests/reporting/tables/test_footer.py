@@ -10,9 +10,9 @@ import pytest
 
 from harness.config.experiment import table_ids
 from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.reporting.markdown import render_markdown
 from harness.reporting.marks import MARKS
 from harness.reporting.tables.footer import legend_lines
-from harness.reporting.tables.markdown import render_markdown
 from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.table import Table
 

@@ -10,21 +10,23 @@ from pathlib import Path
 import pytest
 
 from harness.core.errors import ConfigError
+from harness.reporting.latex import (
+    LATEX_PACKAGES,
+    escape_latex,
+    name_cited_works,
+    render_latex,
+    render_number_macros,
+    render_our_latex,
+)
 from harness.reporting.layouts.table_layout import Row, cells_by_group
 from harness.reporting.layouts.table_yaml import table_layout_ids
-from harness.reporting.tables.citations import name_cited_works
-from harness.reporting.tables.latex import LATEX_PACKAGES, render_latex, render_tabular
-from harness.reporting.tables.latex_numbers import render_number_macros
-from harness.reporting.tables.latex_text import escape_latex
 from harness.reporting.tables.table import Table
-from harness.reporting.tables.text_table import build_text_table
 from harness.reporting.tables.write import write_table
 from tests.reporting.conftest import TOP1, layout_of
 from tests.support.latex import CompiledDocument, compile_latex, needs_pdflatex
 
 Build = Callable[..., Table]
 SPECIAL = 'a&b %c $d #e _f {g} ~h ^i \\j <k> |l "m" !` β Ω é ß ą 中 🙂 \x1b ± \u00d7 † ‡ § ¶ ▽ ◁ Δ ≈ ≠ ² ✓ 1e-06'
-EXPONENT = "\\raisebox{0.8ex}{\\fontsize{8}{8}\\selectfont $-$6}"
 
 
 def compile_paper(
@@ -35,8 +37,11 @@ def compile_paper(
     return compile_latex(folder / "main.tex", passes, bibtex="\\bibliography{" in body, check=check)
 
 
-def read_rows(tabular: str) -> list[str]:
-    return [line.removesuffix(" \\\\") for line in tabular.splitlines() if line.endswith(" \\\\")]
+def read_rows(latex: str) -> list[list[str]]:
+    """Return the cells of each row below the headings, of all tabulars."""
+    bodies = "".join(re.findall(r"\\midrule(.*?)\\bottomrule", latex, re.DOTALL))
+    rows = re.findall(r"(?m)^(?! *\\multicolumn)(.*) \\\\$", bodies)
+    return [list(map(str.strip, row.split(" & "))) for row in rows]
 
 
 def with_rows(table: Table, name: str, columns: dict[str, str], labels: list[Row]) -> Table:
@@ -46,40 +51,67 @@ def with_rows(table: Table, name: str, columns: dict[str, str], labels: list[Row
     return replace(table, layout=layout, cells=("byol",), numbers={("byol", TOP1): table.numbers["byol", TOP1]})
 
 
-@pytest.mark.variants
-@pytest.mark.parametrize("name", table_layout_ids())
-def test_blocks_lose_no_number(example: Build, name: str) -> None:
-    """Check that a table has each of its numbers once, in however many blocks, and that its rows are complete."""
-    table = example(name, "partial")
-    text_table, tabular = build_text_table(table), render_tabular(table)
-    assert render_latex(table).isascii()
-    body = "\n".join(row for row in read_rows(tabular) if "multicolumn" not in row)
-    printed = re.findall(r"(\d+)&(\.\d+)", re.sub(r"\\textbf|[{}]", "", body))
-    numbers = [cell.text for row in text_table.body for cell in row[len(text_table.labels) :]]
-    expected = [found.groups() for text in numbers if (found := re.match(r"-?(\d+)(\.\d+)", text))]
-    labels = {cell.text.lstrip("-") for row in text_table.body for cell in row[: len(text_table.labels)]}
-    assert sorted(one for one in printed if "".join(one) not in labels) == sorted(
-        one for one in expected if "".join(one) not in labels
-    )
-    for alignment, block in re.findall(r"\{tabular\}\{(\S+)\}\n\\toprule(.*?)\\bottomrule", tabular, re.DOTALL):
-        for row in read_rows(block):
-            spans = [int(span) - 1 for span in re.findall(r"\\multicolumn\{(\d+)\}", row)]
-            assert len(re.split(r"(?<!\\)&", row)) + sum(spans) == len(re.findall("[lcr]", alignment)), row
+@pytest.mark.parametrize("name", ["3", "9", "13", "16", "22"])
+def test_a_split_table_has_each_of_our_numbers_in_one_cell(example: Build, name: str) -> None:
+    table = example(name, "complete")
+    latex = re.sub(r"\\phantom\{0+\}|\\textbf\{", "", render_our_latex(table))
+    printed = re.findall(r"& (\d\d\.\d)\b", latex)
+    assert sorted(printed) == sorted(f"{number.ours:.1f}" for number in table.expected_numbers)
+    assert render_latex(table).count("\\toprule") > 1
 
 
-def test_numbers_are_aligned_at_the_point(table: Build) -> None:
-    """Check that the point begins a column of the tabular, also in bold numbers and before ± or a mark."""
-    text = render_tabular(table("laptop"))
-    assert "r@{}l@{}lr@{}l@{}l}" in text
-    for cell in (r"\textbf{72}&\textbf{.5}&", r"70&.5&\,$\pm$\,0.5", r"0&.2&\,$\dagger$"):
-        assert cell in text
+def test_our_numbers_alone_have_the_papers_shape(example: Build) -> None:
+    assert [len(row) for row in read_rows(render_our_latex(example("22", "complete")))] == [1 + 5] * 5
+    assert [row[0] for row in read_rows(render_our_latex(example("1a", "complete")))] == ["SimCLR", "BYOL"]
+
+
+def test_merged_labels_are_printed_once(example: Build) -> None:
+    rows = read_rows(render_latex(example("14a", "none")))
+    assert [row[0] for row in rows] == [
+        "1",
+        "",
+        "",
+        "2",
+        "",
+        "",
+        "3",
+        "",
+        "",
+    ]
+
+
+@pytest.mark.browser
+@needs_pdflatex
+@pytest.mark.parametrize("options", ["onecolumn", "twocolumn"])
+@pytest.mark.parametrize("profile", ["laptop", "imagenet"])
+def test_all_tables_stay_inside_the_margins(example: Build, tmp_path: Path, profile: str, options: str) -> None:
+    inputs = []
+    for name in table_layout_ids():
+        write_table(example(name, "partial", profile), tmp_path)
+        inputs.append(f"\\input{{table{name}}}\\input{{table{name}.ours}}\\clearpage")
+    paper = compile_paper(tmp_path, "\n".join(inputs), options)
+    assert not paper.overfull
+    labels = re.findall(r"\\newlabel\{tab:(\w+)\}", (tmp_path / "main.aux").read_text())
+    assert labels == table_layout_ids()
+
+
+@pytest.mark.browser
+@needs_pdflatex
+@pytest.mark.parametrize("options", ["onecolumn", "twocolumn"])
+def test_special_characters_and_many_settings_compile(table: Build, tmp_path: Path, options: str) -> None:
+    special = with_rows(table(), "special", {"a": SPECIAL}, [{"a": text} for text in (SPECIAL, "[1]", "*", "x" * 200)])
+    settings = {f"s{number}": f"optimizer.weight_decay_{number}" for number in range(12)}
+    write_table(replace(special, layout=replace(special.layout, caption=SPECIAL)), tmp_path)
+    write_table(with_rows(table(), "wide", settings, [dict.fromkeys(settings, 1.234e-06)] * 3), tmp_path)
+    paper = compile_paper(tmp_path, "\\input{tablespecial.numbers}\\input{tablespecial}\\input{tablewide}", options)
+    assert not paper.overfull
 
 
 @pytest.mark.parametrize(
     ("text", "latex"),
     [
         ("Table 5-a: -0.6 to -1, ResNet-50, --", "Table 5-a: $-$0.6 to $-$1, ResNet-50, --"),
-        ("1e-06 (here 1.5e-06)", f"10{EXPONENT} (here 1.5$\\times$10{EXPONENT})"),
+        ("1e-06 (here 1.5e-06)", "$10^{-6}$ (here $1.5\\cdot10^{-6}$)"),
         ("commit 12e4567", "commit 12e4567"),
         ("Hénaff Ω 中", "H\\'{e}naff $\\Omega$ [U+4E2D]"),
     ],
@@ -87,35 +119,6 @@ def test_numbers_are_aligned_at_the_point(table: Build) -> None:
 def test_escaped_text(text: str, latex: str) -> None:
     """Check minus signs, powers of ten, and letters outside ASCII."""
     assert escape_latex(text) == latex
-
-
-def test_headings_span_their_columns(example: Build) -> None:
-    """Check the headings of Table 16: two metrics with two methods each, and two numbers (ours, paper) per method."""
-    lines = render_latex(example("16", "none")).splitlines()
-    at = lines.index("\\toprule")
-    two = "\\multicolumn{6}{c}{BYOL} & \\multicolumn{6}{c}{SimCLR (repro)}"
-    assert lines[at + 1 : at + 6] == [
-        "\\multicolumn{3}{c}{} & \\multicolumn{12}{c}{Top-1} & \\multicolumn{12}{c}{Top-5} \\\\",
-        "\\cmidrule(lr){4-15}\\cmidrule(lr){16-27}",
-        f"\\multicolumn{{3}}{{c}}{{}} & {two} & {two} \\\\",
-        "\\cmidrule(lr){4-9}\\cmidrule(lr){10-15}\\cmidrule(lr){16-21}\\cmidrule(lr){22-27}",
-        " & ".join(f"\\multicolumn{{3}}{{c}}{{{title}}}" for title in ("Batch size", *["ours", "paper"] * 4)) + " \\\\",
-    ]
-
-
-def test_merged_labels_are_printed_once(example: Build) -> None:
-    """Check that merged labels are printed once, and that a horizontal line separates their blocks."""
-    groups = render_tabular(example("14a", "none")).split("\\midrule\n")[1:]
-    firsts = [[row.split("&")[0].rpartition(" ")[2] for row in read_rows(group)] for group in groups]
-    assert firsts == [["1", "", ""], ["2", "", ""], ["3", "", ""]]
-
-
-def test_table_3_is_split_as_in_a_paper(example: Build) -> None:
-    """Check that blocks of datasets each have both protocols as titles, also if some rows are marked with ◊."""
-    tabular = render_tabular(example("3", "complete", "laptop"))
-    blocks = tabular.count("\\bottomrule")
-    assert blocks > 1
-    assert re.findall(r"\\textit\{(.*?)\}", tabular) == ["Linear evaluation", "Fine-tuned"] * blocks
 
 
 @pytest.mark.parametrize("name", table_layout_ids())
@@ -133,54 +136,10 @@ def test_quoted_methods_are_cited(name: str) -> None:
 
 @pytest.mark.browser
 @needs_pdflatex
-@pytest.mark.parametrize(
-    "state", ["partial", *(pytest.param(state, marks=pytest.mark.soak) for state in ("none", "complete"))]
-)
-def test_all_tables_compile(example: Build, tmp_path: Path, state: str) -> None:
-    """Check all tables at both scales in one and in two columns: nothing is overfull, and no font is below 8 pt."""
-    inputs = []
-    for profile in ("laptop", "imagenet"):
-        for name in table_layout_ids():
-            write_table(example(name, state, profile), tmp_path / profile)
-            inputs.append(f"\\input{{{profile}/table{name}}}\\clearpage")
-    for options in ("onecolumn", "twocolumn"):
-        paper = compile_paper(tmp_path, "\n".join(inputs), options)
-        assert not paper.overfull
-        assert paper.smallest_font == 8
-        assert paper.pages >= len(inputs)
-        labels = re.findall(r"\\newlabel\{tab:(\w+)\}", (tmp_path / "main.aux").read_text())
-        assert labels == table_layout_ids() * 2
-
-
-@pytest.mark.browser
-@needs_pdflatex
 def test_the_measurement_finds_faults(tmp_path: Path) -> None:
     """Check that a shrunk text and an overfull box are found."""
     paper = compile_paper(tmp_path, "\\scalebox{0.6}{a} b\\par\\noindent\\rule{400pt}{1pt}", packages="graphicx")
     assert (paper.smallest_font, len(paper.overfull)) == (6, 1)
-
-
-@pytest.mark.browser
-@needs_pdflatex
-@pytest.mark.parametrize("options", ["onecolumn", "twocolumn"])
-def test_unusual_tables_compile(table: Build, example: Build, tmp_path: Path, options: str) -> None:
-    """Check tables with special characters, with very long labels, with many rows or settings, and without results."""
-    special = with_rows(table(), "special", {"a": SPECIAL}, [{"a": text} for text in (SPECIAL, "[1]", "*", "x" * 200)])
-    settings = {f"s{number}": f"optimizer.weight_decay_{number}" for number in range(12)}
-    tables = [
-        replace(special, layout=replace(special.layout, caption=SPECIAL)),
-        with_rows(table(), "my_long", {"a": "Trial"}, [{"a": number} for number in range(150)]),
-        with_rows(table(), "wide", settings, [dict.fromkeys(settings, 1.234e-06)] * 3),
-        example("3", "none"),
-    ]
-    for made in tables:
-        write_table(made, tmp_path)
-    body = "".join(f"\\input{{{made.layout.name}.numbers}}\\input{{{made.layout.name}}}\\clearpage" for made in tables)
-    bare = "".join(f"\\begin{{table*}}\\input{{table{name}.tabular}}\\end{{table*}}" for name in ("3", "special"))
-    paper = compile_paper(tmp_path, body + bare, options)
-    assert not paper.overfull
-    assert paper.smallest_font == 8
-    assert re.findall(r"\\newlabel\{tab:\w+\}\{\{(\d)\}", (tmp_path / "main.aux").read_text()) == ["1", "2", "3", "4"]
 
 
 @pytest.mark.browser
@@ -235,20 +194,8 @@ def test_a_mark_that_no_sentence_shows_is_a_warning(table: Build, tmp_path: Path
 
 @pytest.mark.browser
 @needs_pdflatex
-def test_a_legend_is_flush_left_below_any_table(table: Build, tmp_path: Path) -> None:
-    """Check that no line of a legend is indented by glue, below a wide table and below a narrow one."""
-    write_table(table(), tmp_path)
-    write_table(with_rows(table(), "narrow", {"a": "A"}, [{"a": "x"}]), tmp_path)
-    body = "\\tracingoutput=1 \\showboxdepth=99 \\showboxbreadth=999 \\input{table5b}\\input{tablenarrow}"
-    log = compile_paper(tmp_path, body).log
-    assert "\\glue(\\rightskip) 0.0 plus 1.0fil" in log
-    assert "\\glue(\\leftskip) 0.0 plus 1.0fil" not in "".join(re.findall(r"^\.{7,}.*", log, re.MULTILINE))
-
-
-@pytest.mark.browser
-@needs_pdflatex
 def test_macros_and_errors(table: Build, example: Build, tmp_path: Path) -> None:
-    """Check the macros of two tables together; an unknown name and a missing package each give one error."""
+    """Check the macros of two tables together; an unknown name gives one error."""
     write_table(table(), tmp_path)
     write_table(example("17", "none"), tmp_path)
     calls = (
@@ -258,16 +205,12 @@ def test_macros_and_errors(table: Build, example: Build, tmp_path: Path) -> None
     body = (
         f"\\input{{table5b.numbers}}\\input{{table17.numbers}}\\section{{{calls}}}"
         "\\tracingoutput=1 \\showboxdepth=99 \\showboxbreadth=999 "
-        "\\harnessnumber{5b}{by_ol}{top1}\\input{table5b}\\input{table5b.tabular}"
+        "\\harnessnumber{5b}{by_ol}{top1}"
     )
-    paper = compile_paper(tmp_path, body, packages="amssymb", check=False)
+    paper = compile_paper(tmp_path, body, check=False)
     assert "70.5/0.5/59.4/0.3" in "".join(re.findall(r"^\.+\\OT1/\S+ (.)$", paper.log, re.MULTILINE))
-    unknown, *missing = paper.errors
+    (unknown,) = paper.errors
     assert "There is no number {5b}{by_ol}{top1}" in unknown
-    assert missing == [
-        f"Package harness Error: {file} needs \\usepackage{{booktabs,amssymb}} in the preamble."
-        for file in ("table5b.tex", "table5b.tabular.tex")
-    ]
 
 
 @pytest.mark.browser

@@ -12,9 +12,9 @@ import pytest
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.experiment import table_ids
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
+from harness.reporting.markdown import render_markdown
 from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.build import build_table
-from harness.reporting.tables.markdown import render_markdown
 from harness.reporting.tables.table import Table
 from tests.support import GOLDEN_FOLDER
 from tests.support.memory_store import MemoryStore

@@ -29,6 +29,7 @@ def _number(ours: float | None, half: float | None = None, metric: str = TOP1, *
         (_number(-2.071, 0.1234, "pretrain.uniform"), "-2.07 ± 0.12"),
         (_number(1.94e-10, 5.43e-11, "pretrain.align"), "1.94e-10 ± 0.54e-10"),
         (_number(1.94e-10, None, "pretrain.align"), "1.94e-10"),
+        (_number(0.54, None, "depth.rms"), "0.540"),
         (_number(1281167.0, None, "split.train"), "1281167"),
         (_number(0.2, marks={"collapsed": 3}), "0.2 †"),
         (_number(0.2, marks={"collapsed": 1, "diverged": 2}), "0.2 † 1/3 ‡ 2/3"),
@@ -50,4 +51,6 @@ def test_the_text_of_the_paper_s_numbers() -> None:
     """Check how the paper's numbers are printed: with the paper's spread, or as a dash if there is no number."""
     assert format_paper_number(_number(None, paper=PaperNumber(mean=18.8, half_range=0.7))) == "18.8 ± 0.7"
     assert format_paper_number(_number(None, paper=PaperNumber(mean=72.5))) == "72.5"
+    for mean, text in ((-2.0, "-2.00"), (-0.1, "-0.10"), (-0.006, "-0.006")):
+        assert format_paper_number(_number(None, metric="pretrain.uniform", paper=PaperNumber(mean=mean))) == text
     assert format_paper_number(_number(None)) == "--"

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.reporting.tables.citations import read_bibliography
+from harness.reporting.latex import read_bibliography, render_our_latex
 from harness.reporting.tables.table import Table
 from harness.reporting.tables.write import RENDERERS, write_table
 from tests.support import GOLDEN_FOLDER
@@ -36,11 +36,12 @@ def test_written_files(table: Build, tmp_path: Path) -> None:
     folder = tmp_path / "built" / "imagenet"
     written = write_table(table(), folder)
     assert [path.name for path in written] == [
-        *(f"table5b.{form}" for form in ("csv", "md", "tex", "tabular.tex", "numbers.tex", "notes.md")),
+        *(f"table5b.{form}" for form in ("csv", "md", "tex", "numbers.tex", "notes.md", "ours.tex")),
         "harness.bib",
     ]
     assert sorted(folder.iterdir()) == sorted(written)
     assert [path.read_text(encoding="utf-8") for path in written] == [
         *(form(table()) for form in RENDERERS.values()),
+        render_our_latex(table()),
         read_bibliography(),
     ]

@@ -1,0 +1,79 @@
+"""Render a table and its notes as Markdown that also reads well on a terminal."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+
+from harness.core.redaction import escape_controls
+from harness.reporting.tables.footer import legend_lines
+from harness.reporting.tables.notes import note_sections
+from harness.reporting.tables.number_text import split_at_point
+from harness.reporting.tables.table import Table
+from harness.reporting.tables.text_table import Column, Entry, list_label_columns, list_number_columns
+
+# Characters that would end a cell, or begin a formula, code, emphasis or a link. Those that are harmless, as in
+# `tau_base` or `[64, 32]`, are not escaped, because the terminal shows the same text.
+_MARKUP = re.compile(r"[|$*`~]|\\(?![^\W_])|(?<![^\W_])_|_(?![^\W_])|(?<=\])\(")
+_COMMAND = re.compile(r"(`harness [\w -]+`)")  # the notes show a command as code
+
+
+def render_markdown(table: Table) -> str:
+    """Return a table with its caption above and its legend below."""
+    columns = [_pad_column(column, map(_render_entry, column.entries)) for column in list_label_columns(table)]
+    columns += [_pad_column(column, _align_points(column)) for column in list_number_columns(table)]
+    rows = [f"| {' | '.join(cells)} |" for cells in zip(*columns, strict=True)]
+
+    paragraphs = [f"**{escape_markdown(table.layout.title)}.** {escape_markdown(table.caption)}", "\n".join(rows)]
+    if legend := legend_lines(table):
+        paragraphs.append("  \n".join(map(escape_markdown, legend)))
+    return "\n\n".join(paragraphs) + "\n"
+
+
+def _pad_column(column: Column, texts: Iterable[str]) -> list[str]:
+    """Return the heading, the rule and the texts of a column, all of one width."""
+    cells = [escape_markdown(", ".join(column.headings)), *texts]
+    width = max(map(len, cells))
+    cells.insert(1, "-" * width)
+    return [cell.ljust(width) for cell in cells]
+
+
+def _align_points(column: Column) -> list[str]:
+    """Indent numbers so that their decimal points, or the ends of whole numbers and dashes, line up."""
+    widths = []
+    for entry in column.entries:
+        whole, decimals, _ = split_at_point(entry.text)
+        stars = "**" if entry.bold else ""
+        widths.append(len(stars + (whole or decimals)))
+    texts = map(_render_entry, column.entries)
+    return [" " * (max(widths) - width) + text for text, width in zip(texts, widths, strict=True)]
+
+
+def _render_entry(entry: Entry) -> str:
+    if entry.repeated:
+        return ""
+    text = escape_markdown(entry.text)
+    return f"**{text}**" if entry.bold else text
+
+
+def render_notes(table: Table) -> str:
+    """Return the notes on a table as a Markdown document, with a list under each heading."""
+    lines = [f"# Notes on {escape_markdown(table.layout.title)}", "", _escape_block(table.caption)]
+    for heading, sentences in note_sections(table).items():
+        lines += ["", f"## {heading}", ""]
+        lines += [f"- {_escape_block(sentence)}" for sentence in sentences]
+    return "\n".join(lines) + "\n"
+
+
+def _escape_block(text: str) -> str:
+    """Escape a text that begins a line, where it could also begin a heading, a list, a quotation or a link's target."""
+    escaped = ""
+    for part in _COMMAND.split(text):
+        escaped += part if _COMMAND.fullmatch(part) else escape_markdown(part)
+    return re.sub(r"^(\d+(?=[.)](?:\s|$))|(?=[-+#>\[]))", r"\1\\", escaped.lstrip())
+
+
+def escape_markdown(text: str) -> str:
+    """Escape a text so that Markdown shows it as it is, and never as HTML, a link or a formula."""
+    text = re.sub(r"&(?=#?\w+;)", "&amp;", escape_controls(text))
+    return _MARKUP.sub(r"\\\g<0>", re.sub(r"<(?=\S)", "&lt;", text))
