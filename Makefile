@@ -74,7 +74,7 @@ report: .venv/ready ## write all tables, figures and the HTML page from finished
 findings: .venv/ready ## set the papers' findings beside ours, from finished runs [FROM=results.json]
 	@$(HARNESS) report findings $(SCALE) $(if $(FROM),--from $(FROM))
 
-paper: .venv/ready ## write a reproducibility report as a PDF file from finished runs [TWO_COLUMNS=1] [FROM=results.json]
+paper: .venv/ready ## typeset the findings and all finished tables and figures as a PDF file [TWO_COLUMNS=1] [FROM=results.json]
 	@$(HARNESS) report --pdf $(or $(TABLES),tables) $(SCALE) $(if $(FROM),--from $(FROM)) $(if $(TWO_COLUMNS),--columns 2)
 
 ##@ Look at runs and machines
@@ -150,7 +150,6 @@ bench-frozen: .venv/ready ## compare the speed of frozen encoders on a CPU with 
 
 ##@ Maintain the project
 docs: .venv/docs/ready ## update the generated parts of docs/, and build the site in build/site; a broken link is an error
-	@.venv/bin/python -m tools.deviation_docs
 	@$(HARNESS) report 5b figurecollapse --profile cpu-evening --seeds 1 --from docs/results/cpu-evening.json.gz
 	@cp $(addprefix tables/built/cpu-evening-from-cpu-evening/,table5b.* figurecollapse.svg figurecollapse.csv) docs/results
 	@export HARNESS_EXPERIMENTS=build/sweeps; $(HARNESS) report length --profile cpu-evening --from docs/results/cpu-evening.json.gz

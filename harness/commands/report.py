@@ -17,7 +17,7 @@ def add_arguments(parser: ArgumentParser) -> None:
         metavar="FILE|ADDRESS",
         help="read results from a file of `harness export results` or from an MLflow store, not from HARNESS_HOME",
     )
-    parser.add_argument("--pdf", action="store_true", help="write a reproducibility report as a PDF file")
+    parser.add_argument("--pdf", action="store_true", help="typeset findings, tables and figures as one PDF file")
     parser.add_argument("--columns", type=int, choices=(1, 2), default=1, help="of the PDF report (default: 1)")
     parser.set_defaults(command=report)
 

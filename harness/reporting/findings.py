@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import csv
 import io
+import re
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, fields, replace
 from pathlib import Path
@@ -25,7 +26,7 @@ from harness.reporting.tables.table import Table
 HEADINGS = ("Finding", "Table", "Published", "Ours", "95 % interval", "Seeds", "Verdict")
 LEGEND = (
     "Differences are in points, with paired seeds. A finding holds if the interval lies above zero, and fails if it "
-    "lies below. Findings name the papers' settings; each table's notes say which of them the profile replaces."
+    "lies below. Findings name the papers' settings, which a profile may replace. R1 and R3 are tables of RAFT's paper."
 )
 
 
@@ -175,6 +176,11 @@ def caption_findings(profile: str) -> str:
     return f"Ours at the profile {profile} ({read_profile(profile)[0].description}), beside the published findings."
 
 
+def number_in_paper(name: str) -> str:
+    """Return the number of a table or figure of the papers, such as `5b`, or `R1` for RAFT's; otherwise empty."""
+    return name.replace("raft", "R") if re.fullmatch(r"(raft)?\d+[a-z]?", name) else ""
+
+
 def format_judgement(judgement: Judgement) -> tuple[str, ...]:
     """Return the text under each of HEADINGS."""
     finding = judgement.finding
@@ -192,7 +198,8 @@ def format_judgement(judgement: Judgement) -> tuple[str, ...]:
     if judgement.low is not None:
         interval = f"[{judgement.low:+.2f}, {judgement.high:+.2f}]"
     verdict = f"{judgement.verdict} ({judgement.reason})" if judgement.reason else judgement.verdict
-    return finding.text, finding.table, published, ours, interval, str(judgement.seeds or ""), verdict
+    seeds = str(judgement.seeds or "")
+    return finding.text, number_in_paper(finding.table), published, ours, interval, seeds, verdict
 
 
 def render_findings_csv(judgements: Sequence[Judgement]) -> str:
@@ -227,7 +234,7 @@ def render_findings_latex(judgements: Sequence[Judgement], profile: str) -> str:
     lines = [
         r"% Needs \usepackage{booktabs,tabularx}.",
         r"\begin{table*}[tp]",
-        rf"\caption{{{escape_latex(caption_findings(profile))} {escape_latex(LEGEND)}}}",
+        rf"\caption{{Findings. {escape_latex(caption_findings(profile))} {escape_latex(LEGEND)}}}",
         r"\label{tab:findings}",
         r"\smallskip\footnotesize\setlength{\tabcolsep}{3pt}",
         r"\begin{tabularx}{\linewidth}{@{}>{\raggedright}Xlrrcc>{\raggedright\arraybackslash}p{0.19\linewidth}@{}}",

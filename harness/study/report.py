@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
@@ -19,8 +19,8 @@ from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.markdown import render_markdown
 from harness.reporting.page import Page, write_page
-from harness.reporting.paper.runs import summarize_runs
 from harness.reporting.seed_results import collect_results
+from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.number_text import format_our_number, format_paper_number
 from harness.reporting.tables.table import Table
@@ -225,35 +225,68 @@ def _describe_custom_numbers(table: Table, expansion: ExpandedTable) -> Iterator
 def write_paper(
     selection: Selection, tables: dict[str, Table], results: Results, parent: Path, two_columns: bool
 ) -> Report:
-    """Write the sources of a reproducibility report to a folder in `parent`, and compile them if LaTeX is installed."""
-    from harness.reporting.paper import contents, pdflatex, sources  # noqa: PLC0415  # imports matplotlib
+    """Write the sources of the PDF file to a folder in `parent`, and compile them if LaTeX is installed.
 
-    profile, expansions = selection.profile, _shown_runs(selection, results)
-    finished = summarize_runs(list(expansions.values()), results).finished
-    if not (run := contents.choose_tables(tables.values(), finished, are_named=not selection.request.everything)):
+    It holds the findings, and the finished tables and figures; those that the user has named need only one result.
+    """
+    from harness.reporting import paper  # noqa: PLC0415  # imports matplotlib
+    from harness.reporting.figures import paper_figure, sweep_figure  # noqa: PLC0415  # imports matplotlib
+
+    profile = selection.profile
+    if not any(table.has_results for table in tables.values()):
         raise UserError(
             f"no run of these tables has finished at the profile {profile}, so there is nothing to report",
             f"make a table first, such as `harness run 5b --profile {profile}`",
         )
-    custom = (one for one in selection.experiments.values() if not one.is_packaged)  # they spare the papers' report
-    ending = next((f"-{one.id.removeprefix(f'{one.table}-')}" for one in custom), "")
-    check_tables_writable(folder := parent / f"paper{ending}{'-two-columns' if two_columns else ''}")
     report = Report({name: tables[name] for name in selection.tables})
-    ids = {table.layout.table for table in run}
-    shown = [expansion for name, expansion in expansions.items() if name in ids]
-    content = sources.Paper(
+    shown = []
+    unfinished = []
+    for name, table in report.tables.items():
+        is_named = not (selection.request.everything and selection.experiments[name].is_packaged)
+        if _are_finished(table.numbers.values()) or (is_named and table.has_results):
+            shown.append(table)
+        elif is_named or table.has_results:
+            unfinished.append(name)
+    if unfinished:
+        report.lines.append(f"left out, because they are unfinished: tables {', '.join(unfinished)}")
+
+    figures = list(selection.figures)
+    if selection.request.everything:
+        figures = [figure for figure in figures if _is_figure_finished(figure, tables)]
+    curves = CurveReader(results, selection.expansions)
+    drawings = [paper_figure.plan_paper_figure(figure, tables, curves) for figure in figures]
+    drawings += map(sweep_figure.plan_sweep_figure, shown)
+
+    custom = (one for one in selection.experiments.values() if not one.is_packaged)  # they spare the papers' file
+    ending = next((f"-{one.id.removeprefix(f'{one.table}-')}" for one in custom), "")
+    folder = parent / f"paper{ending}{'-two-columns' if two_columns else ''}"
+    check_tables_writable(folder)
+    content = paper.Paper(
         profile=profile,
-        tables=[table for table in run if table.layout.table in selection.tables],
-        figures=contents.choose_figures(selection.figures, tables, run, CurveReader(results, selection.expansions)),
-        missing_tables=[] if selection.request.everything else [name for name in tables if name not in ids],
-        expansions=shown,
-        runs=summarize_runs(shown, results),
+        origin=next(iter(tables.values())).origin,
+        judgements=judge_findings(tables),
+        tables=shown,
+        figures=[drawing for drawing in drawings if drawing],
         two_columns=two_columns,
     )
-    report.add_files("sources", [source := sources.write_sources(content, folder)])
-    if missing := pdflatex.find_missing_program():
-        remedy = f"install LaTeX (Debian: {pdflatex.DEBIAN_PACKAGE}), or compile that folder elsewhere"
+    source = paper.write_sources(content, folder)
+    report.add_files("sources", [source])
+    if missing := paper.find_missing_program():
+        remedy = f"install LaTeX (Debian: {paper.DEBIAN_PACKAGE}), or compile that folder elsewhere"
         report.lines.append(f"no PDF file was made, because {missing} is not installed; {remedy}")
     else:
-        report.add_files("paper", [pdflatex.compile_pdf(source)])
+        report.add_files("paper", [paper.compile_pdf(source)])
     return report
+
+
+def _is_figure_finished(figure: FigureLayout, tables: Mapping[str, Table]) -> bool:
+    cells = {(one.table, one.cell) for one in figure.cell_references()}
+    numbers = []
+    for name in figure.table_ids():
+        numbers += [number for number in tables[name].numbers.values() if (name, number.cell) in cells]
+    return _are_finished(numbers)
+
+
+def _are_finished(numbers: Iterable[CellNumber]) -> bool:
+    """Return whether each of our numbers has the result of at least one seed; a divergence is one."""
+    return all(number.status == "quoted" or number.ours is not None or number.diverged for number in numbers)

@@ -304,7 +304,7 @@ class Study:
         """Write the tables and figures from the runs that have finished, after sending MLflow what is new.
 
         Args:
-            pdf: whether to write a reproducibility report as a PDF file instead.
+            pdf: whether to typeset the findings, tables and figures as one PDF file instead.
             columns: its columns of text, 1 or 2.
 
         """

@@ -2,36 +2,32 @@
 
 from __future__ import annotations
 
-import gzip
-import json
 import os
 import re
 import shutil
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.config.experiment import table_sort_key
 from harness.core.errors import UserError
-from harness.reporting.layouts.figure_yaml import figure_ids
-from harness.reporting.layouts.table_yaml import table_layout_ids
-from harness.reporting.paper.pdflatex import compile_pdf
-from harness.reporting.paper.sections import read_paper_file
+from harness.reporting.layouts.protocol_tables import PreparedDatasets
+from harness.reporting.paper import compile_pdf
+from harness.study.report import build_tables, write_paper
 from harness.study.study import Study
 from harness.tracking.code_digest import UNKNOWN_FILES, code_digest
 from harness.tracking.local_store import LocalStore
 from harness.tracking.record import Record
 from harness.tracking.results import LiveResults
-from harness.tracking.results_file import ResultsFile, write_results_file
+from harness.tracking.results_file import write_results_file
 from harness.tracking.runs_folder import RunsFolder
 from tests.support import CHECKOUT, copy_declarations
 from tests.support.checkout import Checkout, csv_matches_golden
 from tests.support.latex import compile_latex, needs_pdflatex
 from tests.support.memory_store import MemoryStore
+from tests.support.reproduction import Reproduction
 from tests.support.sweeps import declare, finish
 
 RESULTS = CHECKOUT / "docs" / "results" / "laptop.json.gz"
@@ -112,8 +108,7 @@ def installation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 @pytest.mark.usefixtures("installation")
-def test_sources_without_latex(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check the counts against the results file, and that neither an empty table nor an earlier PDF file remains."""
+def test_without_latex_the_sources_replace_an_earlier_pdf(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "")
     earlier = Path("tables/built/laptop-from-laptop/paper/paper.pdf")
     earlier.parent.mkdir(parents=True)
@@ -123,56 +118,36 @@ def test_sources_without_latex(monkeypatch: pytest.MonkeyPatch) -> None:
     text = source.read_text(encoding="utf-8")
     assert "no PDF file was made, because pdflatex is not installed" in str(report)
     assert not earlier.exists()
-    runs = json.loads(gzip.decompress(RESULTS.read_bytes()))["runs"]
-    records = [runs[key]["record"] for key in expand_table("5b", "laptop").runs()]
-    hours = sum(record["cost"]["worker_s"] for record in records) / 3600
-    assert f"{len(records)} have finished" in text
-    assert f"took {hours:.2f} hours on a CPU" in text
-    assert "stand-in data" in text.partition("\\end{abstract}")[0]
-    assert "no results yet for Tables~4b and fractions" in text
-    assert {path.stem for path in source.parent.glob("tables/*")} == {"table5b"}
-    assert records[0]["commit"] in text
-    assert "69.0 in Table 19" in text.partition("\\section{Misprints")[2]
-    assert text.count("69.0 in Table 19") == 1
+    assert "tables 4b" in str(report)
+    assert re.findall(r"\\input\{(.*?)\.tex", text) == ["findings", "tables/table5b"]
 
 
 @pytest.mark.usefixtures("installation")
-def test_the_report_holds_what_was_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check the report of all tables after 5a and 5b, whose runs also fill a few rows of a dozen other tables."""
+def test_the_paper_holds_what_is_finished(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check the paper after Tables 5a and 5b, whose runs also fill a few rows of a dozen other tables."""
     monkeypatch.setenv("PATH", "")
     (source,) = Study("tables", source=RESULTS).report(pdf=True).files
-    text = source.read_text(encoding="utf-8")
-    assert re.findall(r"\\input\{\w+/(\w+)", text) == ["table5a", "table5b", "figurecollapse"]
-    abstract, set_up, *_ = text.split("\\section{S")
-    assert re.search(r"96\.3\S+ for BYOL and 97\.4\S+ for SimCLR", abstract)
-    assert "72.5" not in abstract, "the digits cannot be compared with ImageNet"
-    assert "LARS & 0.001 & 0.0149" in set_up
-    assert "digits~\\cite{harness:alpaydin1998}" in set_up
-    assert "Initial target network" in text
-    assert "Segmentation: " not in text
+    floats = re.findall(r"\{(\w+)\}\\input\{\w+/(\w+)", source.read_text(encoding="utf-8"))
+    assert floats == [("5a", "table5a"), ("5b", "table5b"), ("6", "table6"), ("S1", "figurecollapse")]
 
 
 @pytest.mark.slow
 @needs_pdflatex
-@pytest.mark.parametrize("columns", [1, 2])
 @pytest.mark.usefixtures("installation")
-def test_the_sources_compile_elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, columns: int) -> None:
-    """Check that the folder is complete and fits the page, and that text from a results file is not read as LaTeX."""
-    read_record, hostile = ResultsFile.record, {"torch": "\\undefined{ $ & # _ ^ %"}
-    monkeypatch.setattr(
-        ResultsFile,
-        "record",
-        lambda file, key: (found := read_record(file, key)) and replace(found, environment=hostile),
-    )
-    source, _ = Study(["5b", "figure3b"], source=RESULTS).report(pdf=True, columns=columns).files
-    assert source.parent.name == ("paper" if columns == 1 else "paper-two-columns")
-    assert {path.name for path in source.parent.glob("figures/*.pdf")} == {"figure3b.pdf"}
-    assert "\\textbackslash{}undefined" in source.read_text(encoding="utf-8")
-    assert source.with_suffix(".pdf").read_bytes().startswith(b"%PDF")
-    assert "undefined references" not in source.with_suffix(".log").read_text(errors="replace")
+def test_the_paper_of_a_perfect_reproduction_fits_its_pages_in_one_and_two_columns(tmp_path: Path) -> None:
+    selection = Study("tables", profile="imagenet").selection
+    results = Reproduction(selection)
+    tables = build_tables(selection, results, PreparedDatasets(), origin="\\undefined{ $ & # _ ^ %")
+    source, pdf = write_paper(selection, tables, results, tmp_path, two_columns=False).files
+    assert pdf.read_bytes().startswith(b"%PDF")
+    assert len(list(source.parent.glob("tables/*"))) == len(tables) - 1, "only Table 10 needs prepared data"
+    assert len(list(source.parent.glob("figures/*.pdf"))) == len(selection.figures)
+    assert not re.search("Overfull|too large|undefined", source.with_suffix(".log").read_text(errors="replace"))
     assert b"/Type3" not in (source.parent / "figures" / "figure3b.pdf").read_bytes()
-    moved = Path(shutil.move(source.parent, tmp_path / "elsewhere"))
-    assert compile_latex(moved / source.name, passes=2).overfull == []
+
+    moved = Path(shutil.move(source.parent, tmp_path / "elsewhere")) / source.name
+    moved.write_text(moved.read_text(encoding="utf-8").replace("onecolumn", "twocolumn"), encoding="utf-8")
+    assert compile_latex(moved, passes=3, bibtex=True).overfull == []
 
 
 @pytest.mark.slow
@@ -186,7 +161,6 @@ def test_the_pdf_of_a_custom_experiment(write: Callable[..., Record]) -> None:
     assert main(["report", "--pdf", "my_tau", "--profile", "laptop", "--columns", "2"]) == 0
     source = Path("tables/built/laptop/paper-my_tau-two-columns/paper.tex")
     log = source.with_suffix(".log").read_text(errors="replace").replace("\n", "")
-    assert "\\begin{settings}" not in source.read_text(encoding="utf-8")
     assert "tables/my_tau.tex" in log
     assert "figures/my_tau.pdf" in log
     assert "Overfull" not in log
@@ -217,15 +191,3 @@ def test_a_failure_of_latex_is_one_sentence(installation: Path, preamble: str, m
     with pytest.raises(UserError, match=message) as raised:
         compile_pdf(source)
     assert "\n" not in str(raised.value)
-
-
-def test_every_table_and_figure_has_one_section() -> None:
-    """Check that tables/paper.yaml has no typing mistake, which would move a table to the last section."""
-    layouts = read_paper_file().sections
-    assert sorted(table for layout in layouts for table in layout.tables) == sorted(table_layout_ids())
-    assert sorted(figure for layout in layouts for figure in layout.figures) == sorted(figure_ids())
-
-
-def test_the_sections_have_the_order_of_the_paper() -> None:
-    tables = [table for layout in read_paper_file().sections for table in layout.tables if table[0].isdigit()]
-    assert tables == sorted(tables, key=table_sort_key)

@@ -19,8 +19,8 @@ from harness.config.experiment import saved_names
 from harness.data.preparation import inventory
 from harness.launch.plan import Plan
 from harness.launch.site import read_site
+from harness.reporting import paper
 from harness.reporting.layouts.table_layout import cells_by_group
-from harness.reporting.paper import pdflatex
 from harness.study import plans, running
 from harness.study.report import report_folder
 from harness.study.saving import save_experiment
@@ -176,14 +176,12 @@ def test_with_one_dataset_its_cells_run_cheapest_first(
 
 
 def test_the_report_with_custom_rows_spares_that_of_the_paper(finish: Finish, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check the folder, and that BYOL's runs, which nobody has asked for, do not count as missing."""
-    monkeypatch.setattr(pdflatex, "find_missing_program", lambda: "pdflatex")
+    monkeypatch.setattr(paper, "find_missing_program", lambda: "pdflatex")
     finish(_add_row("1a"), "imagenet", "custom.mine", {"linear_imagenet.top1": 70.0, "linear_imagenet.top5": 90.0})
     assert main(["report", "--pdf", "1a", "--encoder", "mine", "--profile", "imagenet"]) == 0
     (source,) = report_folder("imagenet").rglob("paper.tex")
     assert source.parent.name == "paper-with-mine"
-    needed = len(expand_table("1a-with-mine", "imagenet", cell="custom.mine").runs())
-    assert f"Of {needed} run" in source.read_text(encoding="utf-8")
+    assert "70.0" in (source.parent / "tables" / "table1a-with-mine.tex").read_text(encoding="utf-8")
 
 
 def test_other_data_than_the_papers_is_named(finish: Finish, capfd: pytest.CaptureFixture[str]) -> None:

@@ -23,7 +23,6 @@ from harness.launch.site import read_site
 from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.markdown import render_markdown
-from harness.reporting.paper.protocol import choose_baseline
 from harness.reporting.tables.build import build_table
 from harness.specs.pretraining import PretrainSpec
 from harness.study.definitions import unpack_definition
@@ -132,7 +131,6 @@ def test_a_recipe_puts_no_marks_on_the_papers_rows(table: str) -> None:
     assert {
         cell: changed for cell, changed in after.replaced.items() if cell not in own.custom_cells
     } == before.replaced
-    assert choose_baseline([own], own.runs()).cell in own.custom_cells, "the PDF report lists the method's settings"
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ from random import Random
 from harness.specs.metrics import METRICS
 from harness.study.selection import Selection
 from harness.tracking.store import TrackedRun
-from tests.support.generated_results import GeneratedResultsWithRecords
+from tests.support.generated_results import GeneratedResultsWithRecords, generated_score
 
 SEED_NOISE = 0.15  # in points, or in percent of a number that is no percentage
 COLLAPSED_BELOW = 6  # the papers print no diagnostics, so their accuracy has to tell of a collapse
@@ -17,9 +17,10 @@ COLLAPSED_BELOW = 6  # the papers print no diagnostics, so their accuracy has to
 class Reproduction(GeneratedResultsWithRecords):
     """The results of all runs of a selection; `means` replaces published numbers, by cells such as `5b:byol`."""
 
-    def __init__(self, selection: Selection, seed: int = 0, means: Mapping[str, float] | None = None) -> None:
+    def __init__(self, selection: Selection, means: Mapping[str, float] | None = None) -> None:
         super().__init__(selection.expansions)
-        draw = Random(seed)
+        self._fill_unpublished(selection)
+        draw = Random(0)
         measured: dict[str, dict[str, float]] = {}  # by key, because tables share runs
         for expansion in selection.expansions:
             for replicate in expansion.replicates:
@@ -37,6 +38,14 @@ class Reproduction(GeneratedResultsWithRecords):
                         self._store(replicate.encoder_key, {}, collapsed=results[metric] < COLLAPSED_BELOW)
         for key, results in measured.items():
             self._store(key, results, collapsed=self._stored[key].flags.get("collapsed", False))
+
+    def _fill_unpublished(self, selection: Selection) -> None:
+        """Give a score to the cells of which the papers only draw a point, or say nothing."""
+        for expansion in selection.expansions:
+            metrics = selection.layouts[expansion.table].metrics
+            for replicate in expansion.replicates:
+                scores = {metric: generated_score(replicate.cell, metric, replicate.seed) for metric in metrics}
+                self._store(replicate.evaluation_key, scores, collapsed=False)
 
     def _store(self, key: str, results: Mapping[str, float], collapsed: bool) -> None:
         results = {**self._stored[key].results, **results}

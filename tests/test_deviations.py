@@ -1,11 +1,9 @@
-"""Check the generated parts of docs/deviations.md, and the facts in its handwritten rows."""
+"""Check that docs/deviations.md states what the recipes and the code do."""
 
 from __future__ import annotations
 
 import re
-import shutil
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any
 
 import numpy as np
@@ -14,109 +12,58 @@ from torch import nn
 
 from harness.config.expand import expand_table
 from harness.config.experiment_files import experiment_file_names, profile_names
-from harness.config.yaml_document import document_to_dataclass, read_yaml
-from harness.core.errors import ConfigError
+from harness.config.yaml_document import read_yaml
 from harness.data.augmentation.random_params import RANDAUGMENT_OPERATIONS, centre_crop_params
 from harness.models.resnet import Bottleneck, ResNet
-from harness.reporting.deviations import ReleasedFile, ReleasedSetting, our_value, read_deviations
 from harness.specs.datasets import DATASETS
 from tests.support import CHECKOUT
-from tools.deviation_docs import (
-    choice_lines,
-    contradiction_lines,
-    hyper_parameter_lines,
-    regenerate_parts,
-    write_deviations,
-)
 
 DOCUMENT = CHECKOUT / "docs" / "deviations.md"
 
 
-@pytest.fixture
-def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Return a copy of the checkout that a test may change."""
-    for folder in ("experiments", "tables", "docs"):
-        shutil.copytree(CHECKOUT / folder, tmp_path / folder, ignore=shutil.ignore_patterns("built"))
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
-    return tmp_path
+def list_hyper_parameters() -> list[list[str]]:
+    """Return the rows of the page's table of hyper-parameters: run, setting, paper, released code and ours."""
+    lines = DOCUMENT.read_text(encoding="utf-8").partition("## Hyper-parameters")[2].splitlines()
+    return [re.sub(r"[`*]", "", line).strip("| ").split(" | ") for line in lines if line.startswith("| `")]
 
 
-def test_the_document_is_up_to_date() -> None:
-    """Check that docs/deviations.md is up to date; if it is not, `make docs` writes it again."""
-    text = DOCUMENT.read_text(encoding="utf-8")
-    assert regenerate_parts(text, DOCUMENT) == text
+def format_setting(value: Any) -> str:
+    if isinstance(value, list | tuple):
+        return ", ".join(map(format_setting, value))
+    return f"{value:g}" if isinstance(value, float) else str(value)
 
 
-def test_handwritten_text_is_kept(checkout: Path) -> None:
-    """Check that a changed recipe changes only its own row in docs/deviations.md, and no handwritten text."""
-    before = DOCUMENT.read_text(encoding="utf-8")
-    recipe = checkout / "experiments" / "recipes" / "byol_r50_300ep.yaml"
-    recipe.write_text(recipe.read_text(encoding="utf-8").replace("base_lr: 0.3", "base_lr: 0.35"), encoding="utf-8")
-    after = write_deviations().read_text(encoding="utf-8")
-    row = "| `byol_r50_300ep` | `optimizer.base_lr` | 0.3 | 0.3 | %s |"
-    assert after == before.replace(row % "0.3", row % "**0.35**") != before
-    assert write_deviations().read_text(encoding="utf-8") == after
+def test_the_listed_hyper_parameters_are_those_of_all_recipes_and_evaluations() -> None:
+    folders = dict.fromkeys(experiment_file_names("recipes"), "recipes")
+    folders |= dict.fromkeys(experiment_file_names("evaluations"), "evaluations")
+    rows = list_hyper_parameters()
+    assert {name for name, *_ in rows} == folders.keys()
+    for name, field, _, _, ours in rows:
+        assert ours == format_setting(declared(f"{folders[name]}/{name}", field)), (name, field)
 
 
 def test_recipes_use_the_paper_s_settings() -> None:
-    """Check that recipes use the paper's settings, except for the augmentation of supervised training."""
-    released_file = document_to_dataclass(ReleasedFile, read_yaml(CHECKOUT / "tables" / "released.yaml"))
-    differing = [(s.of, s.field) for s in released_file.settings if s.paper is not None and s.paper != our_value(s)]
-    assert differing == [("recipes/supervised_r50", "data.views")]
-    assert len({(s.of, s.field) for s in released_file.settings}) == len(released_file.settings)
-
-
-def test_every_recipe_and_evaluation_is_listed() -> None:
-    """Check that docs/deviations.md lists every recipe and evaluation."""
-    folders = [CHECKOUT / "experiments" / kind for kind in ("recipes", "evaluations")]
-    files = {f"`{path.stem}`" for folder in folders for path in folder.glob("*.yaml")}
-    assert {line.split(" | ")[0].removeprefix("| ") for line in hyper_parameter_lines() if "`" in line} == files
-
-
-def test_contradictions_are_listed_with_their_tables() -> None:
-    """Check that known contradictions within the papers are listed with the tables that they concern."""
-    lines = list(contradiction_lines())
-    assert "- Table 19: The result of SimCLR with a predictor is 69.0 in this table, but 69.1 in Table 5b." in lines
-    assert (
-        "- Table raft1: BYOL's top-1 accuracy is 64.32 in this table, but 68.08 ± 0.84 in the text of the RAFT paper."
-        in lines
-    )
-    assert not any("side by side" in line for line in lines), "notes must not be listed as contradictions"
-    assert [line.partition(":")[0] for line in lines if "Appendix D.5" in line] == ["- Tables 4a and 11"]
-
-
-def test_topics_lose_nothing_but_an_empty_column() -> None:
-    """Check that every choice is listed, and that only a topic which the released code lacks has no column for it."""
-    lines = list(choice_lines())
-    assert lines[lines.index("## Transfer") + 2] == "| what | paper | ours |"
-    for one in read_deviations():
-        (line,) = [line for line in lines if line.startswith(f"| {one.what} | {one.paper} |")]
-        assert line.endswith(f"| {one.ours} |")
-        assert one.released == "absent" or f"| {one.released} |" in line
-
-
-def test_a_missing_marker_is_an_error(checkout: Path) -> None:
-    """Check that an error is raised if docs/deviations.md lacks a marker that encloses generated text."""
-    path = checkout / "docs" / "deviations.md"
-    path.write_text(path.read_text(encoding="utf-8").replace("<!-- end of contradictions -->", ""), encoding="utf-8")
-    with pytest.raises(ConfigError, match=r"docs/deviations\.md: needs the lines '<!-- generated: contradictions -->'"):
-        write_deviations()
+    rows = list_hyper_parameters()
+    differing = [(name, field) for name, field, paper, _, ours in rows if paper not in ("not stated", ours)]
+    assert differing == [("supervised_r50", "data.views")]
 
 
 def row(title: str) -> str:
-    """Return what a handwritten row of docs/deviations.md says about our code; `title` is a part of the row's title.
+    """Return what a row of docs/deviations.md says about our code; `title` is a part of the row's title.
 
     If the row only says that our code works "as the released code", also return the row's text about the released code.
     """
-    text = DOCUMENT.read_text(encoding="utf-8").partition("<!-- end of choices")[0]
+    text = DOCUMENT.read_text(encoding="utf-8").partition("## Table 20")[0]
     rows = [line.strip("| ").split(" | ") for line in text.splitlines() if line.startswith("| ")]
     ((*_, released, ours),) = [one for one in rows if title in one[0]]
     return f"{released} {ours}" if re.match("as (in )?the released code", ours) else ours
 
 
 def declared(of: str, field: str) -> Any:
-    return our_value(ReleasedSetting(of=of, field=field))
+    value = read_yaml(CHECKOUT / "experiments" / f"{of}.yaml").data
+    for name in field.split("."):
+        value = value[name]
+    return value
 
 
 def statistics_batch(profile: str) -> int:
@@ -181,8 +128,8 @@ FACTS: dict[str, Callable[[], tuple[object, ...]]] = {
 
 
 @pytest.mark.parametrize("title", FACTS)
-def test_handwritten_rows_state_what_the_code_does(title: str) -> None:
-    """Check that the handwritten rows of docs/deviations.md agree with the specs, datasets and networks of the code."""
+def test_rows_state_what_the_code_does(title: str) -> None:
+    """Check that the rows of docs/deviations.md agree with the specs, datasets and networks of the code."""
     words = set(re.findall(r"\w+(?:[./]\w+)*", row(title).replace(",", "")))
     assert set(map(str, FACTS[title]())) <= words
 
