@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import pytest
 import torch
@@ -44,6 +44,11 @@ from harness.tracking.store import SQLITE_PREFIX
 from tests.support import CHECKOUT, copy_declarations, python_path
 from tests.support.checkout import Checkout, checkout_with_golden_home
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
+
+if TYPE_CHECKING:
+    from matplotlib.figure import Figure
+
+    from harness.reporting.figures.drawing import Drawing
 
 if not torch.cuda.is_available():
     # Import the simulated GPU now, because torch counts devices only once, at the first backward pass of a process.
@@ -363,3 +368,16 @@ def home_with_garbage(
         folder.mkdir(exist_ok=True)
         (folder / "bulk").write_bytes(b"0" * 10**6)
     return spent, other
+
+
+@pytest.fixture
+def drawn(monkeypatch: pytest.MonkeyPatch) -> list[Figure]:
+    """Collect the figures that a report draws, in place of writing them."""
+    pictures = []
+
+    def collect(drawing: Drawing) -> dict[str, bytes]:
+        pictures.append(drawing.picture)
+        return {"svg": b""}
+
+    monkeypatch.setattr("harness.reporting.figures.drawing.render_drawing", collect)
+    return pictures

@@ -12,14 +12,13 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
-from typing import Any, get_args
+from typing import TYPE_CHECKING, Any, get_args
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined, select_autoescape
 from markupsafe import Markup
 
 from harness.config.expanded_table import ExpandedTable
 from harness.core.atomic_write import write_atomically
-from harness.reporting.figures.drawing import FigureFile
 from harness.reporting.findings import HEADINGS, LEGEND, Judgement, caption_findings, format_judgement
 from harness.reporting.learning import SHOWN_METRICS, summarize_custom_pretrainings, summarize_learning
 from harness.reporting.page_curves import collect_curves
@@ -34,6 +33,9 @@ from harness.reporting.tables.table import Table
 from harness.reporting.tables.verdict import VerdictName
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
+
+if TYPE_CHECKING:  # matplotlib is slow to import
+    from harness.reporting.figures.drawing import FigureFile
 
 TEMPLATE_FOLDER = Path(__file__).parent / "templates"
 MAX_PICTURES = 8  # a picture adds about 200 kB to the page

@@ -16,8 +16,7 @@ from string import Template
 from harness.core.atomic_write import write_atomically
 from harness.core.errors import UserError
 from harness.core.paths import display_path
-from harness.reporting.figures.drawing import Drawing
-from harness.reporting.figures.style import render_drawing
+from harness.reporting.figures.drawing import Drawing, render_drawing
 from harness.reporting.findings import Judgement, number_in_paper, render_findings_latex
 from harness.reporting.latex import BIBLIOGRAPHY_FILE, escape_latex, read_bibliography, render_latex
 from harness.reporting.tables.table import Table

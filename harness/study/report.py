@@ -5,16 +5,15 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from harness.config.expanded_table import ExpandedTable
 from harness.config.site_settings import home_folder
 from harness.core.errors import UserError
 from harness.core.paths import output_root
 from harness.launch.site import check_tables_writable
-from harness.reporting.figures.drawing import FigureFile
-from harness.reporting.figures.learning_curves import CurveReader
+from harness.reporting.figures.papers import PaperFigure
 from harness.reporting.findings import Judgement, judge_findings, render_findings_markdown, write_findings
-from harness.reporting.layouts.figure_layout import FigureLayout
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.markdown import render_markdown
@@ -31,6 +30,9 @@ from harness.study.saving import experiment_folder, is_superseded
 from harness.study.selection import Selection, list_requested_cells
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
+
+if TYPE_CHECKING:  # matplotlib is slow to import
+    from harness.reporting.figures.drawing import FigureFile
 
 UNSAVED_FOLDER = "unsaved"  # in HARNESS_HOME, for the tables of an experiment whose name means another one
 
@@ -128,8 +130,8 @@ def write_report(
         f"{tables[name].layout.name} has no result with the present settings; its files stay as they are"
         for name in sorted(kept)
     ]
-    layouts = [one for one in selection.figures if not set(one.table_ids()) <= set(kept)]
-    drawn = dict(_write_paper_figures(layouts, tables, CurveReader(results, selection.expansions), folders))
+    figures = [one for one in selection.figures if not set(one.table_ids()) <= set(kept)]
+    drawn = _write_paper_figures(figures, tables, selection.expansions, results, folders)
 
     def build_page(names: Sequence[str]) -> Page:
         shown = tuple(tables[name] for name in names)
@@ -138,7 +140,7 @@ def write_report(
             tables=shown,
             expansions=tuple(expansions[name] for name in names if name in expansions),
             results=results,
-            figures=tuple(files for layout, files in drawn.items() if layout.table_ids()[0] in names),
+            figures=tuple(drawn[one.figure] for one in figures if one.figure in drawn and one.table_ids()[0] in names),
             run_progress=progress,
         )
 
@@ -151,7 +153,7 @@ def write_report(
         report.lines += ["", *tables[name].conclusions] if tables[name].conclusions else []
     for files in drawn.values():
         report.add_files("drawn", files.paths)
-    if empty := [layout.figure for layout in layouts if layout not in drawn]:
+    if empty := [one.figure for one in figures if one.figure not in drawn]:
         report.lines.append(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
     judgements = judge_findings(tables) if selection.request.findings else []
     _add_findings(report, judgements, selection.profile, folders, kept)
@@ -174,23 +176,32 @@ def _add_findings(
 
 
 def _write_paper_figures(
-    layouts: Sequence[FigureLayout], tables: Mapping[str, Table], curves: CurveReader, folders: Mapping[str, Path]
-) -> Iterator[tuple[FigureLayout, FigureFile]]:
-    """Write each figure beside its first table, and yield those that have results."""
-    for layout in layouts:
-        from harness.reporting.figures.write import write_figure  # noqa: PLC0415  # imports matplotlib
+    figures: Sequence[PaperFigure],
+    tables: Mapping[str, Table],
+    expansions: Sequence[ExpandedTable],
+    results: Results,
+    folders: Mapping[str, Path],
+) -> dict[str, FigureFile]:
+    """Write each figure beside its first table, and return the files of those that have results, by their ids."""
+    drawn = {}
+    for figure in figures:
+        from harness.reporting.figures import drawing, paper_figure  # noqa: PLC0415  # imports matplotlib
 
-        if files := write_figure(layout, tables, curves, folders[layout.table_ids()[0]]):
-            yield layout, files
+        folder = folders[figure.table_ids()[0]]
+        if picture := paper_figure.draw_paper_figure(figure, tables, expansions, results):
+            drawn[figure.figure] = drawing.write_drawing(picture, folder)
+        else:
+            drawing.delete_drawing(f"figure{figure.figure}", folder)
+    return drawn
 
 
 def _write_custom_page(page: Page, folder: Path) -> Iterator[Path]:
     """Write the figure and the page of a custom experiment, and yield their files."""
-    from harness.reporting.figures import sweep_figure, write  # noqa: PLC0415  # imports matplotlib
+    from harness.reporting.figures import drawing, sweeps  # noqa: PLC0415  # imports matplotlib
 
     (table,) = page.tables
-    if drawing := sweep_figure.plan_sweep_figure(table):
-        files = write.write_drawing(drawing, folder)
+    if picture := sweeps.draw_sweep_figure(table):
+        files = drawing.write_drawing(picture, folder)
         page = replace(page, figures=(files, *page.figures))
         yield from files.paths
     yield write_page(page, folder, "index" if folder.parent.name == table.layout.name else table.layout.name)
@@ -230,7 +241,7 @@ def write_paper(
     It holds the findings, and the finished tables and figures; those that the user has named need only one result.
     """
     from harness.reporting import paper  # noqa: PLC0415  # imports matplotlib
-    from harness.reporting.figures import paper_figure, sweep_figure  # noqa: PLC0415  # imports matplotlib
+    from harness.reporting.figures import paper_figure, sweeps  # noqa: PLC0415  # imports matplotlib
 
     profile = selection.profile
     if not any(table.has_results for table in tables.values()):
@@ -253,9 +264,8 @@ def write_paper(
     figures = list(selection.figures)
     if selection.request.everything:
         figures = [figure for figure in figures if _is_figure_finished(figure, tables)]
-    curves = CurveReader(results, selection.expansions)
-    drawings = [paper_figure.plan_paper_figure(figure, tables, curves) for figure in figures]
-    drawings += map(sweep_figure.plan_sweep_figure, shown)
+    drawings = [paper_figure.draw_paper_figure(figure, tables, selection.expansions, results) for figure in figures]
+    drawings += map(sweeps.draw_sweep_figure, shown)
 
     custom = (one for one in selection.experiments.values() if not one.is_packaged)  # they spare the papers' file
     ending = next((f"-{one.id.removeprefix(f'{one.table}-')}" for one in custom), "")
@@ -279,11 +289,10 @@ def write_paper(
     return report
 
 
-def _is_figure_finished(figure: FigureLayout, tables: Mapping[str, Table]) -> bool:
-    cells = {(one.table, one.cell) for one in figure.cell_references()}
+def _is_figure_finished(figure: PaperFigure, tables: Mapping[str, Table]) -> bool:
     numbers = []
-    for name in figure.table_ids():
-        numbers += [number for number in tables[name].numbers.values() if (name, number.cell) in cells]
+    for name, cells in zip(figure.table_ids(), figure.cells.values(), strict=True):
+        numbers += [number for number in tables[name].numbers.values() if number.cell in cells]
     return _are_finished(numbers)
 
 

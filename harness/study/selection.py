@@ -5,7 +5,7 @@ from __future__ import annotations
 import fnmatch
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
-from functools import cache, cached_property
+from functools import cached_property
 from typing import Any
 
 from harness.config.cells import BEST_CELL, UNTRAINED_CELL, is_before_training
@@ -30,11 +30,9 @@ from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.core.notice import print_notice
 from harness.core.wording import join_words, pluralize
+from harness.reporting.figures.papers import FIGURES, PaperFigure
 from harness.reporting.findings import read_findings
-from harness.reporting.layouts.custom_rows import add_custom_series
 from harness.reporting.layouts.experiment_layout import build_layout, describe_changes
-from harness.reporting.layouts.figure_layout import FigureLayout
-from harness.reporting.layouts.figure_yaml import check_references, figure_ids, read_figure_layout
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.reporting.tables.difference import match_baseline_rows
@@ -89,7 +87,7 @@ class Selection:
 
     request: Request
     profile: str
-    figures: tuple[FigureLayout, ...] = ()
+    figures: tuple[PaperFigure, ...] = ()
     expansions: tuple[ExpandedTable, ...]
     patterns: tuple[str, ...] = ()
 
@@ -235,16 +233,25 @@ def _add_figures(request: Request, expansions: Mapping[str, ExpandedTable], prof
     """Return a selection with its figures; of a table that is only drawn, it has the cells that figures show."""
     by_table = {expansions[name].experiment.table: expansions[name] for name in request.drawn}
     shown = [expansions[name] for name in request.tables if name in expansions]
-    figures = _adapt_figures([read_figure_layout(name)[0] for name in request.figures], by_table, shown)
+    figures = _adapt_figures([FIGURES[name] for name in request.figures], by_table, shown)
     findings = read_findings() if request.findings else ()
     needed = dict(expansions)
     for name in expansions.keys() - request.tables:
-        cells = {one.cell for figure in figures for one in figure.cell_references() if one.table == name}
+        cells = _list_drawn_cells(expansions[name], figures)
         for finding in findings:
             if finding.table == name:
                 cells.update(finding.cells)
         needed[name] = expansions[name].with_cells(cells)
     return Selection(request=request, profile=profile, figures=figures, expansions=tuple(needed.values()))
+
+
+def _list_drawn_cells(expansion: ExpandedTable, figures: Sequence[PaperFigure]) -> set[str]:
+    """Return the cells of an experiment that the figures show, with those that repeat them in custom rows."""
+    cells: set[str] = set()
+    for figure in figures:
+        if expansion.table in figure.table_ids():
+            cells.update(figure.cells[expansion.experiment.table])
+    return cells | {name for name, custom in expansion.custom_cells.items() if custom.repeats in cells}
 
 
 def _warn_of_changed_inputs(experiment: Experiment) -> None:
@@ -283,7 +290,7 @@ def read_targets(
             found.append(target)
         elif target in ("tables", "figures"):
             found += map(_read_papers_table, table_layout_ids() if target == "tables" else ())
-            figures += figure_ids()
+            figures += FIGURES
         elif name := next((name for name in (target, f"table{target}") if name in custom), None):
             found.append(source.unpack(name) if source and name in source.definitions else find_experiment(name))
         elif is_file_name(target):
@@ -291,7 +298,7 @@ def read_targets(
         elif target in experiment_file_names("recipes"):
             found.append(Experiment(recipe=target))
         elif target.startswith("figure"):
-            figures += _match_ids(target.removeprefix("figure"), figure_ids(), "figure", custom)
+            figures += _match_ids(target.removeprefix("figure"), list(FIGURES), "figure", custom)
         else:
             found += map(
                 _read_papers_table, _match_ids(target.removeprefix("table"), table_layout_ids(), "table", custom)
@@ -299,7 +306,7 @@ def read_targets(
     for target in exclusions:
         left_out = _match_ids(target.removeprefix("no-").removeprefix("table"), table_layout_ids(), "table", ())
         found = [one for one in found if one.id not in left_out]
-        figures = [one for one in figures if set(read_figure_layout(one)[0].table_ids()).isdisjoint(left_out)]
+        figures = [one for one in figures if FIGURES[one].cells.keys().isdisjoint(left_out)]
     distinct = [one for number, one in enumerate(found) if one not in found[:number]]
     return distinct, list(dict.fromkeys(figures)), "tables" in named and not exclusions
 
@@ -312,7 +319,7 @@ def _read_papers_table(table: str) -> Experiment:
 def _match_ids(name: str, known: Sequence[str], noun: str, custom: Sequence[str]) -> list[str]:
     if parts := [one for one in known if one == name or (one[:-1] == name and one[-1].isalpha())]:
         return parts
-    papers = [*(f"table{one}" for one in table_layout_ids()), *(f"figure{one}" for one in figure_ids())]
+    papers = [*(f"table{one}" for one in table_layout_ids()), *(f"figure{one}" for one in FIGURES)]
     others = ["tables", "figures", "findings", *papers, *experiment_file_names("recipes"), *custom]
     raise ConfigError(
         unknown_name_message(name, known, noun if noun == "figure" or name[:1].isdigit() else "target", also=others)
@@ -321,30 +328,29 @@ def _match_ids(name: str, known: Sequence[str], noun: str, custom: Sequence[str]
 
 def _read_figures(
     names: Sequence[str], changes: Mapping[str, Any], refusals: dict[str, list[str]]
-) -> list[FigureLayout]:
+) -> list[PaperFigure]:
     """Return the figures that can be drawn with these modifiers, and note why the others cannot."""
-    figures, read_layout = [], cache(lambda table: read_table_layout(table, declared_cell_ids(table)))
-    for layout, document in map(read_figure_layout, names):
-        check_references(layout, document, {one: read_layout(one) for one in layout.table_ids() if one in table_ids()})
-        unfit = {"grid", "paired", "search", "evaluate", *(() if layout.custom_series else ("methods", "encoders"))}
+    figures = []
+    for name in names:
+        figure = FIGURES[name]
+        unfit = {"grid", "paired", "search", "evaluate", *(() if figure.takes_rows else ("methods", "encoders"))}
         if keys := sorted(unfit & changes.keys()):
             reason = f"the paper's figure has no place for {join_words(keys)}; name a table instead"
-            refusals.setdefault(reason, []).append(f"figure{layout.figure}")
+            refusals.setdefault(reason, []).append(f"figure{name}")
         else:
-            figures.append(layout)
+            figures.append(figure)
     return figures
 
 
 def _adapt_figures(
-    figures: Sequence[FigureLayout], by_table: Mapping[str, ExpandedTable], shown: Sequence[ExpandedTable]
-) -> tuple[FigureLayout, ...]:
+    figures: Sequence[PaperFigure], by_table: Mapping[str, ExpandedTable], shown: Sequence[ExpandedTable]
+) -> tuple[PaperFigure, ...]:
     """Return the figures that draw what modifiers have made of their tables; custom rows bring their table's figure."""
     pairs = [(figure, by_table) for figure in figures]
     for expansion in shown:
         if not (expansion.custom_cells and find_base(expansion.experiment)) or expansion.experiment.varied:
             continue
-        layouts = (read_figure_layout(figure)[0] for figure in figure_ids())
-        pairs += [(layout, {expansion.experiment.table: expansion}) for layout in layouts if layout.custom_series]
+        pairs += [(one, {expansion.experiment.table: expansion}) for one in FIGURES.values() if one.takes_rows]
     adapted = {}
     for papers, tables in pairs:
         if not tables.keys() >= set(papers.table_ids()):
@@ -352,13 +358,13 @@ def _adapt_figures(
         figure, first = papers, tables[papers.table_ids()[0]]
         if not first.experiment.is_packaged:
             changes, ending = describe_changes(first.experiment), first.table.removeprefix(f"{first.experiment.table}-")
-            figure = papers.with_tables({name: expansion.table for name, expansion in tables.items()})
             figure = replace(
-                figure,
+                papers,
+                experiments={name: expansion.table for name, expansion in tables.items()},
                 figure=f"{figure.figure}-{ending}",
                 caption=figure.caption + (changes and f", changed to {changes}"),
             )
-        adapted[figure.figure] = add_custom_series(figure, first.custom_cells) if first.custom_cells else figure
+        adapted[figure.figure] = figure
     return tuple(adapted.values())
 
 

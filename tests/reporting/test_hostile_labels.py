@@ -10,13 +10,9 @@ from dataclasses import replace
 import pytest
 from markdown_it import MarkdownIt
 
-from harness.reporting.figures.build import build_figure
-from harness.reporting.figures.paper_figure import draw_paper_figure
 from harness.reporting.latex import render_latex
-from harness.reporting.layouts.figure_yaml import read_figure_layout
 from harness.reporting.markdown import render_markdown, render_notes
 from harness.reporting.tables.table import Table
-from tests.support.generated_results import figure_inputs
 
 LABELS = [r"$\x$", "<img src=x onerror=alert(1)>", "[a](https://example.org) *b* _c_ &lt;", r"\<b>\|", "`a` ~~b~~"]
 
@@ -51,17 +47,3 @@ def test_the_notes_file(table: Callable[..., Table], label: str) -> None:
 def test_latex(table: Callable[..., Table], label: str) -> None:
     """Check that no row begins with an argument of the line break above it, and that no label ends a paragraph."""
     assert not re.search(r"\n[\[*\n]", render_latex(labelled(table(), label)))
-
-
-def test_a_figure_of_the_paper() -> None:
-    """Check that no text of a figure's layout is read as a formula, which would raise an error for this label."""
-    label, layout = LABELS[0], read_figure_layout("1")[0]
-    (panel,) = layout.panels
-    first = panel.series[0]
-    series = replace(first, label=label, points=tuple(replace(point, label=label) for point in first.points))
-    axis = replace(panel.x, title=label, ticks=(first.points[0].x,), labels=(label,))
-    panel = replace(panel, title=label, x=axis, series=(series,))
-    layout = replace(layout, caption=label, notes=(label,), legend=(), panels=(panel,))
-    figure = draw_paper_figure(build_figure(layout, *figure_inputs(["1"])))
-    figure.draw_without_rendering()
-    assert figure.axes[0].get_xlabel().replace(r"\$", "$") == label

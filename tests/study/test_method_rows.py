@@ -20,7 +20,6 @@ from harness.config.experiment import saved_names
 from harness.core.custom_code import hash_code
 from harness.core.errors import ConfigError
 from harness.launch.site import read_site
-from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.markdown import render_markdown
 from harness.reporting.tables.build import build_table
@@ -218,14 +217,6 @@ def test_the_column_and_its_figure_show_the_methods_results(
 def test_a_label_names_only_the_batch_of_our_runs(mine: str, capfd: pytest.CaptureFixture[str]) -> None:
     assert main(["report", "16", "--method", mine, "--seeds", "1"]) == 0
     assert "| 4096 (here 128) " in capfd.readouterr().out
-
-
-def test_a_figure_never_needs_more_colours_and_markers_than_there_are(tmp_path: Path) -> None:
-    paths = [_write_method(tmp_path / f"method{number}.py") for number in range(MAX_MARKERS - 1)]
-    (layout,) = _select("16", *paths).figures
-    styles = layout.series_styles().values()
-    assert (len(styles), len({style.colour for style in styles})) == (MAX_MARKERS, MAX_COLOURS)
-    assert layout.notes == (f"Only in the table: method{MAX_MARKERS - 2}.",)
 
 
 def test_tables_share_the_methods_pretraining_and_price_it(mine: str, capfd: pytest.CaptureFixture[str]) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from matplotlib.figure import Figure
 
 import harness
 from harness.cli import main
@@ -109,7 +110,7 @@ def split_rows(printed: str) -> list[list[str]]:
 
 
 @pytest.mark.usefixtures("scorers")
-def test_each_method_has_its_own_winner(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+def test_each_method_has_its_own_winner(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, drawn: list[Figure]) -> None:
     """Check the trials, the winners and their seeds, and the tables and the figure that an export gives elsewhere."""
     command = ["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.2,0.4", "--seeds", "2"]
     assert main(command) == main(command) == 0
@@ -120,15 +121,12 @@ def test_each_method_has_its_own_winner(monkeypatch: pytest.MonkeyPatch, tmp_pat
     assert "2 winners with 2 new seeds" in Study("a").plan().notes[-1]
 
     assert main(["export", "results", "--out", "results.json"]) == 0
-    figures = []
-    target = "harness.reporting.figures.write.render_drawing"
-    monkeypatch.setattr(target, lambda drawing: figures.append(drawing.draw()) or {"svg": b""})
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "another"))
     trials, best = (str(REPORT(Study(name, source="results.json"))) for name in ("a", "a-best"))
     assert [row[-1] for row in split_rows(trials)[:6]] == ["**70.0**", "62.0", "45.0", "**65.0**", "60.0", "40.0"]
     assert split_rows(best)[:2] == [["BYOL", "0.1", "30.0"], ["SimCLR", "0.4", "35.0"]]
     assert "3 trials for BYOL and 3 trials for SimCLR" in best, "20 were allowed, but there are only three values"
-    assert {one.get_ylabel().splitlines()[0]: dict(one.lines[0].get_xydata()) for one in figures[0].axes} == {
+    assert {line.get_label(): dict(line.get_xydata()) for line in drawn[0].axes[0].lines[:2]} == {
         "BYOL": {0.1: 70, 0.2: 62, 0.4: 45},
         "SimCLR": {0.1: 40, 0.2: 60, 0.4: 65},
     }

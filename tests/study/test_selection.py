@@ -6,7 +6,7 @@ import pytest
 
 from harness.config.experiment import table_ids
 from harness.core.errors import ConfigError
-from harness.reporting.layouts.figure_yaml import figure_ids
+from harness.reporting.figures.papers import FIGURES
 from harness.reporting.layouts.table_yaml import table_layout_ids
 from harness.study.inputs import Importer
 from harness.study.selection import read_targets
@@ -22,7 +22,7 @@ pytestmark = pytest.mark.usefixtures("elsewhere")
         (["table14", "14a", "figure3"], ["14a", "14b"], ["3a", "3b"]),
         (["table1"], ["1a", "1b"], []),
         (["figureraft4", "raft1"], ["raft1"], ["raft4"]),
-        (["figures", "6"], ["6"], figure_ids()),
+        (["figures", "6"], ["6"], list(FIGURES)),
     ],
 )
 def test_names_select_tables_and_figures(names: list[str], tables: list[str], figures: list[str]) -> None:
@@ -37,7 +37,7 @@ def test_which_requests_select_everything(names: list[str]) -> None:
     experiments, figures, everything = read_targets(names, Importer("laptop", print))
     assert everything
     assert sorted(one.id for one in experiments) == sorted(table_layout_ids())
-    assert figures == figure_ids()
+    assert figures == list(FIGURES)
 
 
 def test_a_figure_runs_only_its_own_cells() -> None:

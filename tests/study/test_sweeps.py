@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from matplotlib.figure import Figure
 
 from harness.cli import main
 from harness.config.expand import expand_table
@@ -63,11 +64,8 @@ def test_all_test_results_on_request(
 
 
 @pytest.mark.slow
-def test_three_settings_get_a_panel_each(write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_three_settings_get_a_panel_each(write: Callable[..., Record], drawn: list[Figure]) -> None:
     """Check that each panel shows all validation scores, and their means over the other two settings."""
-    drawn = []
-    target = "harness.reporting.figures.write.render_drawing"
-    monkeypatch.setattr(target, lambda drawing: drawn.append(drawing.draw()) or {"svg": b""})
     declare(["sweep", "byol_r50_300ep", *GRID, "--grid", "schedule.epochs=4,8", "--name", "mine"])
     cells = itertools.product((0.9, 0.99), (0.2, 0.4), (4, 8))
     finish(write, "mine", {"tau_base{}-base_lr{}-epochs{}".format(*cell): 50.0 + n for n, cell in enumerate(cells)})
@@ -79,7 +77,7 @@ def test_three_settings_get_a_panel_each(write: Callable[..., Record], monkeypat
         "Epochs": [[4, 53.0], [8, 54.0]],
     }
     for panel in figure.axes:
-        assert sorted(point.get_ydata()[0] for point in panel.lines[1:]) == list(range(50, 58))
+        assert sorted(panel.lines[1].get_ydata()) == list(range(50, 58))
 
 
 def test_a_sweep_of_one_cell(write: Callable[..., Record], capsys: pytest.CaptureFixture[str]) -> None:

@@ -6,16 +6,11 @@ import math
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
-from harness.config.expand import declared_cell_ids, expand_table
+from harness.config.expand import declared_cell_ids
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import table_ids
-from harness.reporting.figures.learning_curves import CurveReader
-from harness.reporting.layouts.figure_yaml import read_figure_layout
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout
-from harness.reporting.seed_results import collect_results
-from harness.reporting.tables.build import build_table
-from harness.reporting.tables.table import Table
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import DirectionCounts
 from harness.specs.pretraining import PretrainSpec
@@ -134,20 +129,3 @@ def _points(spec: PretrainSpec, cell: str, seed: int, run_state: str) -> Iterabl
 
 def _layout(table: str) -> TableLayout:
     return read_table_layout(table, declared_cell_ids(table) if table in table_ids() else ())
-
-
-def figure_inputs(
-    figures: Iterable[str], profile: str = "imagenet", state: StateRule = always_done, like_paper: bool = False
-) -> tuple[dict[str, Table], CurveReader]:
-    """Return the tables and curves that `write_figure` needs for these figures."""
-    names = dict.fromkeys(table for figure in figures for table in read_figure_layout(figure)[0].table_ids())
-    expansions = {name: expand_table(name, profile) for name in names if name in table_ids()}
-    tables = {}
-    for name in names:
-        layout, expansion = _layout(name), expansions.get(name)
-        if expansion is None:
-            tables[name] = build_table(layout, None, {}, profile)
-        else:
-            results = GeneratedResults([expansion], state, scores_near_paper(layout) if like_paper else generated_score)
-            tables[name] = build_table(layout, expansion, collect_results(expansion, results))
-    return tables, CurveReader(GeneratedResultsWithRecords(expansions.values(), state), expansions.values())

@@ -1,1 +1,1 @@
-"""Collect the points and curves of a figure from the results of runs, and write the figure to files."""
+"""Draw the figures of the papers (papers.py), and those of sweeps and searches (sweeps.py)."""

@@ -1,25 +1,66 @@
-"""Define a figure with its caption, and the LaTeX float that puts both into a paper."""
+"""Give all figures one style and a legend, and write them as pictures with a LaTeX float."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import io
+from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import Any
 
-from harness.reporting.latex import CITE_MACROS, cite_source, escape_latex
+import matplotlib
+import matplotlib.style
+from matplotlib.backends.backend_agg import FigureCanvasAgg
+from matplotlib.figure import Figure
+from matplotlib.lines import Line2D
 
-if TYPE_CHECKING:  # matplotlib is slow to import
-    from matplotlib.figure import Figure
+from harness.core.atomic_write import write_atomically
+from harness.reporting.figures.papers import COLUMN_WIDTH_IN
+from harness.reporting.latex import BIBLIOGRAPHY_FILE, CITE_MACROS, cite_source, escape_latex, read_bibliography
 
-IMAGE_FORMATS = ("svg", "png", "pdf")
-FIGURE_SUFFIXES = (*IMAGE_FORMATS, "tex", "csv")
 MAX_MAGNIFICATION = 1.15  # where a line has room for it, text that is drawn in 7 pt is printed in 8 pt
+# It begins with `default`, so that a user's matplotlibrc changes nothing.
+STYLE: list[Any] = [
+    "default",
+    {
+        "figure.dpi": 300,
+        "font.size": 7.5,
+        "axes.titlesize": 7.5,
+        "axes.titlelocation": "left",
+        "axes.linewidth": 0.6,
+        "axes.spines.top": False,
+        "axes.spines.right": False,
+        "axes.axisbelow": True,
+        "axes.grid": True,
+        "grid.color": "0.88",
+        "grid.linewidth": 0.4,
+        "xtick.labelsize": 7,
+        "ytick.labelsize": 7,
+        "xtick.major.width": 0.6,
+        "ytick.major.width": 0.6,
+        "legend.fontsize": 7,
+        "legend.frameon": False,
+        "legend.handlelength": 2.6,
+        "legend.columnspacing": 1.2,
+        "legend.labelspacing": 0.3,
+        "lines.linewidth": 1.2,
+        "lines.markersize": 4,
+        "lines.markeredgewidth": 0.8,
+        "pdf.fonttype": 42,  # TrueType; publishers refuse matplotlib's default, Type 3
+    },
+]
+# Without dates and versions, equal figures give identical files.
+IMAGE_METADATA = {
+    "svg": dict.fromkeys(("Creator", "Date", "Format", "Type")),
+    "png": {"Software": None},
+    "pdf": dict.fromkeys(("Creator", "Producer", "CreationDate")),
+}
+IMAGE_FORMATS = tuple(IMAGE_METADATA)
 
 
 @dataclass(frozen=True, kw_only=True)
 class Drawing:
-    """A figure that is ready to be rendered. The picture has no title or notes; the document around it sets them.
+    """A picture with the texts that a document sets below it.
 
     Attributes:
         figure: the id of the figure, or the name of its sweep; LaTeX's label is `fig:` and this.
@@ -31,7 +72,7 @@ class Drawing:
 
     figure: str
     name: str
-    draw: Callable[[], Figure]
+    picture: Figure
     caption: str
     notes: tuple[str, ...] = ()
     source: str = ""
@@ -45,7 +86,7 @@ class Drawing:
 
 @dataclass(frozen=True, kw_only=True)
 class FigureFile:
-    """A figure that has been drawn; the first of its `paths` is the SVG file."""
+    """A figure that has been written; the first of its `paths` is the SVG file."""
 
     figure: str
     caption: str
@@ -53,19 +94,91 @@ class FigureFile:
     notes: tuple[str, ...] = ()
 
 
-def render_float(drawing: Drawing, width_in: float, is_wide: bool) -> str:
+def make_figure(width_in: float, height_in: float) -> Figure:
+    figure = Figure(figsize=(width_in, height_in), layout="constrained")
+    FigureCanvasAgg(figure)
+    return figure
+
+
+def escape_formulas(label: object) -> str:
+    """Return a user's label as matplotlib needs it, which would read text between two $ as a formula."""
+    return str(label).replace("$", r"\$")
+
+
+def add_legend(figure: Figure, lines: Sequence[Line2D]) -> None:
+    """Put a legend below the panels, in as few rows as fit, and make the figure higher by as much."""
+    labels = [escape_formulas(line.get_label()) for line in lines]
+    for columns in range(len(lines), 0, -1):
+        legend = figure.legend(lines, labels, loc="outside lower center", ncols=columns)
+        box = legend.get_window_extent()
+        if columns == 1 or box.width < figure.bbox.width:
+            figure.set_figheight(figure.get_figheight() + box.height / figure.dpi)
+            return
+        legend.remove()
+
+
+@matplotlib.style.context(STYLE)
+def render_drawing(drawing: Drawing, formats: Sequence[str] = IMAGE_FORMATS) -> dict[str, bytes]:
+    """Return the pictures, the float and the values of a figure, by the endings of their files."""
+    _freeze_layout(drawing.picture)
+    contents = {}
+    with matplotlib.rc_context({"svg.hashsalt": drawing.name}):  # or else the ids in the SVG file are random
+        for suffix in formats:
+            out = io.BytesIO()
+            drawing.picture.savefig(out, format=suffix, metadata=IMAGE_METADATA[suffix])
+            contents[suffix] = out.getvalue()
+    contents[drawing.float_suffix] = render_float(drawing).encode()
+    if drawing.csv:
+        contents["csv"] = drawing.csv.encode()
+    return contents
+
+
+def _freeze_layout(figure: Figure) -> None:
+    """Place the panels once for all formats, at rounded positions: varying last digits would change the SVG file."""
+    if engine := figure.get_layout_engine():
+        engine.execute(figure)
+    figure.set_layout_engine(None)
+    for axes in figure.axes:
+        left, bottom, width, height = (round(edge, 9) for edge in axes.get_position(original=True).bounds)
+        axes.set_position((left, bottom, width, height))
+
+
+def render_float(drawing: Drawing) -> str:
     """Return the float for the PDF file beside it, with caption, label and notes; a wide one takes both columns."""
-    kind, widest = "figure*" if is_wide else "figure", f"{MAX_MAGNIFICATION * width_in:.2f}in"
-    notes = " ".join([*map(escape_latex, drawing.notes), *([cite_source(drawing.source)] if drawing.source else [])])
+    width_in = drawing.picture.get_figwidth()
+    kind = "figure*" if width_in > COLUMN_WIDTH_IN else "figure"
+    widest = f"{MAX_MAGNIFICATION * width_in:.2f}in"
+    notes = [escape_latex(note) for note in drawing.notes]
     lines = [
-        "% A float for one or two columns; \\input it where it belongs. It needs \\usepackage{graphicx,amssymb}.",
-        f"\\begin{{{kind}}}[tbp]\\centering",
-        drawing.source and CITE_MACROS.read_text(encoding="ascii").rstrip(),
-        r"\edef\harnessfolder{\ifdefined\CurrentFilePath\ifx\CurrentFilePath\empty\else\CurrentFilePath/\fi\fi}%",
-        f"\\includegraphics[width=\\ifdim\\linewidth>{widest} {widest}\\else\\linewidth\\fi]"
-        f"{{\\harnessfolder {drawing.name}.pdf}}",
-        f"\\caption{{{escape_latex(drawing.caption)}}}\\label{{fig:{drawing.figure}}}",
-        notes and f"\\smallskip\\parbox{{\\linewidth}}{{\\fontsize{{8}}{{10}}\\selectfont\\raggedright {notes}}}",
-        f"\\end{{{kind}}}",
+        r"% A float for one or two columns; \input it where it belongs. It needs \usepackage{graphicx,amssymb}.",
+        rf"\begin{{{kind}}}[tbp]\centering",
     ]
-    return "".join(f"{line}\n" for line in lines if line)
+    if drawing.source:
+        lines.append(CITE_MACROS.read_text(encoding="ascii").rstrip())
+        notes.append(cite_source(drawing.source))
+    lines += [
+        r"\edef\harnessfolder{\ifdefined\CurrentFilePath\ifx\CurrentFilePath\empty\else\CurrentFilePath/\fi\fi}%",
+        rf"\includegraphics[width=\ifdim\linewidth>{widest} {widest}\else\linewidth\fi]"
+        rf"{{\harnessfolder {drawing.name}.pdf}}",
+        rf"\caption{{{escape_latex(drawing.caption)}}}\label{{fig:{drawing.figure}}}",
+    ]
+    if notes:
+        lines.append(rf"\smallskip\parbox{{\linewidth}}{{\footnotesize\raggedright {' '.join(notes)}}}")
+    lines.append(rf"\end{{{kind}}}")
+    return "\n".join(lines) + "\n"
+
+
+def write_drawing(drawing: Drawing, folder: Path) -> FigureFile:
+    """Write the files of a figure, and the bibliography that it cites."""
+    files = {folder / f"{drawing.name}.{suffix}": content for suffix, content in render_drawing(drawing).items()}
+    for path, content in files.items():
+        write_atomically(path, content)
+    if drawing.source:
+        write_atomically(folder / BIBLIOGRAPHY_FILE, read_bibliography().encode())
+    return FigureFile(figure=drawing.figure, caption=drawing.caption, notes=drawing.notes, paths=tuple(files))
+
+
+def delete_drawing(name: str, folder: Path) -> None:
+    """Delete the files of a paper's figure, so that it does not outlive the results that it shows."""
+    for suffix in (*IMAGE_FORMATS, "tex", "csv"):
+        (folder / f"{name}.{suffix}").unlink(missing_ok=True)

@@ -1,1 +1,1 @@
-"""Read the files in tables/, which describe the content and appearance of the paper's tables and figures."""
+"""Read the files in tables/, which describe the content and appearance of the paper's tables."""

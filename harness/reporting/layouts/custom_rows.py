@@ -1,4 +1,4 @@
-"""Add the rows of the user's encoders and methods to the layout of a table or figure of the paper."""
+"""Add the rows of the user's encoders and methods to the layout of a table of the paper."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.config.method_file import MethodFile
 from harness.core.redaction import escape_controls
 from harness.core.wording import join_words
-from harness.reporting.layouts.figure_layout import MAX_COLOURS, MAX_MARKERS, FigureLayout, SeriesLayout
 from harness.reporting.layouts.table_layout import ColumnGroup, Row, TableLayout, cells_by_group
 
 _HASH_DIGITS = 16  # as in the name of the folder that holds the copy of a method's file
@@ -149,40 +148,3 @@ def _repeat_rows(
             else:
                 (repeated["cell"],) = cells.values()
             yield repeated
-
-
-def add_custom_series(layout: FigureLayout, custom_cells: Mapping[str, CustomCell]) -> FigureLayout:
-    """Return the layout of a figure that repeats BYOL's series for each custom row of its table.
-
-    Series for which no colour is left share the last one, and those for which no marker is left are only named.
-    """
-    styles = layout.series_styles()
-    labels = list(_label_distinctly(custom_cells, styles).items())
-    free_markers, free_colours = MAX_MARKERS - len(styles), MAX_COLOURS - len({one.colour for one in styles.values()})
-    drawn, left_out = dict(labels[:free_markers]), [label for _, label in labels[free_markers:]]
-    colours = list(drawn.values())[:free_colours]
-    panels = []
-    for panel in layout.panels:
-        own = [
-            _repeat_series(
-                series, _map_repeated_cells(custom_cells, row), label, label if label in colours else colours[-1]
-            )
-            for series in panel.series
-            if series.label == layout.custom_series
-            for row, label in drawn.items()
-        ]
-        panels.append(replace(panel, series=(*panel.series, *own)))
-    return replace(
-        layout,
-        caption=f"{layout.caption}, with {join_words(drawn.values())}",
-        panels=tuple(panels),
-        legend=(*styles, *drawn.values()),
-        notes=(*layout.notes, *([f"Only in the table: {join_words(left_out)}."] if left_out else [])),
-        custom_series="",
-    )
-
-
-def _repeat_series(series: SeriesLayout, new_cells: Mapping[str, str], label: str, colour: str) -> SeriesLayout:
-    points = tuple(replace(point, cell=new_cells[point.cell]) for point in series.points if point.cell)
-    against = new_cells[series.against] if series.against else None
-    return replace(series, label=label, colour=colour, points=points, against=against)

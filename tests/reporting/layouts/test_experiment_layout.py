@@ -12,7 +12,6 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.experiment import saved_names
 from harness.launch.progress import run_title
-from harness.reporting.figures.style import GREY, PALETTE
 from harness.reporting.tables.number_text import MISSING_TEXT
 from harness.study.study import Study
 from harness.tracking.record import Record
@@ -21,15 +20,6 @@ from tests.support.sweeps import declare, finish, saved_file
 pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray")
 SWEEP = ["sweep", "byol_r50_300ep", "--name", "mine"]
 TAU = ["--grid", "objective.tau_base=0.9,0.99"]
-
-
-@pytest.fixture
-def drawn(monkeypatch: pytest.MonkeyPatch) -> list[Figure]:
-    """Collect the figures of sweeps and searches instead of writing them."""
-    figures: list[Figure] = []
-    target = "harness.reporting.figures.write.render_drawing"
-    monkeypatch.setattr(target, lambda drawing: figures.append(drawing.draw()) or {"svg": b""})
-    return figures
 
 
 def report_rows() -> tuple[str, list[list[str]]]:
@@ -50,31 +40,14 @@ def test_methods_stand_beside_their_baselines(write: Callable[..., Record], draw
     assert rows[1:] == [["SimCLR", "70.0", "71.0"], ["BYOL", "60.0", "61.0"], ["Untrained encoder", "80.0", "81.0"]]
     (panel,) = drawn[0].axes
     assert [label.get_text() for label in panel.get_yticklabels()] == ["SimCLR", "BYOL", "Untrained encoder"]
-    assert [line.get_xydata().tolist() for line in panel.lines] == [[[70, 0]], [[60, 1]], [[80, 2]]]
-    assert [line.get_color() for line in panel.lines] == [PALETTE[1], PALETTE[0], GREY], "as in the paper's figures"
 
 
-def test_each_method_has_a_line_in_its_colour(write: Callable[..., Record], drawn: list[Figure]) -> None:
-    declare([*SWEEP, "--method", "simclr_r50_300ep", "--grid", "schedule.epochs=4,8"])
-    cells = [f"{method}epochs{epochs}" for method in ("", "simclr_r50_300ep-") for epochs in (4, 8)]
-    finish(write, "mine", {cell: 50.0 + place for place, cell in enumerate(cells)})
-    report_rows()
-    lines = [(line.get_label(), line.get_color(), list(line.get_ydata())) for line in drawn[0].axes[0].lines]
-    assert lines == [("BYOL", PALETTE[0], [50, 51]), ("SimCLR", PALETTE[1], [52, 53])]
-
-
-def test_baselines_are_lines_with_a_legend_outside(write: Callable[..., Record], drawn: list[Figure]) -> None:
-    """Check that the unchanged recipe and the untrained encoder are drawn, and named where no data can be."""
+@pytest.mark.usefixtures("drawn")
+def test_a_cell_that_is_not_varied_gets_a_column_of_methods(write: Callable[..., Record]) -> None:
     Path("mine.yaml").write_text("cells: [{id: byol}, {id: baseline, varied: false}]\nlabels: {baseline: BYOL}\n")
     declare(["sweep", "mine.yaml", *TAU, "--name", "mine"])
     finish(write, "mine", {"byol-tau_base0.9": 60.0, "byol-tau_base0.99": 70.0, "baseline": 65.0, "untrained": 40.0})
     assert report_rows()[1][0][:2] == ["Method", "τ base"]
-    (figure,) = drawn
-    (panel,), (legend,) = figure.axes, figure.legends
-    assert [list(line.get_ydata()) for line in panel.lines] == [[60, 70], [65, 65], [40, 40]]
-    assert [text.get_text() for text in legend.get_texts()] == ["BYOL (baseline): 65.0", "Untrained encoder: 40.0"]
-    figure.draw_without_rendering()
-    assert not legend.get_window_extent().overlaps(panel.get_window_extent())
 
 
 @pytest.mark.variants
@@ -164,9 +137,8 @@ def test_mistakes_in_labels(capsys: pytest.CaptureFixture[str]) -> None:
     assert saved_file("mine").read_text() == before
 
 
-def test_a_search_ranks_and_draws_its_trials_without_test_results(
-    write: Callable[..., Record], drawn: list[Figure]
-) -> None:
+@pytest.mark.usefixtures("drawn")
+def test_a_search_ranks_its_trials_without_test_results(write: Callable[..., Record]) -> None:
     declare(["search", *SWEEP[1:], "--over", "optimizer.base_lr=0.1,0.3,3.0"])
     finish(write, "mine", {"base_lr0.1": 70.0, "base_lr0.3": 80.0})
     assert [row[1:] for row in report_rows()[1][:4]] == [
@@ -175,9 +147,6 @@ def test_a_search_ranks_and_draws_its_trials_without_test_results(
         ["0.1", "70.0"],
         ["3.0", MISSING_TEXT],
     ]
-    (panel,) = drawn[0].axes
-    assert panel.get_xscale() == "log"
-    assert sorted(panel.lines[0].get_xydata().tolist()) == [[0.1, 70], [0.3, 80]]
 
 
 @pytest.mark.usefixtures("drawn")

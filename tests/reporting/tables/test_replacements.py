@@ -8,7 +8,7 @@ from dataclasses import replace
 import pytest
 
 from harness.config.expand import declared_cell_ids, expand_table
-from harness.reporting.layouts.figure_yaml import read_figure_layout
+from harness.reporting.figures.papers import FIGURES
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.seed_results import collect_results
@@ -98,7 +98,7 @@ def test_settings_tuned_for_some_rows(example: Build, tuned_profile: str) -> Non
 
 def test_settings_tuned_for_most_rows(tuned_profile: str) -> None:
     """Check that a changed setting is reported for each affected cell, even if these are most cells of a figure."""
-    shown = {one.cell for one in read_figure_layout("raft5")[0].cell_references()}
+    shown = set(FIGURES["raft5"].cells["raft3"])
     replaced = notable_replacements(
         replicate for replicate in expand_table("raft3", tuned_profile).replicates if replicate.cell in shown
     )

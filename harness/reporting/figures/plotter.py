@@ -1,0 +1,249 @@
+"""Plot the numbers of tables and the curves of trainings for a figure of the papers, and list what was plotted.
+
+Our lines are solid and have filled markers. The paper's are dashed and have hollow ones.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any
+
+import pandas as pd
+from matplotlib.axes import Axes
+from matplotlib.patches import Wedge
+
+from harness.config.custom_rows import CUSTOM_PREFIX
+from harness.config.expanded_table import ExpandedTable
+from harness.reporting.colours import choose_colour
+from harness.reporting.frame import tabulate_curves
+from harness.reporting.marks import MARK_COLUMNS
+from harness.reporting.tables.table import Table
+from harness.specs.datasets import DATASETS
+from harness.tracking.record import FINISHED_STATES
+from harness.tracking.results import Results
+
+# `of` is ours or paper. `form` is points, curve, beyond (one seed, after the last epoch that all have reached) or ring.
+POINT_COLUMNS = ["series", "of", "form", "table", "cell", "metric", "x", "y", "low", "high", "status", "run_keys"]
+MARKERS = ("o", "s", "^", "D", "v", "P", "X", "<", ">", "p", "h", "*")
+PAPER_STYLE: dict[str, Any] = {"linestyle": (0, (3, 1.5)), "markersize": 6, "markerfacecolor": "white", "zorder": 1.9}
+EVEN_RING_WIDTH = 0.2  # of a ring whose sectors all have equally many images; its middle has the radius 1
+RING_DISTANCE = 3.6
+
+
+class Plotter:
+    """Plots cells, which are named by the ids of the papers' tables, and keeps the points of each panel.
+
+    `ids` has for each of these tables the id of the experiment that is plotted.
+    """
+
+    def __init__(
+        self, ids: Mapping[str, str], tables: Mapping[str, Table], expansions: Iterable[ExpandedTable], results: Results
+    ) -> None:
+        by_id = {expansion.table: expansion for expansion in expansions}
+        self.tables = {table: tables[name] for table, name in ids.items()}
+        self.expansions = {table: by_id[name] for table, name in ids.items()}
+        self.styles: dict[str, dict[str, Any]] = {}
+        self.plotted: dict[Axes, list[pd.DataFrame]] = {}
+        self._results = results
+        self._curves: dict[tuple[str, str], pd.DataFrame] = {}
+
+    def choose_style(self, label: str, colour: str = "") -> dict[str, Any]:
+        """Return the colour and marker of a series, which it keeps in all panels; the default is a method's colour."""
+        marker = MARKERS[len(self.styles) % len(MARKERS)]
+        return self.styles.setdefault(label, {"color": colour or choose_colour(label), "marker": marker})
+
+    def list_custom_rows(self, table: str) -> dict[str, str]:
+        """Return for the label of each added method or encoder what its cells have in the place of `byol`."""
+        labels = self.tables[table].layout.custom_rows
+        return {labels[name]: CUSTOM_PREFIX + cell.row for name, cell in self.expansions[table].custom_cells.items()}
+
+    def read_setting(self, table: str, cell: str, setting: str) -> Any:
+        return self.expansions[table].cell_settings[cell][setting]
+
+    def points(
+        self,
+        axes: Axes,
+        label: str,
+        table: str | Sequence[str],
+        metric: str,
+        cells: Mapping[Any, str],
+        *,
+        minus: str = "",
+        colour: str = "",
+    ) -> None:
+        """Plot a line through the paper's numbers and one through ours; a missing point interrupts it.
+
+        `cells` has the cell at each x, and `table` names the table of all or of each. `minus` is the cell whose result
+        is subtracted.
+        """
+        style = self.choose_style(label, colour)
+        tables = [table] * len(cells) if isinstance(table, str) else table
+        for side, read in (("paper", self._read_published), ("ours", self._read_ours)):
+            rows = []
+            for name, (x, cell) in zip(tables, cells.items(), strict=True):
+                point = read(name, cell, metric)
+                if minus:
+                    point = _subtract_baseline(point, read(name, minus, metric))
+                rows.append(point | self._locate(name, cell, metric) | {"x": x})
+            _plot_points(axes, self._keep(axes, rows, series=label, of=side, form="points"), style)
+
+    def name_point(self, axes: Axes, name: str, x: float, table: str, cell: str, metric: str) -> None:
+        """Write a name to the left of a published number."""
+        place = (x, self._read_published(table, cell, metric)["y"])
+        axes.annotate(name, place, (-5, 0), textcoords="offset points", ha="right", va="center", fontsize=6.5)
+
+    def curve(
+        self, axes: Axes, label: str, table: str, cell: str, metric: str, colour: str = "", *, end: str = ""
+    ) -> None:
+        """Plot the mean of the seeds by epoch, in a band for their range, and the table's metric `end` after it."""
+        style = self.choose_style(label, colour)
+        axes.set_xlabel("Training epochs")
+        axes.update_datalim([(0, 1)], updatey=False)
+        seeds = self._read_curves(table, cell, metric)
+        origin = self._describe_training(table, cell, metric, has_values=not seeds.empty)
+
+        # The mean would jump where a seed ends, so the seeds that are ahead go on as thin lines.
+        shared = seeds.dropna()
+        means = pd.DataFrame({"y": shared.mean(axis=1), "low": shared.min(axis=1), "high": shared.max(axis=1)})
+        rows = means.rename_axis("x").reset_index() if len(means) else [{"x": 0}]
+        line = self._keep(axes, rows, series=label, of="ours", form="curve", **origin)
+        every = max(1, len(line) // 6)
+        first = list(self.styles).index(label) * every // 4 % every  # no marker hides another
+        axes.plot(line["x"], line["y"], markersize=3.5, markevery=(first, every), **style)
+        if len(seeds.columns) > 1:
+            axes.fill_between(line["x"], line["low"], line["high"], color=style["color"], alpha=0.2, linewidth=0)
+        last_shared = max(shared.index, default=-math.inf)
+        for key, values in seeds.loc[last_shared:].items():
+            ahead = values.dropna().rename_axis("x").reset_index(name="y")
+            if ahead["x"].max() > last_shared:
+                self._keep(axes, ahead, series=label, of="ours", form="beyond", **(origin | {"run_keys": key}))
+                axes.plot(ahead["x"], ahead["y"], color=style["color"], linewidth=0.6)
+        if end:
+            self.points(axes, label, table, end, {self.read_setting(table, cell, "schedule.epochs"): cell})
+
+    def published_curve(
+        self, axes: Axes, label: str, table: str, cell: str, metric: str, values: Mapping[float, float]
+    ) -> None:
+        """Plot values from the paper's text, which are given by the fraction of the training."""
+        epochs = self.read_setting(table, cell, "schedule.epochs")
+        rows = [{"x": fraction * epochs, "y": value} for fraction, value in values.items()]
+        points = self._keep(axes, rows, series=label, of="paper", form="points", **self._locate(table, cell, metric))
+        _plot_points(axes, points, self.choose_style(label))
+
+    def rings(self, axes: Axes, table: str, cell: str, colour: str) -> None:
+        """Plot a ring for each moment at which a pretraining has counted the directions of its representations.
+
+        Only the first seed is shown, because the principal components of different seeds have nothing in common.
+        """
+        directions = self._read_directions(table, cell)
+        origin = self._describe_training(table, cell, "directions", has_values=bool(directions))
+        origin |= {"of": "ours", "form": "ring", "run_keys": origin["run_keys"].split()[0]}
+        if directions:
+            origin["status"] = "complete"  # whatever the other seeds do
+        else:
+            self._keep(axes, [{"x": 0}], series=axes.get_title("left"), **origin)
+        centres = [RING_DISTANCE * place for place in range(len(directions))]
+        for centre, (epoch, counts) in zip(centres, directions.items(), strict=True):
+            angle = 360 / len(counts)
+            rows = []
+            for sector, count in enumerate(counts):
+                share = count / sum(counts)
+                rows.append({"x": (sector + 0.5) * angle, "y": share})
+                # With the square root, a ring still fits if one sector has all images.
+                width = EVEN_RING_WIDTH * math.sqrt(share * len(counts))
+                if count:
+                    wedge = Wedge((centre, 0), 1 + width / 2, sector * angle, (sector + 1) * angle, width=width)
+                    wedge.set(color=colour, linewidth=0.1)
+                    axes.add_patch(wedge)
+            self._keep(axes, rows, series=epoch, **origin)
+        edge = RING_DISTANCE / 2
+        axes.set(xlim=(-edge, max(centres, default=0) + edge), ylim=(-edge, edge), aspect="equal", anchor="W")
+        axes.set(yticks=[], frame_on=False)
+        axes.set_xticks(centres, list(directions))
+        axes.tick_params(length=0)
+        axes.grid(False)
+
+    def _keep(self, axes: Axes, rows: Any, **shared: Any) -> pd.DataFrame:
+        """Keep points for the CSV file, and return them as a frame with all its columns."""
+        points = pd.DataFrame(rows).assign(**shared).reindex(columns=[*POINT_COLUMNS, *MARK_COLUMNS])
+        self.plotted.setdefault(axes, []).append(points)
+        return points
+
+    def _locate(self, table: str, cell: str, metric: str) -> dict[str, Any]:
+        return {"table": self.expansions[table].table, "cell": cell, "metric": metric}
+
+    def _read_published(self, table: str, cell: str, metric: str) -> dict[str, Any]:
+        printed = self.tables[table].layout.paper.get(cell, {}).get(metric)
+        return _spread_point(printed.mean, printed.half_range) if printed else {}
+
+    def _read_ours(self, table: str, cell: str, metric: str) -> dict[str, Any]:
+        number = self.tables[table].numbers.get((cell, metric))
+        if number is None:  # a table of which only some cells are requested lacks the others
+            return {"status": "quoted" if cell in self.tables[table].layout.quoted else "pending"}
+        point = {"status": number.status, "run_keys": " ".join(number.run_keys), **number.marks}
+        if number.ours is not None:
+            point |= _spread_point(number.ours, number.plus_minus)
+        return point
+
+    def _read_curves(self, table: str, cell: str, metric: str) -> pd.DataFrame:
+        """Return the finite values of a metric, with a row for each epoch and a column for each pretraining."""
+        expansion = self.expansions[table].with_cells([cell])
+        if (table, cell) not in self._curves:
+            self._curves[table, cell] = tabulate_curves(expansion, self._results)
+        curves = self._curves[table, cell]
+        rows = curves[curves["metric"] == metric].drop_duplicates(["seed", "update"], keep="last")
+        finite = rows[rows["value"].abs() < math.inf]
+        keys = {replicate.seed: replicate.encoder_key for replicate in expansion.replicates}
+        return finite.pivot(index="epoch", columns="seed", values="value").rename(columns=keys)
+
+    def _read_directions(self, table: str, cell: str) -> dict[str, Sequence[int]]:
+        """Return the images in each sector by epoch, if the pretraining of the first seed is done and not outdated."""
+        first = self.expansions[table].with_cells([cell]).replicates[0]
+        run = self._results.find([first.encoder_key]).get(first.encoder_key)
+        record = self._results.record(first.encoder_key)
+        spec = first.pretraining
+        if spec is None or record is None or run is None or run.state != "done":
+            return {}
+        epochs_per_update = spec.schedule.update_batch / DATASETS[spec.data.dataset].images(spec.data.split)
+        counted = [moment for moment in record.directions if any(moment.counts)]
+        return {f"{round(moment.update * epochs_per_update, 1):g}": moment.counts for moment in counted}
+
+    def _describe_training(self, table: str, cell: str, metric: str, has_values: bool) -> dict[str, Any]:
+        """Return the origin of a curve: its pretrainings, how far they are, and the marks that concern them."""
+        keys = self.expansions[table].with_cells([cell]).encoders()
+        finished = [run for run in self._results.find(keys).values() if run.state in FINISHED_STATES]
+        if len(finished) == len(keys):
+            status = "complete" if has_values else "not reported"
+        else:
+            status = "partial" if has_values else "pending"
+        score = self._read_ours(table, cell, self.tables[table].layout.metrics[0])
+        marks = {mark: score.get(mark) for mark in ("collapsed", "diverged")}
+        return self._locate(table, cell, metric) | {"status": status, "run_keys": " ".join(keys)} | marks
+
+
+def _spread_point(mean: float, plus_minus: float | None) -> dict[str, Any]:
+    if plus_minus is None:
+        return {"y": mean}
+    return {"y": mean, "low": mean - plus_minus, "high": mean + plus_minus}
+
+
+def _subtract_baseline(point: dict[str, Any], baseline: dict[str, Any]) -> dict[str, Any]:
+    """Return a point's difference from a baseline, with the marks of both."""
+    difference = dict(point)
+    for column in point.keys() & {"y", "low", "high"}:
+        difference[column] -= baseline.get("y", math.nan)
+    for mark in baseline.keys() & set(MARK_COLUMNS):
+        difference[mark] = max(baseline[mark], point.get(mark, 0))
+    if "y" in point and "y" not in baseline:
+        difference["status"] = baseline.get("status")
+    return difference
+
+
+def _plot_points(axes: Axes, points: pd.DataFrame, style: dict[str, Any]) -> None:
+    if points["y"].isna().all():
+        return
+    is_ours = points["of"].iloc[0] == "ours"
+    axes.vlines(points["x"], points["low"], points["high"], style["color"], linewidth=0.8 if is_ours else 0.4)
+    # The paper's markers are larger, so that they can be seen behind ours if the values are equal.
+    axes.plot(points["x"], points["y"], **style, **({} if is_ours else PAPER_STYLE))

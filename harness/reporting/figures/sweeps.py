@@ -1,0 +1,271 @@
+"""Draw how the results of a sweep or a search depend on its settings."""
+
+from __future__ import annotations
+
+import math
+import textwrap
+from collections.abc import Sequence
+from itertools import cycle
+from typing import Any
+
+import matplotlib.style
+import pandas as pd
+from matplotlib.axes import Axes
+from matplotlib.colors import LinearSegmentedColormap
+from matplotlib.figure import Figure
+from matplotlib.lines import Line2D
+from matplotlib.ticker import LogLocator, MaxNLocator, NullLocator
+
+from harness.config.cells import is_before_training
+from harness.config.labels import METHOD_COLUMN, describe_values
+from harness.reporting.colours import GREY, choose_colour
+from harness.reporting.figures.drawing import STYLE, Drawing, add_legend, escape_formulas, make_figure
+from harness.reporting.figures.papers import COLUMN_WIDTH_IN, PAGE_WIDTH_IN, PANEL_HEIGHT_IN
+from harness.reporting.figures.plotter import MARKERS
+from harness.reporting.layouts.table_layout import TRIAL_COLUMN, TableLayout
+from harness.reporting.tables.number_text import format_our_number
+from harness.reporting.tables.table import Table
+
+SIGNS = {"collapsed": "†", "diverged": "‡"}
+BASELINE_DASHES: tuple[Any, ...] = ("--", ":", "-.", (0, (8, 3)))
+LOG_AXIS_RATIO = 20  # an axis is logarithmic if its largest value is at least this many times its smallest one
+MAX_VALUE_TICKS = 6  # up to this many values of a setting get a tick each
+
+
+@matplotlib.style.context(STYLE)
+def draw_sweep_figure(table: Table) -> Drawing | None:
+    """Return the figure of a user's experiment; None without results, or if its only result stands alone."""
+    layout = table.layout
+    if layout.has_paper or layout.cell_metrics:  # the papers have their own figures; other metrics share no axis
+        return None
+    cells = tabulate_cells(table)
+    scored = cells.dropna(subset="y")
+    varied = cells[~cells["is_baseline"]]
+    baselines = scored[scored["is_baseline"]]
+    explanation = ""
+    if not any(varied[axis].nunique(dropna=False) > 1 for axis in layout.axes if axis != METHOD_COLUMN):
+        if len(scored) < 2:
+            return None
+        picture = draw_ranking(layout, scored)
+    elif varied["y"].isna().all():
+        return None
+    elif TRIAL_COLUMN in layout.columns:
+        picture = draw_trials(layout, varied, baselines)
+        explanation = "Each point is a trial."
+    elif len(layout.axes) <= 2:
+        picture = draw_lines(layout, varied, baselines)
+    else:
+        picture = draw_main_effects(layout, varied, baselines)
+        explanation = "Small points are cells, large ones their means over the other settings."
+    signs = "".join(scored["signs"])
+    notes = tuple(f"{sign} {mark} in at least one seed." for mark, sign in SIGNS.items() if sign in signs)
+    caption = f"{table.caption} {explanation}".strip()
+    return Drawing(figure=layout.name, name=layout.name, picture=picture, caption=caption, notes=notes)
+
+
+def tabulate_cells(table: Table) -> pd.DataFrame:
+    """Return a row for each cell, with its labels and the number in the first column of the table."""
+    layout = table.layout
+    names = layout.cell_names()
+    rows = []
+    for labels in layout.rows:
+        cell = str(labels["cell"])
+        number = table.numbers[cell, layout.metrics[0]]
+        method = str(labels.get(METHOD_COLUMN))
+        facts = {
+            METHOD_COLUMN: method,
+            "name": names[cell],
+            "colour": GREY if is_before_training(cell) else choose_colour(method),
+            "is_baseline": cell in layout.baseline_cells,
+            "y": number.ours,
+            "plus_minus": number.plus_minus,
+            "text": format_our_number(number),
+            "signs": "".join(sign for mark, sign in SIGNS.items() if number.marks.get(mark)),
+            "status": number.status,
+        }
+        rows.append(labels | facts)
+    # As objects, settings keep the values that were typed; pandas would turn 4 beside None into 4.0 beside NaN.
+    return pd.DataFrame(rows, dtype=object).astype({"y": float, "plus_minus": float, "is_baseline": bool})
+
+
+def draw_ranking(layout: TableLayout, cells: pd.DataFrame) -> Figure:
+    """Draw a named point for each cell, from top to bottom, with its value at the right."""
+    names = [escape_formulas(textwrap.fill(name, 24)) for name in cells["name"]]
+    lines = max(len(name.splitlines()) for name in names)
+    figure = make_figure(COLUMN_WIDTH_IN, 0.5 + 0.13 * (lines + 1) * len(cells))
+    axes = figure.subplots()
+    for place, cell in enumerate(cells.to_dict("records")):
+        axes.plot(cell["y"], place, "o", color=cell["colour"])
+        axes.hlines(place, cell["y"] - cell["plus_minus"], cell["y"] + cell["plus_minus"], cell["colour"], lw=0.8)
+    axes.set(xlabel=_title_scores(layout), xmargin=0.1, ylim=(len(cells) - 0.5, -0.5))
+    axes.set_yticks(range(len(cells)), names)
+    axes.tick_params(axis="y", length=0)
+    values = axes.secondary_yaxis("right")
+    values.set_yticks(range(len(cells)), cells["text"])
+    values.tick_params(length=0)
+    values.spines["right"].set_visible(False)
+    return figure
+
+
+def draw_lines(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFrame) -> Figure:
+    """Draw the scores along the last setting, with a line for each method, or for each value of the other setting."""
+    figure = make_figure(COLUMN_WIDTH_IN, PANEL_HEIGHT_IN)
+    axes = figure.subplots()
+    axes.set_ylabel(_title_scores(layout))
+    along = layout.axes[-1]
+    series = layout.axes[0] if len(layout.axes) == 2 else METHOD_COLUMN
+    cells = cells.assign(x=_set_setting_axis(axes, layout, cells[along])).sort_values("x")
+    values = _sort_values(cells[series])
+    lines = []
+    for place, (value, marker) in enumerate(zip(values, cycle(MARKERS))):
+        own = cells[[one == value for one in cells[series]]]
+        label = value
+        colour = own["colour"].iloc[0]
+        if series != METHOD_COLUMN:
+            label = describe_values({layout.columns[series]: value})
+            shades = LinearSegmentedColormap.from_list("shades", ["white", colour, "black"])
+            colour = shades(0.25 + 0.6 * place / max(1, len(values) - 1))
+        linestyle = "-" if _are_numbers(own[along]) else ""  # there is nothing between two texts
+        lines.append(_plot_cells(axes, own, label=label, color=colour, marker=marker, linestyle=linestyle))
+    add_legend(figure, [*lines, *_plot_baselines(axes, baselines)])
+    return figure
+
+
+def draw_main_effects(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFrame) -> Figure:
+    """Draw a panel for each setting, with all cells, and each method's means over the other settings."""
+    settings = [axis for axis in layout.axes if axis != METHOD_COLUMN]
+    figure, panels = _make_panels(layout, len(settings))
+    legend = {}
+    for axes, setting in zip(panels, settings, strict=True):
+        placed = cells.assign(x=_set_setting_axis(axes, layout, cells[setting]))
+        for (method, own), marker in zip(placed.groupby(METHOD_COLUMN), cycle(MARKERS)):
+            style = {"color": own["colour"].iloc[0], "marker": marker}
+            means = own.groupby("x")["y"].mean()
+            linestyle = "-" if _are_numbers(own[setting]) else ""
+            (legend[method],) = axes.plot(means.index, means, label=method, linestyle=linestyle, **style)
+            _plot_cells(axes, own.assign(plus_minus=math.nan), linestyle="", markersize=1.5, **style)
+        baseline_lines = _plot_baselines(axes, baselines)
+    add_legend(figure, [*legend.values(), *baseline_lines])
+    return figure
+
+
+def draw_trials(layout: TableLayout, cells: pd.DataFrame, baselines: pd.DataFrame) -> Figure:
+    """Draw the score of each trial against each setting, and with several settings first the best score so far."""
+    columns = [axis for axis in layout.axes if cells[axis].notna().any()]
+    if len(columns) > 1:
+        columns.insert(0, TRIAL_COLUMN)
+    figure, panels = _make_panels(layout, len(columns))
+    markers = dict(zip(sorted(set(cells[METHOD_COLUMN])), cycle(MARKERS)))
+    legend = {}
+    for axes, column in zip(panels, columns, strict=True):
+        methods = cells[METHOD_COLUMN][cells[column].notna()]  # a method need not have every setting
+        trials = cells[cells[METHOD_COLUMN].isin(methods)]
+        trials = trials.assign(x=_set_setting_axis(axes, layout, trials[column])).sort_values("x")
+        for method, own in trials.groupby(METHOD_COLUMN):
+            colour = own["colour"].iloc[0]
+            scored = own.dropna(subset="y")
+            legend[method] = _plot_cells(axes, scored, label=method, color=colour, marker=markers[method], linestyle="")
+            if column == TRIAL_COLUMN:
+                axes.step(own["x"], own["y"].cummax().ffill(), where="post", color=colour, linewidth=0.8)
+                axes.xaxis.set_major_locator(MaxNLocator(nbins=5, integer=True))
+            # A stopped trial has no score, so it stands on the axis.
+            stopped = own["x"][own["status"] == "stopped"]
+            if len(stopped):
+                on_axis = axes.get_xaxis_transform()
+                axes.plot(stopped, [0] * len(stopped), "x", color=colour, transform=on_axis, clip_on=False, zorder=3)
+        baseline_lines = _plot_baselines(axes, baselines)
+    entries = [*legend.values(), *baseline_lines]
+    if TRIAL_COLUMN in columns:
+        entries.append(Line2D([], [], color="black", linewidth=0.8, label="best so far"))
+    if "stopped" in set(cells["status"]):
+        entries.append(Line2D([], [], color="black", marker="x", linestyle="", label="stopped early"))
+    add_legend(figure, entries)
+    return figure
+
+
+def _make_panels(layout: TableLayout, count: int) -> tuple[Figure, list[Axes]]:
+    """Return a figure with up to three panels in a row, which share the axis of scores."""
+    rows = math.ceil(count / 3)
+    figure = make_figure(PAGE_WIDTH_IN if count > 1 else COLUMN_WIDTH_IN, rows * PANEL_HEIGHT_IN)
+    grid = figure.subplots(rows, math.ceil(count / rows), squeeze=False, sharey=True)
+    for axes in grid[:, 0]:
+        axes.set_ylabel(_title_scores(layout))
+    for spare in grid.flat[count:]:
+        spare.remove()
+    return figure, list(grid.flat[:count])
+
+
+def _title_scores(layout: TableLayout) -> str:
+    return escape_formulas(layout.metric_title(layout.metrics[0]))
+
+
+def _plot_cells(axes: Axes, cells: pd.DataFrame, **style: Any) -> Line2D:
+    """Plot the scores of cells, with the table's ± as whiskers, and the signs of collapse and divergence."""
+    (line,) = axes.plot(cells["x"], cells["y"], **style)
+    spread = cells.dropna(subset="plus_minus")
+    low = spread["y"] - spread["plus_minus"]
+    high = spread["y"] + spread["plus_minus"]
+    axes.vlines(spread["x"], low, high, color=line.get_color(), linewidth=0.8)
+    for cell in cells.dropna(subset="y").to_dict("records"):
+        if cell["signs"]:
+            axes.annotate(cell["signs"], (cell["x"], cell["y"]), (3, 2), textcoords="offset points", fontsize=6)
+    return line
+
+
+def _plot_baselines(axes: Axes, baselines: pd.DataFrame) -> list[Line2D]:
+    lines = []
+    for cell, dashes in zip(baselines.to_dict("records"), cycle(BASELINE_DASHES)):
+        label = f"{cell['name']}: {cell['text']}"
+        lines.append(axes.axhline(cell["y"], label=label, color=cell["colour"], linestyle=dashes, linewidth=1))
+    return lines
+
+
+def _set_setting_axis(axes: Axes, layout: TableLayout, values: pd.Series) -> list[float]:
+    """Scale and label the x axis for the values of a setting, and return the place of each value.
+
+    Texts have equal distances. Values that span orders of magnitude, or whose distances from 1 do, are spread out.
+    """
+    axes.set_xlabel(escape_formulas(layout.columns[str(values.name)]))
+    distinct = _sort_values(values)
+    if not _are_numbers(values):
+        names = [escape_formulas(value) for value in distinct]
+        axes.set_xticks(range(len(names)), names)
+        axes.set_xlim(-0.5, len(names) - 0.5)
+        if len("".join(names)) > 30:
+            axes.set_xticks(range(len(names)), names, rotation=30, ha="right")
+        return [distinct.index(value) for value in values]
+    low = distinct[0]
+    high = distinct[-1]
+    if values.name != TRIAL_COLUMN and low > 0 and high >= LOG_AXIS_RATIO * low:
+        axes.set_xscale("log")
+        axes.xaxis.set_major_locator(LogLocator(subs=(1, 3) if high < 1000 * low else (1,)))
+    elif 0 < low <= high < 1 and 1 - low >= LOG_AXIS_RATIO * (1 - high):
+        axes.set_xscale("logit")
+        axes.set_xticks([tick for tick in (0.1, 0.5, 0.9, 0.97, 0.99, 0.997, 0.999, 0.9999) if low <= tick <= high])
+    if len(distinct) <= MAX_VALUE_TICKS and _are_far_apart(axes, distinct):
+        axes.set_xticks(distinct)
+    axes.xaxis.set_major_formatter("{x:g}")
+    axes.xaxis.set_minor_locator(NullLocator())
+    axes.update_datalim([(low, 1), (high, 1)], updatey=False)  # also cells without a score have their place
+    return [float(value) for value in values]
+
+
+def _is_number(value: object) -> bool:
+    return isinstance(value, int | float) and not isinstance(value, bool)
+
+
+def _are_numbers(values: pd.Series) -> bool:
+    return all(map(_is_number, values))
+
+
+def _sort_values(values: pd.Series) -> list[Any]:
+    """Return the distinct values of a setting: first the numbers, then the others by their text."""
+    numbers = {value for value in values if _is_number(value)}
+    others = {value for value in values if not _is_number(value)}
+    return [*sorted(numbers), *sorted(others, key=str)]
+
+
+def _are_far_apart(axes: Axes, values: Sequence[float]) -> bool:
+    """Return whether the labels of ticks at these ascending values leave room for each other."""
+    places = axes.xaxis.get_transform().transform(list(values))
+    return all(places[1:] - places[:-1] >= 0.12 * (places[-1] - places[0]))

@@ -1,0 +1,168 @@
+"""Test the figures of the papers with generated results."""
+
+from __future__ import annotations
+
+import io
+import math
+import re
+from collections.abc import Callable
+from dataclasses import replace
+from functools import cache
+from pathlib import Path
+from statistics import mean, stdev
+from typing import Any
+
+import numpy as np
+import pandas as pd
+import pytest
+
+from harness.reporting.figures.drawing import Drawing, render_drawing, write_drawing
+from harness.reporting.figures.paper_figure import draw_paper_figure
+from harness.reporting.figures.papers import FIGURES, PARAMETERS, TOP1
+from harness.reporting.layouts.protocol_tables import PreparedDatasets
+from harness.study.report import build_tables
+from harness.study.selection import Selection
+from harness.study.study import Study
+from tests.support.generated_results import (
+    POINTS_PER_CURVE,
+    GeneratedResultsWithRecords,
+    always_done,
+    generated_curve_value,
+    generated_score,
+)
+from tests.support.latex import compile_latex, needs_pdflatex
+from tests.support.reproduction import Reproduction
+
+
+@cache
+def select(figure: str, profile: str = "imagenet", **modifiers: Any) -> Selection:
+    return Study(f"figure{figure}", profile=profile, **modifiers).selection
+
+
+def draw(selection: Selection, state: Callable[[str, int], str] = always_done, results: Any = None) -> Drawing | None:
+    results = results or GeneratedResultsWithRecords(selection.expansions, state)
+    tables = build_tables(selection, results, PreparedDatasets())
+    return draw_paper_figure(selection.figures[0], tables, selection.expansions, results)
+
+
+def read_points(drawing: Drawing, **equal: object) -> pd.DataFrame:
+    points = pd.read_csv(io.StringIO(drawing.csv), dtype={"table": str})
+    for column, value in equal.items():
+        points = points[points[column] == value]
+    return points
+
+
+@cache
+def reproduce(figure: str) -> Drawing:
+    return draw(select(figure), results=Reproduction(select(figure)))
+
+
+@pytest.mark.parametrize("figure", FIGURES)
+def test_a_figure_plans_the_cells_that_it_shows(figure: str) -> None:
+    points = read_points(reproduce(figure), of="ours")
+    points = points[points["status"] != "quoted"]
+    planned = {(one.table, one.cell) for expansion in select(figure).requested for one in expansion.replicates}
+    assert set(zip(points["table"], points["cell"], strict=True)) == planned
+
+
+@pytest.mark.parametrize("figure", [figure for figure in FIGURES if figure != "raft3"])
+def test_the_lines_have_the_values_of_the_csv_file(figure: str) -> None:
+    drawing = reproduce(figure)
+    lines = [line.get_xydata() for axes in drawing.picture.axes for line in axes.lines]
+    drawn = pd.DataFrame(np.concatenate(lines), columns=["x", "y"]).dropna()
+    listed = read_points(drawing).dropna(subset="y")
+    assert sorted(drawn["y"]) == pytest.approx(sorted(listed["y"]))
+    assert sorted(drawn["x"]) == pytest.approx(sorted(listed["x"]))
+
+
+def test_the_published_points_of_figure_3b_are_differences_within_a_method() -> None:
+    points = read_points(reproduce("3b"), of="paper", x=4)
+    assert list(points["y"]) == pytest.approx([59.4 - 72.5, 40.3 - 67.9])
+
+
+def test_the_numbers_of_parameters_are_those_of_table_9() -> None:
+    rows = select("6").layouts["9"].rows
+    printed = {row["cells"]["byol"].removeprefix("byol_"): row["weights"] for row in rows}
+    assert printed == {network: f"{millions}M" for network, millions in PARAMETERS.items()}
+
+
+@pytest.mark.parametrize("plus_minus", ["range", "std"])
+def test_a_whisker_is_the_plus_minus_of_the_table(plus_minus: str) -> None:
+    scores = [generated_score("byol_128", TOP1, seed) for seed in range(3)]
+    expected = stdev(scores) if plus_minus == "std" else (max(scores) - min(scores)) / 2
+    drawing = draw(select("3a", plus_minus=plus_minus))
+    _, of_byol, *_ = drawing.picture.axes[0].collections
+    (_, low), (_, high) = of_byol.get_segments()[-1]
+    assert (high - low) / 2 == pytest.approx(expected)
+    assert ("standard deviation" in drawing.caption) == (plus_minus == "std")
+
+
+def test_a_missing_point_interrupts_its_line_and_a_missing_baseline_leaves_none() -> None:
+    drawing = draw(select("3a"), lambda cell, _: "pending" if cell in ("byol_512", "simclr_4096") else "done")
+    (line,) = (line for line in drawing.picture.axes[0].lines if line.get_linestyle() == "-")
+    assert [x for x, y in line.get_xydata() if math.isnan(y)] == [512]
+    assert "512, BYOL" in drawing.notes[0]
+
+
+def test_a_difference_has_the_marks_of_its_baseline() -> None:
+    drawing = draw(select("3a"), lambda cell, seed: "diverged" if (cell, seed) == ("byol_4096", 0) else "done")
+    assert read_points(drawing, of="ours").groupby("series")["diverged"].sum().tolist() == [6, 0]
+
+
+def test_the_mean_of_a_curve_ends_with_its_shortest_seed_and_the_others_go_on() -> None:
+    drawing = draw(select("7", "laptop"), lambda _, seed: "diverged" if seed == 0 else "done")
+    points = read_points(drawing, of="ours", cell="layer", metric="pretrain.projection_norm")
+    curve = points[points["form"] == "curve"]
+    first = [generated_curve_value("layer", "projection_norm", seed, 0) for seed in range(3)]
+    assert len(curve) == POINTS_PER_CURVE // 2
+    assert curve[["y", "low", "high"]].iloc[0].tolist() == pytest.approx([mean(first), min(first), max(first)])
+    ends = points[points["form"] == "beyond"].groupby("run_keys")["x"].max()
+    assert ends.tolist() == pytest.approx([40, 40], abs=0.1)
+
+
+def test_a_value_that_is_not_finite_is_left_out() -> None:
+    results = GeneratedResultsWithRecords(select("7", seeds=1).expansions)
+    for key in select("7", seeds=1).expansions[0].with_cells(["none"]).encoders():
+        results.curve(key)[-1].metrics["pretrain.projection_norm"] = math.inf
+    points = read_points(draw(select("7", seeds=1), results=results), of="ours", metric="pretrain.projection_norm")
+    assert points.groupby("cell")["y"].count().to_dict() == {"batch": 12, "layer": 12, "none": 11}
+
+
+def test_a_published_epoch_is_drawn_at_the_same_fraction_of_a_shorter_training() -> None:
+    assert list(read_points(draw(select("7", "laptop")), of="paper")["x"]) == pytest.approx([40 / 3, 40])
+
+
+def test_a_ring_is_wide_where_it_has_many_images() -> None:
+    few, many, *_ = reproduce("raft3").picture.axes[0].patches  # the sectors have 1, 0 and 3 images
+    assert [few.theta1, many.theta1] == [0, 240]
+    assert many.width / few.width == pytest.approx(math.sqrt(3))
+
+
+@pytest.mark.parametrize("state", ["pending", "outdated"])
+@pytest.mark.parametrize("figure", ["3a", "raft3", "raft4"])
+def test_nothing_is_drawn_without_a_current_result(figure: str, state: str) -> None:
+    results = GeneratedResultsWithRecords(select(figure).expansions)
+    stored = results.find
+    results.find = lambda keys: {key: replace(run, state=state) for key, run in stored(keys).items()}
+    if state == "pending":
+        results.find = lambda _: {}
+    assert draw(select(figure), results=results) is None
+
+
+def test_equal_numbers_give_equal_files() -> None:
+    assert render_drawing(draw(select("3b"))) == render_drawing(draw(select("3b")))
+
+
+@pytest.mark.slow
+@needs_pdflatex
+def test_all_floats_fit_a_paper_in_one_column_and_in_two(tmp_path: Path) -> None:
+    for figure in FIGURES:
+        write_drawing(reproduce(figure), tmp_path / "some folder")
+    floats = "".join(rf"\input{{some folder/figure{figure}}}\ref{{fig:{figure}}}\clearpage" for figure in FIGURES)
+    for option in ("onecolumn", "twocolumn"):
+        preamble = rf"\documentclass[{option}]{{article}}\usepackage{{graphicx,amssymb}}"
+        (tmp_path / f"{option}.tex").write_text(rf"{preamble}\begin{{document}}{floats}\end{{document}}")
+        paper = compile_latex(tmp_path / f"{option}.tex", passes=2)
+        assert len(re.findall("Requested size", paper.log)) == len(FIGURES)
+        assert not paper.overfull
+        assert "Reference `fig" not in paper.log

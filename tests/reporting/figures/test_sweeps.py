@@ -1,0 +1,90 @@
+"""Test the figures of sweeps and searches."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from matplotlib.figure import Figure
+
+from harness.config.expand import expand_table
+from harness.reporting.colours import GREY, choose_colour
+from harness.study.study import Study
+from harness.tracking.record import Record
+from tests.support.sweeps import declare, finish
+
+pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray")
+SWEEP = ["sweep", "byol_r50_300ep", "--name", "mine"]
+TAU = ["--grid", "objective.tau_base=0.9,0.99"]
+Write = Callable[..., Record]
+
+
+def draw(drawn: list[Figure]) -> Figure:
+    Study("mine").report()
+    return drawn[-1]
+
+
+def read_legend(figure: Figure) -> list[str]:
+    return [text.get_text() for text in figure.legends[0].get_texts()]
+
+
+@pytest.mark.parametrize(("plus_minus", "length"), [("range", 1), ("std", 2 * 0.5**0.5)])
+def test_a_ranking_has_the_plus_minus_of_its_table(
+    write: Write, drawn: list[Figure], plus_minus: str, length: float
+) -> None:
+    declare([*SWEEP, "--method", "simclr_r50_300ep", "--seeds", "2", "--plus-minus", plus_minus])
+    finish(write, "mine", {"byol_r50_300ep": 60.0, "simclr_r50_300ep": 70.0, "untrained": 80.0})
+    (panel,) = draw(drawn).axes
+    assert [line.get_xydata().tolist() for line in panel.lines] == [[[70.5, 0]], [[60.5, 1]], [[80.5, 2]]]
+    assert [line.get_color() for line in panel.lines] == [choose_colour("SimCLR"), choose_colour("BYOL"), GREY]
+    (((low, _), (high, _)),) = panel.collections[0].get_segments()
+    assert high - low == pytest.approx(length)
+
+
+def test_each_method_has_a_line_in_its_colour(write: Write, drawn: list[Figure]) -> None:
+    declare([*SWEEP, "--method", "simclr_r50_300ep", "--grid", "schedule.epochs=4,8"])
+    cells = ["epochs4", "epochs8", "simclr_r50_300ep-epochs4", "simclr_r50_300ep-epochs8"]
+    finish(write, "mine", {cell: 50.0 + place for place, cell in enumerate(cells)})
+    lines = [(line.get_color(), list(line.get_ydata())) for line in draw(drawn).axes[0].lines]
+    assert lines == [(choose_colour("BYOL"), [50, 51]), (choose_colour("SimCLR"), [52, 53])]
+
+
+def test_two_settings_get_a_line_for_each_value_of_the_first(write: Write, drawn: list[Figure]) -> None:
+    declare([*SWEEP, *TAU, "--grid", "schedule.epochs=4,8"])
+    finish(write, "mine", {"tau_base0.9-epochs4": 50.0, "tau_base0.9-epochs8": 51.0, "tau_base0.99-epochs8": 53.0})
+    figure = draw(drawn)
+    low, high = figure.axes[0].lines
+    assert read_legend(figure) == ["τ base 0.9", "τ base 0.99"]
+    assert low.get_xydata().tolist() == [[4, 50], [8, 51]]
+    assert high.get_xydata()[1].tolist() == [8, 53]
+
+
+def test_baselines_are_lines_and_a_label_is_no_formula(write: Write, drawn: list[Figure]) -> None:
+    Path("mine.yaml").write_text(
+        "cells: [{id: byol}, {id: baseline, varied: false}]\nlabels: {baseline: $\\x$, objective.tau_base: $\\y$}\n"
+    )
+    declare(["sweep", "mine.yaml", *TAU, "--name", "mine"])
+    finish(write, "mine", {"byol-tau_base0.9": 60.0, "byol-tau_base0.99": 70.0, "baseline": 65.0, "untrained": 40.0})
+    figure = draw(drawn)
+    figure.draw_without_rendering()
+    (panel,) = figure.axes
+    assert [list(line.get_ydata()) for line in panel.lines] == [[60, 70], [65, 65], [40, 40]]
+    assert read_legend(figure) == ["BYOL", r"\$\x\$: 65.0", "Untrained encoder: 40.0"]
+    assert not figure.legends[0].get_window_extent().overlaps(panel.get_tightbbox())
+
+
+def test_a_search_shows_stopped_trials_without_a_score_and_marks_diverged_ones(
+    write: Write, drawn: list[Figure]
+) -> None:
+    declare(["search", *SWEEP[1:], "--over", "optimizer.base_lr=0.1,0.3,1.0,3.0", "--stop-early"])
+    finish(write, "mine", {"base_lr0.1": 70.0, "base_lr0.3": 80.0})
+    trainings = {one.cell: one.encoder for one in expand_table("mine", "laptop").replicates}
+    write(trainings["base_lr1.0"], "stopped")
+    write(trainings["base_lr3.0"], "diverged")
+    (panel,) = draw(drawn).axes
+    scored, stopped = panel.lines
+    assert panel.get_xscale() == "log"
+    assert scored.get_xydata().tolist() == [[0.1, 70], [0.3, 80], [3, 10]]
+    assert list(stopped.get_xdata()) == [1]
+    assert [(text.get_text(), text.xy) for text in panel.texts] == [("‡", (3, 10))]
