@@ -65,7 +65,7 @@ findings:
     above: [byol_256, byol_64]
 
   # The augmentations
-  - text: No colour distortion costs SimCLR more than BYOL
+  - text: SimCLR needs colour distortion more than BYOL
     table: "17"
     above: [simclr_baseline, simclr_remove_color]
     by_more_than: [byol_baseline, byol_remove_color]
@@ -75,18 +75,18 @@ findings:
     by_more_than: [byol_baseline, byol_crop_only]
 
   # The learning rates of predictor (λ) and projector (μ), without a target network
-  - text: Without a target, a faster predictor helps (λ = 10, 1)
+  - text: Without a target, predictor rate λ = 10 beats 1
     table: "21"
     above: [lambda_10.0, lambda_1.0]
   - text: A target beats a faster predictor (λ = 10)
     table: "21"
     above: [byol, lambda_10.0]
-  - text: The predictor must outpace the projector (μ = 1, 10)
+  - text: At λ = 10, projector rate μ = 1 beats 10
     table: "22"
     above: [mu_1.0_lambda_10.0, mu_10.0_lambda_10.0]
 
   # The weight β and the temperature α of negatives
-  - text: Negatives (β = 1) do better at α = 0.3 than at 0.1
+  - text: With negatives (β = 1), α = 0.3 beats 0.1
     table: "18"
     above: [beta_1.0_temperature_0.3, beta_1.0_temperature_0.1]
 
