@@ -30,7 +30,6 @@ from harness.reporting.tables.html import html_body_rows, html_header_rows, type
 from harness.reporting.tables.notes import note_sections
 from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.table import Table
-from harness.reporting.tables.verdict import VerdictName
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
 
@@ -112,7 +111,6 @@ def render_page(report: Page) -> str:
         pictures=pictures,
         running=_running_runs(report),
         statuses=Counter(number.status for number in numbers),
-        verdicts=Counter(number.verdict.name for number in numbers if number.verdict),
         collapsed=sum(number.collapsed > 0 for number in numbers),
     )
 
@@ -132,7 +130,7 @@ def _template_environment() -> Environment:
     templates.filters["powers"] = typeset_powers
     templates.filters["findings_row"] = format_judgement
     templates.filters["image"] = _data_url
-    templates.globals |= {"status_names": get_args(NumberStatus), "verdict_names": get_args(VerdictName)}
+    templates.globals |= {"status_names": get_args(NumberStatus)}
     templates.globals |= {
         "headings": html_header_rows,
         "rows": html_body_rows,

@@ -10,8 +10,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
-from PIL import Image
+from PIL import Image, ImageColor
 
+from harness.reporting.colours import choose_colour
 from harness.reporting.page import Page, write_page
 from harness.reporting.tables.number_text import format_our_number
 from harness.tracking.metric_log import MetricPoint
@@ -140,7 +141,8 @@ def test_chosen_cells_are_overlaid_in_one_plot(page: Opened, tmp_path: Path) -> 
     assert read_plot(page) == {"BYOL": pytest.approx(byol, abs=0.01), "SimCLR": pytest.approx(simclr, abs=0.01)}
     colours = "[...new Set([...document.querySelectorAll('{}')].map(line => getComputedStyle(line).stroke))]"
     assert page.browser.run(colours.format("polyline")) == page.browser.run(colours.format(".key path"))
-    assert len(page.browser.run(colours.format("polyline"))) == 2
+    of_figures = [f"rgb{ImageColor.getrgb(choose_colour(method))}" for method in ("BYOL", "SimCLR")]
+    assert page.browser.run(colours.format("polyline")) == of_figures
     page.browser.click(".controls input")
     assert read_plot(page, logarithmic=True)["BYOL"] == pytest.approx([math.log10(loss) for loss in byol], abs=0.01)
     page.browser.click(".controls input")
@@ -180,7 +182,7 @@ def test_decimal_points_stand_below_each_other(page: Opened) -> None:
 
 
 def test_filters(page: Opened) -> None:
-    """Check that filters by state and verdict show the right numbers and can be reset."""
+    """Check that filters by state show the right numbers and can be reset."""
     numbers = [number for table in page.report.tables for number in table.numbers.values()]
     shown = (
         "[...document.querySelectorAll('td[data-status]')]"
@@ -205,9 +207,6 @@ def test_filters(page: Opened) -> None:
     page.browser.click("#filter [type=reset]")
     page.browser.run("new Promise(requestAnimationFrame)")
     assert len(page.browser.run(shown)) == sum(len(table.numbers) for table in begun)
-    page.browser.click("#filter input[value=close]")
-    close = sum(number.verdict is not None and number.verdict.name == "close" for number in numbers)
-    assert len(page.browser.run(shown)) == close > 0
 
 
 def test_a_click_on_a_number_opens_its_dialog(page: Opened) -> None:
@@ -375,7 +374,6 @@ def test_the_page_without_javascript(page: Opened) -> None:
         for number in find_table(page.report, "5b").numbers.values():
             assert format_our_number(number) in text
             assert number.status == "complete" or number.status in text
-            assert number.verdict is None or number.verdict.text in text
         assert "harness explain" in page.browser.run("document.getElementById('tables').innerText")
     finally:
         page.browser.call("Emulation.setScriptExecutionDisabled", value=False)

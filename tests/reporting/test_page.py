@@ -305,7 +305,7 @@ def test_every_run_is_counted_once(small: Page) -> None:
 
 
 def test_the_page_is_readable_without_javascript(small: Page) -> None:
-    """Check that states and verdicts are readable as text, and that controls are hidden until JavaScript runs."""
+    """Check that states are readable as text, and that controls are hidden until JavaScript runs."""
     root = read(small)
     assert "hidden" in root.one("details", id="filter").attributes
     assert "harness explain table5b:byol --profile imagenet" in root.one("noscript").text
@@ -313,8 +313,6 @@ def test_the_page_is_readable_without_javascript(small: Page) -> None:
         status = td.attributes.get("data-status")
         if status in ("partial", "failed", "diverged", "pending"):
             assert status in td.text
-        if td.attributes.get("data-verdict"):
-            assert str(td.attributes["data-verdict"]) in td.text
 
 
 def test_findings_link_to_their_tables_and_figures_are_embedded(small: Page, tmp_path: Path) -> None:
@@ -338,7 +336,6 @@ def test_stand_in_data_is_mentioned(small: Page) -> None:
     laptop = sample_report("laptop", tables=("5b",))
     assert "stand-in data" in read(laptop).one("header").text
     assert "stand-in data" not in read(small).one("header").text
-    assert not [td for td in read(laptop).all("td") if "data-verdict" in td.attributes]
 
 
 def test_the_origin_of_the_numbers_is_in_the_header(small: Page) -> None:

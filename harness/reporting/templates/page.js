@@ -29,19 +29,15 @@ function parts(number) {
 
 /** Return the values of the ticked checkboxes, by the name of their group. */
 function ticked() {
-  const chosen = { status: [], verdict: [], collapsed: [] };
+  const chosen = { status: [], collapsed: [] };
   for (const box of filter.querySelectorAll("input:checked")) chosen[box.name].push(box.value);
   return chosen;
 }
 
-/** Check a number against the filters: one match in every group that is used. Collapse counts as a status. */
+/** Check whether a number has one of the ticked states; a collapse counts as one. */
 function matches(number, chosen) {
-  const { status, verdict, collapsed } = number.dataset;
-  const states = chosen.status.length + chosen.collapsed.length;
-  return (
-    (!states || chosen.status.includes(status) || (chosen.collapsed.length > 0 && collapsed !== undefined)) &&
-    (!chosen.verdict.length || chosen.verdict.includes(verdict))
-  );
+  const { status, collapsed } = number.dataset;
+  return chosen.status.includes(status) || (chosen.collapsed.length > 0 && collapsed !== undefined);
 }
 
 /** Hide rows and tables without a matching number, and dim the other numbers in the rows that remain. */
@@ -160,9 +156,7 @@ function open(number) {
   const values = data.values[`${cell}:${metric}`] || {};
   const ours = number.querySelector("button").textContent;
   const paper = parts(number)[1];
-  const verdict = number.querySelector(".verdict");
   const summary = [["ours", ours], ["paper", paper ? paper.textContent : "–"], ["metric", column], ["status", status]];
-  if (verdict) summary.push(["verdict", verdict.textContent.trim()]);
   summary.push(["all details", command(`harness explain table${cell} --profile ${profile}`)]);
   const runs = seeds.map(({ seed, encoder, evaluation }) =>
     make("section", { class: "seed" },

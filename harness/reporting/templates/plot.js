@@ -2,16 +2,19 @@
 // --- plots of learning curves ---
 
 const curves = data.curves;
-const COLOURS = 8; // page.css has so many colours; further entries of a legend repeat them with other dashes
-const DASHES = ["none", "6 5", "0.1 4.5", "8 5 0.1 5"];
+const FIRST_TICKED = 8; // more lines than these are hard to tell apart
+const DASHES = ["none", "6 5", "0.1 4.5", "8 5 0.1 5", "14 5", "2 7", "8 4 0.1 4 0.1 4", "14 4 4 4"];
 
 function shape(tag, attributes, ...children) {
   return fill(document.createElementNS("http://www.w3.org/2000/svg", tag), attributes, children);
 }
 
-/** Return the attributes of the lines of a legend's entry. */
-function stroke(place) {
-  return { class: `line colour${place % COLOURS}`, "stroke-dasharray": DASHES[Math.floor(place / COLOURS) % DASHES.length] };
+/** Return the attributes of each entry's lines: its method's colour, and other dashes than earlier entries of that colour. */
+function strokes(entries) {
+  return entries.map(({ colour }, place) => {
+    const earlier = entries.slice(0, place).filter((entry) => entry.colour === colour).length;
+    return { class: "line", stroke: colour, "stroke-dasharray": DASHES[earlier % DASHES.length] };
+  });
 }
 
 /** Return the pairs of epoch and value that a run has reported for a metric. */
@@ -72,21 +75,22 @@ function drawPlot(lines, title, logarithmic) {
     ...lines.map((line) => {
       const corners = line.points.map(([epoch, value]) => `${x(epoch)},${y(value)}`);
       // the last point is repeated, because a line of one point would be invisible
-      return shape("polyline", { ...stroke(line.place), points: [...corners, corners.at(-1)].join(" ") }, shape("title", {}, line.name));
+      return shape("polyline", { ...line.stroke, points: [...corners, corners.at(-1)].join(" ") }, shape("title", {}, line.name));
     }));
 }
 
-/** Return a plot with its controls. Each entry has a name and the keys of its runs; ticks in the legend choose the entries. */
+/** Return a plot with its controls. Each entry has a name, a colour and the keys of its runs; ticks in the legend choose the entries. */
 function overlay(entries) {
+  const styles = strokes(entries);
   const titles = curves.titles.filter((title) => entries.some(({ keys }) => keys.some((key) => curves.lines[key][title])));
   const metric = make("select", {}, ...titles.map((title) => make("option", {}, title)));
   const logarithmic = make("input", { type: "checkbox" });
-  const boxes = entries.map((_, place) => make("input", { type: "checkbox", ...(place < COLOURS && { checked: "" }) }));
+  const boxes = entries.map((_, place) => make("input", { type: "checkbox", ...(place < FIRST_TICKED && { checked: "" }) }));
   const lacking = entries.map(() => make("small", {}, " (not reported)"));
   const drawing = make("div", { class: "drawing" });
   const redraw = () => {
     const byEntry = entries.map(({ name, keys }, place) =>
-      keys.map((key) => ({ name, place, points: points(key, metric.value) })).filter((line) => line.points.length));
+      keys.map((key) => ({ name, stroke: styles[place], points: points(key, metric.value) })).filter((line) => line.points.length));
     byEntry.forEach((lines, place) => (lacking[place].hidden = lines.length > 0));
     const lines = byEntry.filter((_, place) => boxes[place].checked).flat();
     logarithmic.disabled = lines.some((line) => line.points.some(([, value]) => value <= 0));
@@ -105,7 +109,7 @@ function overlay(entries) {
   const legend = make("div", { class: "key", role: "group", "aria-label": "Legend" },
     make("p", {}, make("strong", {}, "Legend"), tickAll("all", true), tickAll("none", false)),
     ...entries.map(({ name }, place) => make("label", {}, boxes[place],
-      shape("svg", { width: 24, height: 10, "aria-hidden": "true" }, shape("path", { ...stroke(place), d: "M1,5H23" })),
+      shape("svg", { width: 24, height: 10, "aria-hidden": "true" }, shape("path", { ...styles[place], d: "M1,5H23" })),
       make("span", {}, name, lacking[place]))));
   const controls = make("p", { class: "controls" },
     make("label", {}, "Show ", metric), make("label", {}, logarithmic, " logarithmic"),
@@ -129,6 +133,7 @@ function cellPlots(cells) {
   const entries = [...sharing].map(([runs, [cell, ...others]]) => ({
     name: (severalTables ? `Table ${tableOf(cell)}: ` : "") + curves.cells[cell].name +
       (others.length ? ` (and ${others.length} more with this pretraining)` : ""),
+    colour: curves.cells[cell].colour,
     keys: runs.split(" "),
   }));
   return entries.length ? [overlay(entries)] : [];
@@ -137,7 +142,8 @@ function cellPlots(cells) {
 /** Return the plot of a cell's seeds in a list, which is empty if the cell has no curves. */
 function seedPlots(cell) {
   const seeds = Object.entries(curves.cells[cell]?.keys || {});
-  return seeds.length ? [overlay(seeds.map(([seed, key]) => ({ name: `seed ${seed}`, keys: [key] })))] : [];
+  const entries = seeds.map(([seed, key]) => ({ name: `seed ${seed}`, colour: curves.cells[cell].colour, keys: [key] }));
+  return entries.length ? [overlay(entries)] : [];
 }
 
 for (const fold of document.querySelectorAll("details[data-curves]")) {
