@@ -30,17 +30,18 @@ from harness.execution.context import RunContext
 from harness.launch.cost import MachineSpeeds
 from harness.launch.machines import find_machine
 from harness.launch.plan import Plan, make_plan
+from harness.launch.site import Site
 from harness.specs.base import Spec
 from harness.specs.datasets import DATASETS
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
-from harness.study import running
+from harness.study import running, sync
 from harness.tracking.attempt import Attempt, begin_attempt
-from harness.tracking.local_store import LocalStore
 from harness.tracking.record import Record
+from harness.tracking.results import read_results
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.store import SQLITE_PREFIX
+from harness.tracking.sqlite_file import find_sqlite_file
 from tests.support import CHECKOUT, copy_declarations, python_path
 from tests.support.checkout import Checkout, checkout_with_golden_home
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
@@ -127,22 +128,25 @@ def _copied_databases(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None
 
     Commands that a test starts as processes are not affected, so they still create their own databases.
     """
-    empty, own = tmp_path_factory.mktemp("mlflow") / "empty.db", LocalStore._mlflow
+    empty, own = tmp_path_factory.mktemp("mlflow") / "empty.db", sync.open_mlflow
 
-    def copied(store: LocalStore) -> Any:
-        if store._opened is None and not store._path.exists():
+    def copied(site: Site) -> Any:
+        file = find_sqlite_file(site.tracking_uri)
+        if file and not file.exists() and os.access(file.parent, os.W_OK):
             if not empty.exists():
-                from harness.tracking import mlflow_store  # noqa: PLC0415  # importing MLflow takes seconds
-
-                mlflow_store._silence_logs()  # or the first test to need a database would see them
-                mlflow_store.MlflowClient(f"{SQLITE_PREFIX}{empty}").search_experiments(max_results=1)
-            store._path.parent.mkdir(parents=True, exist_ok=True)
-            shutil.copyfile(empty, store._path)
-        return own(store)
+                own(replace(site, tracking_uri=f"sqlite:///{empty}")).create_database()
+            shutil.copyfile(empty, file)
+        return own(site)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(LocalStore, "_mlflow", copied)
+        patch.setattr(sync, "open_mlflow", copied)
         yield
+
+
+@pytest.fixture
+def without_mlflow(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let reports read the records alone, because importing MLflow takes seconds."""
+    monkeypatch.setattr("harness.study.study.sync_results", lambda _, site: read_results(site.runs, warn=print))
 
 
 @pytest.fixture

@@ -34,7 +34,6 @@ services:
     restart: unless-stopped
     depends_on:
       postgresql: {condition: service_healthy}
-    # MLflow requires a folder for artifacts, although the harness sends no files to MLflow.
     command:
       - server
       - --backend-store-uri=postgresql+psycopg2:///mlflow

@@ -12,13 +12,12 @@ from harness.core.errors import ConfigError
 from harness.core.notice import print_line, print_notice
 from harness.launch.site import Site, read_site
 from harness.study.addresses import resolve_cell, resolve_run_key
+from harness.study.sync import delete_rows, sync_home
 from harness.tracking.garbage_collection import Garbage, driver_is_running, find_garbage, measure_garbage
-from harness.tracking.local_store import open_tracking_store
 from harness.tracking.record import Record
+from harness.tracking.results import TrackingError
 from harness.tracking.retire import WRITE_REMEDY, restore_runs, retire_run
 from harness.tracking.run_index import list_keys, read_all_indexes
-from harness.tracking.store import TrackingError
-from harness.tracking.sync import sync_runs
 
 KEY_START = re.compile("[0-9a-f]{6,}")  # a shorter word, such as `5b`, is more likely meant as a table
 
@@ -120,6 +119,7 @@ def _delete_files(keys: Collection[str], site: Site, yes: bool) -> int:
             deleted.append(entry)
         except OSError as error:
             failures.append(f"{entry.path} ({error.strerror})")
+    delete_rows(set(keys) - set(site.runs.keys()), site)
     print_line(f"deleted {_megabytes(deleted)}")
     if failures:
         problem = f"{len(failures)} of {len(failures) + len(deleted)} could not be deleted, such as {failures[0]}"
@@ -147,7 +147,7 @@ def _announce(action: str, records: Sequence[Record], site: Site) -> int:
     for record in records:
         print_line(f"{action} {record.kind} {record.key}")
     try:
-        sync_runs(site.runs, open_tracking_store(site.tracking_uri), [one.key for one in records], warn=print_notice)
+        sync_home(site)
     except TrackingError as error:
         raise ConfigError(
             f"{error}; the runs are {action} here, and `harness mlflow sync` updates MLflow later"

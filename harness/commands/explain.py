@@ -7,12 +7,12 @@ from dataclasses import asdict
 
 from harness.commands.arguments import add_json, add_run_address
 from harness.commands.output import print_json
-from harness.core.notice import print_line
+from harness.core.notice import print_line, print_notice
 from harness.launch.site import read_site
 from harness.reporting.explain import explain_cell, format_explanation, format_tree
 from harness.study.addresses import is_run_outdated, resolve_cell, resolve_run_key
-from harness.study.plans import plan_runs, read_planned_results
 from harness.tracking.inputs import OUTDATED
+from harness.tracking.results import read_results
 
 
 def add_arguments(parser: ArgumentParser) -> None:
@@ -26,7 +26,7 @@ def explain(address: str, profile: str, json: bool) -> int:
     site = read_site()
     if ":" in address:
         expansion = resolve_cell(address, profile)
-        results = read_planned_results(plan_runs([expansion], profile, site, measured=False), site, sync=False)
+        results = read_results(site.runs, expansion.runs(), warn=print_notice)
         facts = explain_cell(expansion, expansion.cells[0], results)
         text_lines = format_explanation(facts)
     else:

@@ -17,19 +17,17 @@ from pathlib import Path
 
 from harness.commands.arguments import positive_int
 from harness.core.errors import ConfigError
-from harness.core.notice import print_line, print_notice
+from harness.core.notice import print_line
 from harness.core.redaction import mask_secrets
+from harness.core.wording import pluralize
 from harness.launch.site import Site, read_site
-from harness.study.plans import collect_tags_and_definitions, plan_all_tables
-from harness.tracking.local_store import open_tracking_store
-from harness.tracking.mlflow_view import runs_view_url, save_runs_view
-from harness.tracking.results import mlflow_runs_url
-from harness.tracking.sqlite_file import connection_uri
-from harness.tracking.store import ARTIFACTS_FOLDER, SQLITE_PREFIX, TrackingError
-from harness.tracking.sync import sync_cached
+from harness.study.sync import open_mlflow, sync_home
+from harness.tracking.results import TrackingError
+from harness.tracking.sqlite_file import ARTIFACTS_FOLDER, SQLITE_PREFIX, connection_uri
 
 HOST = "127.0.0.1"  # other machines cannot reach this address, but other users of this machine can
 USER_NAME = "harness"
+EXPERIMENTS_PAGE = "#/experiments?workflowType=machine_learning"  # or MLflow shows its menu for language models
 # Checking a password is slow on purpose, so the result is cached.
 ACCOUNTS_CONFIG = """[mlflow]
 database_uri = sqlite:///{folder}/accounts.db
@@ -44,57 +42,36 @@ def add_arguments(parser: ArgumentParser) -> None:
     show.add_argument("--port", type=positive_int, default=5000, metavar="N", help="default: %(default)s")
     show.set_defaults(command=ui)
     sync = actions.add_parser("sync", help="send all records and metrics to MLflow")
-    sync.add_argument("--rebuild", action="store_true", help="replace MLflow's copy of every run in HARNESS_HOME")
-    sync.add_argument("--verify", action="store_true", help="compare every run with MLflow, even among thousands")
     sync.set_defaults(command=sync_all)
 
 
-def sync_all(rebuild: bool, verify: bool) -> int:
-    """Send the records and metrics of all runs to MLflow; repeating the command does no harm."""
+def sync_all() -> int:
+    """Send MLflow whatever it lacks of this home's experiments; repeating the command does no harm."""
     site = read_site()
-    store, keys, thorough = open_tracking_store(site.tracking_uri), site.runs.keys(), rebuild or verify
     try:
-        sent, known = ([], {}) if thorough else sync_cached(site.runs, store, keys, {}, print_notice)
-        if sent or thorough:  # only now find the tables of the runs, because planning all tables takes seconds
-            tags, definitions = collect_tags_and_definitions(plan_all_tables(site))
-            again = sync_cached(
-                site.runs, store, sorted(known) or keys, tags, print_notice, rebuild, verify, definitions=definitions
-            )
-            sent = sent or again[0]
+        sent = sync_home(site)
     except TrackingError as error:
         raise ConfigError(f"{error}; nothing is lost, repeat the command when MLflow answers again") from None
-    print_line(f"{len(sent)} of {len(keys)} runs sent to {mask_secrets(site.tracking_uri)}")
+    print_line(f"{pluralize(sent, 'row')} sent to {mask_secrets(site.tracking_uri)}")
     return 0
 
 
 def ui(port: int) -> int:
-    """Start MLflow's web interface, print the address of the page that lists the runs, and wait for Ctrl-C.
+    """Start MLflow's web interface, print the address of the page that lists the experiments, and wait for Ctrl-C.
 
     If the site uses an MLflow server, start nothing, and print the address of the server's page.
     """
     site = read_site()
-    is_server = site.tracking_uri.startswith(("http://", "https://"))
-    if not is_server:
-        _check_port_is_free(port)
-        print_line("starting MLflow ...")
-    store, address = (
-        open_tracking_store(site.tracking_uri),
-        mask_secrets(site.tracking_uri) if is_server else f"http://{HOST}:{port}",
-    )
+    if site.tracking_uri.startswith(("http://", "https://")):
+        print_line(f"MLflow shows the experiments at {mask_secrets(site.tracking_uri).rstrip('/')}/{EXPERIMENTS_PAGE}")
+        return 0
+    _check_port_is_free(port)
+    print_line("starting MLflow ...")
     try:
-        experiment = store.experiment_id()
+        open_mlflow(site).create_database()
     except TrackingError as error:
         raise ConfigError(str(error), "see 'When it fails' in docs/mlflow.md") from None
-    try:
-        save_runs_view(store)
-        page = runs_view_url(address, experiment)
-    except TrackingError as error:  # an account may be allowed only to read
-        print_notice(f"{error}; the page opens with MLflow's own columns")
-        page = mlflow_runs_url(address, experiment)
-    if is_server:
-        print_line(f"MLflow shows the runs at {page}")
-    else:
-        _serve(site, port, f"MLflow shows the runs at {page} until Ctrl-C")
+    _serve(site, port, f"MLflow shows the experiments at http://{HOST}:{port}/{EXPERIMENTS_PAGE} until Ctrl-C")
     return 0
 
 

@@ -161,7 +161,7 @@ class Experiment:
 
     @property
     def id(self) -> str:
-        """Return the name as CSV files, LaTeX and MLflow's tags have it: `5b` for `table5b`."""
+        """Return the name as CSV files and LaTeX have it: `5b` for `table5b`."""
         return self.name.removeprefix("table")
 
     @property

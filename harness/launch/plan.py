@@ -19,7 +19,6 @@ from harness.specs.datasets import DATASETS
 from harness.tracking.attempt import attempt_seems_over
 from harness.tracking.code_digest import find_changed_files
 from harness.tracking.inputs import OUTDATED, InputCheck
-from harness.tracking.mlflow_tags import NAME_TAG
 from harness.tracking.record import FINISHED_STATES, Record, RecordError
 from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
 
@@ -171,22 +170,6 @@ class Plan:
     def keys(self) -> set[str]:
         """Return the keys of all runs and of the encoders that they evaluate."""
         return set(self.specs)
-
-    def mlflow_tags(self) -> dict[str, dict[str, str]]:
-        """Return the MLflow tags by which a user can find each run, such as `table.5b` = `byol`, and the run's name.
-
-        The name consists of the first cell that needs the run, the seed and the kind: `table5b/byol/seed0/pretrain`.
-        """
-        tags_by_key: dict[str, dict[str, str]] = {}
-        for run in self.runs:
-            run_name = f"{run.cells[0].replace(':', '/')}/seed{run.seed}/{run.kind}"
-            tags = {"harness.profile": self.profile, NAME_TAG: run_name}
-            for name in run.cells:
-                table, cell = name.split(":")
-                tag = f"table.{table.removeprefix('table')}"
-                tags[tag] = f"{tags[tag]},{cell}" if tag in tags else cell
-            tags_by_key[run.key] = tags
-        return tags_by_key
 
 
 def make_plan(expansions: Sequence[ExpandedTable], runs: RunsFolder, speeds: MachineSpeeds) -> Plan:

@@ -8,7 +8,6 @@ from typing import Any
 
 from harness.config.expand import expand_experiment
 from harness.config.expanded_table import ExpandedTable
-from harness.core.redaction import mask_secrets
 from harness.reporting.frame import list_hidden_cells, tabulate_results
 from harness.reporting.marks import list_seed_marks
 from harness.reporting.seed_results import collect_results
@@ -39,7 +38,6 @@ def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[
             record, folder = results.record(key), results.folder(key)
             entry["runs"][role] = {
                 "key": key,
-                "mlflow_run": stored.run_id if stored else None,
                 "folder": str(folder) if folder else None,
                 **_run_facts(stored, record),
             }
@@ -53,14 +51,13 @@ def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[
     return {
         "cell": f"{expansion.name}:{cell}",
         "profile": expansion.profile,
-        "mlflow": mask_secrets(results.uri),
         **{role: asdict(spec) for role, spec in specs.items()},
         "seeds": seeds,
     }
 
 
 def _run_facts(stored: TrackedRun | None, record: Record | None) -> dict[str, Any]:
-    """Return what is known about a run: its state, results and flags in MLflow, and more facts from its record."""
+    """Return what is known about a run: its state, results and flags, and more facts from its record."""
     facts: dict[str, Any] = {}
     for source, names in (
         (stored or record, ("state", "results", "flags", "caveats")),
@@ -81,7 +78,6 @@ def format_explanation(explained: dict[str, Any]) -> Iterator[str]:
         *_, last = seed["runs"].values()
         numbers = [f"{name} {value:g}" for name, value in last.get("results", {}).items()]
         yield f"  seed {seed['seed']}, run {last['key']}: {', '.join(numbers) or seed['state']}"
-    yield f"MLflow: {explained['mlflow']}"
     for part in ("encoder", "evaluation"):
         if part in explained:
             yield ""

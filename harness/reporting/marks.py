@@ -13,7 +13,6 @@ from typing import Protocol
 
 from harness.reporting.seed_results import PRETRAIN_METRIC_PREFIX, SeedResult
 from harness.specs.metrics import GRID_EDGE_FLAG, METRICS, find_metric, trivial_flag
-from harness.tracking.record import FINISHED_STATES
 
 MarkCounts = Mapping[str, int]  # the number of seeds with each mark, by its name; marks that no seed has are left out
 
@@ -103,14 +102,6 @@ MARKS = (
         "NaN or infinite{seeds}; such a seed counts as failed",
         _is_not_finite,
         explains_absence=True,
-    ),
-    Mark(
-        "unrecorded",
-        "¶",
-        r"$\mathparagraph$",
-        "not recorded by a run",
-        "found in MLflow, but nothing shows that a run recorded it: it was edited there, or logged by hand",
-        lambda result, _: result.state in FINISHED_STATES and not result.intact,
     ),
     Mark(
         "trivial",

@@ -60,11 +60,6 @@ class SeedResult:
         return run.results.get(metric) if self.state == "done" and run else None
 
     @property
-    def intact(self) -> bool:
-        """Return whether the numbers in MLflow are still the same as those that the runs recorded."""
-        return all(stored is None or stored.intact for stored in (self.encoder, self.evaluation))
-
-    @property
     def caveats(self) -> list[str]:
         """Return the caveats of the encoder and of its evaluation, as far as these have finished."""
         finished = (run for run in (self.encoder, self.evaluation) if run and run.state in FINISHED_STATES)

@@ -29,7 +29,7 @@ from harness.config.experiment import (
 from harness.config.experiment_files import FILE_KEYS, experiment_file_names, map_values, read_experiment_file
 from harness.config.method_file import DESCRIPTION_SUFFIX, read_method
 from harness.config.names import EXPERIMENT_FILE, IMPORT_PREFIX
-from harness.config.site_settings import experiments_folder
+from harness.config.site_settings import experiments_folder, home_folder
 from harness.core.atomic_write import write_user_file
 from harness.core.errors import ConfigError
 from harness.core.from_dict import from_dict
@@ -40,10 +40,11 @@ from harness.specs.datasets import DATASETS, DatasetFacts
 from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.study.saving import FileCopies
 from harness.tracking.inputs import find_usual_splits
-from harness.tracking.local_store import open_tracking_store
-from harness.tracking.results import read_results
+from harness.tracking.results import LiveResults, Results
 from harness.tracking.results_file import ResultsFile
+from harness.tracking.sqlite_file import SQLITE_PREFIX
 
+_OWNER = re.compile(r"#([^#/:]+)$")  # at the end of MLflow's address
 _COPY = re.compile(r"files/[0-9a-f]{16}/[^/\0]{1,200}\.(json|ya?ml)")
 _NAMED_FILE = re.compile(r"(.+\.(?:ya?ml|py))(\.[^.]*)?")  # the name of any part may follow that of a file of views
 
@@ -151,14 +152,21 @@ class Source:
     Attributes:
         name, origin: a word for the folder of its reports, and a sentence for their notes.
         splits: the `split_id` of each dataset in a results file, which tells a copy from the original.
+        definitions: those of its custom experiments, by name.
         unpacked: the names of the experiments that `unpack` has returned.
 
     """
 
-    def __init__(self, address: str) -> None:
+    def __init__(self, address: str, profile: str) -> None:
         self.splits: dict[str, str] = {}
+        self.results: Results
         if "://" in address:
-            self.results = read_results(None, (), open_tracking_store(address), warn=print_notice)
+            from harness.tracking.mlflow import Mlflow  # noqa: PLC0415  # MLflow takes seconds to import
+
+            owner = "" if address.startswith(SQLITE_PREFIX) else "".join(_OWNER.findall(address))
+            mlflow = Mlflow(address.removesuffix(f"#{owner}"), home_folder(), owner)
+            self.results = LiveResults(None, mlflow.read_copies(print_notice), mlflow.uri)
+            self.definitions = mlflow.read_definitions(profile, print_notice)
             self.name = "mlflow"
             self.origin = f"Our numbers come from MLflow at {mask_secrets(address)}."
         else:
@@ -167,7 +175,7 @@ class Source:
             self.splits = find_usual_splits(results.list_inputs())
             self.name = file.name.removesuffix(".gz").removesuffix(".json")
             self.origin = escape_controls(f"Our numbers come from {file.name}, written at commit {results.commit[:7]}.")
-        self.definitions = self.results.definitions()
+            self.definitions = results.definitions()
         self.unpacked: set[str] = set()
 
     def unpack(self, name: str) -> Experiment:

@@ -11,7 +11,6 @@ from harness.core.notice import print_notice
 from harness.launch.site import read_site
 from harness.study.definitions import pack_definitions
 from harness.tracking.git_commit import current_commit
-from harness.tracking.local_store import open_tracking_store
 from harness.tracking.record import RecordError
 from harness.tracking.results import read_results
 from harness.tracking.results_file import write_results_file
@@ -23,7 +22,7 @@ def export_results(file: Path) -> int:
     if not (keys := site.runs.keys()):
         raise ConfigError(f"{site.home} has no runs to export", "set HARNESS_HOME to the home that has them")
     definitions = pack_definitions(saved_names())
-    results = read_results(site.runs, keys, open_tracking_store(site.tracking_uri), warn=print_notice)
+    results = read_results(site.runs, keys, warn=print_notice)
     for key in (key for key in keys if results.record(key) is None):
         with suppress(RecordError):  # damage has been warned of, and would never pass
             if site.runs.read(key):

@@ -3,18 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import cached_property
 from importlib.util import find_spec
 
-from harness.config.expand import expand_experiment
 from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_conversions, describe_size_differences
-from harness.config.experiment import find_experiment, read_table, saved_names, table_ids
-from harness.config.experiment_files import PAPER_PROFILE, profile_names
+from harness.config.experiment_files import PAPER_PROFILE
 from harness.config.profile import PRECISION_VARIABLE, read_profile
-from harness.core.errors import ConfigError
 from harness.core.notice import Say, print_notice
 from harness.core.units import format_bytes, format_rough_duration
 from harness.core.wording import pluralize
@@ -37,12 +33,8 @@ from harness.launch.site import Site
 from harness.specs.base import Spec
 from harness.specs.costs import WorkloadShape
 from harness.specs.run_key import flatten_settings, to_json_value
-from harness.study.definitions import pack_definitions
-from harness.study.saving import experiment_folder
 from harness.tracking.code_digest import name_files
-from harness.tracking.local_store import open_tracking_store
 from harness.tracking.record import FINISHED_STATES, Record, RecordError
-from harness.tracking.results import Results, read_results
 from harness.tracking.run_index import read_index
 from harness.tracking.runs_folder import RunsFolder
 
@@ -169,35 +161,6 @@ def _warn_of_unreadable_record(key: str, site: Site) -> None:
         print_notice(str(error))
 
 
-def plan_all_tables(site: Site) -> list[Plan]:
-    """Plan every table at the scale of every profile, with the declared seeds and all other seeds of existing runs.
-
-    Custom experiments are planned for the profiles at which they have been started.
-    """
-    seeds = _recorded_seeds(site.runs)
-    plans = []
-    for profile in profile_names():
-        expansions = [expand_experiment(read_table(table), profile, also=seeds) for table in table_ids()]
-        for name in saved_names():
-            with suppress(ConfigError):  # its present definition need not fit a profile at which an earlier one ran
-                experiment = find_experiment(name)
-                if experiment_folder(experiment, profile).is_dir():
-                    expansions.append(expand_experiment(experiment, profile, also=seeds))
-        plans.append(plan_runs(expansions, profile, site, measured=False))
-    return plans
-
-
-def _recorded_seeds(runs: RunsFolder) -> set[int]:
-    """Return the seeds of all runs that ever started; users may have requested more seeds than a table declares."""
-    seeds = set()
-    for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
-        with suppress(RecordError):
-            record = runs.read(key)
-            seed = record.spec.get("seed") if record else None
-            seeds |= {seed} if isinstance(seed, int) else set()
-    return seeds
-
-
 def count_finished(runs: Sequence[PlannedRun]) -> int:
     return sum(run.finished for run in runs)
 
@@ -300,22 +263,6 @@ def advise_on_stand_ins(expansions: Sequence[ExpandedTable], say: Say) -> None:
             f"stand-in data: the profile {expansions[0].profile} uses small generated stand-ins, whose numbers say "
             f"nothing about {subject}. For the real datasets that you have prepared, add --profile {PAPER_PROFILE}"
         )
-
-
-def collect_tags_and_definitions(plans: Sequence[Plan]) -> tuple[dict[str, dict[str, str]], dict[str, str]]:
-    """Return what MLflow gets besides the records: the tags of each run, and the definitions of saved experiments."""
-    tags = {key: of_run for plan in plans for key, of_run in plan.mlflow_tags().items()}
-    return tags, pack_definitions(expansion.name for plan in plans for expansion in plan.expansions)
-
-
-def read_planned_results(plan: Plan, site: Site, *, sync: bool) -> Results:
-    """Return the results of a plan's runs; with `sync`, MLflow first gets what is new."""
-    # for unreadable records, `plan_runs` has already printed a warning
-    keys = [run.key for run in plan.runs if run.status != "unreadable"]
-    keys += sorted({key for one in plan.expansions for key, spec in one.encoders().items() if spec.is_imported})
-    store = open_tracking_store(site.tracking_uri)
-    tags, definitions = collect_tags_and_definitions([plan]) if sync else (None, None)
-    return read_results(site.runs, keys, store, tags=tags, definitions=definitions, warn=print_notice)
 
 
 def warn_of_other_results(plan: Plan, site: Site) -> set[str]:

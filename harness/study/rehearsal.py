@@ -23,10 +23,11 @@ from harness.reporting.tables.build import build_table
 from harness.reporting.tables.write import write_table
 from harness.specs.backbone import find_import_key
 from harness.study.datasets import ensure_datasets
-from harness.study.plans import plan_runs, read_planned_results
+from harness.study.plans import plan_runs
 from harness.study.report import report_folder
 from harness.study.running import check_custom_methods, describe_failures
 from harness.study.selection import Selection
+from harness.study.sync import sync_results
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import FEATURES_FOLDER, RECORD_FILE, RunsFolder
 
@@ -59,7 +60,7 @@ def rehearse_runs(selection: Selection, real: Site, say: Say) -> Rehearsal:
         say(f"rehearsing {pluralize(len(plan.runs), 'form')} of run for a few updates each; records in {site.home}")
         runs = RehearsedRuns(plan_runs(selection.requested, profile, real), map_short_to_full_keys(short, once))
         problems, gpus = _execute_short_runs(plan, runs, site, say)
-        results = read_planned_results(plan, site, sync=True)
+        results = sync_results(plan, site)
         for expansion in (one for one in short if one.table in selection.tables):
             write_table(
                 build_table(selection.layouts[expansion.table], expansion, collect_results(expansion, results)), folder

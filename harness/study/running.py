@@ -38,11 +38,10 @@ from harness.study.plans import (
 )
 from harness.study.report import build_tables, find_folders
 from harness.study.selection import Selection
-from harness.tracking.local_store import open_tracking_store
+from harness.study.sync import BackgroundSync
 from harness.tracking.record import Record, RecordError
 from harness.tracking.results import read_results
 from harness.tracking.retire import retire_run
-from harness.tracking.sync import BackgroundSync
 
 
 def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, debug: bool) -> list[str]:
@@ -98,8 +97,8 @@ def _execute_with_ray(plan: Plan, site: Site, say: Say, on_result: Callable[[], 
     say(f"starting the workers, which can take a minute; results in {display_path(site.home)}")
     from harness.launch.tune import execute_plan  # noqa: PLC0415  # imports Ray
 
-    store, keys, begun = open_tracking_store(site.tracking_uri), [run.key for run in plan.missing], set[str]()
-    with BackgroundSync(site.runs, store, keys, begun, plan.mlflow_tags(), print_notice):
+    begun: set[str] = set()
+    with BackgroundSync(site, plan, begun):
         return execute_plan(plan, site, say, begun=begun, on_result=on_result)
 
 

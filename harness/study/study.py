@@ -43,7 +43,6 @@ from harness.study.plans import (
     advise_on_stand_ins,
     plan_runs,
     price_on_machine,
-    read_planned_results,
     warn_of_changed_code,
     warn_of_other_results,
     warn_of_outdated_runs,
@@ -61,6 +60,7 @@ from harness.study.running import check_custom_methods, execute_missing, plan_ex
 from harness.study.saving import FileCopies, describe_saving, is_superseded, list_changes, save_experiment
 from harness.study.search import declare_best, describe_later_runs, describe_winners
 from harness.study.selection import Request, Selection, Target, select_experiments, select_request
+from harness.study.sync import send_files, sync_results
 from harness.tracking.results import Results, read_results
 from harness.tracking.run_index import add_to_index
 
@@ -112,7 +112,7 @@ class Study:
         elif not isinstance(targets, Request):
             self._targets = [targets]
         self._patterns = (cell,) if isinstance(cell, str) else tuple(cell)
-        self._source = None if source is None else Source(os.fspath(source))
+        self._source = None if source is None else Source(os.fspath(source), profile)
         self._importer = Importer(profile, say)
         self._selection: Selection | None = None
         with suppress(NotImportedError):  # the first verb either executes the file, or raises this again
@@ -323,7 +323,10 @@ class Study:
         if pdf:
             return write_paper(selection, tables, results, report_folder(variant), two_columns=columns == 2)
         progress = _running_progress(plan, self.site) if plan else {}
-        return write_report(selection, tables, results, find_folders(selection, variant), progress, empty & others)
+        report = write_report(selection, tables, results, find_folders(selection, variant), progress, empty & others)
+        if not source and results.uri:
+            send_files(selection.expansions, report.files, self.site)
+        return report
 
     def _read_home(self) -> tuple[Plan | None, Results]:
         """Return the plan of all cells and their results; if the storage fails, only the results that can be read."""
@@ -332,7 +335,7 @@ class Study:
         except OSError as error:
             print_notice(f"not all runs can be read ({error}); `harness report` completes the tables later")
             return None, read_results(self.site.runs, (), warn=print_notice)
-        return plan, read_planned_results(plan, self.site, sync=True)
+        return plan, sync_results(plan, self.site)
 
     def _plan_and_warn(
         self, expansions: Sequence[ExpandedTable], gpu: str | None = None, measured: bool = True

@@ -31,7 +31,6 @@ from harness.specs.pretraining import PretrainSpec
 from harness.tracking.record import FINISHED_STATES, Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec
-from harness.tracking.store import TrackedRun
 
 # the state in which a finished run is shown if its inputs have changed; no record has this state
 OUTDATED: Final = "outdated"
@@ -112,7 +111,7 @@ def output_digest(record: Record) -> str:
     return _digest([record.state, record.results, record.output])
 
 
-def input_keys(run: Record | TrackedRun) -> list[str]:
+def input_keys(run: Record) -> list[str]:
     """Return the keys of the runs from which a run was made."""
     return [match[1] for name in run.inputs if (match := _RUN_INPUT.fullmatch(name))]
 
@@ -125,12 +124,12 @@ class InputCheck:
     no run outdated, because results are often read on other machines, or after the images were deleted.
     """
 
-    def __init__(self, find_run: Callable[[str], Record | TrackedRun | None], datasets: Path | None) -> None:
+    def __init__(self, find_run: Callable[[str], Record | None], datasets: Path | None) -> None:
         self._find_run, self._datasets = find_run, datasets
         self._outputs: dict[str, str | None] = {}
         self._dataset_digests: dict[str, dict[str, str]] = {}
 
-    def is_outdated(self, run: Record | TrackedRun) -> bool:
+    def is_outdated(self, run: Record) -> bool:
         if run.state not in FINISHED_STATES:
             return False
         if any(self._current_output(key) != run.inputs[f"run:{key}"] for key in input_keys(run)):

@@ -1,23 +1,38 @@
-"""Read the results of runs for reports, from MLflow and the folders of the runs."""
+"""Read the results of runs for reports: their records, or MLflow's copies of them."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import suppress
-from dataclasses import replace
-from functools import cache
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Protocol
 
+from harness.config.expanded_table import CellReplicate
+from harness.core.errors import ConfigError
 from harness.core.notice import print_notice
 from harness.tracking.code_digest import find_changed_files
-from harness.tracking.inputs import OUTDATED, InputCheck, input_keys
-from harness.tracking.metric_log import MetricPoint
-from harness.tracking.mlflow_tags import CODE_TAG, parse_definitions
+from harness.tracking.inputs import OUTDATED, InputCheck
+from harness.tracking.metric_log import MetricLog, MetricPoint
 from harness.tracking.record import FINISHED_STATES, Record, RecordError
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.store import TrackedRun, TrackingError, TrackingStore
-from harness.tracking.sync import as_recorded, find_copies, sync_cached
+from harness.tracking.store import TrackedRun
+
+DEFINITION_FILE = "definition.json"  # the artifact from which `--from` reads a custom experiment
+
+
+class TrackingError(ConfigError):
+    """Raised if MLflow cannot be used at the moment; the message is a sentence that names the server or database."""
+
+
+@dataclass(frozen=True)
+class Copy:
+    """A record as MLflow has it, with the ids of the MLflow experiment and run that show it."""
+
+    record: Record
+    experiment_id: str
+    run_id: str
+    read_curve: Callable[[], list[MetricPoint]] = list  # needed only if the record is not at hand
 
 
 class Results(Protocol):
@@ -47,123 +62,127 @@ class Results(Protocol):
         """Return the folder that contains the files of a run; None if the files are not available."""
         ...
 
-    def definitions(self) -> dict[str, str]:
-        """Return the definitions of custom experiments that are stored with the results, by name."""
-        ...
+
+def find_seed_state(replicate: CellReplicate, runs: Mapping[str, TrackedRun]) -> str:
+    """Return one state for all runs of a cell's seed: done, diverged, stopped, failed, outdated or pending."""
+    states = [runs[key].state for key in (replicate.evaluation_key, replicate.encoder_key) if key in runs]
+    for state in states:
+        if state in ("failed", "diverged", "stopped"):
+            return state
+    evaluation = runs.get(replicate.evaluation_key)
+    # a diverged candidate is no failure, because another one can be chosen
+    if evaluation is None and any(runs[key].state == "failed" for key in replicate.keys if key in runs):
+        return "failed"
+    if OUTDATED in states:
+        return OUTDATED
+    return "done" if evaluation and evaluation.state == "done" else "pending"
 
 
-def read_results(
-    runs: RunsFolder | None,
-    keys: Iterable[str],
-    store: TrackingStore | None = None,
-    *,
-    tags: Mapping[str, Mapping[str, str]] | None = None,
-    definitions: Mapping[str, str] | None = None,
-    warn: Callable[[str], None],
-) -> Results:
-    """Return the results in the records of runs, in MLflow, or in both, in which case the records win.
-
-    Args:
-        runs: the folder of all runs; None to read MLflow alone.
-        keys: the runs that are sent to MLflow or looked up there. Other runs are found too, by their records alone.
-        store: None to read the records alone, which saves the seconds that importing MLflow takes.
-        tags: the tags of each run, by its key. With them, MLflow first gets what is new; without, nothing is written.
-        definitions: those of custom experiments, by name, which are sent together with the runs.
-        warn: gets a message for each of `keys` that cannot be read, and if MLflow does not answer.
-
-    """
-    if runs is None:
-        return LiveResults(store, None)
-    keys, warn, copies = list(keys), cache(warn), dict[str, TrackedRun]()  # `cache` drops repeated warnings
-    records = runs.read_all(keys, warn)
-    try:
-        if store is not None and tags is not None:
-            _, copies = sync_cached(runs, store, keys, tags, warn, definitions=definitions)
-        elif store is not None:
-            copies = find_copies(store, records)
-    except TrackingError as error:
-        later = "" if tags is None else ", and `harness mlflow sync` updates MLflow later"
-        warn(f"{error}; reporting from {runs.path}{later}")
-    return LiveResults(store, runs, copies, records)
-
-
-def mlflow_runs_url(uri: str, experiment: str) -> str:
-    """Return the address of the page on which an MLflow server lists the runs of an experiment."""
-    return f"{uri.rstrip('/')}/#/experiments/{experiment}/runs"
+def read_results(runs: RunsFolder, keys: Iterable[str] = (), *, warn: Callable[[str], None]) -> LiveResults:
+    """Return the results in the records of a home; `warn` gets a message for each of `keys` that cannot be read."""
+    results = LiveResults(runs)
+    for key in keys:
+        results.read_record(key, warn)
+    return results
 
 
 def mlflow_run_url(uri: str, stored: TrackedRun) -> str:
     """Return the address of the page on which MLflow shows a run; empty if there is no server."""
     if not uri.startswith(("http://", "https://")) or not stored.experiment:
         return ""
-    return f"{mlflow_runs_url(uri, stored.experiment)}/{stored.run_id}"
+    return f"{uri.rstrip('/')}/#/experiments/{stored.experiment}/runs/{stored.run_id}"
 
 
 class LiveResults:
-    """The results in the folder of runs, or those in MLflow if `runs` is None; `read_results` makes them.
+    """The results in the folder of runs and in MLflow's copies, where a record that is at hand wins.
 
-    `copies` says where MLflow has the recorded runs, and `records` are those that have been read already.
+    Attributes:
+        unreadable: the keys of the runs whose records were found to be damaged or out of reach.
+
     """
 
-    def __init__(
-        self,
-        store: TrackingStore | None,
-        runs: RunsFolder | None,
-        copies: Mapping[str, TrackedRun] | None = None,
-        records: Mapping[str, Record] | None = None,
-    ) -> None:
-        self.uri = "" if store is None else store.uri
-        self._store, self._runs, self._copies = store, runs, copies or {}
-        self._records: dict[str, Record | None] = dict(records or {})
-        self._looked_up: dict[str, TrackedRun | None] = {}
-        self._check = InputCheck(self._looked_up.get, None if runs is None else runs.datasets)
+    def __init__(self, runs: RunsFolder | None, copies: Mapping[str, Copy] | None = None, uri: str = "") -> None:
+        self.uri = uri
+        self.unreadable: set[str] = set()
+        self._runs = runs
+        self._copies = copies or {}
+        self._at_hand: dict[str, Record | None] = {}
+        self._found: dict[str, TrackedRun] = {}
+        self._check = InputCheck(self.record, runs.datasets if runs else None)
 
-    def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
-        requested = list(keys)
-        self._look_up(requested)
-        return {key: run for key in requested if (run := self._looked_up[key]) is not None}
+    def with_copies(self, copies: Mapping[str, Copy], uri: str) -> LiveResults:
+        """Return these results together with what MLflow has, without reading any record again."""
+        joined = LiveResults(self._runs, copies, uri)
+        joined._at_hand = self._at_hand
+        joined.unreadable = self.unreadable
+        return joined
 
-    def _look_up(self, keys: Iterable[str]) -> None:
-        """Look up these runs and all runs from which they were made, with one query for each step back."""
-        found: dict[str, TrackedRun] = {}
-        while unseen := sorted({key for key in keys if key not in self._looked_up}):
-            found |= self._read(unseen)
-            self._looked_up.update({key: found.get(key) for key in unseen})
-            keys = [key for run in found.values() for key in input_keys(run)]
-        for key, run in found.items():
-            if self._check.is_outdated(run):
-                self._looked_up[key] = replace(run, state=OUTDATED)
-            elif run.state in FINISHED_STATES:
-                self._looked_up[key] = replace(run, changed_files=self._find_changed_files(run))
+    def read_record(self, key: str, warn: Callable[[str], None] = lambda _: None) -> Record | None:
+        """Return the record of a run if it is at hand."""
 
-    def _read(self, keys: list[str]) -> dict[str, TrackedRun]:
-        if self._runs is None and self._store is not None:
-            return self._store.find(keys)
-        return {key: as_recorded(record, self._copies.get(key)) for key in keys if (record := self.record(key))}
+        def note_unreadable(message: str) -> None:
+            self.unreadable.add(key)
+            warn(message)
 
-    def _find_changed_files(self, run: TrackedRun) -> tuple[str, ...]:
-        if record := self.record(run.key):
-            return find_changed_files(record.code_digests, self._runs)
-        return find_changed_files(run.tags.get(CODE_TAG, "").split(","), None)
+        if self._runs and key not in self._at_hand:
+            self._at_hand[key] = self._runs.read_all([key], note_unreadable).get(key)
+        return self._at_hand.get(key)
+
+    def has_begun(self, replicate: CellReplicate) -> bool:
+        """Return whether a run of a cell's seed has begun in this home; an imported encoder is no run."""
+        keys = replicate.keys[1:] if replicate.encoder.is_imported else replicate.keys
+        return any(self.read_record(key) or key in self.unreadable for key in keys)
 
     def record(self, key: str) -> Record | None:
-        if self._runs is not None and key not in self._records:
-            self._records[key] = self._runs.read_all([key]).get(key)
-        return self._records.get(key)
+        record = self.read_record(key)
+        if record is None and key in self._copies and key not in self.unreadable:
+            return self._copies[key].record
+        return record
+
+    def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
+        found = {}
+        for key in keys:
+            if key not in self._found and (record := self.record(key)):
+                self._found[key] = self._describe(record)
+            if key in self._found:
+                found[key] = self._found[key]
+        return found
+
+    def _describe(self, record: Record) -> TrackedRun:
+        copy = self._copies.get(record.key)
+        run = TrackedRun(
+            key=record.key,
+            run_id=copy.run_id if copy else "",
+            state=record.state,
+            stamp="",
+            results=record.validation_score | record.results,
+            flags=record.flags,
+            experiment=copy.experiment_id if copy else "",
+            inputs=record.inputs,
+            output=record.output,
+            caveats=record.caveats,
+            packages=record.packages,
+        )
+        if self._check.is_outdated(record):
+            return replace(run, state=OUTDATED)
+        if record.state in FINISHED_STATES:
+            return replace(run, changed_files=find_changed_files(record.code_digests, self._runs))
+        return run
+
+    def metric_log(self, key: str) -> MetricLog:
+        assert self._runs is not None, "only a record that is at hand has a log"
+        return self._runs.metric_log(key)
 
     def curve(self, key: str) -> list[MetricPoint]:
+        if key in self._copies and self.read_record(key) is None:
+            return self._copies[key].read_curve()
         if self._runs is not None:
             try:
                 with suppress(RecordError):
-                    return self._runs.metric_log(key).read()
+                    return self.metric_log(key).read()
             except OSError as error:
                 print_notice(f"{error.filename} cannot be read at the moment ({error.strerror}); its curve is left out")
-        elif self._store is not None and (stored := self.find([key]).get(key)):
-            return self._store.curve(stored)
         return []
-
-    def definitions(self) -> dict[str, str]:
-        return {} if self._store is None else parse_definitions(self._store.read_experiment_tags())
 
     def folder(self, key: str) -> Path | None:
         return None if self._runs is None else self._runs.attempt_folder(key)

@@ -7,6 +7,7 @@ The file is written atomically, and is always identical for the same runs. If it
 from __future__ import annotations
 
 import gzip
+import hashlib
 import json
 import math
 import zlib
@@ -20,13 +21,11 @@ from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict
 from harness.core.paths import display_path
-from harness.core.redaction import mask_secrets
 from harness.tracking.code_digest import find_changed_files
 from harness.tracking.metric_log import MetricPoint
-from harness.tracking.mlflow_tags import text_digest
 from harness.tracking.record import FINISHED_STATES, Record, parse_record
 from harness.tracking.results import Results
-from harness.tracking.store import SQLITE_PREFIX, TrackedRun
+from harness.tracking.store import TrackedRun
 
 FORMAT_VERSION = 1  # version of the file format; increase it when older code would misunderstand the file
 _HEADER_FIELDS = {"form": int, "commit": str, "uri": str, "definitions": dict, "runs": dict}
@@ -108,7 +107,7 @@ def write_results_file(
     requested = sorted(set(keys))
     tracked = results.find(requested)
     runs = {key: run for key in requested if (run := _export_run(key, tracked.get(key), results))}
-    head = {"form": FORMAT_VERSION, "commit": commit, "uri": _public_uri(results.uri)}
+    head = {"form": FORMAT_VERSION, "commit": commit, "uri": ""}
     head["definitions"] = {name: _export_definition(name, text) for name, text in (definitions or {}).items()}
 
     def write(file: BinaryIO) -> None:
@@ -124,14 +123,6 @@ def write_results_file(
     return len(runs)
 
 
-def _public_uri(uri: str) -> str:
-    """Return the address of an MLflow server or database without private parts, for an exported file.
-
-    For a database file, return only the file's name, because the path may contain the name of the user.
-    """
-    return f"{SQLITE_PREFIX}{Path(uri).name}" if uri.startswith(SQLITE_PREFIX) else mask_secrets(uri)
-
-
 def _export_definition(name: str, text: str) -> dict[str, str]:
     return {"text": text, "digest": _digest({"name": name, "text": text})}
 
@@ -142,7 +133,6 @@ def _export_run(key: str, stored: TrackedRun | None, results: Results) -> dict[s
     parts: dict[str, Any] = {}
     if stored is not None:
         parts["stored"] = {**asdict(stored), "tags": {}, "stamp": ""}
-        del parts["stored"]["intact"]  # `intact` is redundant, because the file contains a hash of the run's data
         del parts["stored"]["changed_files"]  # they depend on the code that reads the file
     if record is not None:
         parts["record"] = asdict(record)
@@ -199,7 +189,8 @@ def _json(value: Any) -> str:
 
 def _digest(run: dict[str, Any]) -> str:
     """Return a hash of everything that the file contains about a run, by which damaged data is recognised."""
-    return text_digest(_json(_encode_non_finite({part: run[part] for part in run if part != "digest"})))
+    content = _json(_encode_non_finite({part: run[part] for part in run if part != "digest"}))
+    return hashlib.sha256(content.encode()).hexdigest()[:16]
 
 
 def _read_checked(path: Path) -> dict[str, Any]:

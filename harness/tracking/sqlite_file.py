@@ -18,9 +18,18 @@ from urllib.parse import quote
 
 from harness.core.lease import hold_lease
 from harness.core.storage_failures import shared_path_exists
-from harness.tracking.store import SQLITE_PREFIX, TrackingError
+from harness.tracking.results import TrackingError
 
+SQLITE_PREFIX = "sqlite:///"
+ARTIFACTS_FOLDER = "artifacts"  # beside the file
 TURN_TIMEOUT_S = 120.0
+
+
+def find_sqlite_file(uri: str) -> Path | None:
+    """Return the file that the address of a store names; None for a server, and for an address with options."""
+    if not uri.startswith(SQLITE_PREFIX) or "?" in uri:
+        return None
+    return Path(uri.removeprefix(SQLITE_PREFIX)).absolute()
 
 
 def has_file_locks(folder: Path) -> bool:
@@ -35,8 +44,8 @@ def has_file_locks(folder: Path) -> bool:
 
 def connection_uri(uri: str) -> str:
     """Return the address with which to open a store; it turns off SQLite's locks where the storage has none."""
-    file = Path(uri.removeprefix(SQLITE_PREFIX)).absolute()
-    if not uri.startswith(SQLITE_PREFIX) or "?" in uri or has_file_locks(file.parent):
+    file = find_sqlite_file(uri)
+    if file is None or has_file_locks(file.parent):
         return uri
     # without the driver's name, MLflow would create a folder `file:`
     return f"sqlite+pysqlite:///file:{quote(str(file))}?nolock=1&uri=true"

@@ -14,7 +14,6 @@ from harness.config.expand import expand_table
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from tests.support import CHECKOUT
-from tests.support.memory_store import MemoryStore
 
 
 @pytest.mark.parametrize(("top1", "verdict"), [(61.0, "close"), (55.0, "different")])
@@ -25,10 +24,10 @@ def test_byol_of_the_short_profile_is_judged_against_the_published_number(
     write: Callable[..., Record],
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
+    without_mlflow: None,
 ) -> None:
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
     monkeypatch.setenv("HARNESS_EXPERIMENTS", str(tmp_path / "experiments"))
-    monkeypatch.setattr("harness.study.plans.open_tracking_store", lambda _uri: MemoryStore())
     (replicate,) = expand_table("5b", "imagenet-short", seeds=1, cell="byol").replicates
     write(replicate.encoder, "done")
     write(replicate.evaluation, "done", results={"linear_imagenet.top1": top1})

@@ -10,13 +10,6 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.tracking.runs_folder import RunsFolder
 from tests.support.checkout import Checkout
-from tests.support.memory_store import MemoryStore
-
-
-@pytest.fixture(autouse=True)
-def without_mlflow(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let commands read the records of runs only, because a new MLflow database takes seconds to create."""
-    monkeypatch.setattr("harness.study.export.open_tracking_store", lambda _uri: MemoryStore())
 
 
 def test_export_of_a_seed(

@@ -20,11 +20,10 @@ from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from tests.support import CHECKOUT
-from tests.support.memory_store import MemoryStore
 from tests.support.yaml_files import edit_yaml
 
 TOP1, TOP5 = "linear_imagenet.top1", "linear_imagenet.top5"
-# what the record of a seed's evaluation must say for each mark; only MLflow can make a number `unrecorded`
+# what the record of a seed's evaluation must say for each mark
 CAUSES: dict[str, dict[str, Any]] = {
     "collapsed": {},
     "diverged": {"state": "diverged", "results": {}},
@@ -36,18 +35,21 @@ CAUSES: dict[str, dict[str, Any]] = {
 
 def test_every_mark_is_tested() -> None:
     """Check that a new mark gets a cause above, and a row in the documentation."""
-    assert {mark.name for mark in MARKS} == {*CAUSES, "unrecorded"}
+    assert {mark.name for mark in MARKS} == set(CAUSES)
     page = (CHECKOUT / "docs" / "verdicts.md").read_text()
     assert all(f"| {mark.symbol} | `{mark.name}` |" in page for mark in MARKS)
 
 
 @pytest.fixture
 def marked_home(
-    own_checkout: Path, runs: RunsFolder, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
+    own_checkout: Path,
+    runs: RunsFolder,
+    write: Callable[..., Record],
+    monkeypatch: pytest.MonkeyPatch,
+    without_mlflow: None,
 ) -> Path:
     """Record seeds of Table 5b's BYOL, each with one mark and the last with none; return the checkout."""
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
-    monkeypatch.setattr("harness.study.plans.open_tracking_store", lambda _uri: MemoryStore())
     for path in (own_checkout / "tables").glob("*.yaml"):
         if path.name not in ("table5b.yaml", "findings.yaml"):
             path.unlink()

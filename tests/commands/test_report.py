@@ -18,7 +18,6 @@ from harness.reporting.paper import compile_pdf
 from harness.study.report import build_tables, write_paper
 from harness.study.study import Study
 from harness.tracking.code_digest import UNKNOWN_FILES, code_digest
-from harness.tracking.local_store import LocalStore
 from harness.tracking.record import Record
 from harness.tracking.results import LiveResults
 from harness.tracking.results_file import write_results_file
@@ -26,7 +25,6 @@ from harness.tracking.runs_folder import RunsFolder
 from tests.support import CHECKOUT, copy_declarations
 from tests.support.checkout import Checkout, csv_matches_golden
 from tests.support.latex import compile_latex, needs_pdflatex
-from tests.support.memory_store import MemoryStore
 from tests.support.reproduction import Reproduction
 from tests.support.sweeps import declare, finish
 
@@ -44,7 +42,6 @@ def test_a_read_only_home_without_an_mlflow_database(
     access = os.access
     refused = (checkout.home, os.W_OK)
     monkeypatch.setattr(os, "access", lambda path, mode: (Path(path), mode) != refused and access(path, mode))
-    monkeypatch.setattr(LocalStore, "_mlflow", lambda _: pytest.fail("MLflow was called"))
     assert main(["report", "table5b", "--seeds", "1"]) == 0
     (line,) = capsys.readouterr().err.splitlines()
     rest = f"reporting from {checkout.home / 'runs'}, and `harness mlflow sync` updates MLflow later"
@@ -60,14 +57,13 @@ def test_a_figure_without_results(own_checkout: Path, capfd: pytest.CaptureFixtu
     assert not list(own_checkout.rglob("figure7.svg"))
 
 
+@pytest.mark.usefixtures("without_mlflow")
 def test_the_notes_name_cells_made_by_changed_code_also_from_a_file(
     runs: RunsFolder, write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     copy_declarations(tmp_path)
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
-    store = MemoryStore()
-    monkeypatch.setattr("harness.study.plans.open_tracking_store", lambda _uri: store)
     keys = set()
     for cell, code in (("byol", "0" * 16), ("simclr", code_digest())):
         (replicate,) = expand_table("5b", "laptop", seeds=1, cell=cell).replicates
@@ -75,7 +71,7 @@ def test_the_notes_name_cells_made_by_changed_code_also_from_a_file(
         write(replicate.evaluation, "done", code=code, results={"linear_imagenet.top1": 90.0})
         keys |= set(replicate.keys)
     assert main(["report", "5b", "--seeds", "1"]) == 0
-    write_results_file(tmp_path / "results.json", LiveResults(store, runs), keys, "c0ffee")
+    write_results_file(tmp_path / "results.json", LiveResults(runs), keys, "c0ffee")
     assert main(["report", "5b", "--seeds", "1", "--from", str(tmp_path / "results.json")]) == 0
     built = tmp_path / "tables" / "built"
     for folder in ("laptop", "laptop-from-results"):

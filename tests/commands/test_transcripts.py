@@ -86,7 +86,6 @@ def working_folder(any_machine: None, tmp_path: Path, data: Path, monkeypatch: p
     monkeypatch.chdir(checkout.root)
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
     monkeypatch.setenv("HARNESS_HOME", str(checkout.home.rename(checkout.root / "home")))
-    monkeypatch.setattr("harness.study.plans.table_ids", lambda: ["5b"])  # planning all tables takes seconds
     with edit_yaml(Path(shutil.copy(CHECKOUT / "tables" / "table5b.yaml", "tables"))) as layout:  # with its labels
         layout["rows"] = [row for row in layout["rows"] if row["cell"] in (*CELLS, "untrained")]
         layout["paper"] = {cell: layout["paper"][cell] for cell in CELLS}

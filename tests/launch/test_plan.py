@@ -116,17 +116,6 @@ def test_a_run_in_two_tables_is_planned_once(planned: Planning, two_cells: Expan
     assert both.runs[0].cells == ("table5b:byol", "table21:byol")
 
 
-def test_labels_name_the_tables_and_cells_of_a_run(planned: Planning, two_cells: ExpandedTable) -> None:
-    """Check that a run's MLflow tags name each table and all of its cells that use the run, and its first cell."""
-    again = replace(two_cells.replicates[0], cell="baseline")
-    plan = planned(replace(two_cells, replicates=(*two_cells.replicates, again)))
-    assert plan.mlflow_tags()[again.encoder_key] == {
-        "harness.profile": "laptop",
-        "mlflow.runName": "table5b/byol/seed0/pretrain",
-        "table.5b": "byol,baseline",
-    }
-
-
 def test_every_run_has_a_seed_and_a_cost(planned: Planning, two_cells: ExpandedTable) -> None:
     """Check that each planned run has the requested seed and a positive cost."""
     shifted: Any = tuple(replace(replicate, seed=replicate.seed + 7) for replicate in two_cells.replicates)

@@ -443,6 +443,7 @@ def test_results_need_neither_their_images_nor_their_code_and_hold_no_source() -
     assert os.spawnl(os.P_WAIT, sys.executable, sys.executable, "-c", f"COMMANDS = {commands}; {script}") == 0
     assert table.read_text() == numbers
     assert Path("home/experiments/study/laptop-from-results/study.csv").read_text() == numbers
-    for content in (gzip.decompress(Path("results.json.gz").read_bytes()), Path("home/mlflow.db").read_bytes()):
+    in_mlflow = [path.read_bytes() for path in (Path("home/mlflow.db"), *Path("home/artifacts").rglob("*.*"))]
+    for content in (gzip.decompress(Path("results.json.gz").read_bytes()), *in_mlflow):
         assert b"hunter2" not in content
         assert b"square()" not in content

@@ -5,7 +5,6 @@ A single test has all steps, because pytest's workers would each repeat a fixtur
 
 from __future__ import annotations
 
-import json
 import shutil
 from pathlib import Path
 
@@ -120,17 +119,14 @@ def check_mlflow_has_the_runs(checkout: Checkout, table: pd.DataFrame) -> None:
     from mlflow.tracking import MlflowClient  # noqa: PLC0415  # importing MLflow takes seconds
 
     client = MlflowClient(f"sqlite:///{checkout.home / 'mlflow.db'}")
-    runs = client.search_runs([experiment.experiment_id for experiment in client.search_experiments()])
-    assert [run.info.status for run in runs] == ["FINISHED"] * 8, "the diverged pretraining has no evaluation"
-    by_key = {run.data.tags["harness.key"]: run for run in runs}
+    experiment = client.get_experiment_by_name("table5b (laptop)").experiment_id
+    by_cell = {run.data.params["cell"]: run for run in client.search_runs([experiment], "params.seed = '0'")}
+    assert by_cell.pop(DIVERGING).info.status == "FAILED"
+    assert [run.info.status for run in by_cell.values()] == ["FINISHED"] * 4
     for cell, row in table.iterrows():
-        run = by_key[row["run_keys"]]
-        assert run.data.tags["table.5b"] == cell
-        assert run.data.metrics[f"result.{TOP1}"] == pytest.approx(row["ours"])
+        assert by_cell[cell].data.metrics[TOP1] == pytest.approx(row["ours"])
 
-    plan = json.loads(run_command(checkout, "plan", *TABLE, "--cell", "byol", "--json"))
-    (key,) = (run["key"] for run in plan["runs"] if run["kind"] == "pretrain")
-    curve = client.get_metric_history(by_key[key].info.run_id, "pretrain.loss")
+    curve = client.get_metric_history(by_cell["byol"].info.run_id, "pretrain.loss")
     losses = {point.step: point.value for point in curve}
     assert max(losses) == 20 * 1297 // 128
     assert losses[max(losses)] < losses[min(losses)]
@@ -144,7 +140,7 @@ def check_a_repetition_runs_nothing(checkout: Checkout) -> None:
     assert read_files(checkout.home / "runs", "**/record.json") == records
     imported = {line.rpartition("|")[2].strip() for line in repeated.stderr.splitlines()}
     assert "harness.cli" in imported, "the list of imports was not read"
-    assert not {"ray", "torch", "ffcv", "mlflow"} & imported, "a finished table must not wait for slow imports"
+    assert not {"ray", "torch", "ffcv"} & imported, "a finished table must not wait for slow imports"
 
 
 def check_a_results_file_gives_the_same_table(checkout: Checkout, built: Path) -> None:

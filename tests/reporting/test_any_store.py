@@ -10,14 +10,13 @@ import itertools
 import math
 import sys
 import tempfile
-from collections.abc import Callable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from collections.abc import Mapping
+from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
-from typing import Any
 
 import pytest
-from hypothesis import HealthCheck, Phase, given, settings
+from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from harness.config.expand import declared_cell_ids, expand_table
@@ -30,12 +29,9 @@ from harness.reporting.tables.aggregate import CellNumber
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.table import Table
 from harness.reporting.tables.write import write_table
-from harness.tracking.local_store import open_tracking_store
 from harness.tracking.record import Record
-from harness.tracking.results import LiveResults, Results
+from harness.tracking.results import Copy, LiveResults, Results
 from harness.tracking.results_file import ResultsFile, write_results_file
-from harness.tracking.store import TrackedRun, TrackingStore
-from tests.support.memory_store import MemoryStore
 
 # Table 5b prints only the first of these metrics
 METRICS = ("linear_imagenet.top1", "linear_imagenet.top5")
@@ -98,10 +94,8 @@ def _record(key: str, told: Told, started: float) -> Record:
     )
 
 
-def _fill(store: TrackingStore, world: Mapping[str, Told | None]) -> None:
-    for key, told in world.items():
-        if told is not None:
-            store.put(_record(key, told, 1_000.0 + int(key[-4:], 16)), [], "1", {})
+def _read(world: Mapping[str, Told | None]) -> LiveResults:
+    return LiveResults(None, {key: Copy(_record(key, told, 1_000.0), "", "") for key, told in world.items() if told})
 
 
 def _fate(told: list[Told | None]) -> str:
@@ -177,12 +171,9 @@ def test_any_store(data: st.DataObject, profile: str) -> None:
     """Check that a table is correct whatever the store contains, including runs that the table does not need."""
     expansion = _expansion(profile)
     world: dict[str, Told | None] = data.draw(st.fixed_dictionaries(dict.fromkeys(_keys(expansion), TOLD)))
-    store = MemoryStore()
-    _fill(store, world)
     wrong = Told("done", dict.fromkeys(METRICS, -1.0))
     others = _keys(_expansion("cifar10")) + [f"{number:016x}" for number in range(5)]
-    _fill(store, dict.fromkeys(set(others) - set(world), wrong))
-    table = _check_all(expansion, LiveResults(store, None), world)
+    table = _check_all(expansion, _read(dict.fromkeys(others, wrong) | world), world)
     assert all(value >= 0 or value in _values(world) for n in table.numbers.values() for value in n.values.values())
 
 
@@ -195,9 +186,7 @@ def _values(world: Mapping[str, Told | None]) -> set[float]:
 def test_a_results_file_gives_the_same_files_as_the_store(data: st.DataObject) -> None:
     """Check that tables made from a results file equal tables made from the store, byte for byte."""
     expansion = _expansion("imagenet")
-    store = MemoryStore()
-    _fill(store, data.draw(st.fixed_dictionaries(dict.fromkeys(_keys(expansion), TOLD))))
-    live = LiveResults(store, None)
+    live = _read(data.draw(st.fixed_dictionaries(dict.fromkeys(_keys(expansion), TOLD))))
     with tempfile.TemporaryDirectory() as scratch:
         folder = Path(scratch)
         write_results_file(folder / "results.json.gz", live, _keys(expansion), "c0ffee")
@@ -212,106 +201,18 @@ def _files(folder: Path) -> dict[str, bytes]:
     return files
 
 
-@pytest.fixture(scope="module")
-def mlflow_uri(tmp_path_factory: pytest.TempPathFactory) -> str:
-    pytest.importorskip("mlflow")
-    return f"sqlite:///{tmp_path_factory.mktemp('store') / 'mlflow.db'}"
-
-
-@pytest.fixture(scope="module")
-def renamed() -> Callable[[], ExpandedTable]:
-    """Return a function that makes one cell of Table 5b with new run keys, because all examples share one MLflow."""
-    number = itertools.count()
-
-    def make() -> ExpandedTable:
-        own = next(number)
-        expansion = _expansion("imagenet", "byol")
-        replicates = (
-            replace(m, encoder_key=f"{own:04}{m.encoder_key[4:]}", evaluation_key=f"{own:04}{m.evaluation_key[4:]}")
-            for m in expansion.replicates
-        )
-        return replace(expansion, replicates=tuple(replicates))
-
-    return make
-
-
-def _in_mlflow(uri: str, keys: list[str]) -> Iterator[tuple[str, Any]]:
-    """Yield the key and the MLflow run of every active run whose key is in `keys`, beginning with the oldest run."""
-    from mlflow.tracking import MlflowClient  # noqa: PLC0415  # takes seconds to import
-
-    client = MlflowClient(uri)
-    experiments = [one.experiment_id for one in client.search_experiments()]
-    for run in client.search_runs(experiments, order_by=["attributes.start_time ASC"], max_results=50_000):
-        if run.data.tags.get("harness.key") in keys:
-            yield run.data.tags["harness.key"], run
-
-
-def _double(uri: str, key: str) -> None:
-    """Create a second MLflow run with the same key but other results, as an interrupted process may leave."""
-    from mlflow.tracking import MlflowClient  # noqa: PLC0415
-
-    client = MlflowClient(uri)
-    (first,) = (run for _, run in _in_mlflow(uri, [key]))
-    tags = {"harness.key": key, "harness.started": first.data.tags["harness.started"]}
-    second = client.create_run(first.info.experiment_id, start_time=first.info.start_time + 60_000, tags=tags)
-    for metric in METRICS:
-        client.log_metric(second.info.run_id, f"result.{metric}", -1.0)
-
-
-@pytest.mark.slow
-@settings(max_examples=5, deadline=None, phases=[Phase.generate], suppress_health_check=list(HealthCheck))
-@given(data=st.data())
-def test_any_mlflow(mlflow_uri: str, renamed: Callable[[], ExpandedTable], data: st.DataObject) -> None:
-    """Check that results are read correctly from MLflow, even if MLflow contains one of the runs twice."""
-    expansion = renamed()
-    keys = _keys(expansion)
-    world: dict[str, Told | None] = data.draw(st.fixed_dictionaries(dict.fromkeys(keys, TOLD)))
-    store = open_tracking_store(mlflow_uri)
-    _fill(store, {key: Told("done", dict.fromkeys(METRICS, -2.0)) for key in keys[:2] if world[key]})
-    _fill(store, world)  # overwrites the results that the first two runs got in the line above
-    doubled = next((key for key, told in world.items() if told and told.state == "done"), None)
-    if doubled:
-        _double(mlflow_uri, doubled)
-    stored = LiveResults(open_tracking_store(mlflow_uri), None).find(keys)
-    told: dict[str, Any] = {}
-    for key, run in _in_mlflow(mlflow_uri, keys):
-        told.setdefault(key, run)
-    assert {key: one.run_id for key, one in stored.items()} == {key: run.info.run_id for key, run in told.items()}
-    for key, run in told.items():
-        one = stored[key]
-        assert one.state == run.data.tags["harness.state"]
-        for metric, value in one.results.items():
-            logged = run.data.metrics[f"result.{metric}"]
-            assert repr(logged) == repr(value) or (math.isinf(value) and abs(logged) == sys.float_info.max)
-    _check_all(expansion, LiveResults(open_tracking_store(mlflow_uri), None), world)
-
-
 def test_retired_and_deleted_runs_leave_the_table() -> None:
-    """Check that retired and deleted runs disappear from the table, and that repeated runs show their new result."""
     expansion = _expansion("imagenet")
-    store = MemoryStore()
     good = Told("done", dict.fromkeys(METRICS, 50.0))
     world: dict[str, Told | None] = dict.fromkeys(_keys(expansion), good)
-    _fill(store, world)
-    _check_all(expansion, LiveResults(store, None), world)
     first, second, third = (replicate.evaluation_key for replicate in expansion.replicates[:3])
     world |= {first: Told("retired", good.results), second: None, third: Told("done", dict.fromkeys(METRICS, 60.0))}
-    store.delete(_record(second, good, 0.0))
-    for key in (first, third):
-        told = world[key]
-        assert told is not None
-        store.put(_record(key, told, 9_000.0), [], "2", {})
-    table = _check_all(expansion, LiveResults(store, None), world)
-    assert table.numbers[expansion.replicates[0].cell, METRICS[0]].status == "partial"
+    _check_all(expansion, _read(world), world)
 
 
 def test_these_checks_detect_a_wrong_number() -> None:
-    """Check that the checks in this file detect a wrong number."""
     expansion = _expansion("imagenet")
-    store = MemoryStore()
     world: dict[str, Told | None] = dict.fromkeys(_keys(expansion), Told("done", dict.fromkeys(METRICS, 50.0)))
-    _fill(store, world)
-    key = expansion.replicates[0].evaluation_key
-    store.runs[key] = TrackedRun(key, "run", "done", "1", dict.fromkeys(METRICS, 50.5))
+    wrong = {expansion.replicates[0].evaluation_key: Told("done", dict.fromkeys(METRICS, 50.5))}
     with pytest.raises(AssertionError):
-        _check_all(expansion, LiveResults(store, None), world)
+        _check_all(expansion, _read(world | wrong), world)

@@ -9,16 +9,15 @@ from pathlib import Path
 from harness.config.expand import expand_table
 from harness.reporting.explain import explain_cell, format_explanation
 from harness.tracking.record import Record
-from harness.tracking.results import LiveResults, read_results
+from harness.tracking.results import read_results
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackedRun
-from harness.tracking.sync import sync_runs
 from tests.support.memory_store import MemoryStore
 
 
 def test_a_partly_finished_cell(tmp_path: Path) -> None:
     """Check what `harness explain` shows about a partly finished cell, both as JSON and as text."""
-    runs, store = RunsFolder(tmp_path / "runs"), MemoryStore("sqlite:///x")
+    runs = RunsFolder(tmp_path / "runs")
     expansion = expand_table("5b", "laptop", 2, "byol")
     done = expansion.replicates[0]
     for key, kind, results in (
@@ -38,22 +37,19 @@ def test_a_partly_finished_cell(tmp_path: Path) -> None:
             flags={"collapsed": False},
         )
         runs.write(record)
-    sync_runs(runs, store, runs.keys())
-    facts = explain_cell(expansion, "byol", read_results(runs, runs.keys(), store, warn=print))
+    facts = explain_cell(expansion, "byol", read_results(runs, warn=print))
     assert json.loads(json.dumps(facts)) == json.loads(json.dumps(facts, default=str)), (
         "all values must have JSON types"
     )
-    assert (facts["cell"], facts["profile"], facts["mlflow"]) == ("table5b:byol", "laptop", "sqlite:///x")
+    assert (facts["cell"], facts["profile"]) == ("table5b:byol", "laptop")
     assert json.loads(json.dumps(facts["encoder"])) == json.loads(json.dumps(asdict(done.encoder)))
     first, second = facts["seeds"]
     assert (first["state"], second["state"]) == ("done", "pending")
     assert first["runs"]["evaluation"]["results"] == {"linear_imagenet.top1": 90.0}
     assert first["runs"]["encoder"]["commit"] == "c0ffee"
     assert first["runs"]["encoder"]["flags"] == {"collapsed": False}
-    assert first["runs"]["encoder"]["mlflow_run"] == f"memory-{done.encoder_key}"
     unfinished = second["runs"]["encoder"]
     assert unfinished["key"] == expansion.replicates[1].encoder_key
-    assert unfinished["mlflow_run"] is None
     assert "state" not in unfinished
     text = "\n".join(format_explanation(facts))
     for part in ("table5b:byol at profile laptop", done.encoder_key, "linear_imagenet.top1: 90", "tau_base: 0.9515"):
@@ -65,19 +61,6 @@ def test_a_partly_finished_cell(tmp_path: Path) -> None:
     ], "the number comes first"
 
 
-def test_results_come_from_mlflow_if_the_records_are_elsewhere(tmp_path: Path) -> None:
-    """Check that `harness explain` uses the results in MLflow if HARNESS_HOME does not contain the runs."""
-    expansion, store = expand_table("5b", "laptop", 1, "byol"), MemoryStore()
-    (replicate,) = expansion.replicates
-    told = {"linear_imagenet.top1": 42.0}
-    store.runs[replicate.evaluation_key] = TrackedRun(replicate.evaluation_key, "run", "done", "", told, {"odd": True})
-    (seed,) = explain_cell(expansion, "byol", LiveResults(store, None))["seeds"]
-    evaluation = seed["runs"]["evaluation"]
-    assert (evaluation["state"], evaluation["results"], evaluation["flags"]) == ("done", told, {"odd": True})
-    assert "commit" not in evaluation
-    assert seed["state"] == "done"
-
-
 def test_a_supervised_training_has_no_separate_evaluation(tmp_path: Path) -> None:
     """Check that a supervised training, which evaluates itself, has no separate evaluation."""
     expansion, store = expand_table("9", "laptop", 1, "supervised_50x1"), MemoryStore()
@@ -85,7 +68,7 @@ def test_a_supervised_training_has_no_separate_evaluation(tmp_path: Path) -> Non
     store.runs[replicate.encoder_key] = TrackedRun(
         replicate.encoder_key, "run", "done", "", {"pretrain.top1": 99.0}, {}
     )
-    facts = explain_cell(expansion, "supervised_50x1", LiveResults(store, None))
+    facts = explain_cell(expansion, "supervised_50x1", store)
     (seed,) = facts["seeds"]
     assert seed["state"] == "done"
     assert list(seed["runs"]) == ["encoder"]

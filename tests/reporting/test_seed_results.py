@@ -10,7 +10,6 @@ from harness.config.expand import expand_table
 from harness.config.expanded_table import CellReplicate
 from harness.reporting.provenance import collect_provenance
 from harness.reporting.seed_results import collect_results
-from harness.tracking.results import LiveResults
 from harness.tracking.store import TrackedRun
 from tests.support.memory_store import MemoryStore
 
@@ -62,7 +61,7 @@ def test_a_failed_candidate_fails_the_cell_until_the_choice_is_made(
 def test_the_page_lists_every_candidate(tmp_path: Path) -> None:
     """Check that the HTML page lists the runs of all hyperparameters that were tried, not only of the best ones."""
     results = store(encoder="done", first="done")
-    said = collect_provenance([], [EIGHT], LiveResults(results, None), {})
+    said = collect_provenance([], [EIGHT], results, {})
     assert set(said["runs"]) == set(replicate().keys) == set(EIGHT.runs())
     choice = said["runs"][replicate().evaluation_key]
     assert tuple(choice["candidates"]) == replicate().keys[1:3]

@@ -12,17 +12,19 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from mlflow import MlflowClient
+from mlflow.exceptions import MlflowException
 
 from harness.cli import main
 from harness.core.errors import ConfigError
 from harness.core.redaction import mask_secrets
-from harness.tracking.mlflow_store import MlflowStore
+from harness.tracking.mlflow import Mlflow
 from harness.tracking.record import Record
+from harness.tracking.results import TrackingError
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.store import TrackingError
 from tests.support import copy_declarations
-from tests.support.memory_store import MemoryStore
 from tests.support.programs.ports import free_port
+from tests.support.written_runs import write_sweep
 
 SECRET, PART = "hunter2-S3cr/t@x", "S3cr"  # this password contains an unescaped slash and at sign
 KEY = "0" * 16
@@ -34,7 +36,7 @@ COMMANDS = (
     ("explain", "table5b:byol", "--json"),
     ("run", "table6"),
     ("mlflow", "sync"),
-    ("mlflow", "sync", "--rebuild"),
+    ("report", "rates"),
     ("export", "results", "--out", "results.json"),
     ("clean", "--retire", KEY, "--reason", "a test"),
 )
@@ -81,14 +83,14 @@ def closed_port() -> Iterator[int]:
 
 @pytest.fixture
 def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """Return a checkout; its HARNESS_HOME contains one finished run."""
+    """Return a checkout; its HARNESS_HOME contains a finished sweep and one more run."""
     copy_declarations(tmp_path)
     for name in [name for name in os.environ if name.startswith(("HARNESS_", "MLFLOW_TRACKING", "RAY_"))]:
         monkeypatch.delenv(name)
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     monkeypatch.chdir(tmp_path)
-    monkeypatch.setattr("harness.commands.mlflow.plan_all_tables", lambda _site: [])  # planning takes seconds
+    write_sweep()
     facts = {"commit": "c", "environment": {}, "started_unix_s": time.time()}
     record = Record(key=KEY, kind="pretrain", state="running", spec={}, **facts)
     RunsFolder(tmp_path / "home" / "runs").write(record.with_end("done", time.time(), results={"pretrain.loss": 1.0}))
@@ -127,32 +129,29 @@ def test_successful_commands_print_no_password(
     checkout: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that no output or file contains the password after successful commands."""
-    store = MemoryStore(f"https://user:{SECRET}@mlflow.example/base")
-    monkeypatch.setenv("MLFLOW_TRACKING_URI", store.uri)
-    for module in ("commands.clean", "commands.mlflow", "study.export", "study.plans", "study.definitions"):
-        monkeypatch.setattr(f"harness.{module}.open_tracking_store", lambda _uri: store)
-    for words in (*COMMANDS, ("report", "table5b", "--from", store.uri)):
+    uri = f"https://user:{SECRET}@mlflow.example/base"
+    monkeypatch.setenv("MLFLOW_TRACKING_URI", uri)
+    client = MlflowClient(f"sqlite:///{checkout / 'server.db'}")
+    monkeypatch.setattr("harness.tracking.mlflow.MlflowClient", lambda _uri: client)
+    for words in (*COMMANDS, ("report", "rates", "--from", uri)):
         assert main(list(words)) == 0, words
     said = capfd.readouterr()
-    assert "1 of 1 runs sent to https://***@mlflow.example/base" in said.out
-    assert "MLflow: https://***@mlflow.example/base" in said.out
-    assert '"uri": "https://***@mlflow.example/base"' in (checkout / "results.json").read_text()
+    assert "rows sent to https://***@mlflow.example/base" in said.out
+    assert (checkout / "home/experiments/rates/laptop/index.html").exists()
     assert PART not in said.out + said.err
     assert kept(checkout) == []
 
 
 def test_an_address_is_masked_before_a_message_is_truncated(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a password is masked before a message is truncated, since truncated addresses are not recognised."""
-    store = MlflowStore(f"http://user:{SECRET}@127.0.0.1:1/")
+    store = Mlflow(f"http://user:{SECRET}@127.0.0.1:1/", Path())
 
     def fail(_uri: str) -> None:
-        from mlflow.exceptions import MlflowException  # noqa: PLC0415  # slow to import
-
         raise MlflowException(f"{'x' * 80} https://user:{SECRET}{'y' * 60}@host/ says no")
 
-    monkeypatch.setattr("harness.tracking.mlflow_store.MlflowClient", fail)
+    monkeypatch.setattr("harness.tracking.mlflow.MlflowClient", fail)
     with pytest.raises(TrackingError) as caught:
-        store.find([KEY])
+        store.list_experiments()
     assert PART not in str(caught.value)
 
 
@@ -171,7 +170,7 @@ def test_the_web_interface_hides_the_password_from_ps(tmp_path: Path, monkeypatc
     for name, value in {"HARNESS_HOME": str(tmp_path), "MLFLOW_TRACKING_URI": uri, "MLFLOW_HOST": "0.0.0.0"}.items():
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(subprocess, "Popen", start)
-    monkeypatch.setattr("harness.commands.mlflow.open_tracking_store", lambda _uri: MemoryStore())
+    monkeypatch.setattr(Mlflow, "create_database", lambda _: None)
     assert main(["mlflow", "ui", "--port", str(free_port())]) == 2
     ((command, environment),) = started
     assert command[3:6] == ["server", "--host", "127.0.0.1"]

@@ -13,9 +13,9 @@ from harness.cli import main
 from harness.data.raw_files.synthetic import write_file
 from harness.launch.site import read_site
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
+from harness.study.definitions import Source
 from harness.study.report import build_tables
 from harness.study.study import Study
-from harness.tracking.local_store import open_tracking_store
 from harness.tracking.results import LiveResults
 from harness.tracking.results_file import ResultsFile, write_results_file
 from tests.data.test_custom_images import FILES, by_hash
@@ -53,9 +53,9 @@ def pretrain(options: str) -> None:
 def find_notes(experiment: str, words: str) -> list[str]:
     """Return the notes with these words, which must be the same from the home, a results file and MLflow."""
     found, site, selection = [], read_site(), Study(experiment).selection
-    home = LiveResults(None, site.runs)
+    home = LiveResults(site.runs)
     write_results_file(file := Path("results.json"), home, site.runs.keys(), "")
-    for results in (home, ResultsFile(file), LiveResults(open_tracking_store(site.tracking_uri), None)):
+    for results in (home, ResultsFile(file), Source(site.tracking_uri, "laptop").results):
         (table,) = build_tables(selection, results, PreparedDatasets()).values()
         found.append([line for line in note_lines(table) if words in line])
     assert found[0] == found[1] == found[2]

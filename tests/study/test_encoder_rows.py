@@ -21,7 +21,7 @@ from harness.launch.plan import Plan
 from harness.launch.site import read_site
 from harness.reporting import paper
 from harness.reporting.layouts.table_layout import cells_by_group
-from harness.study import plans, running
+from harness.study import running
 from harness.study.report import report_folder
 from harness.study.saving import save_experiment
 from harness.study.study import Study
@@ -239,13 +239,6 @@ def test_runs_and_size_notes_name_the_row(tmp_path: Path, capfd: pytest.CaptureF
     assert main(["status", *options, "--json"]) == 0
     runs = [line["run"] for line in json.loads(capfd.readouterr().out)]
     assert "logistic table3-with-flat (My net, dtd) seed 0" in runs
-
-
-def test_clean_and_export_results_know_the_runs_of_custom_rows(finish: Finish, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check the list of runs that `mlflow sync` names."""
-    monkeypatch.setattr(plans, "table_ids", list)  # planning all tables takes seconds
-    key = finish(_add_row("1a"), "laptop", "custom.mine", {"linear_imagenet.top1": 80.0})
-    assert any(key in plan.specs for plan in plans.plan_all_tables(read_site()))
 
 
 @pytest.mark.parametrize("target", ["table3", "plan-table3", "rehearse-table3", "report-table3", "status", "doctor"])

@@ -40,7 +40,6 @@ def _instant_runs(own_checkout: Path, write: Callable[..., Record], monkeypatch:
     monkeypatch.setenv("HARNESS_HOME", str(own_checkout))
     monkeypatch.setattr("harness.study.running.ensure_datasets", lambda plan, *_: plan)
     monkeypatch.setattr("harness.study.running._execute_with_ray", execute)
-    monkeypatch.setattr("harness.study.plans.table_ids", lambda: ["1a"])  # planning all tables takes seconds
 
 
 @pytest.fixture(params=["precision float16, now bfloat16", "optimizer.base_lr 0.25, now 0.2"])

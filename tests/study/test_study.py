@@ -170,7 +170,6 @@ def test_a_users_files_run_and_outlive_their_folder(monkeypatch: pytest.MonkeyPa
     assert scores["my_probe.top1"].dropna().index.tolist() == [scores["my_probe.valid.top1"].idxmax()]
     shutil.rmtree("lab")
     assert render_csv(Study("mine").report().tables["mine"]) == table
-    monkeypatch.setattr("harness.study.plans.table_ids", list)  # planning the papers' tables takes seconds
     export_results(Path("results.json"))
     monkeypatch.setenv("HARNESS_HOME", "empty")
     for source in ("results.json", study.site.tracking_uri):
@@ -192,7 +191,6 @@ def test_a_results_file_brings_encoders_methods_and_datasets(
     finish(write, "mine", {"vicreg": 50.0, "byol_tiny_checkpoint": 60.0})
     table = render_markdown(Study("mine").report().tables["mine"])
     assert all(words in table for words in ("Theirs", "61.0", "on beans"))
-    monkeypatch.setattr("harness.study.plans.table_ids", list)
     export_results(Path("results.json"))
     monkeypatch.setenv("HARNESS_HOME", "empty")
     del DATASETS["beans"]

@@ -73,7 +73,7 @@ def test_the_reference_explains_every_option(
         assert re.findall(r"^`(--[\w-]+)", section, re.MULTILINE) == options
     assert "`--from FILE|ADDRESS`\n" in sections["report"]
     assert "[docs/methods.md](../methods.md)" in sections["run"]
-    assert "`sync --rebuild`\n" in sections["mlflow"]
+    assert "`ui --port N`\n" in sections["mlflow"]
     assert r"FOLDER/\<class>" in sections["prepare"]
 
 

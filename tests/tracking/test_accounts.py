@@ -13,6 +13,7 @@ import time
 import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
+from pathlib import Path
 from typing import Any
 from urllib.parse import unquote, urlsplit
 
@@ -20,18 +21,17 @@ import psycopg2
 import pytest
 import yaml
 
-from harness.tracking.mlflow_store import MlflowStore
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.store import TrackingError
-from harness.tracking.sync import sync_runs
+import harness
+from harness.cli import main
+from harness.tracking.mlflow import Mlflow
+from harness.tracking.results import TrackingError
 from tests.support import CHECKOUT
 from tests.support.programs.ports import free_port
 from tests.support.programs.postgres import NO_POSTGRES_REASON, PostgresServer, find_postgres
+from tests.support.written_runs import write_sweep
 
 pytestmark = [pytest.mark.server, pytest.mark.skipif(find_postgres() is None, reason=NO_POSTGRES_REASON)]
 DOCKER = CHECKOUT / "cluster" / "docker"
-KEY = "a" * 16
 ADMIN = "an-admin's-password"
 PASSWORD = "open/sesame@home"
 START_SECONDS = 240
@@ -137,25 +137,23 @@ def _make(server: str, name: str, account: str = f"admin:{ADMIN}") -> int:
 
 
 @pytest.mark.timeout(600)
-def test_only_the_admin_creates_accounts_and_grants_write_access(
-    server: str, runs: RunsFolder, record: Callable[..., Record], log_in: Callable[[str, str], None]
+@pytest.mark.usefixtures("own_checkout")
+def test_each_account_writes_its_own_experiments_and_reads_all(
+    server: str, log_in: Callable[[str, str], None], monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    """Check that the admin can create accounts, and that others may write only after a permission is granted."""
     assert _make(server, "harness", account="") == 401
     assert _make(server, "harness") == _make(server, "other") == 200
-    runs.write(record(KEY))
+    monkeypatch.setenv("MLFLOW_TRACKING_URI", server)
+    keys = write_sweep().runs()
     log_in("harness", PASSWORD)
-    assert sync_runs(runs, MlflowStore(server), [KEY]) == [KEY]
-    found = MlflowStore(server).find([KEY])[KEY]
-    assert found.results == record(KEY).results
+    assert main(["mlflow", "sync"]) == 0
 
     log_in("other", PASSWORD)
-    assert MlflowStore(server).find([KEY]) == {KEY: found}, "every account may read"
+    assert harness.results("rates", source=f"{server}#harness").equals(harness.results("rates"))
     with pytest.raises(TrackingError, match="refuses this account"):
-        sync_runs(runs, MlflowStore(server), [KEY], rebuild=True)
-    own = {"username": "other", "resource_type": "experiment", "resource_id": found.experiment, "permission": "MANAGE"}
-    assert _status(f"{server}/api/3.0/mlflow/users/permissions/grant", own, f"admin:{ADMIN}") == 200
-    assert sync_runs(runs, MlflowStore(server), [KEY], rebuild=True) == [KEY]
+        Mlflow(server, tmp_path, "harness").delete_rows(keys)
+    assert main(["mlflow", "sync"]) == 0
+    assert Mlflow(server, tmp_path).read_copies(pytest.fail).keys() == keys.keys()
 
 
 @pytest.mark.timeout(600)
@@ -164,7 +162,7 @@ def test_wrong_credentials(server: str, name: str, password: str, log_in: Callab
     """Check that the error for wrong credentials is one sentence that names the variables to set, but no password."""
     log_in(name, password)
     with pytest.raises(TrackingError, match="refuses this account: MLFLOW_TRACKING_USERNAME and") as refused:
-        MlflowStore(server).find([KEY])
+        Mlflow(server, Path()).list_experiments()
     assert "sesame" not in str(refused.value)
     assert "\n" not in str(refused.value)
 

@@ -21,13 +21,10 @@ from harness.specs.run_key import run_key
 from harness.tracking.code_digest import code_digest
 from harness.tracking.garbage_collection import find_garbage
 from harness.tracking.inputs import InputCheck, dataset_digests, read_inputs
-from harness.tracking.mlflow_tags import parse_mlflow_run, run_tags
 from harness.tracking.record import Record
 from harness.tracking.results import LiveResults
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
-from harness.tracking.sync import sync_runs
-from tests.support.memory_store import MemoryStore
 
 (BYOL,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
 TOP1 = "linear_imagenet.top1"
@@ -83,10 +80,7 @@ def test_no_command_shows_the_evaluation_of_an_earlier_encoder(
     assert "Outdated, 0 of 1 seeds finished; results are left out" in notes
     assert reported(own_checkout, f"sqlite:///{own_checkout}/home/mlflow.db", "-from-mlflow") == ("", "outdated")
     file = str(own_checkout / "all.json")
-    with pytest.MonkeyPatch.context() as patch:  # planning all tables at all profiles would take many seconds
-        patch.setattr("harness.study.plans.profile_names", lambda: ["laptop"])
-        patch.setattr("harness.study.plans.table_ids", lambda: ["5b"])
-        assert main(["export", "results", "--out", file]) == 0
+    assert main(["export", "results", "--out", file]) == 0
     assert reported(own_checkout, file, "-from-all") == ("", "outdated")
     capsys.readouterr()
 
@@ -138,9 +132,7 @@ def test_figures_leave_out_an_outdated_pretraining(runs: RunsFolder, finish: Fin
     (runs.attempt_folder(record.key) / "spool.jsonl").write_text(json.dumps(point) + "\n")
 
     def drawn() -> tuple[bool, bool]:
-        store = MemoryStore()
-        sync_runs(runs, store, [record.key])
-        curves = CurveReader(LiveResults(store, runs), [expand_table("5b", "laptop", seeds=1, cell="byol")])
+        curves = CurveReader(LiveResults(runs), [expand_table("5b", "laptop", seeds=1, cell="byol")])
         return bool(curves.curve("5b", "byol", "pretrain.loss").lines), bool(curves.first_pretraining("5b", "byol"))
 
     assert drawn() == (True, True)
@@ -189,17 +181,6 @@ def test_an_imported_encoder_needs_no_record(runs: RunsFolder, finish: Finish) -
     record = finish(spec, results={TOP1: 52.8})
     shutil.rmtree(runs.run_folder(spec.subject))
     assert (record.inputs["imported"], read_status(runs, record.key, spec)) == ("ab", "done")
-
-
-def test_the_inputs_of_a_large_choice_fit_into_mlflow(finish: Finish) -> None:
-    """Check that 500 candidates survive the limit on the length of a tag, and that an edited digest is noticed."""
-    inputs = {f"run:{number:016x}": f"{number + 1:016x}" for number in range(500)}
-    record = replace(finish(BYOL.encoder, output="first"), inputs=inputs)
-    tags = run_tags(record, "stamp", 0)
-    assert max(map(len, tags.values())) <= 5000
-    stored = parse_mlflow_run(record.key, "run", "1", tags, {})
-    assert (stored.inputs, stored.output, stored.intact) == (inputs, "first", True)
-    assert not parse_mlflow_run(record.key, "run", "1", tags | {"harness.output": "second"}, {}).intact
 
 
 def test_a_run_that_names_itself_is_outdated(finish: Finish) -> None:

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import math
 import tempfile
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.tracking.metric_log import MetricLog, MetricPoint
-from harness.tracking.record import Record, RecordError
-from tests.support.memory_store import MemoryStore
+from harness.tracking.metric_log import MetricLog
+from harness.tracking.record import RecordError
 
 
 @pytest.fixture
@@ -85,24 +83,3 @@ def test_a_damaged_line_is_named(spool: MetricLog, line: str) -> None:
         file.write(line + "\n")
     with pytest.raises(RecordError, match=r"spool.jsonl:2 is not a valid metric"):
         spool.read()
-
-
-_POINTS = st.lists(
-    st.builds(
-        MetricPoint,
-        st.integers(0, 2**41),
-        st.integers(0, 1000),
-        st.dictionaries(st.sampled_from(["loss", "spread"]), st.floats(), min_size=1),
-    ),
-    max_size=6,
-)
-
-
-@given(_POINTS)
-def test_sending_a_log_twice_creates_no_duplicates(record: Callable[..., Record], points: list[MetricPoint]) -> None:
-    """Check that sending a metric log twice creates no duplicate points, not even of NaN."""
-    store = MemoryStore()
-    store.put(record(), points, "1", {})
-    once = {key: repr(value) for key, value in store.points["0" * 16].items()}
-    store.put(record(), points, "1", {})
-    assert {key: repr(value) for key, value in store.points["0" * 16].items()} == once

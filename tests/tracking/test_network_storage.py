@@ -18,16 +18,16 @@ from unittest.mock import Mock
 
 import pytest
 
+from harness.config.expand import expand_table
 from harness.core import storage_failures
 from harness.core.atomic_write import write_atomically
 from harness.study import running
 from harness.tracking import sqlite_file
 from harness.tracking.attempt import Attempt, attempt_is_over, begin_attempt
-from harness.tracking.local_store import open_tracking_store
+from harness.tracking.mlflow import Mlflow
 from harness.tracking.record import Record
+from harness.tracking.results import LiveResults, TrackingError
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.store import TrackingError
-from harness.tracking.sync import run_stamp
 
 KEY = "0" * 16
 
@@ -58,7 +58,6 @@ def test_the_end_of_a_watched_run_is_seen_at_once(runs: RunsFolder, record: Call
     attempt = begin_attempt(runs, KEY, lambda _: record(state="running", ended_unix_s=None))
     assert isinstance(attempt, Attempt)
     attempt.raise_if_taken_over()
-    stamp = run_stamp(runs, KEY)
     assert not attempt_is_over(attempt.folder)
     assert runs.metric_log(KEY).read() == []
     runs.metric_log(KEY).append(1, {"loss": 0.5})
@@ -66,7 +65,6 @@ def test_the_end_of_a_watched_run_is_seen_at_once(runs: RunsFolder, record: Call
     attempt.release()
     assert runs.read(KEY) == record()
     assert len(runs.metric_log(KEY).read()) == 1
-    assert run_stamp(runs, KEY) != stamp
     pause.assert_not_called()
 
 
@@ -90,26 +88,30 @@ def test_a_sweep_waits_for_hidden_records_and_names_those_that_stay_so(
     assert running.wait_for_records([late, lost], Mock(runs=runs)) == [lost]
 
 
+def create_experiment(mlflow: Mlflow, table: str) -> None:
+    mlflow.send_rows(expand_table(table, "laptop", seeds=1), [], LiveResults(None), pytest.fail)
+
+
 def test_the_database_is_used_in_turns_and_closed_after_each(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A file that stays open does not show the writes of other hosts; replacing it has the same effect."""
     file = tmp_path / "mlflow.db"
-    store = open_tracking_store(f"sqlite:///{file}")
-    store.tag_experiment("by", "another host")
+    store = Mlflow(f"sqlite:///{file}", tmp_path)
+    create_experiment(store, "5a")
     theirs = file.read_bytes()
-    store.tag_experiment("by", "this host")
+    create_experiment(store, "5b")
     write_atomically(file, theirs)
-    assert store.read_experiment_tags()["by"] == "another host"
+    assert list(store.list_experiments()) == [("laptop", "table5a")]
     monkeypatch.setattr(sqlite_file, "TURN_TIMEOUT_S", 0.0)
     with sqlite_file.take_turn(file), pytest.raises(TrackingError, match="busy"):
-        store.read_experiment_tags()
+        store.list_experiments()
 
 
 def test_storage_without_file_locks_is_used_without_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     file = tmp_path / "my home" / "mlflow.db"
     monkeypatch.setattr(fcntl, "lockf", Mock(side_effect=OSError(errno.ENOSYS, "not implemented")))
-    store = open_tracking_store(f"sqlite:///{file}")
-    store.experiment_id()
+    store = Mlflow(f"sqlite:///{file}", tmp_path)
+    store.create_database()
     with closing(sqlite3.connect(file, isolation_level=None)) as other:
         other.execute("BEGIN EXCLUSIVE")  # now SQLite gets no lock either
-        store.tag_experiment("written", "yes")
-    assert store.read_experiment_tags()["written"] == "yes"
+        create_experiment(store, "5a")
+    assert list(store.list_experiments()) == [("laptop", "table5a")]

@@ -3,29 +3,22 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterator
-from contextlib import suppress
+from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 from typing import Any
 
 import pytest
-from mlflow.tracking import MlflowClient
 
-from harness.tracking import mlflow_store
-from harness.tracking.metric_log import MetricLog, MetricPoint
-from harness.tracking.mlflow_store import MlflowStore
-from harness.tracking.record import Record
+from harness.tracking.mlflow import Mlflow
+from harness.tracking.results import TrackingError
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.store import EXPERIMENT_NAME, TrackingError
-from harness.tracking.sync import sync_runs
 from tests.support.programs.mlflow_server import MlflowServer
 from tests.support.programs.postgres import NO_POSTGRES_REASON, PostgresServer, find_postgres
 from tests.support.stress.mlflow_points import compare_with_mlflow
 from tests.support.stress.store_writers import AnswerCounts, run_writers
 
 pytestmark = [pytest.mark.server, pytest.mark.skipif(find_postgres() is None, reason=NO_POSTGRES_REASON)]
-KEY = "a" * 16
 WRITERS = 4  # number of processes; the two processes of each pair send the same runs
 SENT = 3  # how often each writer sends its runs before and after each failure
 
@@ -88,64 +81,22 @@ def test_database_and_server_are_killed_while_processes_write(empty: PostgresSer
 
 def test_a_dead_database_is_reported_at_once(
     postgres: PostgresServer,
-    record: Callable[..., Record],
+    tmp_path: Path,
     capfd: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """Check that a dead database gives a one-sentence error immediately, without MLflow's 100 seconds of retries."""
     monkeypatch.setattr("mlflow.store.db.utils.MAX_RETRY_COUNT", 10**6)  # with retries, this test would time out
-    before = MlflowStore(postgres.uri)
-    before.put(record("b" * 16), [], "1", {})
+    before = Mlflow(postgres.uri, tmp_path)
+    experiments = before.list_experiments()
     postgres.kill()
     try:
-        for store in (before, MlflowStore(postgres.uri)):
+        for store in (before, Mlflow(postgres.uri, tmp_path)):
             with pytest.raises(TrackingError, match="does not answer") as caught:
-                store.find([KEY])
+                store.list_experiments()
             assert "\n" not in str(caught.value)
     finally:
         postgres.start()
-    assert before.find(["b" * 16])["b" * 16].stamp == "1"
+    assert before.list_experiments() == experiments
     said = capfd.readouterr()
     assert (said.out, said.err) == ("", "")
-
-
-def test_duplicate_runs_are_merged(postgres: PostgresServer, record: Callable[..., Record], runs: RunsFolder) -> None:
-    """Check that a sync leaves one complete MLflow run if a repeated request has created several runs for one key."""
-    client = MlflowClient(postgres.uri)
-    store = MlflowStore(postgres.uri)
-    store.find([KEY])
-    experiment = client.get_experiment_by_name(EXPERIMENT_NAME).experiment_id
-    runs.write(record(KEY))
-    MetricLog(runs.attempt_folder(KEY) / "spool.jsonl").append(1, {"loss": 1.0})
-    tags = {"harness.key": KEY, "harness.started": "1000.5", "harness.forgotten": "0"}
-    made = [client.create_run(experiment, start_time=1_000_500, tags=tags).info.run_id for _ in range(3)]
-    assert sync_runs(runs, store, [KEY]) == [KEY]
-    (left,) = client.search_runs([experiment], f"tags.`harness.key` = '{KEY}'")
-    assert left.info.run_id in made
-    assert left.data.metrics["loss"] == 1.0
-    assert left.data.tags["harness.state"] == "done"
-
-
-def test_a_new_run_rejects_outdated_points_at_once(
-    postgres: PostgresServer, record: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Check that another sweep cannot add outdated metrics to a resumed run while MLflow creates this run."""
-    key, store, log = "c" * 16, MlflowStore(postgres.uri), mlflow_store._log_metrics
-    running = record(key, state="running", ended_unix_s=None, results={}, cost={})
-    before = [MetricPoint(1_000, 10, {"loss": 1.0}), MetricPoint(2_000, 20, {"loss": 2.0})]
-    now = [before[0], MetricPoint(3_000, 20, {"loss": 3.0})]
-
-    def late(*told: Any) -> None:
-        monkeypatch.setattr(mlflow_store, "_log_metrics", log)
-        MlflowStore(postgres.uri).put(running, before, "1", {})
-        log(*told)
-
-    monkeypatch.setattr(mlflow_store, "_log_metrics", late)
-    with suppress(TrackingError):  # another sweep may have deleted the run in MLflow
-        store.put(running, now, "2", {}, drop_count=1)
-    store.put(running, now, "2", {}, drop_count=1)
-    client = MlflowClient(postgres.uri)
-    experiment = client.get_experiment_by_name(EXPERIMENT_NAME).experiment_id
-    (run,) = client.search_runs([experiment], f"tags.`harness.key` = '{key}'")
-    history = client.get_metric_history(run.info.run_id, "loss")
-    assert [(point.step, point.value) for point in history] == [(10, 1.0), (20, 3.0)]

@@ -21,7 +21,6 @@ from harness.tracking.results import LiveResults
 from harness.tracking.results_file import FORMAT_VERSION, ResultsFile, write_results_file
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.store import TrackedRun
-from tests.support.memory_store import MemoryStore
 
 Make = Callable[..., Record]
 A, B, C = "a" * 16, "b" * 16, "c" * 16
@@ -30,16 +29,14 @@ A, B, C = "a" * 16, "b" * 16, "c" * 16
 @pytest.fixture
 def live(runs: RunsFolder, record: Make) -> LiveResults:
     """Return the results of two runs, with values that JSON cannot represent."""
-    store = MemoryStore("sqlite:///mlflow.db")
     odd = {"up": math.inf, "down": -math.inf, "x": 0.1 + 0.2}
     one = record(A, results=odd, selection={"scores": [math.inf, 1]}, notes=("passed over",))
     for each in (one, record(B, results={"x": 2.0})):
         runs.write(each)
-        store.put(each, [], "1", {"table.5b": "byol"})
     spool = MetricLog(runs.attempt_folder(A) / "spool.jsonl")
     spool.append(1, {"loss": 4.0})
     spool.append(2, {"loss": math.inf, "spread": 0.1})
-    return LiveResults(store, runs)
+    return LiveResults(runs)
 
 
 @pytest.mark.parametrize("name", ["results.json", "results.json.gz"])
@@ -48,7 +45,7 @@ def test_exported_results_are_read_back_exactly(live: LiveResults, tmp_path: Pat
     path = tmp_path / name
     assert write_results_file(path, live, [B, A, C, A], "c0ffee") == 2
     read = ResultsFile(path)
-    assert (read.uri, read.commit, read.keys()) == ("sqlite:///mlflow.db", "c0ffee", [A, B])
+    assert (read.commit, read.keys()) == ("c0ffee", [A, B])
     for key in (A, B, C):
         assert read.record(key) == live.record(key)
         assert read.curve(key) == live.curve(key)
@@ -190,9 +187,9 @@ class Curve(LiveResults):
     """The results of a single run, with the given metric values."""
 
     def __init__(self, points: list[MetricPoint]) -> None:
-        super().__init__(MemoryStore(), RunsFolder(Path("nowhere")))
+        super().__init__(RunsFolder(Path("nowhere")))
         self._points = points
-        self._looked_up = {A: TrackedRun(A, "run", "done", "")}
+        self._found = {A: TrackedRun(A, "run", "done", "")}
 
     def curve(self, _key: str) -> list[MetricPoint]:
         return self._points

@@ -24,8 +24,6 @@ from harness.tracking.record import Record
 from harness.tracking.retire import retire_run
 from harness.tracking.runs_folder import FEATURES_FOLDER, RunsFolder
 from harness.tracking.spec_file import write_spec
-from harness.tracking.sync import sync_runs
-from tests.support.memory_store import MemoryStore
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 
@@ -71,14 +69,10 @@ def test_retiring_a_candidate_retires_the_choice(runs: RunsFolder, write: Callab
 
 def test_a_retired_run_starts_from_scratch(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     """Check that a retired run starts from scratch, with its old files kept and its old metrics replaced."""
-    store = MemoryStore()
     key = write_spec(runs, tiny[0])
     first = execute_run(key, place)
     (runs.attempt_folder(key) / FEATURES_FOLDER).mkdir()
-    sync_runs(runs, store, [key])
     retire_run(runs, key, "try again")
-    sync_runs(runs, store, [key])
-    assert store.runs[key].state == "retired"
     again = execute_run(key, place)
     assert again.started_unix_s > first.started_unix_s
     assert again.results == first.results
@@ -89,11 +83,8 @@ def test_a_retired_run_starts_from_scratch(runs: RunsFolder, place: RunContext, 
     assert not (runs.attempt_folder(key) / FEATURES_FOLDER).exists(), (
         "the cached features of the retired encoder must be gone"
     )
-    sync_runs(runs, store, [key])
-    assert store.runs[key].state == "done"
-    assert len(store.points[key]) == len({(step, name) for _, step, name in store.points[key]}), (
-        "the old and the new metrics are mixed"
-    )
+    steps = [point.step for point in runs.metric_log(key).read()]
+    assert steps == sorted(set(steps)), "the old and the new metrics are mixed"
 
 
 def test_runs_that_cannot_be_retired(

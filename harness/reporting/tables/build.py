@@ -236,7 +236,7 @@ def _number_from_runs(
 def _verdict(number: CellNumber) -> Verdict | None:
     if number.paper is None or number.seeds < number.seeds_required or METRICS[number.metric].unit != "percent":
         return None
-    if number.stand_in or "unrecorded" in number.marks or not number.at_paper_scale:
+    if number.stand_in or not number.at_paper_scale:
         return None
     return judge_number(list(number.values.values()), number.paper)
 

@@ -113,7 +113,6 @@ class Difference:
         obstacles = {
             "on stand-in data": self.number.stand_in or self.baseline.stand_in,
             "on the validation split, by which settings are chosen": ".valid." in self.number.metric,
-            "on numbers that no run has recorded": "unrecorded" in (*self.number.marks, *self.baseline.marks),
             "with missing or diverged seeds": not self.is_complete,
             "from one seed": min(self.number.seeds, self.baseline.seeds) < 2,
             "from one pretraining": not self.repeats_training,

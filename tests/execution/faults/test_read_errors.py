@@ -103,7 +103,7 @@ def test_a_curve_is_not_left_out_silently(runs: RunsFolder, capsys: pytest.Captu
     """Check that reports and exports name a spool that cannot be read."""
     runs.metric_log("key").append(1, {"loss": 0.5})
     with failing("*/spool.jsonl"):
-        assert LiveResults(None, runs).curve("key") == []
+        assert LiveResults(runs).curve("key") == []
     assert "spool.jsonl cannot be read at the moment" in capsys.readouterr().err
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import csv
 import io
 from collections.abc import Callable
-from dataclasses import replace
 
 import pytest
 
@@ -18,7 +17,7 @@ COLUMNS = (
     "table,cell,metric,ours,ours_half_range,seeds,paper,paper_half_range,delta,status,verdict,"
     "run_keys,replaced,equal_to,delta_low,delta_high,"
     "ours_std,baseline,difference,difference_low,difference_high,paper_difference,difference_verdict,"
-    "collapsed,diverged,not_finite,unrecorded,trivial,grid_edge"
+    "collapsed,diverged,not_finite,trivial,grid_edge"
 )
 
 
@@ -68,14 +67,6 @@ def test_replaced_settings_and_equal_rows(example: Build) -> None:
     views = {row["cell"]: row["equal_to"] for row in _rows(example("17", "none", "laptop"))}
     assert views["byol_crop_only"] == "byol_crop_and_flip_only byol_crop_and_blur_only"
     assert not any(row["replaced"] or row["equal_to"] for row in _rows(example("9", "none")))
-
-
-def test_numbers_that_no_run_recorded(table: Build) -> None:
-    """Check the column `unrecorded`, which counts the seeds whose result in MLflow may not come from a run."""
-    made = table()
-    (cell, number), *_ = made.numbers.items()
-    forged = replace(made, numbers={**made.numbers, cell: replace(number, marks={"unrecorded": 2})})
-    assert [row["unrecorded"] for row in _rows(forged)] == ["2", *[""] * (len(made.numbers) - 1)]
 
 
 def test_quoted_cells(example: Build) -> None:

@@ -13,9 +13,7 @@ from harness.reporting.layouts.table_yaml import table_layout_ids
 from harness.reporting.seed_results import collect_results
 from harness.reporting.tables.build import build_table
 from harness.reporting.tables.notes import MISPRINTS_HEADING, note_sections
-from harness.reporting.tables.number_text import format_our_number
 from harness.reporting.tables.table import Table
-from harness.tracking.mlflow_tags import parse_mlflow_run, run_tags
 from harness.tracking.record import Record
 from harness.tracking.results import read_results
 from harness.tracking.runs_folder import RunsFolder
@@ -49,12 +47,11 @@ def test_seeds_with_different_packages_are_noted(table: Build, runs: RunsFolder,
     expansion = expand_table("5b", "laptop", seeds=2, cell="byol")
     for replicate in expansion.replicates:
         packages = [f"einops==0.{replicate.seed}", "numpy==2"]
-        record = write(replicate.encoder, "done", environment={"packages": packages})
+        write(replicate.encoder, "done", environment={"packages": packages})
     collected = collect_results(expansion, read_results(runs, (), warn=pytest.fail))
     lines = note_lines(build_table(table().layout, expansion, collected))
     assert "Made with different versions of einops (0.0 and 0.1): BYOL." in lines
     assert "numpy" not in str(lines)
-    assert parse_mlflow_run(record.key, "", "", run_tags(record, "", 0), {}).packages.split() == packages
 
 
 def test_a_table_without_finished_cells(example: Build) -> None:
@@ -121,17 +118,6 @@ def test_verdicts_are_listed_by_kind(table: Build) -> None:
     assert different == "Different: SimCLR (-9.30, 95 % interval -9.80 to -8.80)."
     assert "within the noise: BYOL + negatives (-2.00, " in undecided
     assert not any(re.search("a point|, 95 %", line) for line in note_lines(table("laptop", told)))
-
-
-def test_a_number_that_no_run_recorded(table: Build) -> None:
-    """Check that a number from MLflow is marked if nothing shows that a run recorded it."""
-    made = table()
-    cell = next(where for where, number in made.numbers.items() if number.status == "complete")
-    forged = replace(made.numbers[cell], marks={"unrecorded": 1}, verdict=None)
-    lines = note_lines(replace(made, numbers={**made.numbers, cell: forged}))
-    assert [line[0] for line in lines if "nothing shows that a run recorded it" in line] == ["¶"]
-    assert format_our_number(forged).endswith(" ¶ 1/3")
-    assert not any("¶" in line for line in note_lines(made))
 
 
 def test_the_verdict_on_a_single_run_is_marked(table: Build) -> None:

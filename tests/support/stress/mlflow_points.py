@@ -1,4 +1,4 @@
-"""Check that MLflow has each point of the metric logs exactly once, and one run for each key."""
+"""Check that MLflow has each point of the metric logs exactly once, and each result."""
 
 from __future__ import annotations
 
@@ -8,10 +8,7 @@ from dataclasses import dataclass
 
 from mlflow.tracking import MlflowClient
 
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.mlflow_tags import COST_PREFIX, KEY_TAG, RESULT_PREFIX
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.store import EXPERIMENT_NAME
 
 Points = Counter[tuple[str, str, int, int, str]]  # key, metric, step, time, value
 
@@ -26,32 +23,28 @@ class PointDifference:
 
 
 def compare_with_mlflow(runs: RunsFolder, uri: str) -> PointDifference:
-    """Compare the runs in a folder with the active MLflow runs at a tracking URI."""
+    """Compare the runs in a folder with the active MLflow runs at a tracking URI, where each must be in one row."""
     told, held = Counter(_spooled_points(runs)), Counter(_mlflow_points(uri))
     return PointDifference(told.total(), told - held, held - told)
 
 
 def _spooled_points(runs: RunsFolder) -> Iterator[tuple[str, str, int, int, str]]:
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
-        for point in MetricLog(runs.attempt_folder(key) / "spool.jsonl").read():
+        for point in runs.metric_log(key).read():
             for name, value in point.metrics.items():
                 yield key, name, point.step, point.time_unix_ms, repr(value)
         record = runs.read(key)
         assert record is not None
         ended = round((record.ended_unix_s or record.started_unix_s) * 1000)
-        for prefix, numbers in (
-            (RESULT_PREFIX, {**record.validation_score, **record.results}),
-            (COST_PREFIX, record.cost),
-        ):
-            for name, value in numbers.items():
-                yield key, f"{prefix}{name}", 0, ended, repr(float(value))
+        for name, value in (record.validation_score | record.results).items():
+            yield key, name.replace("pretrain.", "final."), 0, ended, repr(float(value))
 
 
 def _mlflow_points(uri: str) -> Iterator[tuple[str, str, int, int, str]]:
     client = MlflowClient(uri)
-    experiment = client.get_experiment_by_name(EXPERIMENT_NAME)
-    assert experiment is not None
-    for run in client.search_runs([experiment.experiment_id], max_results=50_000):
+    experiments = [experiment.experiment_id for experiment in client.search_experiments()]
+    for run in client.search_runs(experiments, max_results=50_000):
         for name in run.data.metrics:
+            role = "encoder_key" if name.startswith(("pretrain.", "final.")) else "evaluation_key"
             for metric in client.get_metric_history(run.info.run_id, name):
-                yield run.data.tags[KEY_TAG], name, metric.step, metric.timestamp, repr(metric.value)
+                yield run.data.params[role], name, metric.step, metric.timestamp, repr(metric.value)

@@ -21,14 +21,16 @@ from pathlib import Path
 from queue import Empty
 from typing import Any
 
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.mlflow_store import MlflowStore
+from harness.config.expand import expand_table
+from harness.config.expanded_table import CellReplicate, ExpandedTable
+from harness.tracking.mlflow import Mlflow
 from harness.tracking.record import Record
+from harness.tracking.results import LiveResults, TrackingError
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.store import TrackingError
-from harness.tracking.sync import sync_runs
 
-METRICS = ("pretrain.loss", "pretrain.spread", "pretrain.alignment", "learning_rate")
+METRICS = ("pretrain.loss", "pretrain.spread", "pretrain.alignment", "pretrain.learning_rate")
+# the seeds of one cell, which the writers divide among themselves; a writer that has used its own up only sends
+SEEDS = 200
 # the number of points that a run reports between two transfers to the store
 POINTS = 25
 # how often each run sends its new points to the store
@@ -52,14 +54,19 @@ class AnswerCounts:
 class Writer:
     """One of the processes that write to the store."""
 
-    def __init__(self, uri: str, folder: Path, number: int, counts: AnswerCounts) -> None:
-        self._runs, self._store = RunsFolder(folder), MlflowStore(uri)
-        self._number, self._counts = number, counts
+    def __init__(self, uri: str, folder: Path, number: int, counts: AnswerCounts, table: ExpandedTable) -> None:
+        self._runs, self._mlflow = RunsFolder(folder), Mlflow(uri, folder.parent)
+        self._number, self._counts, self._table = number, counts, table
         self._made = 0
 
     def train(self, over: Event) -> None:
         """Simulate one run: write its record and its metrics, and send them to the store repeatedly."""
-        key = f"{self._number:04x}{self._made:012x}"
+        own = self._list_seeds(self._number)
+        if self._made == len(own):
+            self.send(own[-1:])
+            return
+        replicate = own[self._made]
+        key = replicate.encoder_key
         record = Record(
             key=key,
             kind="pretrain",
@@ -71,7 +78,7 @@ class Writer:
         )
         self._made += 1
         self._runs.write(record)
-        spool = MetricLog(self._runs.attempt_folder(key) / "spool.jsonl")
+        spool = self._runs.metric_log(key)
         step = 0
         for done in range(ROUNDS):
             for _ in range(POINTS):
@@ -80,14 +87,14 @@ class Writer:
             if done == RESUMED and self._made % 2:
                 step -= POINTS // 2
                 spool.drop_after(step)
-            self.send([key, self._latest_of_the_other()])
+            self.send([replicate, *self._list_begun(self._number ^ 1)[-1:]])
             if over.is_set():
                 break
-        self._runs.write(record.with_end("done", time.time(), results={"top1": step / 7}, cost={"wall_s": 1.5}))
+        self._runs.write(record.with_end("done", time.time(), results={"pretrain.loss": step / 7}))
 
-    def send(self, keys: list[str]) -> bool:
+    def send(self, replicates: list[CellReplicate]) -> bool:
         try:
-            sync_runs(self._runs, self._store, keys)
+            self._mlflow.send_rows(self._table, replicates, LiveResults(self._runs), print)
         except TrackingError:
             self._counts.refused[self._number] += 1
             time.sleep(0.2)
@@ -98,23 +105,26 @@ class Writer:
     def send_the_rest(self) -> int:
         """Send all remaining data; return how often the store has not answered this writer."""
         ends = time.monotonic() + END_SECONDS
-        while not self.send(self._keys(self._number)):
+        while not self.send(self._list_begun(self._number) + self._list_begun(self._number ^ 1)):
             assert time.monotonic() < ends, "the store has not come back in time"
         return int(self._counts.refused[self._number])
 
-    def _latest_of_the_other(self) -> str:
-        return max(self._keys(self._number ^ 1), default="none")
+    def _list_seeds(self, number: int) -> list[CellReplicate]:
+        return list(self._table.replicates[number :: len(self._counts.answered)])
 
-    def _keys(self, number: int) -> list[str]:
-        return [path.parent.name for path in self._runs.path.glob(f"{number:04x}*/record.json")]
+    def _list_begun(self, number: int) -> list[CellReplicate]:
+        return [one for one in self._list_seeds(number) if self._runs.record_file(one.encoder_key).exists()]
 
 
-def _write(uri: str, folder: Path, number: int, begin: Any, over: Event, queue: Any, counts: AnswerCounts) -> None:
+def _write(
+    uri: str, folder: Path, number: int, table: ExpandedTable, begin: Any, over: Event, queue: Any, counts: AnswerCounts
+) -> None:
     tempfile.tempdir = tempfile.mkdtemp(dir=folder.parent)  # MLflow puts its lock files into this folder
-    writer = Writer(uri, folder, number, counts)
+    writer = Writer(uri, folder, number, counts, table)
     begin.wait(START_SECONDS)
     while not over.is_set():
         writer.train(over)
+    begin.wait(END_SECONDS)  # as with two sweeps of one table, each ends only when all runs have
     queue.put(writer.send_the_rest())
 
 
@@ -124,8 +134,9 @@ def _start_writers(writers: int, uri: str, folder: Path, *shared: Any) -> None:
     If one writer fails, or if this process gets SIGTERM, the other writers are ended too.
     """
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))
+    table = expand_table("5b", "laptop", SEEDS, "byol")
     processes = [
-        get_context("fork").Process(target=_write, args=(uri, folder, number, *shared), daemon=True)
+        get_context("fork").Process(target=_write, args=(uri, folder, number, table, *shared), daemon=True)
         for number in range(writers)
     ]
     for process in processes:
@@ -150,6 +161,7 @@ def run_writers(uri: str, folder: Path, writers: int, meanwhile: Callable[[Answe
         begin.wait(START_SECONDS)
         meanwhile(counts)
         over.set()
+        begin.wait(END_SECONDS)
         ends = time.monotonic() + END_SECONDS + 60
         refusals: list[int] = []
         while len(refusals) < writers:

@@ -1,0 +1,637 @@
+"""Show experiments in MLflow, and read their results from there.
+
+An experiment at a profile is one MLflow experiment. Each cell and seed is one MLflow run, here called a row, which
+joins a pretraining and its evaluation: their settings are its parameters, their curves and scores its metrics, and
+their records its tags. One more MLflow run has the definition and the tables as artifacts.
+
+Records are the log from which MLflow is filled. Sending compares each row with its records, and adds what is missing,
+so it can be interrupted, repeated, and done by several commands at once. MLflow cannot take back a metric or a
+parameter; a row with a wrong one is deleted and sent anew.
+"""
+
+from __future__ import annotations
+
+import getpass
+import hashlib
+import json
+import logging
+import math
+import os
+import re
+import sys
+import tempfile
+import textwrap
+import time
+from collections import defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import asdict, dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+from urllib.parse import quote, unquote
+
+# By default, MLflow repeats a failed call for four minutes, so a dead server would delay every report.
+os.environ.setdefault("MLFLOW_HTTP_REQUEST_MAX_RETRIES", "1")
+os.environ.setdefault("MLFLOW_HTTP_REQUEST_TIMEOUT", "10")
+os.environ.setdefault("PGCONNECT_TIMEOUT", "10")
+os.environ.setdefault("MLFLOW_DISABLE_TELEMETRY", "true")
+os.environ.setdefault("MLFLOW_SUPPRESS_PRINTING_URL_TO_STDOUT", "true")
+os.environ.setdefault("MLFLOW_ENABLE_ARTIFACTS_PROGRESS_BAR", "false")
+os.environ.setdefault("GIT_PYTHON_REFRESH", "quiet")
+
+# MLflow must be imported after its environment variables are set
+from mlflow import MlflowClient
+from mlflow.entities import Experiment, Metric, Param, Run, RunTag
+from mlflow.exceptions import MlflowException
+from mlflow.store.entities import PagedList
+from sqlalchemy import Connection, Engine, NullPool, create_engine, event, text
+from sqlalchemy.exc import DBAPIError, SQLAlchemyError
+
+from harness.config.expanded_table import CellReplicate, ExpandedTable
+from harness.core.atomic_write import link_once, temporary_path, write_atomically, write_durably
+from harness.core.redaction import escape_controls, mask_secrets
+from harness.core.storage_failures import make_folder, shared_path_exists
+from harness.specs.metrics import is_test_metric
+from harness.tracking.metric_log import MetricLog, MetricPoint
+from harness.tracking.record import FINISHED_STATES, Record, RecordError, parse_record
+from harness.tracking.results import DEFINITION_FILE, Copy, LiveResults, TrackingError, find_seed_state
+from harness.tracking.sqlite_file import ARTIFACTS_FOLDER, SQLITE_PREFIX, connection_uri, find_sqlite_file, take_turn
+
+ROW_TAG = "harness.row"  # identifies a row, which people may rename
+RECORDS_TAG = "harness.records"  # JSON, in numbered parts
+FILES_ROW = "definition and tables"
+VIEW_NAME = "harness"
+CHARACTERS_PER_TAG = 5000  # every store accepts this many
+CHARACTERS_PER_PARAMETER = 6000
+RUNS_PER_PAGE = 200  # a server can answer this within ten seconds
+SEND_ATTEMPTS = 4
+POSTGRES_LOCK_ID = 5_716_093  # any number that no other program uses
+STATUS_BY_STATE = {
+    "pending": "SCHEDULED",
+    "running": "RUNNING",
+    "done": "FINISHED",
+    "failed": "FAILED",
+    "diverged": "FAILED",
+    "stopped": "KILLED",
+    "retired": "KILLED",
+    "outdated": "KILLED",
+}
+
+Warn = Callable[[str], None]
+Item = TypeVar("Item")
+
+
+@dataclass(frozen=True)
+class Row:
+    """One cell and seed as MLflow should show it; `logs` has the curves of its encoder and of its evaluation."""
+
+    name: str
+    status: str
+    records: dict[str, Record]
+    logs: dict[str, tuple[Record, MetricLog]]
+    parameters: dict[str, str]
+    scores: dict[str, Metric]
+    tags: dict[str, str]
+
+    @property
+    def started_unix_ms(self) -> int:
+        return round(1000 * min(record.started_unix_s for record in self.records.values()))
+
+    @property
+    def ended_unix_ms(self) -> int:
+        return round(1000 * max(record.ended_unix_s or record.started_unix_s for record in self.records.values()))
+
+
+def build_row(expansion: ExpandedTable, replicate: CellReplicate, results: LiveResults) -> Row | None:
+    """Return the row of a cell and seed; None if none of its runs has begun here, or if a record cannot be read."""
+    runs = results.find(replicate.keys)
+    records = {key: record for key in runs if (record := results.record(key))}
+    if not results.has_begun(replicate) or not results.unreadable.isdisjoint(replicate.keys):
+        return None
+    state = find_seed_state(replicate, runs)
+    for unfinished in ("retired", "running"):
+        if state == "pending" and any(run.state == unfinished for run in runs.values()):
+            state = unfinished
+
+    logs = {}
+    if replicate.encoder_key in records:
+        logs["encoder"] = records[replicate.encoder_key], results.metric_log(replicate.encoder_key)
+    if replicate.evaluation_key in records and replicate.evaluation_key != replicate.encoder_key:
+        logs["evaluation"] = records[replicate.evaluation_key], results.metric_log(replicate.evaluation_key)
+    finished = [record for record, _ in logs.values() if runs[record.key].state in FINISHED_STATES]
+    scores = {}
+    for record in finished:
+        ended_unix_ms = round(1000 * (record.ended_unix_s or record.started_unix_s))
+        for metric, value in runs[record.key].results.items():
+            if not (is_test_metric(metric) and _hides_test_results(expansion)):
+                column = re.sub(r"^pretrain\.", "final.", metric)  # its curve has the name already
+                scores[column] = Metric(column, value, ended_unix_ms, 0)
+
+    settings = {**expansion.cell_settings[replicate.cell], "cell": replicate.cell, "seed": replicate.seed}
+    settings |= {"encoder_key": replicate.encoder_key, "evaluation_key": replicate.evaluation_key}
+    name = _name_row(replicate)
+    tags = {
+        ROW_TAG: name,
+        "state": state,
+        "collapsed": str(any(record.flags.get("collapsed") for record in finished)),
+        "error": " ".join(record.error for record in records.values() if record.error)[:CHARACTERS_PER_TAG],
+        **_pack_records(records.values()),
+        # changes with new points, and is sent last, so that it shows that everything else has arrived
+        "harness.stamp": _digest(repr((sorted(scores), [_measure_log(log) for _, log in logs.values()])).encode()),
+    }
+    parameters = {setting: str(value)[:CHARACTERS_PER_PARAMETER] for setting, value in settings.items()}
+    return Row(name, STATUS_BY_STATE[state], records, logs, parameters, scores, tags)
+
+
+def _name_row(replicate: CellReplicate) -> str:
+    return f"{replicate.cell}/seed{replicate.seed}"
+
+
+def _hides_test_results(expansion: ExpandedTable) -> bool:
+    """Return whether test results are no metrics, because sorting a sweep by them would choose on the test split."""
+    experiment = expansion.experiment
+    return experiment.test == "none" or (experiment.test != "all" and bool(experiment.varied))
+
+
+def _measure_log(log: MetricLog) -> int:
+    if not shared_path_exists(log.path):
+        return 0
+    with log.path.open("rb") as file:  # NFS asks its server for the size only when a file is opened
+        return os.fstat(file.fileno()).st_size
+
+
+def _pack_records(records: Collection[Record]) -> dict[str, str]:
+    """Return records as tags, which a search returns; their specs are left out, because the parameters have them."""
+    content = json.dumps([asdict(replace(record, spec={})) for record in records], separators=(",", ":"))
+    starts = range(0, len(content), CHARACTERS_PER_TAG)
+    return {f"{RECORDS_TAG}.{part}": content[start : start + CHARACTERS_PER_TAG] for part, start in enumerate(starts)}
+
+
+def _unpack_records(run: Run) -> list[Record]:
+    """Return the records in the tags of a row; raise ValueError if they are damaged."""
+    parts: list[str] = []
+    while part := run.data.tags.get(f"{RECORDS_TAG}.{len(parts)}"):
+        parts.append(part)
+    records, _ = json.JSONDecoder().raw_decode("".join(parts) or "[]")  # longer records may have left parts behind
+    if not isinstance(records, list):
+        raise ValueError("they are no list")
+    return [parse_record(record) for record in records]
+
+
+def _read_curves(row: Row) -> tuple[dict[str, str], list[Metric]]:
+    """Return the points of a row's curves, and parameters that change whenever earlier points become invalid.
+
+    MLflow refuses to change a parameter, so a command with outdated points cannot add them to the present ones.
+    """
+    versions, metrics = {}, []
+    for role, (record, log) in row.logs.items():
+        points, drop_count = log.history()
+        versions[f"{role}_attempt"] = f"{record.started_unix_s!r}/{drop_count}"
+        for point in points:
+            metrics += [Metric(name, value, point.time_unix_ms, point.step) for name, value in point.metrics.items()]
+    return versions, metrics
+
+
+def _is_complete(run: Run, row: Row) -> bool:
+    return (
+        run.info.status == row.status
+        and row.tags.items() <= run.data.tags.items()
+        and row.parameters.items() <= run.data.params.items()
+        and all(_has_score(run, name, row) for name in row.scores)
+    )
+
+
+def _can_be_completed(run: Run, row: Row, parameters: Mapping[str, str], curves: Collection[Metric]) -> bool:
+    scores = run.data.metrics.keys() - {metric.key for metric in curves}
+    has_right_scores = all(_has_score(run, name, row) for name in scores)
+    return has_right_scores and run.data.params.items() <= parameters.items()
+
+
+def _has_score(run: Run, name: str, row: Row) -> bool:
+    if name not in run.data.metrics or name not in row.scores:
+        return False
+    stored = _restore_infinity(run.data.metrics[name])
+    recorded = _restore_infinity(row.scores[name].value)
+    return stored == recorded or (math.isnan(stored) and math.isnan(recorded))
+
+
+def _restore_infinity(value: float) -> float:
+    """Undo that MLflow stores an infinite number as the largest finite one."""
+    return math.copysign(math.inf, value) if abs(value) >= sys.float_info.max else value
+
+
+def _describe_view(expansion: ExpandedTable) -> str:
+    """Return the columns of an experiment's page, as MLflow's button `Share` saves them: validation results first."""
+    replicates = {replicate.cell: replicate for replicate in expansion.replicates}.values()
+    metrics = [replicate.validation_metric for replicate in replicates]
+    if not _hides_test_results(expansion):
+        metrics += [replicate.test_metric for replicate in replicates]
+    columns = [f"metrics.`{metric}`" for metric in dict.fromkeys(metrics) if metric]
+    columns += [f"params.`{setting}`" for setting in expansion.experiment.varied]
+    columns += ["metrics.`pretrain.loss`", "tags.`state`", "tags.`collapsed`"]
+    widths = {"attributes.`Run Name`": 320} | dict.fromkeys(columns, 200)
+    return json.dumps({"selectedColumns": columns, "columnOrder": list(widths), "columnWidths": widths})
+
+
+class Mlflow:
+    """The experiments of one person in an MLflow server or database.
+
+    Every method raises TrackingError if MLflow cannot be used.
+
+    Args:
+        uri: the address of the server or database.
+        home: the folder whose `artifacts` a database server gets, because it cannot keep files itself.
+        owner: the person; by default, MLflow's account or else the login. A SQLite file has no owners.
+
+    """
+
+    def __init__(self, uri: str, home: Path, owner: str = "") -> None:
+        for library in ("alembic", "mlflow", "sqlalchemy"):
+            logging.getLogger(library).setLevel(logging.CRITICAL)  # their errors reach the user as one sentence
+        self.uri = uri
+        self._file = find_sqlite_file(uri)
+        self._artifacts = (self._file.parent if self._file else home) / ARTIFACTS_FOLDER
+        self._owner = "" if self._file else owner or _find_user()
+        self._client: MlflowClient | None = None
+
+    # Sending
+
+    def sync_experiment(
+        self, expansion: ExpandedTable, results: LiveResults, warn: Warn
+    ) -> tuple[int, dict[str, Copy]]:
+        """Send the rows that differ from their records; return their number, and where MLflow has each run.
+
+        The rows of which this home has no record are returned too, with MLflow's records.
+        """
+        has_begun = any(map(results.has_begun, expansion.replicates))
+        experiment_id = self._open_experiment(expansion) if has_begun else self._find_experiment_id(expansion)
+        if experiment_id is None:
+            return 0, {}
+        stored = defaultdict[str, list[Run]](list)
+        for run in self._search_runs(experiment_id):
+            stored[run.data.tags.get(ROW_TAG, "")].append(run)
+
+        sent, copies, elsewhere = 0, {}, []
+        for replicate in expansion.replicates:
+            runs = stored[_name_row(replicate)]
+            if not results.has_begun(replicate):
+                elsewhere += [run for run in runs if run.data.params.get("evaluation_key") == replicate.evaluation_key]
+                continue
+            with _warn_if_unreadable(warn):
+                row = build_row(expansion, replicate, results)
+                if row is None:
+                    continue
+                if len(runs) == 1 and _is_complete(runs[0], row):
+                    run_id = runs[0].info.run_id
+                else:
+                    run_id = self._send_row(experiment_id, row)
+                    sent += 1
+                for key, record in row.records.items():
+                    copies[key] = Copy(record, experiment_id, run_id)
+        return sent, self._parse_rows(elsewhere, warn) | copies
+
+    def send_rows(
+        self, expansion: ExpandedTable, replicates: Sequence[CellReplicate], results: LiveResults, warn: Warn
+    ) -> None:
+        """Send a few rows, without listing all others."""
+        experiment_id = self._open_experiment(expansion)
+        for replicate in replicates:
+            with _warn_if_unreadable(warn):
+                if row := build_row(expansion, replicate, results):
+                    self._send_row(experiment_id, row)
+
+    def _send_row(self, experiment_id: str, row: Row) -> str:
+        versions, curves = _read_curves(row)
+        parameters = row.parameters | versions
+
+        def send(client: MlflowClient) -> str:
+            run = _find_only_run(client, experiment_id, row.name)
+            if run and not _can_be_completed(run, row, parameters, curves):
+                client.delete_run(run.info.run_id)
+                run = None
+            run = run or _create_run(client, experiment_id, row.name, row.started_unix_ms)
+            run_id: str = run.info.run_id
+            if _is_complete(run, row):
+                return run_id
+            client.log_batch(run_id, params=[Param(*item) for item in parameters.items() - run.data.params.items()])
+            # MLflow ignores a point that it has already, with the same time, update and value
+            client.log_batch(run_id, metrics=[*curves, *row.scores.values()])
+            if row.status in ("RUNNING", "SCHEDULED"):
+                client.update_run(run_id, row.status)
+            else:
+                client.set_terminated(run_id, row.status, row.ended_unix_ms)
+            tags = {"harness.sent": str(time.time_ns()), **row.tags}
+            client.log_batch(run_id, tags=[RunTag(*item) for item in tags.items()])
+            return run_id
+
+        return self._repeat_on_conflict(send)
+
+    def send_files(self, expansion: ExpandedTable, files: Mapping[str, bytes]) -> None:
+        """Make files the artifacts of an experiment, by their names, unless MLflow has no row of it."""
+        experiment_id = self._find_experiment_id(expansion)
+        if experiment_id is None:
+            return
+        digests = {f"harness.file.{_digest(name.encode())}": _digest(content) for name, content in files.items()}
+
+        def send(client: MlflowClient) -> str:
+            run = _find_only_run(client, experiment_id, FILES_ROW) or _create_run(client, experiment_id, FILES_ROW)
+            run_id: str = run.info.run_id
+            if digests.items() <= run.data.tags.items():
+                return run_id
+            with tempfile.TemporaryDirectory() as temporary:
+                folder = self._find_local_artifacts(run) or Path(temporary)
+                for name, content in files.items():
+                    write_atomically(folder / name, content)
+                if not self._file:
+                    client.log_artifacts(run_id, temporary)
+            client.set_terminated(run_id)
+            client.log_batch(run_id, tags=[RunTag(*item) for item in digests.items()])
+            return run_id
+
+        self._repeat_on_conflict(send)
+
+    def delete_rows(self, keys: Collection[str]) -> None:
+        """Delete the rows whose encoder or evaluation is one of these runs."""
+        for experiment in self._search_experiments():
+            for run in self._search_runs(experiment.experiment_id):
+                if run.data.params.get("encoder_key") in keys or run.data.params.get("evaluation_key") in keys:
+                    with self._connect(writes=True) as client:
+                        client.delete_run(run.info.run_id)
+
+    def _repeat_on_conflict(self, send: Callable[[MlflowClient], str]) -> str:
+        """Send a row; try again if another command has deleted it or has set its parameters meanwhile."""
+        with self._connect(writes=True) as client:
+            for _ in range(SEND_ATTEMPTS - 1):
+                try:
+                    return send(client)
+                except MlflowException as error:
+                    if error.error_code not in ("INVALID_PARAMETER_VALUE", "BAD_REQUEST"):
+                        raise
+            return send(client)
+
+    def _open_experiment(self, expansion: ExpandedTable) -> str:
+        """Return the id of an experiment, which is created or restored if necessary."""
+        name = self._name_experiment(expansion)
+        tags = {
+            "harness.name": expansion.name,
+            "harness.profile": expansion.profile,
+            "harness.owner": self._owner,
+            "mlflow.experimentKind": "custom_model_development",  # or its page has the menu for language models
+            f"mlflow.sharedViewState.{VIEW_NAME}": _describe_view(expansion),
+        }
+        with self._connect(writes=True) as client:
+            experiment = client.get_experiment_by_name(name)
+            if experiment is None:
+                is_server = self.uri.startswith(("http://", "https://"))
+                try:
+                    return str(client.create_experiment(name, None if is_server else str(self._artifacts), tags))
+                except MlflowException:
+                    experiment = client.get_experiment_by_name(name)  # another command may have been faster
+                    if experiment is None:
+                        raise
+            if experiment.lifecycle_stage == "deleted":
+                client.restore_experiment(experiment.experiment_id)
+            for tag, value in tags.items() - experiment.tags.items():
+                client.set_experiment_tag(experiment.experiment_id, tag, value)
+        return str(experiment.experiment_id)
+
+    def _name_experiment(self, expansion: ExpandedTable) -> str:
+        if self._owner:
+            return f"{expansion.name} ({expansion.profile}, {self._owner})"
+        return f"{expansion.name} ({expansion.profile})"
+
+    # Reading
+
+    def list_experiments(self) -> dict[tuple[str, str], str]:
+        """Return the id of each experiment, by its profile and its name."""
+        found = self._search_experiments()
+        return {(one.tags.get("harness.profile", ""), one.tags["harness.name"]): one.experiment_id for one in found}
+
+    def read_copies(self, warn: Warn) -> dict[str, Copy]:
+        """Return the runs of all experiments by their keys."""
+        runs = []
+        for experiment in self._search_experiments():
+            runs += self._search_runs(experiment.experiment_id)
+        if not runs and self._owner:
+            remedy = "end the address with #NAME to read those of another account"
+            warn(f"MLflow at {mask_secrets(self.uri)} has no runs of {self._owner}; {remedy}")
+        return self._parse_rows(runs, warn)
+
+    def read_definitions(self, profile: str, warn: Warn) -> dict[str, str]:
+        """Return the definitions of custom experiments by their names; of several, the one of this profile."""
+        experiments = sorted(self._search_experiments(), key=lambda one: one.tags.get("harness.profile") == profile)
+        has_definition = f"tags.`harness.file.{_digest(DEFINITION_FILE.encode())}` != ''"
+        definitions = {}
+        for experiment in experiments:
+            for run in self._search_runs(experiment.experiment_id, has_definition):
+                try:
+                    definitions[experiment.tags["harness.name"]] = self._read_artifact(run, DEFINITION_FILE)
+                except TrackingError as error:
+                    warn(f"{error}; the definition of {escape_controls(experiment.name)} is left out")
+        return definitions
+
+    def _read_artifact(self, run: Run, name: str) -> str:
+        with self._connect() as client, tempfile.TemporaryDirectory() as temporary:
+            if not self._file:
+                client.download_artifacts(run.info.run_id, name, temporary)
+            folder = self._find_local_artifacts(run) or Path(temporary)
+            return (folder / name).read_text(encoding="utf-8", errors="replace")
+
+    def _find_local_artifacts(self, run: Run) -> Path | None:
+        """Return the artifacts' folder beside a SQLite file; that in a moved or foreign file could be anywhere."""
+        return self._artifacts / quote(run.info.run_id, safe="") / "artifacts" if self._file else None
+
+    def _parse_rows(self, runs: Sequence[Run], warn: Warn) -> dict[str, Copy]:
+        """Return the records in rows by their keys; of a run that is in several rows, the one that was sent last."""
+        copies = {}
+        for run in sorted(runs, key=lambda run: run.data.tags.get("harness.sent", "")):
+            try:
+                records = _unpack_records(run)
+            except (RecursionError, ValueError):
+                warn(f"the tags of the run {escape_controls(run.info.run_name)} in MLflow are damaged; it is left out")
+                continue
+            for record in records:
+                names = [name for name in run.data.metrics if name.startswith(f"{record.kind}.")]
+                read_curve = partial(self._read_curve, run.info.run_id, names)
+                copies[record.key] = Copy(record, run.info.experiment_id, run.info.run_id, read_curve)
+        return copies
+
+    def _read_curve(self, run_id: str, names: Sequence[str]) -> list[MetricPoint]:
+        points = defaultdict[tuple[int, int], dict[str, float]](dict)
+        with self._connect() as client:
+            for name in names:
+                for metric in client.get_metric_history(run_id, name):
+                    points[metric.step, metric.timestamp][name] = _restore_infinity(metric.value)
+        return [MetricPoint(time_unix_ms, step, metrics) for (step, time_unix_ms), metrics in sorted(points.items())]
+
+    def _find_experiment_id(self, expansion: ExpandedTable) -> str | None:
+        if self._file and not shared_path_exists(self._file):
+            return None
+        with self._connect() as client:
+            experiment = client.get_experiment_by_name(self._name_experiment(expansion))
+        return None if experiment is None or experiment.lifecycle_stage == "deleted" else experiment.experiment_id
+
+    def _search_experiments(self) -> list[Experiment]:
+        if self._file and not shared_path_exists(self._file):
+            return []
+        found = self._read_pages(lambda client, token: client.search_experiments(page_token=token))
+        return [one for one in found if "harness.name" in one.tags and one.tags.get("harness.owner", "") == self._owner]
+
+    def _search_runs(self, experiment_id: str, condition: str = "") -> list[Run]:
+        return self._read_pages(
+            lambda client, token: client.search_runs(
+                [experiment_id], condition, max_results=RUNS_PER_PAGE, page_token=token
+            )
+        )
+
+    def _read_pages(self, search: Callable[[MlflowClient, str | None], PagedList[Item]]) -> list[Item]:
+        items, token = [], None
+        while True:
+            with self._connect() as client:
+                page = search(client, token)
+            items += page
+            token = page.token
+            if not token:
+                return items
+
+    # Connecting
+
+    def create_database(self) -> None:
+        """Make sure that the database has its tables."""
+        with self._connect():
+            return
+
+    @contextmanager
+    def _connect(self, *, writes: bool = False) -> Iterator[MlflowClient]:
+        """Yield MLflow's client, and turn all of its errors into TrackingError."""
+        where = f"MLflow at {mask_secrets(self.uri)}"
+        try:
+            with ExitStack() as stack:
+                if self._file:
+                    # MLflow itself would try for minutes
+                    if (writes or not shared_path_exists(self._file)) and not _is_writable(self._file):
+                        raise TrackingError(f"{where} cannot be written")
+                    stack.enter_context(_open_sqlite_file(self._file))
+                if self._client is None:
+                    with _lock_schema(self.uri):
+                        self._client = MlflowClient(connection_uri(self.uri))
+                yield self._client
+        except (MlflowException, SQLAlchemyError, OSError, ImportError) as error:  # a database's driver may be missing
+            if isinstance(error, MlflowException) and error.get_http_status_code() in (401, 403):
+                remedy = "MLFLOW_TRACKING_USERNAME and MLFLOW_TRACKING_PASSWORD must name an account with write access"
+                raise TrackingError(f"{where} refuses this account: {remedy}") from error
+            reason = mask_secrets(_find_cause(error))  # before it is cut, or a part of a password might stay
+            raise TrackingError(f"{where} does not answer: {textwrap.shorten(reason, 120)}") from error
+
+
+def _find_user() -> str:
+    try:
+        return os.environ.get("MLFLOW_TRACKING_USERNAME") or getpass.getuser()
+    except (KeyError, OSError):  # the user of a container may have no name
+        return str(os.getuid())
+
+
+def _digest(content: bytes) -> str:
+    return hashlib.sha256(content).hexdigest()[:16]
+
+
+@contextmanager
+def _warn_if_unreadable(warn: Warn) -> Iterator[None]:
+    try:
+        yield
+    except RecordError as error:
+        warn(str(error))
+    except OSError as error:  # shared storage fails now and then
+        warn(f"{error.filename} cannot be read at the moment ({error.strerror}); MLflow gets its run later")
+
+
+def _find_only_run(client: MlflowClient, experiment_id: str, name: str) -> Run | None:
+    """Return the run of a row, and delete its duplicates; all commands keep the same one."""
+    runs = client.search_runs([experiment_id], f"tags.`{ROW_TAG}` = '{name}'")
+    runs.sort(key=lambda run: run.info.run_id)
+    for duplicate in runs[1:]:
+        client.delete_run(duplicate.info.run_id)
+    return runs[0] if runs else None
+
+
+def _create_run(client: MlflowClient, experiment_id: str, name: str, started_unix_ms: int | None = None) -> Run:
+    """Create the run of a row; raise MlflowException if another command has created the one that is kept."""
+    created = client.create_run(experiment_id, started_unix_ms, {ROW_TAG: name}, name)
+    run = _find_only_run(client, experiment_id, name)
+    if run is None or run.info.run_id != created.info.run_id:
+        raise MlflowException.invalid_parameter_value(f"another command is also sending {name}")
+    return run
+
+
+def _find_cause(error: BaseException) -> BaseException:
+    """Return the database's own error without the lines that SQLAlchemy and MLflow add, or else `error`."""
+    link: BaseException | None = error
+    while link is not None:
+        if isinstance(link, DBAPIError) and link.orig is not None:
+            return link.orig
+        link = link.__cause__ or link.__context__
+    return error
+
+
+def _is_writable(file: Path) -> bool:
+    folder = next(parent for parent in file.parents if parent.exists())  # SQLite writes its journal there
+    if shared_path_exists(file) and not os.access(file, os.W_OK):
+        return False
+    return folder.is_dir() and os.access(folder, os.W_OK)
+
+
+_sqlite_engines: set[Engine] = set()  # those that may have a file open; MLflow's client has no way to close it
+
+
+@event.listens_for(Engine, "engine_connect")
+def _remember_engine(connection: Connection) -> None:
+    if connection.dialect.name == "sqlite":
+        _sqlite_engines.add(connection.engine)
+
+
+@contextmanager
+def _open_sqlite_file(file: Path) -> Iterator[None]:
+    """Take a turn with a SQLite file, create it if necessary, and close it before another host gets its turn."""
+    make_folder(file.parent)
+    with take_turn(file):
+        if not shared_path_exists(file):
+            _create_sqlite_file(file)
+        try:
+            yield
+        finally:
+            for engine in _sqlite_engines.copy():
+                if unquote(engine.url.database or "").endswith(file.name):
+                    _sqlite_engines.discard(engine)
+                    engine.dispose()
+
+
+def _create_sqlite_file(file: Path) -> None:
+    """Create a SQLite file with all its tables or not at all, because MLflow cannot complete a half-made one."""
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as folder:
+        MlflowClient(f"{SQLITE_PREFIX}{folder}/empty.db").search_experiments(max_results=1)
+        content = Path(folder, "empty.db").read_bytes()
+    temporary = temporary_path(file.with_name(Path(folder).name))  # another thread may be doing the same
+    write_durably(temporary, lambda opened: opened.write(content))
+    try:
+        link_once(temporary, file)
+    finally:
+        temporary.unlink()
+
+
+@contextmanager
+def _lock_schema(uri: str) -> Iterator[None]:
+    """Keep other hosts from creating the tables of a PostgreSQL database; MLflow's own lock works only on one.
+
+    This also raises an error at once if the database does not answer, where MLflow would try for 100 seconds.
+    """
+    if not uri.startswith("postgresql"):
+        yield
+        return
+    with create_engine(uri, poolclass=NullPool).begin() as connection:
+        connection.execute(text("SET LOCAL lock_timeout = '60s'"))  # its owner may have lost the connection
+        connection.execute(text("SELECT pg_advisory_xact_lock(:lock)"), {"lock": POSTGRES_LOCK_ID})
+        if not connection.scalar(text("SELECT to_regclass('alembic_version')")):
+            yield
+            return
+    yield  # the tables exist, so no lock is needed

@@ -1,0 +1,45 @@
+"""Write the records and curves of runs into a home, without executing anything."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from typing import Any
+
+from harness.config.expanded_table import ExpandedTable
+from harness.specs.base import Spec
+from harness.specs.run_key import run_key, to_json_value
+from harness.study.saving import save_experiment
+from harness.study.study import Study
+from harness.tracking.record import Record, RunState
+from harness.tracking.run_index import add_to_index
+from harness.tracking.runs_folder import RunsFolder
+
+TOP1, VALID_TOP1 = "linear_imagenet.top1", "linear_imagenet.valid.top1"
+
+
+def write_run(
+    runs: RunsFolder, spec: Spec, state: RunState = "done", updates: Iterable[int] = (1, 2, 3), **changes: Any
+) -> None:
+    """Write the record of a run, and append a loss for each of these updates to its curve."""
+    key = run_key(spec)
+    fields = {"started_unix_s": 1_000.5, "ended_unix_s": None if state == "running" else 2_000.25, "environment": {}}
+    runs.write(Record(key=key, kind=spec.kind, state=state, spec=to_json_value(spec), commit="c0", **fields | changes))
+    for update in updates:
+        runs.metric_log(key).append(update, {f"{spec.kind}.loss": 1 / (update + 2)})
+
+
+def write_sweep(rates: Sequence[float] = (0.1, 0.2), finished: bool = True, seeds: int = 1) -> ExpandedTable:
+    """Save the sweep `rates` in HARNESS_HOME, and return its trained cells.
+
+    The validation result of a finished run is 100 times its learning rate plus its seed, and its test result is 1 less.
+    """
+    study = Study("byol_r50_300ep", grid={"optimizer.base_lr": list(rates)}, seeds=seeds, name="rates")
+    (expansion,) = study.selection.expansions
+    save_experiment(expansion.experiment, expansion)
+    add_to_index(study.site.home, expansion)
+    trained = expansion.with_cells([replicate.cell for replicate in expansion.replicates if replicate.pretraining])
+    for replicate in trained.replicates if finished else ():
+        score = 100 * replicate.settings["optimizer.base_lr"] + replicate.seed
+        write_run(study.site.runs, replicate.encoder, results={"pretrain.loss": 0.25}, flags={"collapsed": False})
+        write_run(study.site.runs, replicate.evaluation, results={VALID_TOP1: score, TOP1: score - 1})
+    return trained

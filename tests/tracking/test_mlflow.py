@@ -1,0 +1,309 @@
+"""Check what a person finds in MLflow, with its own client, and that MLflow alone gives the tables of the records."""
+
+from __future__ import annotations
+
+import errno
+import math
+import os
+import shutil
+import threading
+from pathlib import Path
+from typing import Any
+
+import pytest
+from mlflow import MlflowClient
+from mlflow.entities import Run
+
+import harness
+from harness.cli import main
+from harness.launch.site import Site, read_site
+from harness.study.sync import BackgroundSync
+from harness.tracking.mlflow import Mlflow
+from harness.tracking.results import LiveResults, TrackingError
+from tests.support.programs.ports import free_port
+from tests.support.small_disk import mount_small_disk
+from tests.support.stress.mlflow_points import compare_with_mlflow
+from tests.support.written_runs import TOP1, VALID_TOP1, write_run, write_sweep
+
+SYNC = ["mlflow", "sync"]
+
+
+@pytest.fixture(autouse=True)
+def site(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
+    monkeypatch.delenv("MLFLOW_TRACKING_URI", raising=False)
+    monkeypatch.setattr("harness.study.report._write_custom_page", lambda *_: ())  # its figure takes seconds
+    return read_site()
+
+
+def find_runs(site: Site, name: str = "rates (laptop)", condition: str = "params.seed != ''") -> list[Run]:
+    client = MlflowClient(site.tracking_uri)
+    experiment = client.get_experiment_by_name(name).experiment_id
+    return list(client.search_runs([experiment], condition, order_by=["attributes.run_name"]))
+
+
+def assert_each_point_once(site: Site) -> None:
+    found = compare_with_mlflow(site.runs, site.tracking_uri)
+    assert found.points
+    assert (found.lost, found.doubled) == ({}, {})
+
+
+def test_a_sweep_has_a_row_for_each_cell_and_seed_with_settings_validation_result_and_curves(site: Site) -> None:
+    write_sweep(seeds=2)
+    assert main(["report", "rates"]) == 0
+    rows = find_runs(site)
+    data = [row.data for row in rows]
+    shown = [(one.params["optimizer.base_lr"], one.params["seed"], one.metrics[VALID_TOP1]) for one in data]
+    assert shown == [("0.1", "0", 10.0), ("0.1", "1", 11.0), ("0.2", "0", 20.0), ("0.2", "1", 21.0)]
+    assert rows[0].data.metrics.keys() == {VALID_TOP1, "pretrain.loss", "final.loss", "linear.loss"}, "no test result"
+    client = MlflowClient(site.tracking_uri)
+    curve = client.get_metric_history(rows[0].info.run_id, "pretrain.loss")
+    assert [(point.step, point.value) for point in curve] == [(1, 1 / 3), (2, 1 / 4), (3, 1 / 5)]
+    view = client.get_experiment(rows[0].info.experiment_id).tags["mlflow.sharedViewState.harness"]
+    assert view.startswith(f'{{"selectedColumns": ["metrics.`{VALID_TOP1}`", "params.`optimizer.base_lr`"')
+    assert TOP1 not in view
+
+    (files,) = find_runs(site, condition="attributes.run_name = 'definition and tables'")
+    folder = Path(client.download_artifacts(files.info.run_id, ""))
+    assert (folder / "rates.csv").read_text() == (site.home / "experiments/rates/laptop/rates.csv").read_text()
+    assert "optimizer.base_lr" in (folder / "experiment.yaml").read_text()
+
+
+def test_only_a_finished_row_has_a_green_tick(site: Site) -> None:
+    states = ("diverged", "failed", "stopped", "running", "done", "done")
+    replicates = write_sweep((0.1, 0.2, 0.3, 0.4, 0.5, 0.6), finished=False).replicates
+    for replicate, state in zip(replicates, states, strict=True):
+        write_run(site.runs, replicate.encoder, state)
+    write_run(site.runs, replicates[-1].evaluation)
+    assert main(SYNC) == 0
+    statuses = [row.info.status for row in find_runs(site)]
+    assert statuses == ["FAILED", "FAILED", "KILLED", "RUNNING", "SCHEDULED", "FINISHED"]
+
+
+def test_mlflow_alone_gives_the_frames_and_the_table_of_the_records(
+    site: Site, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    collapsed, diverged, odd, outdated, _ = write_sweep((0.1, 0.2, 0.3, 0.4, 0.5)).replicates
+    write_run(site.runs, collapsed.encoder, updates=(), flags={"collapsed": True}, caveats=("long " * 3000,))
+    write_run(site.runs, diverged.evaluation, "diverged", updates=())
+    write_run(site.runs, odd.evaluation, updates=(), results={VALID_TOP1: math.nan, TOP1: math.inf})
+    site.runs.metric_log(odd.encoder_key).append(4, {"pretrain.loss": math.inf})
+    write_run(site.runs, outdated.evaluation, results={VALID_TOP1: 99.0}, inputs={f"run:{outdated.encoder_key}": "old"})
+    table = site.home / "experiments/rates/laptop/rates.csv"
+    assert main(["report", "rates"]) == 0
+    recorded = table.read_text()
+    results = harness.results("rates")
+    curves = harness.curves("rates")
+    assert set(results["state"]) == {"done", "diverged", "outdated", "pending"}
+    assert main(SYNC) == 0
+    assert "0 rows sent" in capsys.readouterr().out
+
+    shutil.rmtree(site.runs.path)
+    table.unlink()
+    assert main(["report", "rates"]) == 0
+    assert "lacks 10 runs" in capsys.readouterr().err
+    assert table.read_text() == recorded
+
+    moved = site.home.rename(site.home.with_name("moved"))
+    source = f"sqlite:///{moved / 'mlflow.db'}"
+    assert harness.results("rates", source=source).equals(results)
+    assert harness.curves("rates", source=source).equals(curves)
+
+
+def test_a_record_wins_and_mends_mlflow(site: Site) -> None:
+    write_sweep((0.1, 0.2, 0.3))
+    assert main(SYNC) == 0
+    edited, deleted, doubled = find_runs(site)
+    client = MlflowClient(site.tracking_uri)
+    client.log_metric(edited.info.run_id, VALID_TOP1, 99.9)
+    client.delete_run(deleted.info.run_id)
+    client.create_run(doubled.info.experiment_id, tags=doubled.data.tags)
+    assert main(["report", "rates"]) == 0
+    assert "99.9" not in (site.home / "experiments/rates/laptop/rates.md").read_text()
+    assert [row.data.metrics[VALID_TOP1] for row in find_runs(site)] == [10.0, 20.0, 30.0]
+    assert len(find_runs(site, condition="")) == 4
+
+
+def test_a_row_grows_in_place_until_a_resumed_run_drops_points(site: Site) -> None:
+    first, _ = write_sweep(finished=False).replicates
+    run_ids = []
+
+    def sync() -> None:
+        assert main(SYNC) == 0
+        assert_each_point_once(site)
+        (row,) = find_runs(site)
+        run_ids.append(row.info.run_id)
+
+    write_run(site.runs, first.encoder, "running")
+    sync()
+    write_run(site.runs, first.encoder, updates=range(4, 1200), results={"pretrain.loss": 0.5})  # more than one call
+    write_run(site.runs, first.evaluation, "running")
+    sync()
+    site.runs.metric_log(first.evaluation_key).drop_after(1)
+    write_run(site.runs, first.evaluation, updates=(2,), results={VALID_TOP1: 50.0})
+    sync()
+    assert run_ids[0] == run_ids[1] != run_ids[2]
+
+
+@pytest.mark.parametrize("calls", range(4))
+def test_a_sync_that_is_killed_at_any_call_is_completed_by_the_next(
+    site: Site, calls: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for replicate in write_sweep(finished=False).replicates:
+        write_run(site.runs, replicate.encoder, results={"pretrain.loss": 0.5})
+    allowed = iter(range(calls))
+    log_batch = MlflowClient.log_batch
+
+    def die(*arguments: Any, **options: Any) -> None:
+        if next(allowed, None) is None:
+            raise SystemExit
+        log_batch(*arguments, **options)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(MlflowClient, "log_batch", die)
+        with pytest.raises(SystemExit):
+            main(SYNC)
+    assert main(SYNC) == 0
+    assert_each_point_once(site)
+    assert [row.data.tags["state"] for row in find_runs(site)] == ["pending", "pending"]
+
+
+def test_a_command_with_outdated_points_cannot_add_them_to_the_present_ones(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    expansion = write_sweep(finished=False)
+    first = expansion.replicates[0]
+    write_run(site.runs, first.encoder, "running")
+    # with options in its address, a file is used without turns, as a server is
+    mlflow = Mlflow(f"{site.tracking_uri}?timeout=5", site.home)
+    assert main(SYNC) == 0
+    log_batch = MlflowClient.log_batch
+
+    def resume_meanwhile(*arguments: Any, **options: Any) -> None:
+        monkeypatch.setattr(MlflowClient, "log_batch", log_batch)
+        site.runs.metric_log(first.encoder_key).drop_after(1)
+        mlflow.send_rows(expansion, [first], LiveResults(site.runs), pytest.fail)
+        log_batch(*arguments, **options)
+
+    MlflowClient(site.tracking_uri).delete_experiment(find_runs(site)[0].info.experiment_id)
+    monkeypatch.setattr(MlflowClient, "log_batch", resume_meanwhile)
+    for _ in range(2):
+        mlflow.send_rows(expansion, [first], LiveResults(site.runs), pytest.fail)
+    assert_each_point_once(site)
+
+
+def test_retired_and_deleted_runs_leave_mlflow(site: Site) -> None:
+    retired, deleted, _ = write_sweep((0.1, 0.2, 0.3)).replicates
+    assert main(SYNC) == 0
+    assert main(["clean", "--retire", retired.encoder_key, "--reason", "a test"]) == 0
+    assert main(["clean", deleted.encoder_key, deleted.evaluation_key, "--yes"]) == 0
+    shown = [(row.info.status, row.data.metrics.get(VALID_TOP1)) for row in find_runs(site)]
+    assert shown == [("KILLED", None), ("FINISHED", 30.0)]
+    alone = harness.results("rates", source=site.tracking_uri).query("metric == @VALID_TOP1")
+    assert alone["value"].dropna().tolist() == [30.0]
+
+
+def test_a_damaged_file_leaves_its_row_as_it_is(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+    first, second = write_sweep().replicates
+    assert main(SYNC) == 0
+    site.runs.record_file(first.evaluation_key).write_text("{")
+    site.runs.metric_log(second.encoder_key).path.write_text("nonsense\n")
+    assert main(SYNC) == 0
+    assert [row.data.metrics[VALID_TOP1] for row in find_runs(site)] == [10.0, 20.0]
+    warnings = capsys.readouterr().err
+    assert first.evaluation_key in warnings
+    assert second.encoder_key in warnings
+
+
+def test_damaged_tags_are_named_and_left_out(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+    write_sweep((0.1, 0.2, 0.3))
+    assert main(SYNC) == 0
+    first, second, _ = find_runs(site)
+    MlflowClient(site.tracking_uri).set_tag(first.info.run_id, "harness.records.0", "[{")
+    MlflowClient(site.tracking_uri).set_tag(second.info.run_id, "harness.records.0", '[{"key": 5}]')
+    alone = harness.results("rates", source=site.tracking_uri).query("metric == @VALID_TOP1")
+    assert alone["value"].dropna().tolist() == [30.0]
+    assert capsys.readouterr().err.count("damaged") == 2
+
+
+def test_without_an_answer_the_records_give_the_same_table_with_one_notice(
+    site: Site, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    write_sweep()
+    table = site.home / "experiments/rates/laptop/rates.csv"
+    assert main(["report", "rates"]) == 0
+    expected = table.read_text()
+    (site.home / "damaged.db").write_bytes(b"no database " * 100)
+    monkeypatch.setattr("mlflow.store.db.utils.MAX_RETRY_COUNT", 1)
+    capsys.readouterr()
+    for uri in (f"http://127.0.0.1:{free_port()}", f"sqlite:///{site.home / 'damaged.db'}", "nonsense://somewhere"):
+        monkeypatch.setenv("MLFLOW_TRACKING_URI", uri)
+        table.unlink()
+        assert main(["report", "rates"]) == 0
+        assert table.read_text() == expected
+        (notice,) = capsys.readouterr().err.splitlines()
+        assert uri in notice
+
+
+def test_a_report_without_runs_creates_no_database(site: Site) -> None:
+    assert main(["report", "table5b"]) == 0
+    assert not (site.home / "mlflow.db").exists()
+
+
+def test_a_read_only_database_is_reported_at_once(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    expansion = write_sweep()
+    assert main(SYNC) == 0
+    monkeypatch.setattr(os, "access", lambda path, _: Path(path).name != "mlflow.db")
+    mlflow = Mlflow(site.tracking_uri, site.home)
+    assert mlflow.read_copies(pytest.fail).keys() == expansion.runs().keys()
+    with pytest.raises(TrackingError, match="cannot be written"):
+        mlflow.delete_rows(expansion.runs())
+
+
+@pytest.mark.slow
+def test_a_full_disk_leaves_no_half_made_database(tmp_path: Path) -> None:
+    for small in mount_small_disk(tmp_path / "small", megabytes=4):
+        (small / "filler").write_bytes(bytes((4096 - 250) * 1024))
+        with pytest.raises(TrackingError):
+            Mlflow(f"sqlite:///{small}/mlflow.db", small).create_database()
+        assert [path.name for path in small.iterdir()] == ["filler"]
+
+
+def test_rows_are_sent_while_they_run_and_are_not_read_before_or_after(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, _ = write_sweep(finished=False).replicates
+    background = BackgroundSync(site, harness.Study("rates").plan().plan, {first.encoder_key})
+    read: set[str] = set()
+    run_folder = type(site.runs).run_folder
+    monkeypatch.setattr(type(site.runs), "run_folder", lambda runs, key: read.add(key) or run_folder(runs, key))
+    for state, status in (("running", "RUNNING"), ("diverged", "FAILED")):
+        write_run(site.runs, first.encoder, state, updates=[len(state)])
+        background.send()
+        assert [row.info.status for row in find_runs(site)] == [status]
+    assert read == set(first.keys)
+    read.clear()
+    background.send()
+    assert not read
+    assert_each_point_once(site)
+
+
+@pytest.mark.parametrize(("error", "notices"), [(TrackingError("down"), 2), (OSError(errno.ESTALE, "stale"), 1)])
+def test_an_outage_gets_one_notice_and_does_not_end_the_sending(
+    site: Site, error: Exception, notices: int, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    write_sweep(finished=False)
+    fails = [True, True, False, True, True]
+    over = threading.Event()
+
+    def send(_: BackgroundSync) -> None:
+        if not fails:
+            over.set()
+        elif fails.pop():
+            raise error
+
+    monkeypatch.setattr(BackgroundSync, "send", send)
+    plan = harness.Study("rates").plan().plan
+    capsys.readouterr()
+    with BackgroundSync(site, plan, (), every_seconds=0.001):
+        assert over.wait(60)
+    assert len(capsys.readouterr().err.splitlines()) == notices
