@@ -32,16 +32,6 @@ def generated_score(cell: str, metric: str, seed: int) -> float:
     return 50 + 10 * math.sin(sum(map(ord, cell + metric)) + 0.1 * seed)
 
 
-def scores_near_paper(layout: TableLayout) -> Callable[[str, str, int], float]:
-    """Return a rule that gives slightly less than the paper's numbers, with a small difference between seeds."""
-
-    def number(cell: str, metric: str, seed: int) -> float:
-        printed = layout.paper.get(cell, {}).get(metric)
-        return generated_score(cell, metric, seed) if printed is None else printed.mean * (0.985 + 0.005 * seed)
-
-    return number
-
-
 class GeneratedResults:
     """Generated results for every run of the given tables; unfinished runs have only half of their learning curves."""
 
@@ -53,7 +43,6 @@ class GeneratedResults:
         state: StateRule = always_done,
         number: Callable[..., float] = generated_score,
     ) -> None:
-        self.read: list[str] = []  # the keys of the runs whose curves were requested
         self._stored: dict[str, TrackedRun] = {}
         self._curves: dict[str, list[MetricPoint]] = {}
         for expansion in expansions:
@@ -76,7 +65,6 @@ class GeneratedResults:
         return {}
 
     def curve(self, key: str) -> list[MetricPoint]:
-        self.read.append(key)
         return self._curves[key]
 
     def record(self, _key: str) -> Record | None:

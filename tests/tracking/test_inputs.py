@@ -15,7 +15,7 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.launch.plan import read_status
-from harness.reporting.figures.learning_curves import CurveReader
+from harness.reporting.frame import tabulate_curves
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.run_key import run_key
 from harness.tracking.code_digest import code_digest
@@ -125,19 +125,17 @@ def test_an_evaluation_on_other_data_follows_the_dataset_of_its_encoder(
     assert reported(own_checkout) == ("", "outdated")
 
 
-def test_figures_leave_out_an_outdated_pretraining(runs: RunsFolder, finish: Finish) -> None:
-    """Check the figures that read a run's log of metrics or its record, and not the results of its cell."""
+def test_curves_leave_out_an_outdated_pretraining(runs: RunsFolder, finish: Finish) -> None:
     record = finish(BYOL.encoder, output="first")
     point = {"time_unix_ms": 1, "step": 1, "metrics": {"pretrain.loss": 1.0}}
     (runs.attempt_folder(record.key) / "spool.jsonl").write_text(json.dumps(point) + "\n")
 
-    def drawn() -> tuple[bool, bool]:
-        curves = CurveReader(LiveResults(runs), [expand_table("5b", "laptop", seeds=1, cell="byol")])
-        return bool(curves.curve("5b", "byol", "pretrain.loss").lines), bool(curves.first_pretraining("5b", "byol"))
+    def count_points() -> int:
+        return len(tabulate_curves(expand_table("5b", "laptop", seeds=1, cell="byol"), LiveResults(runs)))
 
-    assert drawn() == (True, True)
+    assert count_points() == 1
     runs.write(replace(record, inputs=dict.fromkeys(record.inputs, "other images")))
-    assert drawn() == (False, False)
+    assert count_points() == 0
 
 
 @pytest.mark.parametrize("state", ["done", "retired", "failed"])

@@ -91,7 +91,7 @@ def _write_caption(figure: PaperFigure, plot: Plotter, ours: pd.DataFrame) -> st
         facts.append("stand-in data, not comparable with the published numbers")
     if any(table.in_float16 for table in tables):
         facts.append("in float16")
-    seeds = ours["run_keys"].str.split().str.len().max()
+    seeds = max(len(keys.split()) for keys in ours["run_keys"])
     facts.append(f"mean of {seeds} seeds" if seeds > 1 else "one seed")
     forms = set(ours["form"][ours["low"] < ours["high"]])
     if "points" in forms:

@@ -372,7 +372,7 @@ _FIGURES = (
         source="",
         draw=draw_directions,
         cells={"raft_supervised": ["supervised"], "raft1": ["byol", "byol_np", "byol_prime", "raft"]},
-        size=(COLUMN_WIDTH_IN, 2 * PANEL_HEIGHT_IN),
+        size=(COLUMN_WIDTH_IN, 4.6),
         notes=(
             "Representations are centred, projected on their first two principal components, and scaled to length 1. "
             "The width of a ring grows with the square root of the number of images in a sector. Centring hides how "

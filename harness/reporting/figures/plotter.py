@@ -158,7 +158,7 @@ class Plotter:
                     axes.add_patch(wedge)
             self._keep(axes, rows, series=epoch, **origin)
         edge = RING_DISTANCE / 2
-        axes.set(xlim=(-edge, max(centres, default=0) + edge), ylim=(-edge, edge), aspect="equal", anchor="W")
+        axes.set(xlim=(-edge, max(centres, default=0) + edge), ylim=(-edge, edge), aspect="equal")
         axes.set(yticks=[], frame_on=False)
         axes.set_xticks(centres, list(directions))
         axes.tick_params(length=0)
