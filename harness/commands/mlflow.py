@@ -27,7 +27,6 @@ from harness.tracking.sqlite_file import ARTIFACTS_FOLDER, SQLITE_PREFIX, connec
 
 HOST = "127.0.0.1"  # other machines cannot reach this address, but other users of this machine can
 USER_NAME = "harness"
-EXPERIMENTS_PAGE = "#/experiments?workflowType=machine_learning"  # or MLflow shows its menu for language models
 # Checking a password is slow on purpose, so the result is cached.
 ACCOUNTS_CONFIG = """[mlflow]
 database_uri = sqlite:///{folder}/accounts.db
@@ -57,21 +56,29 @@ def sync_all() -> int:
 
 
 def ui(port: int) -> int:
-    """Start MLflow's web interface, print the address of the page that lists the experiments, and wait for Ctrl-C.
+    """Start MLflow's web interface, print the address of each experiment, and wait for Ctrl-C.
 
-    If the site uses an MLflow server, start nothing, and print the address of the server's page.
+    If the site uses an MLflow server, start nothing, and print the addresses on this server.
     """
     site = read_site()
-    if site.tracking_uri.startswith(("http://", "https://")):
-        print_line(f"MLflow shows the experiments at {mask_secrets(site.tracking_uri).rstrip('/')}/{EXPERIMENTS_PAGE}")
-        return 0
-    _check_port_is_free(port)
-    print_line("starting MLflow ...")
+    is_server = site.tracking_uri.startswith(("http://", "https://"))
+    if not is_server:
+        _check_port_is_free(port)
+        print_line("starting MLflow ...")
+    mlflow = open_mlflow(site)
     try:
-        open_mlflow(site).create_database()
+        mlflow.create_database()
+        pages = mlflow.list_pages()
     except TrackingError as error:
         raise ConfigError(str(error), "see 'When it fails' in docs/mlflow.md") from None
-    _serve(site, port, f"MLflow shows the experiments at http://{HOST}:{port}/{EXPERIMENTS_PAGE} until Ctrl-C")
+    address = mask_secrets(site.tracking_uri).rstrip("/") if is_server else f"http://{HOST}:{port}"
+    width = max(map(len, pages), default=0)
+    lines = [f"{name:<{width}}  {address}/{page}" for name, page in sorted(pages.items())]
+    if is_server:
+        for line in (*lines, f"MLflow is at {address}"):
+            print_line(line)
+    else:
+        _serve(site, port, [*lines, f"MLflow is at {address} until Ctrl-C"])
     return 0
 
 
@@ -85,7 +92,7 @@ def _check_port_is_free(port: int) -> None:
             raise ConfigError(f"port {port} cannot be used ({reason}); choose another with --port") from None
 
 
-def _serve(site: Site, port: int, ready: str) -> None:
+def _serve(site: Site, port: int, ready: list[str]) -> None:
     """Run MLflow's web interface until Ctrl-C or SIGTERM; print `ready` when the interface can be opened."""
     command = [sys.executable, "-m", "mlflow", "server", "--host", HOST, "--port", str(port), "--workers", "1"]
     command += ["--app-name", "basic-auth"]
@@ -109,7 +116,8 @@ def _serve(site: Site, port: int, ready: str) -> None:
             while server.poll() is None and not _is_listening(port):
                 time.sleep(0.1)
             if server.poll() is None:
-                print_line(ready)
+                for line in ready:
+                    print_line(line)
                 print_line(f"sign in as {USER_NAME} with the password {password}")
             server.wait()
         except KeyboardInterrupt:

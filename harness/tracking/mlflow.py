@@ -62,6 +62,7 @@ ROW_TAG = "harness.row"  # identifies a row, which people may rename
 RECORDS_TAG = "harness.records"  # JSON, in numbered parts
 FILES_ROW = "definition and tables"
 VIEW_NAME = "harness"
+CHARTED_CURVES = ("pretrain.loss", "pretrain.spread")
 CHARACTERS_PER_TAG = 5000  # every store accepts this many
 CHARACTERS_PER_PARAMETER = 6000
 RUNS_PER_PAGE = 200  # a server can answer this within ten seconds
@@ -222,16 +223,36 @@ def _restore_infinity(value: float) -> float:
 
 
 def _describe_view(expansion: ExpandedTable) -> str:
-    """Return the columns of an experiment's page, as MLflow's button `Share` saves them: validation results first."""
+    """Return an experiment's page as MLflow's button `Share` saves it.
+
+    Its first column is the validation result, and its first charts plot this against each swept setting.
+    """
     replicates = {replicate.cell: replicate for replicate in expansion.replicates}.values()
     metrics = [replicate.validation_metric for replicate in replicates]
     if not _hides_test_results(expansion):
         metrics += [replicate.test_metric for replicate in replicates]
-    columns = [f"metrics.`{metric}`" for metric in dict.fromkeys(metrics) if metric]
-    columns += [f"params.`{setting}`" for setting in expansion.experiment.varied]
-    columns += ["metrics.`pretrain.loss`", "tags.`state`", "tags.`collapsed`"]
-    widths = {"attributes.`Run Name`": 320} | dict.fromkeys(columns, 200)
-    return json.dumps({"selectedColumns": columns, "columnOrder": list(widths), "columnWidths": widths})
+    metrics = [metric for metric in dict.fromkeys(metrics) if metric] or ["pretrain.loss"]
+    swept = expansion.experiment.varied
+
+    columns = [f"metrics.`{metric}`" for metric in metrics]
+    columns += [f"params.`{setting}`" for setting in swept]
+    columns += ["tags.`state`", "tags.`collapsed`"]
+    widths = {"attributes.`Run Name`": 280} | dict.fromkeys(columns, 200)
+    charts: list[dict[str, object]] = []
+    for setting in swept:
+        axes = {"xaxis": {"type": "PARAM", "key": setting}, "yaxis": {"type": "METRIC", "key": metrics[0]}}
+        charts.append({"uuid": setting, "type": "SCATTER", **axes})
+    line = {"type": "LINE", "xAxisKey": "step", "lineSmoothness": 0}
+    charts += [{"uuid": curve, "metricKey": curve, **line} for curve in CHARTED_CURVES]
+    view = {
+        "selectedColumns": columns,
+        "columnOrder": list(widths),
+        "columnWidths": widths,
+        "runsHiddenMode": "SHOW_ALL",  # or the charts have only ten rows
+        "compareRunSections": [{"uuid": "charts", "name": "Charts", "display": True, "columns": 1}],
+        "compareRunCharts": [chart | {"metricSectionId": "charts"} for chart in charts],
+    }
+    return json.dumps(view)
 
 
 class Mlflow:
@@ -377,7 +398,6 @@ class Mlflow:
             "harness.name": expansion.name,
             "harness.profile": expansion.profile,
             "harness.owner": self._owner,
-            "mlflow.experimentKind": "custom_model_development",  # or its page has the menu for language models
             f"mlflow.sharedViewState.{VIEW_NAME}": _describe_view(expansion),
         }
         with self._connect(writes=True) as client:
@@ -407,6 +427,11 @@ class Mlflow:
         """Return the id of each experiment, by its profile and its name."""
         found = self._search_experiments()
         return {(one.tags.get("harness.profile", ""), one.tags["harness.name"]): one.experiment_id for one in found}
+
+    def list_pages(self) -> dict[str, str]:
+        """Return the page of each experiment by its name, as the end of an address in the web interface."""
+        options = f"workflowType=machine_learning&viewStateShareKey={VIEW_NAME}"  # the default is for language models
+        return {one.name: f"#/experiments/{one.experiment_id}/runs?{options}" for one in self._search_experiments()}
 
     def read_copies(self, warn: Warn) -> dict[str, Copy]:
         """Return the runs of all experiments by their keys."""

@@ -46,9 +46,10 @@ def test_a_port_in_use(capsys: pytest.CaptureFixture[str]) -> None:
 def test_the_page_of_a_server(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that only the address of the runs is printed, without the password, if the site uses an MLflow server."""
     monkeypatch.setenv("MLFLOW_TRACKING_URI", "https://ann:secret@mlflow.example/")
+    monkeypatch.setattr("harness.tracking.mlflow.Mlflow.list_pages", lambda _: {"rates (laptop, ann)": "#/page"})
     monkeypatch.setattr(subprocess, "Popen", lambda *_, **__: pytest.fail("a program was started"))
     assert main(["mlflow", "ui"]) == 0
-    assert " https://***@mlflow.example/#/experiments" in capsys.readouterr().out
+    assert "rates (laptop, ann)  https://***@mlflow.example/#/page\n" in capsys.readouterr().out
 
 
 @pytest.mark.server
@@ -72,8 +73,9 @@ def test_the_web_interface(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
         held.callback(interface.terminate)  # if the test fails, `Popen` would wait forever
         assert interface.stdout is not None
         assert interface.stdout.readline() == "starting MLflow ...\n"
-        assert f" {address}/#/experiments" in interface.stdout.readline()
-        experiment = "1"
+        page = interface.stdout.readline().removeprefix(f"rates (laptop)  {address}/#/experiments/")
+        experiment = page.partition("/runs?")[0]
+        assert address in interface.stdout.readline()
         for method, path in INTRUSIONS:
             for account in (None, ("admin", "password1234"), ("harness", "")):
                 answer = requests.request(method, address + path, json={"experiment_id": experiment}, auth=account)
@@ -86,6 +88,7 @@ def test_the_web_interface(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
         monkeypatch.setenv("MLFLOW_TRACKING_USERNAME", user)
         monkeypatch.setenv("MLFLOW_TRACKING_PASSWORD", password)
         client = MlflowClient(address)
+        assert f"mlflow.sharedViewState.{page.split('=')[-1].strip()}" in client.get_experiment(experiment).tags
         (files,) = client.search_runs([experiment], "attributes.run_name = 'definition and tables'")
         asked = {"run_uuid": files.info.run_id, "path": "rates.md"}
         table = requests.get(f"{address}/get-artifact", params=asked, auth=(user, password))

@@ -171,6 +171,7 @@ def test_the_web_interface_hides_the_password_from_ps(tmp_path: Path, monkeypatc
         monkeypatch.setenv(name, value)
     monkeypatch.setattr(subprocess, "Popen", start)
     monkeypatch.setattr(Mlflow, "create_database", lambda _: None)
+    monkeypatch.setattr(Mlflow, "list_pages", lambda _: {})
     assert main(["mlflow", "ui", "--port", str(free_port())]) == 2
     ((command, environment),) = started
     assert command[3:6] == ["server", "--host", "127.0.0.1"]
