@@ -230,7 +230,7 @@ def test_explain_and_report_before_the_first_run(
     assert [seed["state"] for seed in facts["seeds"]] == ["pending"] * 3
     assert facts["encoder"]["objective"]["target"] == "ema"
     assert main(["report", "5b"]) == 0
-    assert "\n-- no result yet, or not published.\n" in capsys.readouterr().out
+    assert "\n-- no result yet.\n" in capsys.readouterr().out
     built = checkout / "tables" / "built" / "laptop"
     assert sorted(path.name for path in built.iterdir()) == [
         "harness.bib",

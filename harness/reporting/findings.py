@@ -19,9 +19,8 @@ from harness.core.paths import definitions_root
 from harness.reporting.latex import escape_latex
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.markdown import escape_markdown
-from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.difference import Difference
-from harness.reporting.tables.table import Table
+from harness.reporting.statistics import CellNumber, Difference
+from harness.reporting.table import Table
 
 HEADINGS = ("Finding", "Table", "Published", "Ours", "95 % interval", "Seeds", "Verdict")
 LEGEND = (
@@ -140,7 +139,6 @@ def _subtract_cells(first: CellNumber, second: CellNumber) -> CellNumber:
         first,
         ours=mean(values.values()) if values else None,
         values=values,
-        seeds=len(values),
         paper=None if difference.paper is None else PaperNumber(mean=difference.paper),
         status="complete" if difference.is_complete else "partial",
     )

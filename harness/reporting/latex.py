@@ -7,28 +7,28 @@ import textwrap
 import unicodedata
 from collections import Counter
 from collections.abc import Iterator, Sequence
-from dataclasses import replace
 from itertools import groupby
 from pathlib import Path
 
 from harness.core.errors import ConfigError
 from harness.core.paths import definitions_root
 from harness.core.redaction import escape_controls
-from harness.reporting.marks import MARKS, used_marks
-from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.footer import legend_lines
-from harness.reporting.tables.number_text import (
+from harness.reporting.statistics import CellNumber
+from harness.reporting.table import Table, drop_published_numbers
+from harness.reporting.text_table import (
     MISSING_TEXT,
     POWER_OF_TEN,
-    UNCERTAIN_LEGEND,
+    Column,
+    format_our_mean,
+    format_published,
+    format_seed_signs,
     format_spread,
-    lacks_seeds,
+    legend_lines,
+    list_label_columns,
+    list_number_columns,
+    select_signed_marks,
     split_at_point,
-    split_our_number,
-    split_paper_number,
 )
-from harness.reporting.tables.table import Table, drop_published_numbers
-from harness.reporting.tables.text_table import Column, list_label_columns, list_number_columns
 
 LATEX_PACKAGES = "booktabs,amssymb,graphicx"
 BIBLIOGRAPHY_FILE = "harness.bib"  # the name of the copy beside the tables; a paper often has its own references.bib
@@ -218,14 +218,13 @@ def render_number_macros(table: Table) -> str:
 
 def _list_definitions(table: Table, number: CellNumber) -> Iterator[tuple[str, list[str]]]:
     """Yield the macros of NUMBER_MACROS that store a number, with their texts."""
-    ours = split_our_number(replace(number, verdict=None))
-    paper = split_paper_number(number)
+    published = ["", ""]
+    if number.paper:
+        published = [format_published(value, number.metric) for value in (number.paper.mean, number.paper.half_range)]
     half_range = format_spread(number.half_range, number)
-    yield "harnessdefine", [ours.value, half_range, paper.value, paper.half_range, format_spread(number.std, number)]
-    if ours.marks:
-        yield "harnessdefinemarks", ["ours", ours.marks, _describe_marks(number)]
-    if paper.marks:
-        yield "harnessdefinemarks", ["paper", paper.marks, UNCERTAIN_LEGEND]
+    yield "harnessdefine", [format_our_mean(number), half_range, *published, format_spread(number.std, number)]
+    if signs := format_seed_signs(number):
+        yield "harnessdefinemarks", [signs, _describe_marks(number)]
     if difference := table.differences.get((number.cell, number.metric)):
         value = "" if difference.ours is None else difference.format_value(difference.ours)
         seeds = difference.describe_seeds(table.layout.cell_names()[number.cell])
@@ -245,8 +244,8 @@ def _define_macro(table: Table, macro: str, address: Sequence[str], texts: Seque
 
 
 def _describe_marks(number: CellNumber) -> str:
-    meanings = [mark.legend for mark in used_marks([number.marks])]
-    if lacks_seeds(number):
+    meanings = list(select_signed_marks(number))
+    if number.lacks_seeds:
         meanings.insert(0, f"mean of only {number.seeds} of {number.seeds_required} seeds")
     return "; ".join(meanings)
 
@@ -324,7 +323,6 @@ _ESCAPES = {
     **{letter: f"\\{letter}" for letter in "&%$#_{}"},
     **{_look_up_greek(name): f"$\\{name}$" for name in _GREEK.split()},
     **{letter: f"\\{name}{{}}" for letter, name in _LETTERS.items()},
-    **{mark.symbol: mark.latex for mark in MARKS},
     "\\": "\\textbackslash{}",
     "~": "\\textasciitilde{}",
     "^": "\\textasciicircum{}",
@@ -345,7 +343,9 @@ _ESCAPES = {
     "·": "$\\cdot$",
     "±": "$\\pm$",
     "\u00d7": "$\\times$",
-    "◊": "$\\Diamond$",
+    "†": "$\\dagger$",
+    "‡": "$\\ddagger$",
+    "§": "\\S{}",
     "\u00b5": "$\\mu$",
     "\u2113": "$\\ell$",
     "²": "$^2$",

@@ -8,7 +8,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from harness.config.expanded_table import ExpandedTable
-from harness.reporting.tables.table import Table
+from harness.reporting.table import Table
 from harness.specs.diagnosis import Diagnosis, diagnose_pretraining, list_values
 from harness.tracking.results import Results
 from harness.tracking.runs_folder import PICTURE_FILE

@@ -6,11 +6,16 @@ import re
 from collections.abc import Iterable
 
 from harness.core.redaction import escape_controls
-from harness.reporting.tables.footer import legend_lines
-from harness.reporting.tables.notes import note_sections
-from harness.reporting.tables.number_text import split_at_point
-from harness.reporting.tables.table import Table
-from harness.reporting.tables.text_table import Column, Entry, list_label_columns, list_number_columns
+from harness.reporting.notes import note_sections
+from harness.reporting.table import Table
+from harness.reporting.text_table import (
+    Column,
+    Entry,
+    legend_lines,
+    list_label_columns,
+    list_number_columns,
+    split_at_point,
+)
 
 # Characters that would end a cell, or begin a formula, code, emphasis or a link. Those that are harmless, as in
 # `tau_base` or `[64, 32]`, are not escaped, because the terminal shows the same text.

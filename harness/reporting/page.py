@@ -21,15 +21,14 @@ from harness.config.expanded_table import ExpandedTable
 from harness.core.atomic_write import write_atomically
 from harness.reporting.findings import HEADINGS, LEGEND, Judgement, caption_findings, format_judgement
 from harness.reporting.learning import SHOWN_METRICS, summarize_custom_pretrainings, summarize_learning
+from harness.reporting.notes import note_sections
 from harness.reporting.page_curves import collect_curves
 from harness.reporting.page_outline import find_best_number, outline_page
+from harness.reporting.page_table import html_body_rows, html_header_rows, typeset_powers
 from harness.reporting.provenance import collect_provenance
-from harness.reporting.tables.aggregate import NumberStatus
-from harness.reporting.tables.footer import legend_lines
-from harness.reporting.tables.html import html_body_rows, html_header_rows, typeset_powers
-from harness.reporting.tables.notes import note_sections
-from harness.reporting.tables.number_text import format_our_number
-from harness.reporting.tables.table import Table
+from harness.reporting.statistics import NumberStatus
+from harness.reporting.table import Table
+from harness.reporting.text_table import format_our_number, legend_lines
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
 

@@ -9,9 +9,10 @@ from typing import Any
 from harness.config.expanded_table import ExpandedTable
 from harness.reporting.colours import METHOD_COLOURS, choose_colour
 from harness.reporting.layouts.table_layout import cells_by_group
-from harness.reporting.marks import count_marks, format_marks
+from harness.reporting.marks import count_marks
 from harness.reporting.seed_results import collect_results
-from harness.reporting.tables.table import Table, visible_rows
+from harness.reporting.table import Table
+from harness.reporting.text_table import format_signs
 from harness.specs.custom_method import TERM_PREFIX
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
@@ -92,7 +93,7 @@ def _describe_cells(
     names = table.layout.cell_names()
     collected = collect_results(expansion, results)
     described = {}
-    for row in visible_rows(table):
+    for row in table.rows:
         for cell in cells_by_group(row).values():
             seeds = collected.get(cell, [])
             keys = {one.seed: one.encoder_key for one in seeds if one.encoder_key in with_curves}
@@ -100,7 +101,7 @@ def _describe_cells(
                 continue
             known = sum(one.seed in keys or one.state in ("done", "diverged") for one in seeds)
             described[f"{expansion.table}:{cell}"] = {
-                "name": names[cell] + format_marks(count_marks(seeds, ()), known),
+                "name": names[cell] + format_signs(count_marks(seeds, ()), known),
                 "colour": _choose_cell_colour(names[cell]),
                 "keys": keys,
             }

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 
 from harness.config.cells import is_before_training
-from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.table import Table
+from harness.reporting.statistics import CellNumber
+from harness.reporting.table import Table
 from harness.specs.metrics import METRICS
 
 

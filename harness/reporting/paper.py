@@ -19,7 +19,7 @@ from harness.core.paths import display_path
 from harness.reporting.figures.drawing import Drawing, render_drawing
 from harness.reporting.findings import Judgement, number_in_paper, render_findings_latex
 from harness.reporting.latex import BIBLIOGRAPHY_FILE, escape_latex, read_bibliography, render_latex
-from harness.reporting.tables.table import Table
+from harness.reporting.table import Table
 
 TEMPLATE = Path(__file__).parent / "templates" / "paper.tex"
 # the files that depend on the results; those of an earlier call must not outlast it

@@ -9,7 +9,7 @@ from typing import Any
 from urllib.parse import quote, urlsplit
 
 from harness.config.expanded_table import ExpandedTable
-from harness.reporting.tables.table import Table
+from harness.reporting.table import Table
 from harness.specs.run_key import to_json_value
 from harness.tracking.record import Record
 from harness.tracking.results import Results, mlflow_run_url

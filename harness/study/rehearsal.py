@@ -19,8 +19,8 @@ from harness.launch.plan import Plan
 from harness.launch.progress import describe_notes, run_title
 from harness.launch.site import Site, check_site_writable, check_tables_writable
 from harness.reporting.seed_results import collect_results
-from harness.reporting.tables.build import build_table
-from harness.reporting.tables.write import write_table
+from harness.reporting.table import build_table
+from harness.reporting.table_files import write_table
 from harness.specs.backbone import find_import_key
 from harness.study.datasets import ensure_datasets
 from harness.study.plans import plan_runs

@@ -17,13 +17,13 @@ from harness.reporting.findings import Judgement, judge_findings, render_finding
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.markdown import render_markdown
+from harness.reporting.notes import compare_collapses, list_warnings
 from harness.reporting.page import Page, write_page
 from harness.reporting.seed_results import collect_results
-from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.build import build_table
-from harness.reporting.tables.number_text import format_our_number, format_paper_number
-from harness.reporting.tables.table import Table
-from harness.reporting.tables.write import NOTES_SUFFIX, write_table
+from harness.reporting.statistics import CellNumber
+from harness.reporting.table import Table, build_table
+from harness.reporting.table_files import NOTES_SUFFIX, write_table
+from harness.reporting.text_table import format_our_number, format_paper_number
 from harness.reporting.winners import resolve_best_baseline
 from harness.study.datasets import join_commands
 from harness.study.saving import experiment_folder, is_superseded
@@ -150,7 +150,7 @@ def write_report(
             report.lines += _describe_custom_numbers(tables[name], expansions[name])
             paths.extend(_write_custom_page(build_page([name]), folders[name]))
         _list_table_files(report, tables[name], paths)
-        report.lines += ["", *tables[name].conclusions] if tables[name].conclusions else []
+        _conclude_table(report, tables[name])
     for files in drawn.values():
         report.add_files("drawn", files.paths)
     if empty := [one.figure for one in figures if one.figure not in drawn]:
@@ -214,6 +214,14 @@ def _list_table_files(report: Report, table: Table, paths: Sequence[Path]) -> No
     notes = [path for path in paths if path.name == f"{table.layout.name}.{NOTES_SUFFIX}"]
     report.add_files("written", [path for path in paths if path not in notes])
     report.add_files("notes", notes)
+
+
+def _conclude_table(report: Report, table: Table) -> None:
+    """Add what a reader should take from a table: what may mislead, the main differences, and the collapses."""
+    warnings = [f"Warning: {warning}" for warning in list_warnings(table)]
+    for paragraph in (warnings, table.conclusions, compare_collapses(table)):
+        if paragraph:
+            report.lines += ["", *paragraph]
 
 
 def _describe_custom_numbers(table: Table, expansion: ExpandedTable) -> Iterator[str]:

@@ -23,7 +23,7 @@ from harness.launch.progress import describe_notes, name_runs, run_title
 from harness.launch.site import Site
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.markdown import render_markdown
-from harness.reporting.tables.write import write_table
+from harness.reporting.table_files import write_table
 from harness.specs.pretraining import PretrainSpec
 from harness.study.datasets import ensure_datasets, table10_datasets
 from harness.study.plans import (

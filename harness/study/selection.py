@@ -30,12 +30,12 @@ from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.core.notice import print_notice
 from harness.core.wording import join_words, pluralize
+from harness.reporting.baseline import match_baseline_rows
 from harness.reporting.figures.papers import FIGURES, PaperFigure
 from harness.reporting.findings import read_findings
 from harness.reporting.layouts.experiment_layout import build_layout, describe_changes
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
-from harness.reporting.tables.difference import match_baseline_rows
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.study.definitions import Source

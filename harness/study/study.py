@@ -27,9 +27,9 @@ from harness.launch.gpus import ClusterGpus, check_no_bfloat16, predict_resource
 from harness.launch.plan import Plan
 from harness.launch.progress import RunSnapshot, read_snapshots
 from harness.launch.site import Site, check_site_writable, check_tables_writable, read_site
+from harness.reporting.baseline import tabulate_differences
 from harness.reporting.frame import tabulate_curves, tabulate_with_settings
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
-from harness.reporting.tables.difference import tabulate_differences
 from harness.reporting.winners import resolve_best_baseline
 from harness.specs.datasets import register_custom_datasets
 from harness.study.addresses import find_best_cell

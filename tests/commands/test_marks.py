@@ -1,4 +1,4 @@
-"""Check that every output shows every mark of a number."""
+"""Check that each mark of a number reaches the notes and the CSV file, and either the table or the terminal."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ import harness
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.reporting.marks import MARKS
+from harness.reporting.notes import MEANINGS
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
@@ -35,9 +36,9 @@ CAUSES: dict[str, dict[str, Any]] = {
 
 def test_every_mark_is_tested() -> None:
     """Check that a new mark gets a cause above, and a row in the documentation."""
-    assert {mark.name for mark in MARKS} == set(CAUSES)
+    assert list(MARKS) == list(CAUSES)
     page = (CHECKOUT / "docs" / "verdicts.md").read_text()
-    assert all(f"| {mark.symbol} | `{mark.name}` |" in page for mark in MARKS)
+    assert all(f"| `{mark}` |" in page for mark in MARKS)
 
 
 @pytest.fixture
@@ -50,9 +51,6 @@ def marked_home(
 ) -> Path:
     """Record seeds of Table 5b's BYOL, each with one mark and the last with none; return the checkout."""
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
-    for path in (own_checkout / "tables").glob("*.yaml"):
-        if path.name not in ("table5b.yaml", "findings.yaml"):
-            path.unlink()
     with edit_yaml(own_checkout / "experiments" / "tables" / "table5b.yaml") as table:
         table["seeds"] = list(range(len(CAUSES) + 1))
     for replicate, name in zip(expand_table("5b", "laptop", cell="byol").replicates, [*CAUSES, ""], strict=True):
@@ -69,14 +67,14 @@ def test_tables_and_page(marked_home: Path, capfd: pytest.CaptureFixture[str]) -
     assert main(["report", "5b"]) == 0
     texts = [capfd.readouterr().out, *((out / name).read_text() for name in ("table5b.md", "index.html"))]
     assert "/table5b.notes.md" in texts[0]
-    for mark in (mark for mark in MARKS if mark.name in CAUSES):
-        for text in texts:
-            assert f"{mark.symbol} 1/6" in text
-        for text in texts[:2]:
-            assert f"{mark.symbol} {mark.legend}." in text
-        for text in (*texts[2:], (out / "table5b.notes.md").read_text()):
-            assert f"{mark.symbol} {mark.meaning.partition('{')[0]}" in text
-        assert f"{mark.latex} 1/6" in (out / "table5b.tex").read_text()
+    for text in texts:
+        assert "(5/6) † 1/6 ‡ 1/6" in text
+    assert "(5/6) $\\dagger$ 1/6 $\\ddagger$ 1/6" in (out / "table5b.tex").read_text()
+    for text in (texts[2], (out / "table5b.notes.md").read_text()):
+        for mark in MARKS:
+            assert f"{MEANINGS[mark]}: BYOL (1 of 6 seeds)." in text
+    for mark in ("not_finite", "trivial", "grid_edge"):
+        assert f"Warning: {MEANINGS[mark]}: BYOL." in texts[0]
     byol, *_ = csv.DictReader((out / "table5b.csv").read_text().splitlines())
     assert {mark: byol[mark] for mark in CAUSES} == dict.fromkeys(CAUSES, "1")
 

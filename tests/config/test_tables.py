@@ -17,7 +17,7 @@ from harness.config.experiment import table_ids
 from harness.config.experiment_files import profile_names
 from harness.reporting.layouts.table_layout import LabelValue, TableLayout, cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
-from harness.reporting.tables.build import build_table
+from harness.reporting.table import build_table
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from tests.support import GOLDEN_FOLDER
@@ -295,7 +295,7 @@ def test_a_column_prints_the_field_that_it_names(
 ) -> None:
     """Check that the settings printed in a table are those that its runs use at the paper's scale.
 
-    At smaller scales, tables print the profile's value after the paper's value, as in `(here X)`.
+    At smaller scales, tables print the profile's value in a column beside the paper's value.
     """
     found = build_table(_layout(table), paper_scale[table], {})
     assert not [key for key in found.used_values if key[1] == column]

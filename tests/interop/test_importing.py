@@ -30,7 +30,7 @@ from harness.launch.site import Site
 from harness.models.resnet import ResNet
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.seed_results import collect_results
-from harness.reporting.tables.build import build_table
+from harness.reporting.table import build_table
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec

@@ -16,8 +16,7 @@ from harness.config.experiment import table_ids
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.seed_results import collect_results
-from harness.reporting.tables.build import build_table
-from harness.reporting.tables.table import Table
+from harness.reporting.table import Table, build_table
 from harness.specs.metrics import METRICS
 from harness.tracking.store import TrackedRun
 from tests.support.memory_store import MemoryStore

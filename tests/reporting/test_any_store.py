@@ -25,10 +25,9 @@ from harness.reporting.explain import explain_cell
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.seed_results import collect_results
-from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.build import build_table
-from harness.reporting.tables.table import Table
-from harness.reporting.tables.write import write_table
+from harness.reporting.statistics import CellNumber
+from harness.reporting.table import Table, build_table
+from harness.reporting.table_files import write_table
 from harness.tracking.record import Record
 from harness.tracking.results import Copy, LiveResults, Results
 from harness.tracking.results_file import ResultsFile, write_results_file

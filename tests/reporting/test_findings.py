@@ -12,7 +12,7 @@ from scipy import stats
 from harness.cli import main
 from harness.reporting.findings import Judgement, judge_findings, read_findings
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
-from harness.reporting.tables.table import Table
+from harness.reporting.table import Table
 from harness.study.report import build_tables
 from harness.study.selection import Selection
 from harness.study.study import Study

@@ -12,7 +12,7 @@ from markdown_it import MarkdownIt
 
 from harness.reporting.latex import render_latex
 from harness.reporting.markdown import render_markdown, render_notes
-from harness.reporting.tables.table import Table
+from harness.reporting.table import Table
 
 LABELS = [r"$\x$", "<img src=x onerror=alert(1)>", "[a](https://example.org) *b* _c_ &lt;", r"\<b>\|", "`a` ~~b~~"]
 

@@ -14,13 +14,13 @@ import pytest
 
 from harness.reporting.figures.drawing import FigureFile
 from harness.reporting.findings import Finding, Judgement
+from harness.reporting.notes import MISPRINTS_HEADING
 from harness.reporting.page import Page, render_page, write_page
+from harness.reporting.page_table import typeset_powers
 from harness.reporting.provenance import server_address
-from harness.reporting.tables.csv import render_csv
-from harness.reporting.tables.html import typeset_powers
-from harness.reporting.tables.notes import MISPRINTS_HEADING
-from harness.reporting.tables.number_text import format_paper_number
-from harness.reporting.tables.table import Table
+from harness.reporting.table import Table
+from harness.reporting.table_files import render_csv
+from harness.reporting.text_table import format_paper_number
 from harness.specs.metrics import METRICS
 from tests.support.sample_report import InMemoryResults, find_table, sample_report
 
@@ -147,7 +147,7 @@ def test_the_legend_is_shown_and_the_notes_are_folded(small: Page) -> None:
     article = read(replace(small, tables=(table,))).one("article")
     (legend,) = (child for child in article.children if child.attributes.get("class") == "legend")
     assert legend.text.startswith("Legend:")
-    assert "Within a point of the published number" in legend.text
+    assert "† collapsed" in legend.text
     notes = next(article.all("details"))
     assert "open" not in notes.attributes
     assert [child.text.strip() for child in notes.children[-2:]] == [MISPRINTS_HEADING, "The text says 0.2."]

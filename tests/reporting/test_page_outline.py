@@ -7,7 +7,7 @@ from pathlib import Path
 
 from harness.reporting.page import Page
 from harness.reporting.seed_results import collect_results
-from harness.reporting.tables.build import build_table
+from harness.reporting.table import build_table
 from harness.tracking.results_file import ResultsFile
 from tests.reporting.test_page import Element, read
 from tests.support.sample_report import InMemoryResults, find_table, sample_report

@@ -5,15 +5,20 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import replace
 from random import Random
+from statistics import fmean
 
 import pytest
 
+from harness.config.expand import expand_table
 from harness.config.experiment import table_ids
-from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.number_text import split_our_number
-from harness.reporting.tables.table import Table
-from harness.reporting.tables.verdict import judge_number
+from harness.reporting.seed_results import collect_results
+from harness.reporting.statistics import CellNumber
+from harness.reporting.table import Table, build_table
+from harness.reporting.text_table import format_our_number
 from harness.specs.metrics import METRICS
+from harness.tracking.store import TrackedRun
+from tests.reporting.conftest import layout_of
+from tests.support.memory_store import MemoryStore
 
 SEED_NOISE = 0.15
 COLLAPSED_BELOW = 6  # the papers print no diagnostics, so their accuracy has to tell of a collapse
@@ -34,14 +39,11 @@ def reproduce(number: CellNumber, draw: Random, noise: float = SEED_NOISE, error
     in_percent = METRICS[number.metric].unit == "percent"
     values = {seed: draw.gauss(mean + error, noise if in_percent else noise * mean / 100) for seed in range(seeds)}
     marks = {"collapsed": seeds} if in_percent and mean < COLLAPSED_BELOW else {}
-    return replace(number, values=values, seeds=seeds, status="complete", marks=marks)
+    return replace(number, ours=fmean(values.values()), values=values, status="complete", marks=marks)
 
 
 def is_marked(number: CellNumber) -> bool:
-    """Return whether the comparison with the paper adds anything to the printed number."""
-    assert number.paper
-    judged = replace(number, verdict=judge_number(number.values.values(), number.paper))
-    return split_our_number(judged) != split_our_number(number)
+    return "≠" in format_our_number(number)
 
 
 def list_percentages(published: list[CellNumber]) -> list[CellNumber]:
@@ -64,3 +66,21 @@ def test_an_error_of_two_points_is_marked(published: list[CellNumber], error: fl
     print(f"error of {error}: {len(numbers) - len(missed)} of {len(numbers)} marked")
     assert len(missed) < 0.15 * len(numbers)
     assert all(paper and paper.half_range and paper.half_range > 0.9 for paper in missed)
+
+
+def test_only_numbers_about_which_the_paper_contradicts_itself_are_marked() -> None:
+    """Give each run the first number that the papers print for it, and read the tables that it shares with others."""
+    store = MemoryStore()
+    marked = set()
+    for name in table_ids():
+        layout = layout_of(name)
+        expansion = expand_table(name, "imagenet")
+        for replicate in expansion.replicates:
+            key = replicate.evaluation_key
+            results = {metric: one.mean for metric, one in layout.paper.get(replicate.cell, {}).items()}
+            if key in store.runs:
+                results |= store.runs[key].results
+            store.runs[key] = TrackedRun(key, "r", "done", "", results)
+        table = build_table(layout, expansion, collect_results(expansion, store))
+        marked |= {(name, number.cell) for number in table.numbers.values() if is_marked(number)}
+    assert marked == {("19", "pred_sg_beta0"), ("21", "lambda_1.0")}, "0.3 in Table 5a is 5.5 in these two"

@@ -22,7 +22,7 @@ from harness.core.errors import ConfigError
 from harness.launch.site import read_site
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.markdown import render_markdown
-from harness.reporting.tables.build import build_table
+from harness.reporting.table import build_table
 from harness.specs.pretraining import PretrainSpec
 from harness.study.definitions import unpack_definition
 from harness.study.report import report_folder
@@ -216,7 +216,7 @@ def test_the_column_and_its_figure_show_the_methods_results(
 
 def test_a_label_names_only_the_batch_of_our_runs(mine: str, capfd: pytest.CaptureFixture[str]) -> None:
     assert main(["report", "16", "--method", mine, "--seeds", "1"]) == 0
-    assert "| 4096 (here 128) " in capfd.readouterr().out
+    assert "| 4096       | 128 " in capfd.readouterr().out
 
 
 def test_tables_share_the_methods_pretraining_and_price_it(mine: str, capfd: pytest.CaptureFixture[str]) -> None:

@@ -23,7 +23,7 @@ from harness.launch.gpus import ClusterGpus
 from harness.launch.plan import Plan, make_plan
 from harness.launch.site import Site
 from harness.reporting.markdown import render_markdown
-from harness.reporting.tables.csv import render_csv
+from harness.reporting.table_files import render_csv
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key

@@ -15,8 +15,7 @@ from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.reporting.page import Page
 from harness.reporting.seed_results import collect_results
-from harness.reporting.tables.build import build_table
-from harness.reporting.tables.table import Table
+from harness.reporting.table import Table, build_table
 from harness.specs.metrics import METRICS
 from harness.specs.run_key import to_json_value
 from harness.specs.untrained import UntrainedEncoderSpec

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from harness.reporting.tables.notes import note_sections
-from harness.reporting.tables.table import Table
+from harness.reporting.notes import note_sections
+from harness.reporting.table import Table
 
 
 def note_lines(table: Table) -> list[str]:

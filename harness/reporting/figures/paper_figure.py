@@ -19,7 +19,7 @@ from harness.reporting.figures.drawing import STYLE, Drawing, add_legend, make_f
 from harness.reporting.figures.papers import PaperFigure
 from harness.reporting.figures.plotter import PAPER_STYLE, Plotter
 from harness.reporting.marks import MARK_COLUMNS
-from harness.reporting.tables.table import Table
+from harness.reporting.table import Table
 from harness.tracking.results import Results
 
 MAX_NAMES = 4  # of cells in a note

@@ -18,7 +18,7 @@ from harness.config.expanded_table import ExpandedTable
 from harness.reporting.colours import choose_colour
 from harness.reporting.frame import tabulate_curves
 from harness.reporting.marks import MARK_COLUMNS
-from harness.reporting.tables.table import Table
+from harness.reporting.table import Table
 from harness.specs.datasets import DATASETS
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results

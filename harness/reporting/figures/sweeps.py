@@ -23,10 +23,9 @@ from harness.reporting.figures.drawing import STYLE, Drawing, add_legend, escape
 from harness.reporting.figures.papers import COLUMN_WIDTH_IN, PAGE_WIDTH_IN, PANEL_HEIGHT_IN
 from harness.reporting.figures.plotter import MARKERS
 from harness.reporting.layouts.table_layout import TRIAL_COLUMN, TableLayout
-from harness.reporting.tables.number_text import format_our_number
-from harness.reporting.tables.table import Table
+from harness.reporting.table import Table
+from harness.reporting.text_table import SIGNS, format_our_number
 
-SIGNS = {"collapsed": "†", "diverged": "‡"}
 BASELINE_DASHES: tuple[Any, ...] = ("--", ":", "-.", (0, (8, 3)))
 LOG_AXIS_RATIO = 20  # an axis is logarithmic if its largest value is at least this many times its smallest one
 MAX_VALUE_TICKS = 6  # up to this many values of a setting get a tick each

@@ -12,7 +12,7 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.experiment import saved_names
 from harness.launch.progress import run_title
-from harness.reporting.tables.number_text import MISSING_TEXT
+from harness.reporting.text_table import MISSING_TEXT
 from harness.study.study import Study
 from harness.tracking.record import Record
 from tests.support.sweeps import declare, finish, saved_file

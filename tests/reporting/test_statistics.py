@@ -1,28 +1,29 @@
-"""Check how the results of seeds are combined into a cell's number and status."""
+"""Check how seeds become a number, and when it differs from the paper's: against scipy and by simulation."""
 
 from __future__ import annotations
 
 import math
+import sys
 from collections.abc import Callable
+from dataclasses import replace
 
 import numpy as np
 import pandas as pd
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from scipy import stats
 
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.reporting.frame import COLUMNS, tabulate_seed
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.reporting.seed_results import SeedResult, collect_results
-from harness.reporting.tables.aggregate import CellNumber, aggregate_seeds
-from harness.reporting.tables.build import build_table
-from harness.reporting.tables.number_text import format_our_number
-from harness.reporting.tables.table import Table
+from harness.reporting.statistics import CellNumber, estimate_paper_spread, judge_number, summarize_seeds
+from harness.reporting.table import Table, build_table
+from harness.reporting.text_table import format_our_number
 from harness.tracking.store import TrackedRun
 from tests.support.memory_store import MemoryStore
-from tests.support.table_notes import note_lines
 
 Build = Callable[..., Table]
 TOP1 = "linear_imagenet.top1"
@@ -39,7 +40,7 @@ def _seed(subject: str | None, evaluation: str | None, value: float | None = Non
 
 def _aggregate(seeds: list[SeedResult], paper: PaperNumber | None) -> CellNumber:
     frame = pd.DataFrame([tabulate_seed("t", "c", seed, TOP1) for seed in seeds], columns=COLUMNS)
-    return aggregate_seeds(list(frame.astype({"value": float}).itertuples()), paper)
+    return replace(summarize_seeds(frame.astype({"value": float}))["c", TOP1], paper=paper)
 
 
 def test_mean_and_half_range() -> None:
@@ -168,8 +169,6 @@ def test_a_diverged_run_has_no_number_in_map() -> None:
         number = made.numbers[cell, metric]
         assert (number.ours, number.status, number.diverged) == (chance, "diverged", 1)
         assert format_our_number(number).endswith("‡" if chance is None else "‡ ≠")
-        (note,) = (line for line in note_lines(made) if line.startswith("‡ diverged"))
-        assert ("chance level" in note, "left out" in note) == (chance is not None, chance is None)
 
 
 def test_an_untrained_encoder_is_not_pending(example: Build) -> None:
@@ -210,3 +209,67 @@ def test_the_untrained_encoder_is_only_in_the_notes(table: Build) -> None:
     assert "untrained" not in laptop.cells
     assert not [cell for cell, _ in laptop.numbers if cell == "untrained"]
     assert not table("imagenet").untrained
+
+
+DRAWS = 2000
+
+
+def print_like_paper(values: np.ndarray) -> PaperNumber:
+    """Return the results of three runs in the paper's form: one decimal, and the half-range if it is above 0.25."""
+    half_range = float(np.ptp(values)) / 2
+    return PaperNumber(
+        mean=round(float(values.mean()), 1), half_range=round(half_range, 1) if half_range > 0.25 else None
+    )
+
+
+@pytest.mark.parametrize("seeds", [1, 2, 3, 20])
+@pytest.mark.parametrize("half_range", [None, 0.4, 13.4])
+def test_the_interval_equals_scipys(seeds: int, half_range: float | None) -> None:
+    ours, paper = np.random.default_rng(0).normal(71, 0.5, seeds), PaperNumber(mean=70.0, half_range=half_range)
+    theirs = 70 + estimate_paper_spread(paper) * np.array([-1, 0, 1])
+    verdict = judge_number(ours.tolist(), paper)
+    assert (verdict.low, verdict.high) == pytest.approx(tuple(stats.ttest_ind(ours, theirs).confidence_interval(0.95)))
+
+
+def test_the_half_range_estimates_the_spread_without_bias() -> None:
+    papers = map(print_like_paper, np.random.default_rng(0).normal(70, 2, (DRAWS, 3)))
+    assert np.mean([estimate_paper_spread(paper) for paper in papers]) == pytest.approx(2, rel=0.03)
+
+
+@pytest.mark.variants
+@pytest.mark.parametrize("seeds", [1, 3])
+@pytest.mark.parametrize(("spread", "most"), [(0.15, 1.0), (0.4, 1.0), (1.0, 0.98), (3.0, 0.975)])
+def test_the_interval_covers_the_true_difference(spread: float, most: float, seeds: int) -> None:
+    """Check for 95 %, less two standard errors of the simulation; a hidden half-range makes the interval wider."""
+    runs = np.random.default_rng(0).normal(70, spread, (DRAWS, 3 + seeds))
+    pairs = [(one[3:], print_like_paper(one[:3])) for one in runs]
+    right, wrong = ([judge_number((ours + error).tolist(), paper) for ours, paper in pairs] for error in (0, 2))
+    covered = np.mean([verdict.low <= 2 <= verdict.high for verdict in wrong])
+    marked = [np.mean([verdict.name == "different" for verdict in verdicts]) for verdicts in (right, wrong)]
+    print(f"| {spread} | {seeds} | {covered:.1%} | {marked[0]:.1%} | {marked[1]:.1%} |")
+    assert 0.94 <= covered <= most
+    assert marked[0] <= 0.06
+
+
+@pytest.mark.parametrize(
+    ("ours", "half_range", "name"),
+    [
+        ([63.4] * 3, None, "close"),  # in binary, 64.4 - 63.4 is slightly more than 1
+        ([63.3] * 3, None, "different"),
+        ([65.5] * 3, None, "different"),
+        ([60.0, 62.0, 64.0], None, "undecided"),
+        ([60.0] * 3, 13.4, "undecided"),
+        ([63.0], None, "undecided"),
+        ([62.9], None, "different"),
+    ],
+)
+def test_a_different_number_is_beyond_a_point_and_the_noise(
+    ours: list[float], half_range: float | None, name: str
+) -> None:
+    assert judge_number(ours, PaperNumber(mean=64.4, half_range=half_range)).name == name
+
+
+@pytest.mark.parametrize(("signs", "name"), [((1, 1, -1), "undecided"), ((-1, -1, -1), "different")])
+def test_huge_results_get_a_verdict(signs: tuple[int, ...], name: str) -> None:
+    """Check that results whose sum or spread is too large for a float do not end the report."""
+    assert judge_number([sign * sys.float_info.max for sign in signs], PaperNumber(mean=72.5)).name == name

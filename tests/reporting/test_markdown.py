@@ -14,8 +14,7 @@ from harness.config.experiment import table_ids
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.reporting.markdown import render_markdown
 from harness.reporting.seed_results import collect_results
-from harness.reporting.tables.build import build_table
-from harness.reporting.tables.table import Table
+from harness.reporting.table import Table, build_table
 from tests.support import GOLDEN_FOLDER
 from tests.support.memory_store import MemoryStore
 
@@ -33,7 +32,7 @@ def test_golden_files(example: Build, table: str, state: str) -> None:
 
     After an intended change, write the files again and review their diff:
 
-    HARNESS_WRITE_GOLDEN=1 python -m pytest tests/reporting/tables
+    HARNESS_WRITE_GOLDEN=1 python -m pytest tests/reporting
     """
     path = GOLDEN / state / f"table{table}.md"
     text = render_markdown(example(table, state))

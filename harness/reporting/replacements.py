@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from itertools import chain
 from typing import Any
 
 from harness.config.custom_rows import CustomCell
@@ -15,13 +16,16 @@ def notable_replacements_by_method(
 ) -> dict[str, tuple[ReplacedSetting, ...]]:
     """Return the notable changes, for which the cells of a custom method are compared only with each other.
 
-    Otherwise a method's recipe would put marks on the paper's rows; the notes say what the profile has made of it.
+    Otherwise a method's recipe would put notes on the paper's rows; the notes say what the profile has made of it.
     """
     groups: defaultdict[str, list[CellReplicate]] = defaultdict(list)
     for replicate in replicates:
         own = custom_cells.get(replicate.cell)
         groups[own.row if own and own.method else ""].append(replicate)
-    return {cell: changed for group in groups.values() for cell, changed in notable_replacements(group).items()}
+    notable = {}
+    for group in groups.values():
+        notable |= notable_replacements(group)
+    return notable
 
 
 def notable_replacements(replicates: Iterable[CellReplicate]) -> dict[str, tuple[ReplacedSetting, ...]]:
@@ -35,46 +39,41 @@ def notable_replacements(replicates: Iterable[CellReplicate]) -> dict[str, tuple
     - Most cells with the same value in the paper have a different value here.
     """
     cells = {replicate.cell: replicate for replicate in replicates}
-    replaced = {
-        cell: {override.setting: override for override in replicate.replaced} for cell, replicate in cells.items()
-    }
-    if not any(replaced.values()):
+    by_setting = defaultdict[str, dict[str, ReplacedSetting]](dict)
+    for cell, replicate in cells.items():
+        for replaced in replicate.replaced:
+            by_setting[replaced.setting][cell] = replaced
+    if not by_setting:
         return {}
+
     settings = {cell: replicate.settings for cell, replicate in cells.items()}
-    notable: defaultdict[str, list[ReplacedSetting]] = defaultdict(list)
-    for setting in dict.fromkeys(setting for cell_overrides in replaced.values() for setting in cell_overrides):
-        changed = {
-            cells[cell].evaluation.kind for cell, cell_overrides in replaced.items() if setting in cell_overrides
-        }
-        here = {
-            cell: replaced[cell].get(setting) or _unchanged_setting(setting, settings[cell])
-            for cell, replicate in cells.items()
-            if replicate.evaluation.kind in changed  # other kinds of evaluation may lack the setting
-        }
-        value_pairs = {(repr(override.paper), repr(override.here)) for override in here.values()}
-        untuned = Counter(
-            (repr(override.paper), repr(override.here)) for override in here.values() if not override.tuned
-        )
-        for cell, override in here.items():
-            merged = len({paper for paper, value_here in value_pairs if value_here == repr(override.here)}) > 1
-            if override.paper != override.here and (
-                merged or override.tuned or repr(override.here) != _most_common_value(untuned, override)
-            ):
-                notable[cell].append(override)
-    return {cell: tuple(overrides) for cell, overrides in notable.items()}
+    notable = defaultdict[str, tuple[ReplacedSetting, ...]](tuple)
+    for setting, changed in by_setting.items():
+        kinds = {cells[cell].evaluation.kind for cell in changed}  # other kinds of evaluation may lack the setting
+        compared = list(changed.values())
+        for cell in cells.keys() - changed.keys():
+            if cells[cell].evaluation.kind in kinds:
+                value = settings[cell].get(setting)
+                compared.append(ReplacedSetting(setting, value, value))
+        pairs = Counter((repr(one.paper), repr(one.here), one.tuned) for one in compared)
+        for cell, replaced in changed.items():
+            if replaced.paper != replaced.here and _is_notable(replaced, pairs):
+                notable[cell] += (replaced,)
+    return dict(notable)
 
 
-def _most_common_value(value_pairs: Mapping[tuple[str, str], int], replaced: ReplacedSetting) -> str:
-    """Return the value that most cells have here if they have the value `replaced.paper` in the paper."""
-    return max(
-        (count, value_here) for (paper, value_here), count in value_pairs.items() if paper == repr(replaced.paper)
-    )[1]
-
-
-def _unchanged_setting(setting: str, settings: Mapping[str, Any]) -> ReplacedSetting:
-    """Return a setting that the profile did not change; its value is None if the cell does not have the setting."""
-    value = settings.get(setting)
-    return ReplacedSetting(setting, value, value)
+def _is_notable(replaced: ReplacedSetting, pairs: Mapping[tuple[str, str, bool], int]) -> bool:
+    """Judge by how many cells have each value in the paper and here, and whether it was tuned for them."""
+    if replaced.tuned:
+        return True
+    usual = []
+    for (paper, here, tuned), count in pairs.items():
+        if here == repr(replaced.here) and paper != repr(replaced.paper):
+            return True
+        if paper == repr(replaced.paper) and not tuned:
+            usual.append((count, here))
+    _, most_common = max(usual)
+    return most_common != repr(replaced.here)
 
 
 def group_equal_cells(identities: Mapping[str, tuple[Any, ...]]) -> list[tuple[str, ...]]:
@@ -87,10 +86,12 @@ def group_equal_cells(identities: Mapping[str, tuple[Any, ...]]) -> list[tuple[s
 
 def describe_evaluation_scale(replicates: Sequence[CellReplicate]) -> str:
     """Say how evaluations differ from the paper's, where no pretraining tells the scale; return "" if they do not."""
-    replaced = [setting for replicate in replicates for setting in replicate.replaced]
+    replaced = _list_replaced(replicates)
     datasets = list(dict.fromkeys(str(one.here) for one in replaced if one.setting == "evaluate.data.dataset"))
+    if len(datasets) > 1:
+        return f"evaluated on {datasets[0]} and {len(datasets) - 1} more"
     if datasets:
-        return f"evaluated on {datasets[0]}" + (f" and {len(datasets) - 1} more" if datasets[1:] else "")
+        return f"evaluated on {datasets[0]}"
     return "evaluated with other settings than in the paper" if replaced else ""
 
 
@@ -105,8 +106,12 @@ def describe_scale(replicates: Sequence[CellReplicate]) -> str:
     if not pretrainings:
         return ""
     changed = defaultdict[str, set[str]](set)
-    for replaced in (setting for replicate in replicates for setting in replicate.replaced):
+    for replaced in _list_replaced(replicates):
         changed[replaced.setting].add(str(replaced.here))
     if not changed.keys() & {"data.dataset", "schedule.epochs"}:
         return ", ".join(f"{setting} {' and '.join(sorted(here))}" for setting, here in changed.items())
     return describe_training(pretrainings, replicates)
+
+
+def _list_replaced(replicates: Sequence[CellReplicate]) -> list[ReplacedSetting]:
+    return list(chain.from_iterable(replicate.replaced for replicate in replicates))

@@ -1,23 +1,60 @@
-"""Check the CSV files of tables."""
+"""Check the files that are written for a table, and its CSV."""
 
 from __future__ import annotations
 
 import csv
 import io
+import os
 from collections.abc import Callable
+from pathlib import Path
 
 import pytest
 
+from harness.reporting.latex import read_bibliography, render_our_latex
 from harness.reporting.layouts.table_yaml import table_layout_ids
-from harness.reporting.tables.csv import render_csv
-from harness.reporting.tables.table import Table
+from harness.reporting.table import Table
+from harness.reporting.table_files import RENDERERS, render_csv, write_table
+from tests.support import GOLDEN_FOLDER
 
 Build = Callable[..., Table]
+GOLDEN = GOLDEN_FOLDER / "reporting"
+
+
+@pytest.mark.parametrize("profile", ["imagenet", "laptop"])
+@pytest.mark.parametrize("form", RENDERERS)
+def test_golden_forms(table: Build, profile: str, form: str) -> None:
+    """Check Table 5b, with cells in every state, against golden files in all three formats.
+
+    After an intended change, write the golden files again as described in test_markdown.py.
+    """
+    path = GOLDEN / f"table5b_{profile}.{form}"
+    text = RENDERERS[form](table(profile))
+    if os.environ.get("HARNESS_WRITE_GOLDEN"):
+        path.write_text(text, encoding="utf-8")
+    assert text == path.read_text(encoding="utf-8"), "the text has changed; see test_markdown.py"
+
+
+def test_written_files(table: Build, tmp_path: Path) -> None:
+    """Check the names and contents of the files of a table, and that no temporary files are left."""
+    folder = tmp_path / "built" / "imagenet"
+    written = write_table(table(), folder)
+    assert [path.name for path in written] == [
+        *(f"table5b.{form}" for form in ("csv", "md", "tex", "numbers.tex", "notes.md", "ours.tex")),
+        "harness.bib",
+    ]
+    assert sorted(folder.iterdir()) == sorted(written)
+    assert [path.read_text(encoding="utf-8") for path in written] == [
+        *(form(table()) for form in RENDERERS.values()),
+        render_our_latex(table()),
+        read_bibliography(),
+    ]
+
+
 COLUMNS = (
     "table,cell,metric,ours,ours_half_range,seeds,paper,paper_half_range,delta,status,verdict,"
     "run_keys,replaced,equal_to,delta_low,delta_high,"
     "ours_std,baseline,difference,difference_low,difference_high,paper_difference,difference_verdict,"
-    "collapsed,diverged,not_finite,trivial,grid_edge"
+    "collapsed,diverged,not_finite,trivial,grid_edge,changed_code,paper_uncertain"
 )
 
 
@@ -85,3 +122,7 @@ def test_every_number_of_the_paper_has_a_row(example: Build, table: str) -> None
     wanted = {(cell, metric): n.mean for cell, told in made.layout.paper.items() for metric, n in told.items()}
     assert {key: float(text) for key, text in found.items() if text} == pytest.approx(wanted)
     assert len(found) == len(_rows(made))
+
+
+def test_numbers_that_we_may_have_misread_have_a_column(example: Build) -> None:
+    assert sum(row["paper_uncertain"] == "1" for row in _rows(example("raft1", "none"))) == 6

@@ -20,13 +20,13 @@ from harness.reporting.latex import (
 )
 from harness.reporting.layouts.table_layout import Row, cells_by_group
 from harness.reporting.layouts.table_yaml import table_layout_ids
-from harness.reporting.tables.table import Table
-from harness.reporting.tables.write import write_table
+from harness.reporting.table import Table
+from harness.reporting.table_files import write_table
 from tests.reporting.conftest import TOP1, layout_of
 from tests.support.latex import CompiledDocument, compile_latex, needs_pdflatex
 
 Build = Callable[..., Table]
-SPECIAL = 'a&b %c $d #e _f {g} ~h ^i \\j <k> |l "m" !` β Ω é ß ą 中 🙂 \x1b ± \u00d7 † ‡ § ¶ ▽ ◁ Δ ≈ ≠ ² ✓ 1e-06'
+SPECIAL = 'a&b %c $d #e _f {g} ~h ^i \\j <k> |l "m" !` β Ω é ß ą 中 🙂 \x1b ± \u00d7 † ‡ § Δ ≈ ≠ ² ✓ 1e-06'
 
 
 def compile_paper(
@@ -48,7 +48,7 @@ def with_rows(table: Table, name: str, columns: dict[str, str], labels: list[Row
     """Return a table with a row for each of these labels, which all show the number of BYOL."""
     rows = tuple({**row, "cell": "byol"} for row in labels)
     layout = replace(table.layout, table=name, name=f"table{name}", columns=columns, rows=rows)
-    return replace(table, layout=layout, cells=("byol",), numbers={("byol", TOP1): table.numbers["byol", TOP1]})
+    return replace(table, layout=layout, numbers={("byol", TOP1): table.numbers["byol", TOP1]})
 
 
 @pytest.mark.parametrize("name", ["3", "9", "13", "16", "22"])
@@ -111,7 +111,7 @@ def test_special_characters_and_many_settings_compile(table: Build, tmp_path: Pa
     ("text", "latex"),
     [
         ("Table 5-a: -0.6 to -1, ResNet-50, --", "Table 5-a: $-$0.6 to $-$1, ResNet-50, --"),
-        ("1e-06 (here 1.5e-06)", "$10^{-6}$ (here $1.5\\cdot10^{-6}$)"),
+        ("1e-06 or 1.5e-06", "$10^{-6}$ or $1.5\\cdot10^{-6}$"),
         ("commit 12e4567", "commit 12e4567"),
         ("Hénaff Ω 中", "H\\'{e}naff $\\Omega$ [U+4E2D]"),
     ],
@@ -161,18 +161,17 @@ def test_a_paper_in_two_columns(example: Build, tmp_path: Path) -> None:
     assert "harness:misra2019" in (tmp_path / "main.bbl").read_text()
 
 
-def test_macros_keep_marks_apart_and_leave_out_verdicts(table: Build, example: Build) -> None:
-    """Check that a collapsed, incomplete or uncertain number is bare, and has its marks with their meaning."""
+def test_macros_keep_marks_apart_and_leave_out_verdicts(table: Build) -> None:
+    """Check that a collapsed or incomplete number is bare, and has its marks with their meaning."""
     made = table()
     assert made.numbers["byol", TOP1].verdict
     text = render_number_macros(made)
     assert "{5b}{byol}{top1}{72.5}{0.2}{72.5}{--}" in text
     assert "{5b}{pred_online_beta0}{top1}{0.2}{0.1}{0.3}{--}" in text
-    assert "{5b}{pred_online_beta0}{top1}{ours}{$\\dagger$}{collapsed}" in text
+    assert "{5b}{pred_online_beta0}{top1}{$\\dagger$}{collapsed}" in text
     assert "{5b}{nopred_ema_beta1}{top1}{70.8}" in text
-    assert "{5b}{nopred_ema_beta1}{top1}{ours}{(2/3)}{mean of only 2 of 3 seeds}" in text
-    assert "{5b}{byol}{top1}{ours}" not in text
-    assert render_number_macros(example("raft1", "complete")).count("{uncertain transcription}") == 6
+    assert "{5b}{nopred_ema_beta1}{top1}{(2/3)}{mean of only 2 of 3 seeds}" in text
+    assert "definemarks{5b}{byol}" not in text
 
 
 @pytest.mark.browser
@@ -184,7 +183,7 @@ def test_a_mark_that_no_sentence_shows_is_a_warning(table: Build, tmp_path: Path
     calls = "".join(f"\\harnessnumber{{5b}}{{{cell}}}{{top1}}/" for cell in cells)
     body = (
         f"\\input{{table5b.numbers}}\\tracingoutput=1 \\showboxdepth=99 \\showboxbreadth=999 {calls}"
-        "\\harnessmarks{5b}{nopred_ema_beta1}{top1}/\\harnessmarks{5b}{byol}{top1}\\harnesspapermarks{5b}{byol}{top1}/"
+        "\\harnessmarks{5b}{nopred_ema_beta1}{top1}/\\harnessmarks{5b}{byol}{top1}/"
     )
     log = compile_paper(tmp_path, body).log
     assert "72.5/0.2/0.2/70.8/(2/3)//" in "".join(re.findall(r"^\.+\\OT1/\S+ (.)$", log, re.MULTILINE))

@@ -6,16 +6,17 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from itertools import groupby
 
-from harness.reporting.layouts.table_layout import cells_by_group
-from harness.reporting.tables.aggregate import CellNumber
-from harness.reporting.tables.bold import best_numbers
-from harness.reporting.tables.number_text import (
+from harness.reporting.statistics import CellNumber
+from harness.reporting.table import Table
+from harness.reporting.text_table import (
     MISSING_TEXT,
     POWER_OF_TEN,
+    Column,
+    Side,
+    list_label_columns,
+    list_number_columns,
     split_at_point,
 )
-from harness.reporting.tables.row_labels import format_row_labels
-from harness.reporting.tables.table import Side, Table, column_headings, column_sides, format_entry, visible_rows
 
 MAX_INDENT = 3  # page.css has a class for each indent up to this one
 _RAISED = str.maketrans("-0123456789", "⁻⁰¹²³⁴⁵⁶⁷⁸⁹")
@@ -41,19 +42,13 @@ def html_header_rows(table: Table) -> list[list[HtmlHeading]]:
     The columns with labels come first, and their headings span all header rows. The last header row says which columns
     contain our numbers and which the paper's.
     """
-    paths = [
-        column_headings(table, column, side)
-        for column in table.layout.number_columns()
-        for side in column_sides(table, column)
-    ]
-    levels = [
-        [
-            HtmlHeading(above[-1], columns=len(list(same)))
-            for above, same in groupby(path[: depth + 1] for path in paths)
-        ]
-        for depth in range(len(paths[0]))
-    ]
-    levels[0] = [HtmlHeading(title, rows=len(levels)) for title in table.layout.columns.values()] + levels[0]
+    paths = [column.headings for column in list_number_columns(table)]
+    levels = []
+    for depth in range(len(paths[0])):
+        shared = groupby(path[: depth + 1] for path in paths)
+        levels.append([HtmlHeading(above[-1], columns=len(list(same))) for above, same in shared])
+    labels = [HtmlHeading(column.headings[0], rows=len(levels)) for column in list_label_columns(table)]
+    levels[0] = labels + levels[0]
     return levels
 
 
@@ -85,35 +80,29 @@ class HtmlRow:
 
 
 def html_body_rows(table: Table) -> Iterator[HtmlRow]:
-    best = best_numbers(table)
-    columns = [
-        (column, shown_sides)
-        for column in table.layout.number_columns()
-        if (shown_sides := column_sides(table, column))
-    ]
-    rows = visible_rows(table)
-    widest = {
-        (column, side): max(
-            _count_whole_digits(format_entry(table, cells_by_group(row).get(column.group, ""), column.metric, side))
-            for row in rows
-        )
-        for column, shown_sides in columns
-        for side in shown_sides
-    }
-    for row in rows:
-        cells = cells_by_group(row)
-        html_cells: list[HtmlCell | None] = []
-        for column, shown_sides in columns:
-            number = table.numbers.get((cells.get(column.group, ""), column.metric))
-            heading_text = ", ".join(column.headings)
-            for side in shown_sides:
-                entry = (cells.get(column.group, ""), column.metric, side)
-                text, is_first = format_entry(table, *entry), side == shown_sides[0]
-                indent = min(widest[column, side] - _count_whole_digits(text), MAX_INDENT)
-                html_cells.append(
-                    HtmlCell(number, side, text, is_first, entry in best, heading_text, indent) if number else None
-                )
-        yield HtmlRow(table.layout.row_name(row), format_row_labels(table, row), tuple(html_cells))
+    labels = list_label_columns(table)
+    columns = []
+    for _, neighbours in groupby(list_number_columns(table), key=lambda column: (column.group, column.metric)):
+        sides = list(neighbours)
+        columns += [_list_cells(table, column, sides[0]) for column in sides]
+    for place, row in enumerate(table.rows):
+        texts = tuple(column.entries[place].text for column in labels)
+        yield HtmlRow(table.layout.row_name(row), texts, tuple(cells[place] for cells in columns))
+
+
+def _list_cells(table: Table, column: Column, first: Column) -> list[HtmlCell | None]:
+    """Return the cells of a column; `first` is the leftmost one of the same group and metric."""
+    shared = {(one.group, one.metric): one.headings for one in table.layout.number_columns()}
+    heading = ", ".join(shared[column.group, column.metric])
+    widest = max(_count_whole_digits(entry.text) for entry in column.entries)
+    cells: list[HtmlCell | None] = []
+    for entry in column.entries:
+        if entry.number is None:
+            cells.append(None)
+        else:
+            indent = min(widest - _count_whole_digits(entry.text), MAX_INDENT)
+            cells.append(HtmlCell(entry.number, column.side, entry.text, column is first, entry.bold, heading, indent))
+    return cells
 
 
 def _count_whole_digits(text: str) -> int:

@@ -12,12 +12,13 @@ from scipy import stats
 
 from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
+from harness.reporting.baseline import match_baseline_rows
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.markdown import render_markdown
-from harness.reporting.tables.difference import match_baseline_rows, paired_interval, welch_interval
-from harness.reporting.tables.footer import legend_lines
-from harness.reporting.tables.table import Table, format_entry
-from harness.reporting.tables.write import write_table
+from harness.reporting.statistics import paired_interval, welch_interval
+from harness.reporting.table import Table
+from harness.reporting.table_files import write_table
+from harness.reporting.text_table import format_difference, format_our_number, legend_lines
 from harness.study.report import build_tables
 from harness.study.study import Study
 from tests.support import CHECKOUT
@@ -66,14 +67,16 @@ def test_paired_intervals_cover_as_they_say(seeds: int) -> None:
 
 
 @pytest.mark.usefixtures("own_checkout")
-def test_the_recorded_runs_in_the_last_line() -> None:
+def test_the_recorded_runs_end_with_the_difference_and_the_collapses() -> None:
     study = Study("5b", source=RECORDED)
     frame = study.results().query("metric == @TOP1")
     byol, simclr = frame[frame.cell == "byol"], frame[frame.cell == "simclr"]
     low, high = stats.ttest_rel(byol.value, simclr.value).confidence_interval()
-    sentence = study.report().lines[-1]
+    *_, sentence, _, here, published = study.report().lines
     for part in (f"{byol.seed_difference.mean():+.2f}", f"{low:+.2f} to {high:+.2f}", "69.4", "67.9", "no verdict"):
         assert part in sentence
+    for line in (here, published):
+        assert line.endswith(" BYOL w/o target; BYOL w/o predictor; BYOL w/o both")
 
 
 def test_a_column_on_request_keeps_the_name_of_the_table() -> None:
@@ -112,7 +115,7 @@ def test_a_seed_without_a_partner_is_said_and_kept(fate: str) -> None:
     truth = stats.ttest_ind(BYOL[:3], SIMCLR[:2], equal_var=False).confidence_interval()
     assert table.differences["byol", TOP1].interval == pytest.approx(tuple(truth))
     assert all(part in table.conclusions[0] for part in ("unpaired", "SimCLR: 1 of 3", "no verdict"))
-    assert "unpaired" in format_entry(table, "byol", TOP1, "ours difference")
+    assert "unpaired" in format_difference(table.differences["byol", TOP1])
     assert any("Welch" in line for line in legend_lines(table))
 
 
@@ -148,7 +151,7 @@ def test_mistakes_are_refused(name: str, modifiers: dict[str, Any], hint: str) -
 
 def test_plus_minus_as_the_standard_deviation() -> None:
     table = build(seeds=5, plus_minus="std")
-    assert f"± {np.std(BYOL, ddof=1):.1f}" in format_entry(table, "byol", TOP1, "ours")
+    assert f"± {np.std(BYOL, ddof=1):.1f}" in format_our_number(table.numbers["byol", TOP1])
     assert "standard deviation" in table.caption
 
 

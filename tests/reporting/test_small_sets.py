@@ -8,7 +8,7 @@ import pytest
 from scipy import stats
 
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
-from harness.reporting.tables.small_sets import wilson_interval
+from harness.reporting.statistics import wilson_interval
 from harness.study.study import Study
 from tests.support import CHECKOUT
 

@@ -10,10 +10,9 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.reporting.notes import MISPRINTS_HEADING, compare_collapses, list_warnings, note_sections
 from harness.reporting.seed_results import collect_results
-from harness.reporting.tables.build import build_table
-from harness.reporting.tables.notes import MISPRINTS_HEADING, note_sections
-from harness.reporting.tables.table import Table
+from harness.reporting.table import Table, build_table
 from harness.tracking.record import Record
 from harness.tracking.results import read_results
 from harness.tracking.runs_folder import RunsFolder
@@ -128,18 +127,20 @@ def test_the_verdict_on_a_single_run_is_marked(table: Build) -> None:
     assert not any("single run" in line for line in note_lines(table()))
 
 
-@pytest.mark.parametrize(
-    ("name", "fate"),
-    [
-        ("16", "counts as chance level"),
-        ("4a", "has no score, and is left out of the mean"),
-        ("4b", "has no score, and is left out of the mean"),
-        ("raft1", "is left out of the mean of Align and Uniform, and counts as chance level elsewhere"),
-    ],
-)
-def test_the_note_on_divergence_fits_the_metrics(example: Build, name: str, fate: str) -> None:
-    """Check that ‡ promises chance level only for accuracies; mIoU, AP50, depth and losses have no such level."""
-    table = example(name, "complete")
-    marked = {key: replace(number, marks={"diverged": 1}) for key, number in table.numbers.items()}
-    (note,) = (line for line in note_lines(replace(table, numbers=marked)) if line.startswith("‡"))
-    assert note.endswith(f"; such a seed {fate}.")
+def test_collapses_are_those_of_our_runs_and_of_the_published_numbers(table: Build) -> None:
+    results = {"byol": ("9*", "9*", "9*"), "simclr": ("9*", "70", "70"), "pred_online_beta0": ("70", "70", "70")}
+    here, published = (line.partition(":")[2].strip() for line in compare_collapses(table(results=results)))
+    assert here == "BYOL; SimCLR (1 of 3 seeds) (so far, 3 of 8 rows)"
+    assert published == "BYOL w/o target; BYOL w/o predictor; BYOL w/o both"
+    assert not compare_collapses(table(results={}))
+
+
+def test_the_edge_of_a_grid_is_a_warning_unless_the_encoder_has_collapsed(table: Build) -> None:
+    made = table()
+    numbers = dict(made.numbers)
+    for cell in ("pred_ema_beta1", "pred_online_beta0"):
+        number = numbers[cell, "linear_imagenet.top1"]
+        numbers[cell, number.metric] = replace(number, marks={**number.marks, "grid_edge": 1})
+    assert not list_warnings(made)
+    (warning,) = list_warnings(replace(made, numbers=numbers))
+    assert warning.endswith(": BYOL + negatives.")

@@ -9,13 +9,11 @@ import pytest
 
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.reporting.figures.papers import FIGURES
-from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.reporting.notes import list_warnings
+from harness.reporting.replacements import notable_replacements
 from harness.reporting.seed_results import collect_results
-from harness.reporting.tables.build import build_table
-from harness.reporting.tables.replacements import notable_replacements
-from harness.reporting.tables.row_labels import format_row_labels
-from harness.reporting.tables.table import Table, visible_rows
+from harness.reporting.table import Table, build_table
 from tests.support.memory_store import MemoryStore
 from tests.support.table_notes import note_lines
 
@@ -26,21 +24,15 @@ def told(table: Table, cell: str) -> dict[str, tuple[object, object]]:
     return {one.setting: (one.paper, one.here) for one in table.replaced.get(cell, ())}
 
 
-def test_rows_with_a_replaced_encoder_are_marked() -> None:
-    """Check that rows with a replaced encoder are marked, and that rows with the same run are listed."""
+def test_rows_with_a_replaced_encoder_are_noted() -> None:
     expansion = expand_table("9", "laptop")
     table = build_table(
         read_table_layout("9", declared_cell_ids("9")), expansion, collect_results(expansion, MemoryStore())
     )
     assert told(table, "byol_152x3") == {"model.encoder": ("resnet152", "resnet_tiny"), "model.width": (3, 2)}
-    marked = [
-        format_row_labels(table, row)[0] for row in visible_rows(table) if "byol_152x3" in cells_by_group(row).values()
-    ]
-    assert marked
-    assert all(label.endswith("◊") for label in marked)
     assert any({"byol_50x3", "byol_152x3"} <= set(cells) for cells in table.same_run_cells)
     lines = note_lines(table)
-    assert any(line.startswith("◊") and "model.encoder resnet_tiny" in line for line in lines)
+    assert any("model.encoder resnet_tiny" in line and "ResNet-152" in line for line in lines)
     assert any(line.startswith("Same run at this profile: ") for line in lines)
 
 
@@ -68,7 +60,7 @@ def test_rows_of_one_condition_are_listed_together(example: Build) -> None:
     assert len(lines) == len(byol)
     assert lines[1] == (
         "Same condition at this profile, in separate runs: Remove color (jittering and grayscale) = Remove color "
-        "jittering, for BYOL and likewise for SimCLR (repro)."
+        "jittering, each for BYOL, SimCLR (repro)."
     )
     assert not example("17", "none", "imagenet").same_condition_cells
 
@@ -80,7 +72,7 @@ def test_cells_that_share_a_run_are_listed_once() -> None:
         read_table_layout("16", declared_cell_ids("16")), expansion, collect_results(expansion, MemoryStore())
     )
     assert [line for line in note_lines(table) if line.startswith("Same ")] == [
-        "Same run at this profile: batch size 128 = batch size 64, for BYOL and likewise for SimCLR (repro)."
+        "Same run at this profile: batch size 128 = batch size 64, each for BYOL, SimCLR (repro)."
     ]
     across = replace(table, same_run_cells=[("byol_64", "simclr_64")], same_condition_cells=())
     assert "Same run at this profile: batch size 64, BYOL = batch size 64, SimCLR (repro)." in note_lines(across)
@@ -118,3 +110,9 @@ def test_nothing_is_marked_at_the_paper_s_scale(example: Build, name: str) -> No
     """Check that no replaced settings are reported at the paper's scale, nor for Table 5b at the laptop profile."""
     assert not example(name, "none").replaced
     assert not example("5b", "none", "laptop").replaced
+
+
+def test_equal_and_changed_rows_are_warnings_once_they_have_results(example: Build) -> None:
+    assert not list_warnings(example("9", "none", "laptop"))
+    assert not list_warnings(example("9", "complete"))
+    assert len(list_warnings(example("9", "complete", "laptop"))) == 2

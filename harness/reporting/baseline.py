@@ -1,0 +1,101 @@
+"""Find for each number of an experiment the number of its baseline with which it is compared."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING, Any
+
+from harness.config.cells import DeclaredCell, is_before_training
+from harness.config.expanded_table import ExpandedTable
+from harness.config.experiment import find_recipe
+from harness.reporting.seed_results import PRETRAIN_METRIC_PREFIX
+from harness.reporting.statistics import CellNumber, Difference, Place, summarize_seeds
+from harness.specs.metrics import find_metric, is_test_metric
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+FRAME_COLUMNS = ("baseline", "seed_difference", "difference", "difference_low", "difference_high")
+
+
+def match_baseline_rows(expansion: ExpandedTable) -> dict[str, str]:
+    """Return for each row of an experiment the row of the baseline with which it is compared.
+
+    The baseline is a cell, a row, or a word in the ids of several. Then the rest of an id finds the partner: `simclr`
+    compares `linear_byol_dtd` with `linear_simclr_dtd`, or with the reproduction `linear_simclr_repro_dtd`.
+    """
+    name = expansion.experiment.baseline
+    if not name:
+        return {}
+    rows = [cell.row for cell in expansion.declared.values() if not is_before_training(cell.name)]
+    if name in expansion.declared:
+        return dict.fromkeys(rows, expansion.declared[name].row)
+    for whole in (name, find_recipe(name, expansion.experiment.recipe)):
+        if whole and whole in rows:
+            return {row: whole for row in rows if row != whole}
+
+    word = re.compile(rf"(.*_|)(?:custom\.)?{re.escape(name)}(?:_repro)?(_.*|)")
+    matches = list(filter(None, map(word.fullmatch, rows)))
+    partners = {}
+    for match in sorted(matches, key=lambda match: len(match[2])):  # the longest rest wins
+        for row in rows:
+            if row.startswith(match[1]) and row.endswith(match[2]) and not word.fullmatch(row):
+                partners[row] = match[0]
+    return partners
+
+
+def compare_with_baseline(expansion: ExpandedTable, numbers: Mapping[Place, CellNumber]) -> list[Difference]:
+    """Return the differences of the scores that are shown: those on the test split, or else on the validation split.
+
+    In a grid, a cell meets the baseline with the same settings, or else the only one that is shown, such as its winner.
+    Trials whose test results are never shown are not compared.
+    """
+    experiment = expansion.experiment
+    if experiment.test == "none":
+        return []
+    cells = expansion.declared
+    measured = [number for number in numbers.values() if number.cell in cells and number.seeds_required]
+    scores = [number for number in measured if not number.metric.startswith(PRETRAIN_METRIC_PREFIX)]
+    by_row_and_metric = defaultdict[tuple[str | None, str], list[CellNumber]](list)
+    for number in scores:
+        if experiment.baseline not in cells or number.cell == experiment.baseline:
+            by_row_and_metric[cells[number.cell].row, number.metric].append(number)
+
+    partners = match_baseline_rows(expansion)
+    differences = []
+    for number in scores:
+        cell = cells[number.cell]
+        others = by_row_and_metric[partners.get(cell.row), number.metric]
+        for other in others:
+            if other is not number and (len(others) == 1 or _shares_values(cell, cells[other.cell])):
+                is_trained = not (cell.imported and cells[other.cell].imported)
+                repeats_training = is_trained and experiment.seeds_of == "encoder"
+                differences.append(Difference(number, other, repeats_training=repeats_training))
+    return [one for one in differences if is_test_metric(one.number.metric)] or differences
+
+
+def _shares_values(cell: DeclaredCell, baseline: DeclaredCell) -> bool:
+    """Return whether a cell has the baseline's value of every varied setting that has an effect on the baseline."""
+    return all(cell.combination.get(setting) == value for setting, value in baseline.combination.items())
+
+
+def tabulate_differences(expansions: Iterable[ExpandedTable], frame: pd.DataFrame) -> pd.DataFrame:
+    """Return a frame with each seed's difference from the baseline, and that of all seeds with its interval."""
+    differences = {}
+    for expansion in expansions:
+        if expansion.experiment.baseline:
+            numbers = summarize_seeds(frame[frame["experiment"] == expansion.name])
+            scores = {place: number for place, number in numbers.items() if find_metric(number.metric)}
+            for difference in compare_with_baseline(expansion, scores):
+                differences[expansion.name, difference.number.cell, difference.number.metric] = difference
+
+    columns: dict[str, Any] = {name: [] for name in FRAME_COLUMNS}
+    for experiment, cell, metric, seed in frame[["experiment", "cell", "metric", "seed"]].itertuples(index=False):
+        values: list[object] = [None] * len(FRAME_COLUMNS)
+        if found := differences.get((experiment, cell, metric)):
+            values = [found.baseline.cell, found.by_seed.get(seed), found.ours, *(found.interval or (None, None))]
+        for name, value in zip(FRAME_COLUMNS, values, strict=True):
+            columns[name].append(value)
+    return frame.assign(**columns).astype(dict.fromkeys(FRAME_COLUMNS[1:], float))

@@ -1,0 +1,269 @@
+"""Say what has no room in a table: its notes, and the warnings and collapses that commands print below it."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterator, Sequence
+
+from harness.config.cells import is_before_training
+from harness.core.redaction import escape_controls
+from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE, IMAGE_COUNT_TABLE
+from harness.reporting.layouts.table_layout import TableLayout
+from harness.reporting.statistics import MAX_HIDDEN_HALF_RANGE, CellNumber
+from harness.reporting.table import Table
+from harness.reporting.text_table import format_our_number
+from harness.specs.metrics import METRICS, is_test_metric
+
+MISPRINTS_HEADING = "Inconsistencies within the paper"
+MEANINGS = {
+    "collapsed": "Collapsed",
+    "diverged": "Diverged; such a seed counts as chance level in an accuracy, and is left out of other means",
+    "not_finite": "NaN or infinite; such a seed counts as failed",
+    "trivial": "No better than an answer that ignores the image",
+    "grid_edge": "The evaluation chose the smallest or largest value of its grid, so a wider grid may score higher",
+}
+PUBLISHED_COLLAPSE_BELOW = 6  # percent; the paper prints no spread, so its accuracy has to tell of a collapse
+MOST_WARNED_ROWS = 3
+
+
+def note_sections(table: Table) -> dict[str, list[str]]:
+    """Return the sentences of the notes by their heading; headings without sentences are left out.
+
+    What concerns our numbers comes first. The paper's own misprints, which change none of our numbers, come last.
+    """
+    sections = {
+        "How our numbers were made": [
+            *_describe_origin(table),
+            *_describe_replaced_settings(table),
+            *_describe_equal_cells(table),
+            *_describe_encoders(table),
+            *_describe_seeds(table),
+            *table.layout.notes,
+        ],
+        "Marks": list(_describe_marks(table)),
+        "Missing results": list(_describe_missing(table)),
+        "Comparison with the baseline": list(_describe_differences(table)),
+        "Comparison with the paper": list(_describe_verdicts(table)),
+        MISPRINTS_HEADING: list(table.layout.doubts),
+    }
+    return {heading: sentences for heading, sentences in sections.items() if sentences}
+
+
+def list_warnings(table: Table) -> list[str]:
+    """Return what the table does not show although it may change a conclusion; a collapse of all seeds outweighs it."""
+    numbers = [number for number in table.numbers.values() if number.collapsed + number.diverged < number.seeds_known]
+    cells_by_problem = {}
+    for mark in ("not_finite", "trivial", "grid_edge"):
+        cells_by_problem[MEANINGS[mark]] = [number.cell for number in numbers if mark in number.marks]
+    measured = {number.cell for number in numbers if number.values}
+    replaced = [cell for cell in measured if table.find_hidden_replacements(cell)]
+    cells_by_problem["Other settings than published, which the notes name"] = replaced
+    equal = []
+    for cells in table.same_condition_cells:
+        equal += measured.intersection(cells)
+    cells_by_problem["Equal to another cell at this profile, which the notes name"] = equal
+
+    warnings = []
+    for problem, cells in cells_by_problem.items():
+        names = table.layout.short_names(cells)
+        if len(names) > MOST_WARNED_ROWS:
+            names[MOST_WARNED_ROWS:] = [f"{len(names) - MOST_WARNED_ROWS} more"]
+        if names:
+            warnings.append(f"{problem}: {'; '.join(names)}.")
+    return warnings
+
+
+def compare_collapses(table: Table) -> list[str]:
+    """Return which rows collapse, here and in the paper, if that is what a table is about."""
+    numbers = [number for number in table.expected_numbers if number.paper]
+    measured = [number for number in numbers if number.values]
+    if not (table.layout.shows_collapse and measured):
+        return []
+    names = table.layout.cell_names()
+    collapsed = [_count_seeds(names[number.cell], number, "collapsed") for number in measured if number.collapsed]
+    here = "; ".join(collapsed) or "none"
+    if len(measured) < len(numbers):
+        here += f" (so far, {len(measured)} of {len(numbers)} rows)"
+    published = [names[one.cell] for one in numbers if one.paper and one.paper.mean < PUBLISHED_COLLAPSE_BELOW]
+    return [f"Collapsed here:         {here}", f"Collapsed in the paper: {'; '.join(published) or 'none'}"]
+
+
+def _count_seeds(name: str, number: CellNumber, mark: str) -> str:
+    if number.marks[mark] == number.seeds_known:
+        return name
+    return f"{name} ({number.marks[mark]} of {number.seeds_known} seeds)"
+
+
+def _name_numbers(table: Table) -> dict[tuple[str, str], str]:
+    """Return a name for each number: that of its cell, and its metric if the cell has several scores."""
+    cell_names = table.layout.cell_names()
+    scores = [(cell, metric) for cell, metric in table.numbers if not table.layout.is_diagnostic(metric)]
+    counts = Counter(cell for cell, _ in scores)
+    names = {}
+    for cell, metric in scores:
+        names[cell, metric] = cell_names[cell]
+        if counts[cell] > 1:
+            names[cell, metric] += f", {table.layout.metric_title(metric)}"
+    return names
+
+
+def _describe_origin(table: Table) -> Iterator[str]:
+    layout = table.layout
+    yield f"Profile {table.profile_text}."
+    if table.origin:
+        yield table.origin
+    if layout.hidden_cells and any(map(is_test_metric, layout.metrics)):
+        yield "Each method shows only the test result of its best cell on the validation split, once all have a score."
+    if layout.table == IMAGE_COUNT_TABLE:
+        stand_ins = "small generated stand-ins in each dataset's original layout"
+        yield f"Our numbers count {stand_ins if table.stand_in else 'the datasets prepared here'}."
+    elif table.stand_in and layout.shows_paper:
+        yield "Our numbers come from small runs on stand-in data; do not expect the paper's numbers or their order."
+    if layout.table == AUGMENTATION_TABLE:
+        yield "Our values are those of BYOL's pretraining at this profile."
+    if any(number.status == "quoted" and number.paper for number in table.numbers.values()):
+        yield "Our value is blank where the paper quotes other work or where there is no training to measure."
+    if table.used_for_tuning:
+        yield "The settings of this profile were tuned on this table."
+    elif table.tuned_on == () and layout.has_paper:
+        yield "The settings of this profile are untuned."
+
+
+def _describe_replaced_settings(table: Table) -> Iterator[str]:
+    cells_by_settings = defaultdict[str, list[str]](list)
+    for cell in table.cells:
+        if replaced := table.find_hidden_replacements(cell):
+            settings = ", ".join(f"{setting} {value}" for setting, value in replaced.items())
+            cells_by_settings[settings].append(cell)
+    for settings, cells in cells_by_settings.items():
+        yield f"Other settings than published ({settings}): {'; '.join(table.layout.short_names(cells))}."
+
+
+def _describe_equal_cells(table: Table) -> Iterator[str]:
+    """Yield the cells that share a run at this profile, and those that differ only in settings without effect."""
+    separate = [cells for cells in table.same_condition_cells if cells not in table.same_run_cells]
+    for equation in _write_equations(table.layout, table.same_run_cells):
+        yield f"Same run at this profile: {equation}."
+    for equation in _write_equations(table.layout, separate):
+        yield f"Same condition at this profile, in separate runs: {equation}."
+
+
+def _write_equations(layout: TableLayout, equal_cells: Sequence[Sequence[str]]) -> Iterator[str]:
+    """Yield `A = B` for each set of equal cells; rows that are equal in several groups of columns are named once."""
+    names = layout.cell_names()
+    places = layout.locate_cells()
+    titles_by_rows = defaultdict[str, list[str]](list)
+    for cells in equal_cells:
+        shown = [cell for cell in cells if cell in places]
+        if len(shown) < 2:
+            continue
+        group, *other_groups = {places[cell][1] for cell in shown}
+        if other_groups or group not in layout.groups:
+            yield " = ".join(names[cell] for cell in shown)
+        else:
+            rows = " = ".join(layout.row_name(places[cell][0]) for cell in shown)
+            titles_by_rows[rows].append(layout.groups[group].title)
+    for rows, titles in titles_by_rows.items():
+        yield f"{rows}, each for {', '.join(titles)}"
+
+
+def _describe_encoders(table: Table) -> Iterator[str]:
+    """Yield the imported encoders, each caveat of the runs with the cells that have it, and the untrained encoder."""
+    imported = [cell for cell in table.imported_cells if not is_before_training(cell)]
+    for name in table.layout.name_encoders(imported):
+        yield f"{name} is an imported encoder, not trained by this harness."
+    cells_by_caveat = defaultdict[str, list[str]](list)
+    for cell, caveats in table.caveats.items():
+        for caveat in caveats:
+            cells_by_caveat[caveat].append(cell)
+    for caveat, cells in cells_by_caveat.items():
+        names = table.layout.short_names(cells) or ["The untrained encoder"]  # the only cell that may have no row
+        yield f"{'; '.join(names)}: {escape_controls(caveat)}."
+    if known := [number for number in table.untrained.values() if number.ours is not None]:
+        scores = ", ".join(f"{METRICS[number.metric].title} {format_our_number(number)}" for number in known)
+        yield f"The untrained encoder has {scores}."
+
+
+def _describe_seeds(table: Table) -> Iterator[str]:
+    """Yield notes on fewer seeds than planned, and on the cells that have fewer seeds than others."""
+    if table.fewer_seeds:
+        yield f"Our numbers use {table.fewer_seeds[0]} of {table.fewer_seeds[1]} seeds."
+    cells_by_seeds = defaultdict[int, list[str]](list)
+    for number in table.numbers.values():
+        if number.seeds_required:
+            cells_by_seeds[number.seeds_required].append(number.cell)
+    for seeds in sorted(cells_by_seeds)[:-1]:
+        count = "One seed" if seeds == 1 else f"{seeds} seeds"
+        yield f"{count}: {'; '.join(table.layout.short_names(cells_by_seeds[seeds]))}."
+
+
+def _describe_marks(table: Table) -> Iterator[str]:
+    names = _name_numbers(table)
+    for mark, meaning in MEANINGS.items():
+        marked = []
+        for place, name in names.items():
+            if mark in table.numbers[place].marks:
+                marked.append(_count_seeds(name, table.numbers[place], mark))
+        if any(mark in number.marks for number in table.untrained.values()):
+            marked.append("the untrained encoder")
+        if marked:
+            yield f"{meaning}: {'; '.join(marked)}."
+
+
+def _describe_missing(table: Table) -> Iterator[str]:
+    """Yield a line for each reason why numbers are missing; it names a cell's metrics only if others are complete."""
+    names = table.layout.cell_names()
+    metric_counts = Counter(number.cell for number in table.expected_numbers)
+    lacking: dict[str, dict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
+    for number in table.expected_numbers:
+        if number.status != "complete":
+            lacking[_describe_status(number)][number.cell].append(METRICS[number.metric].title)
+    for status, cells in lacking.items():
+        whole = [cell for cell, metrics in cells.items() if len(metrics) == metric_counts[cell]]
+        partly = [f"{names[cell]} ({', '.join(metrics)})" for cell, metrics in cells.items() if cell not in whole]
+        if len(whole) == len(metric_counts) > 1:
+            yield f"{status}: every cell."
+        else:
+            yield f"{status}: {'; '.join([*table.layout.short_names(whole), *partly])}."
+
+
+def _describe_status(number: CellNumber) -> str:
+    commands = f", run {' and '.join(number.commands)}" if number.commands else ""
+    if not number.seeds_required:
+        return f"Data not prepared here{commands}"
+    status = f"{number.status.capitalize()}, {number.seeds} of {number.seeds_required} seeds finished"
+    if number.status == "outdated":
+        status += "; results are left out, because their encoder or dataset has changed or is gone"
+    if commands:
+        status += f"; data not prepared here{commands}"
+    return status
+
+
+def _describe_differences(table: Table) -> Iterator[str]:
+    """Yield the conclusions, or else the differences in which a seed is missing, has diverged or has no partner."""
+    yield from table.conclusions
+    if table.conclusions or not table.shows_differences:
+        return
+    names = table.layout.cell_names()
+    by_cell = {cell: one for (cell, _), one in table.differences.items() if one.ours is not None}
+    for cell, difference in by_cell.items():
+        if not (difference.is_complete and difference.is_paired):
+            yield difference.describe(names[cell])
+
+
+def _describe_verdicts(table: Table) -> Iterator[str]:
+    """Yield how many numbers are close to the paper's, and the difference and interval of each other one."""
+    if table.layout.shows_paper:
+        yield f"Paper: {table.layout.source}."
+    verdicts = {place: number.verdict for place, number in table.numbers.items() if number.verdict}
+    if not verdicts:
+        return
+    close = sum(verdict.name == "close" for verdict in verdicts.values())
+    yield f"Within a point of the published number: {close} of {len(verdicts)} compared."
+    names = _name_numbers(table)
+    for kind, title in (("different", "Different"), ("undecided", "Further away, but within the noise")):
+        listed = [f"{names[place]} ({verdict.detail})" for place, verdict in verdicts.items() if verdict.name == kind]
+        if listed:
+            yield f"{title}: {'; '.join(listed)}."
+    if any(table.numbers[place].seeds == 1 for place in verdicts):
+        yield f"A single run is assumed to have the paper's spread, ± {MAX_HIDDEN_HALF_RANGE} if it prints none."

@@ -1,0 +1,406 @@
+"""Combine seeds into a mean, and compare it with the published number or with another mean.
+
+docs/verdicts.md gives the reasons for the rules.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
+from functools import cache, cached_property
+from statistics import mean
+from typing import TYPE_CHECKING, Any, Literal
+
+from harness.core.wording import pluralize
+from harness.reporting.layouts.table_layout import PaperNumber
+from harness.reporting.marks import MARK_COLUMNS, MarkCounts
+from harness.specs.metrics import METRICS
+
+if TYPE_CHECKING:
+    import pandas as pd
+
+CONFIDENCE = 0.95
+INTERVAL_NAME = f"{100 * CONFIDENCE:g} % interval"
+MARGIN_POINTS = 1.0
+PAPER_SEEDS = 3
+MAX_HIDDEN_HALF_RANGE = 0.25  # in points; the paper prints only larger ones, and so do we
+EXPECTED_RANGE_OF_THREE = 3 / math.sqrt(math.pi)  # of three numbers from a standard normal distribution
+
+Place = tuple[str, str]  # a cell and a metric
+NumberStatus = Literal["complete", "partial", "pending", "outdated", "failed", "diverged", "stopped", "quoted"]
+VerdictName = Literal["close", "different", "undecided"]
+
+
+# The seeds of one cell
+
+
+@dataclass(frozen=True)
+class CellNumber:
+    """Our results for one cell and metric, and the number that the paper prints for them.
+
+    Attributes:
+        ours: the mean of `values`, or a fact that needs no run, such as the size of a dataset.
+        values: the result of each seed that has one.
+        marks: how many seeds have each mark.
+        seeds_unknown: beside a mean, the seeds with neither a value nor a mark, such as unfinished ones.
+        commands: the commands that prepare missing datasets.
+        shows_std: whether ± is the standard deviation, and not half the range.
+
+    """
+
+    cell: str
+    metric: str
+    status: NumberStatus
+    ours: float | None = None
+    paper: PaperNumber | None = None
+    values: Mapping[int, float] = field(default_factory=dict)
+    marks: MarkCounts = field(default_factory=dict)
+    seeds_required: int = 0
+    seeds_unknown: int = 0
+    run_keys: tuple[str, ...] = ()
+    at_paper_scale: bool = False
+    stand_in: bool = False
+    commands: tuple[str, ...] = ()
+    shows_std: bool = False
+
+    @property
+    def seeds(self) -> int:
+        return len(self.values)
+
+    @property
+    def seeds_known(self) -> int:
+        """Return the seeds among which marks are counted: one that has not run is no seed without a collapse."""
+        return self.seeds_required - self.seeds_unknown
+
+    @property
+    def lacks_seeds(self) -> bool:
+        return 0 < self.seeds < self.seeds_required
+
+    @property
+    def half_range(self) -> float | None:
+        if self.seeds < 2:
+            return None
+        return (max(self.values.values()) - min(self.values.values())) / 2
+
+    @property
+    def std(self) -> float | None:
+        return standard_deviation(self.values.values()) if self.seeds > 1 else None
+
+    @property
+    def plus_minus(self) -> float | None:
+        return self.std if self.shows_std else self.half_range
+
+    @property
+    def collapsed(self) -> int:
+        return self.marks.get("collapsed", 0)
+
+    @property
+    def diverged(self) -> int:
+        return self.marks.get("diverged", 0)
+
+    @property
+    def delta(self) -> float | None:
+        if self.ours is None or self.paper is None:
+            return None
+        return self.ours - self.paper.mean
+
+    @cached_property
+    def verdict(self) -> Verdict | None:
+        """Return the comparison with the paper, if this is a percentage from all seeds at its data and scale."""
+        if self.paper is None or not self.values or self.lacks_seeds:
+            return None
+        if self.stand_in or not self.at_paper_scale or METRICS[self.metric].unit != "percent":
+            return None
+        return judge_number(self.values.values(), self.paper)
+
+    @property
+    def differs(self) -> bool:
+        return self.verdict is not None and self.verdict.name == "different"
+
+
+def summarize_seeds(frame: pd.DataFrame) -> dict[Place, CellNumber]:
+    """Return a number for each cell and metric in the frame of one experiment's results."""
+    rows_by_place = defaultdict[Place, list[Any]](list)
+    for row in frame.itertuples():  # `groupby` would build a frame for each of a sweep's thousands of groups
+        rows_by_place[str(row.cell), str(row.metric)].append(row)
+    return {place: _combine_rows(rows) for place, rows in rows_by_place.items()}
+
+
+def _combine_rows(rows: Sequence[Any]) -> CellNumber:
+    values = {}
+    marks: dict[str, int] = {}
+    unknown = 0
+    for row in rows:
+        own_marks = [name for name in MARK_COLUMNS if getattr(row, name)]
+        for name in own_marks:
+            marks[name] = marks.get(name, 0) + 1
+        if math.isfinite(row.value):
+            values[row.seed] = row.value
+        elif not own_marks:
+            unknown += 1
+    states = {"failed" if row.state == "done" and row.seed not in values else row.state for row in rows}
+    return CellNumber(
+        cell=rows[0].cell,
+        metric=rows[0].metric,
+        status=_combine_states(states),
+        ours=mean(values.values()) if values else None,
+        values=values,
+        marks=marks,
+        seeds_required=len(rows),
+        seeds_unknown=unknown if values else 0,
+        run_keys=tuple(row.evaluation_key for row in rows),
+    )
+
+
+def _combine_states(states: set[str]) -> NumberStatus:
+    if states == {"done"}:
+        return "complete"
+    if "failed" in states:
+        return "failed"
+    if "outdated" in states:
+        return "outdated"
+    if "diverged" in states:
+        return "diverged"
+    if states == {"stopped"}:
+        return "stopped"
+    return "partial" if "done" in states else "pending"
+
+
+# Ours against the published number
+
+
+@dataclass(frozen=True)
+class Verdict:
+    """Our mean minus the paper's, in percentage points, with the ends of its confidence interval."""
+
+    difference: float
+    low: float
+    high: float
+
+    @property
+    def name(self) -> VerdictName:
+        """Return `close` within the margin; beyond it, `different` if the interval excludes zero, else `undecided`."""
+        if abs(round(self.difference, 2)) <= MARGIN_POINTS:
+            return "close"
+        return "different" if self.low > 0 or self.high < 0 else "undecided"
+
+    @property
+    def detail(self) -> str:
+        return f"{self.difference:+.2f}, {INTERVAL_NAME} {self.low:+.2f} to {self.high:+.2f}"
+
+    @property
+    def text(self) -> str:
+        return f"{self.name} ({self.detail})"
+
+
+def judge_number(ours: Collection[float], paper: PaperNumber) -> Verdict:
+    """Compare our seeds with the paper's three by Student's two-sample t-test, which pools the variances."""
+    seeds = len(ours)
+    freedom = seeds + PAPER_SEEDS - 2
+    our_part = standard_deviation(ours) * math.sqrt(seeds - 1) if seeds > 1 else 0.0
+    paper_part = estimate_paper_spread(paper) * math.sqrt(PAPER_SEEDS - 1)
+    pooled = math.hypot(our_part, paper_part) / math.sqrt(freedom)
+    difference = mean(ours) - paper.mean
+    return Verdict(difference, *_t_interval(difference, pooled * math.sqrt(1 / seeds + 1 / PAPER_SEEDS), freedom))
+
+
+def estimate_paper_spread(paper: PaperNumber) -> float:
+    """Return the standard deviation of the paper's runs, estimated from the half-range that it prints or may hide."""
+    return 2 * (paper.half_range or MAX_HIDDEN_HALF_RANGE) / EXPECTED_RANGE_OF_THREE
+
+
+# One cell against another
+
+
+@dataclass(frozen=True)
+class Difference:
+    """A number minus that of the baseline, always from all seeds that either has.
+
+    Runs with the same seed see their images in the same order, so they are paired. If a seed has no partner, the two
+    samples are treated as independent instead, which leaves none out.
+
+    Attributes:
+        baseline_name: what readers call the baseline.
+        repeats_training: whether each seed has its own pretraining; if not, the interval holds only for these encoders.
+
+    """
+
+    number: CellNumber
+    baseline: CellNumber
+    baseline_name: str = ""
+    repeats_training: bool = True
+
+    @property
+    def ours(self) -> float | None:
+        if self.number.ours is None or self.baseline.ours is None:
+            return None
+        return self.number.ours - self.baseline.ours
+
+    @property
+    def paper(self) -> float | None:
+        if self.number.paper is None or self.baseline.paper is None:
+            return None
+        return self.number.paper.mean - self.baseline.paper.mean
+
+    @property
+    def by_seed(self) -> dict[int, float]:
+        others = self.baseline.values
+        return {seed: value - others[seed] for seed, value in self.number.values.items() if seed in others}
+
+    @property
+    def is_paired(self) -> bool:
+        return self.number.values.keys() == self.baseline.values.keys()
+
+    @property
+    def is_complete(self) -> bool:
+        """Return whether all seeds on both sides have finished, without a failure or a divergence."""
+        return self.number.status == self.baseline.status == "complete"
+
+    @cached_property
+    def interval(self) -> tuple[float, float] | None:
+        """Return the confidence interval; None if the seeds do not vary, which leaves the noise unknown, not zero."""
+        if self.is_paired:
+            ends = paired_interval(self.by_seed.values())
+        else:
+            ends = welch_interval(self.baseline.values.values(), self.number.values.values())
+        if ends is None or math.isclose(*ends, abs_tol=1e-9):
+            return None
+        return ends
+
+    @property
+    def obstacle(self) -> str:
+        """Return the end of a sentence that begins with `No verdict`; empty if there can be one."""
+        obstacles = {
+            "on stand-in data": self.number.stand_in or self.baseline.stand_in,
+            "on the validation split, by which settings are chosen": ".valid." in self.number.metric,
+            "with missing or diverged seeds": not self.is_complete,
+            "from one seed": min(self.number.seeds, self.baseline.seeds) < 2,
+            "from one pretraining": not self.repeats_training,
+            "from seeds that all give the same difference": self.interval is None,
+        }
+        return next((words for words, applies in obstacles.items() if applies), "")
+
+    @property
+    def verdict(self) -> str:
+        """Return `better` or `worse` if the interval excludes zero, or else `undecided`; empty with an obstacle."""
+        if self.obstacle or self.interval is None:
+            return ""
+        low, high = self.interval
+        if low <= 0 <= high:
+            return "undecided"
+        return "better" if (low > 0) == METRICS[self.number.metric].higher_is_better else "worse"
+
+    @property
+    def is_significant(self) -> bool:
+        return self.verdict in ("better", "worse")
+
+    def format_value(self, value: float) -> str:
+        """Format a difference with its sign; two decimals tell whether an interval in points includes zero."""
+        return f"{value:+.2f}" if METRICS[self.number.metric].unit == "percent" else f"{value:+#.2g}"
+
+    def format_paper(self) -> str:
+        if self.paper is None:
+            return ""
+        return f"{self.paper:+.{METRICS[self.number.metric].digits}f}"
+
+    def format_interval(self, separator: str = " to ") -> str:
+        return separator.join(map(self.format_value, self.interval or ()))
+
+    def describe_seeds(self, name: str) -> str:
+        """Say how many seeds are compared, and what has gone wrong with any; `name` is that of the number's cell."""
+        seeds = self.number.seeds
+        if not self.is_paired:
+            parts = [f"unpaired, {pluralize(seeds, 'seed')} against {self.baseline.seeds}"]
+        elif seeds > 1:
+            parts = [f"{seeds} paired seeds"]
+        else:
+            parts = ["one seed"]
+        diverged = "diverged, counted as chance level" if METRICS[self.number.metric].guesses else "diverged"
+        for title, side in ((name, self.number), (self.baseline_name, self.baseline)):
+            missing = side.seeds_required - side.seeds
+            counts = {"without a result": missing, diverged: side.diverged, "collapsed": side.collapsed}
+            parts += [f"{title}: {count} of {side.seeds_required} {what}" for what, count in counts.items() if count]
+        return "; ".join(parts)
+
+    def describe(self, name: str, which_baseline: str = "") -> str:
+        """Return a sentence with the difference, its interval, its seeds and its verdict; empty without results."""
+        if self.ours is None:
+            return ""
+        metric = METRICS[self.number.metric]
+        baseline = f"{self.baseline_name} ({which_baseline})" if which_baseline else self.baseline_name
+        unit = " points" if metric.unit == "percent" else ""
+        details = [self.describe_seeds(name)]
+        if self.interval:
+            details.insert(0, f"{INTERVAL_NAME} {self.format_interval()}")
+        if self.paper is not None:
+            details.append(f"published: {self.format_paper()}")
+
+        if self.obstacle:
+            verdict = f"no verdict {self.obstacle}"
+        elif not self.is_significant:
+            verdict = "these seeds cannot tell which is better"
+        elif self.number.at_paper_scale:
+            verdict = f"{name} is {self.verdict}"
+        else:
+            verdict = f"{name} is {self.verdict} at this scale"
+        amount = f"{self.format_value(self.ours)}{unit} in {metric.title}"
+        return f"{name} minus {baseline} is {amount} ({'; '.join(details)}): {verdict}."
+
+
+# Intervals
+
+
+def paired_interval(differences: Collection[float]) -> tuple[float, float] | None:
+    """Return the confidence interval of the paired t-test; None for a single pair."""
+    if len(differences) < 2:
+        return None
+    return _t_interval(mean(differences), _standard_error(differences), len(differences) - 1)
+
+
+def welch_interval(first: Collection[float], second: Collection[float]) -> tuple[float, float] | None:
+    """Return the confidence interval of Welch's t-test for the mean of `second` minus the mean of `first`.
+
+    Return None if one of them has fewer than two results, because their variation is then unknown.
+    """
+    if min(len(first), len(second)) < 2:
+        return None
+    difference = mean(second) - mean(first)
+    error = math.hypot(_standard_error(first), _standard_error(second))
+    if error == 0:
+        return difference, difference
+    # errors are divided before they are raised to the fourth power, so that extreme results cause no overflow
+    freedom = 1 / sum((_standard_error(values) / error) ** 4 / (len(values) - 1) for values in (first, second))
+    return _t_interval(difference, error, freedom)
+
+
+def wilson_interval(accuracy: float, images: int) -> tuple[float, float]:
+    """Return Wilson's confidence interval of an accuracy in percent, which also holds near 100 % and for few images."""
+    share = accuracy / 100
+    weight = _critical_value(math.inf) ** 2 / images
+    centre = share + weight / 2
+    half = math.sqrt(max(0, weight * share * (1 - share)) + weight**2 / 4)
+    return 100 * (centre - half) / (1 + weight), 100 * (centre + half) / (1 + weight)
+
+
+def standard_deviation(values: Collection[float]) -> float:
+    """Return the sample's standard deviation; unlike `statistics.stdev`, infinity where it is too large for a float."""
+    centre = mean(values)
+    return math.hypot(*(value - centre for value in values)) / math.sqrt(len(values) - 1)
+
+
+def _standard_error(values: Collection[float]) -> float:
+    return standard_deviation(values) / math.sqrt(len(values))
+
+
+def _t_interval(centre: float, error: float, freedom: float) -> tuple[float, float]:
+    half = _critical_value(freedom) * error
+    return centre - half, centre + half
+
+
+@cache
+def _critical_value(freedom: float) -> float:
+    from scipy import special  # noqa: PLC0415  # scipy takes a second to import
+
+    return float(special.stdtrit(freedom, 1 - (1 - CONFIDENCE) / 2))

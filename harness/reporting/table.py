@@ -1,0 +1,467 @@
+"""Build a table from its layout and the frame of its results. CSV, Markdown, LaTeX and the page all render it."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from functools import cached_property
+from operator import attrgetter
+from typing import Any
+
+from harness.config.cells import UNTRAINED_CELL, is_before_training
+from harness.config.expanded_table import (
+    CellReplicate,
+    ExpandedTable,
+    ReplacedSetting,
+    describe_conversions,
+    describe_methods,
+    describe_size_differences,
+)
+from harness.config.labels import METHOD_COLUMN
+from harness.core.redaction import escape_controls
+from harness.core.wording import join_words
+from harness.reporting.baseline import compare_with_baseline
+from harness.reporting.frame import tabulate_results
+from harness.reporting.layouts.experiment_layout import rank_rows
+from harness.reporting.layouts.protocol_tables import (
+    AUGMENTATION_TABLE,
+    IMAGE_COUNT_TABLE,
+    PreparedDatasets,
+    protocol_numbers,
+)
+from harness.reporting.layouts.table_layout import Row, TableLayout, cells_by_group
+from harness.reporting.replacements import (
+    describe_evaluation_scale,
+    describe_scale,
+    group_equal_cells,
+    notable_replacements_by_method,
+)
+from harness.reporting.seed_results import PRETRAIN_METRIC_PREFIX, SeedResult
+from harness.reporting.statistics import (
+    INTERVAL_NAME,
+    MAX_HIDDEN_HALF_RANGE,
+    CellNumber,
+    Difference,
+    Place,
+    summarize_seeds,
+    wilson_interval,
+)
+from harness.specs.datasets import DATASETS
+from harness.specs.logistic import FOLDS, LogisticSpec
+from harness.specs.metrics import METRICS
+from harness.specs.pretraining import PretrainSpec
+from harness.tracking.code_digest import name_files
+
+MAX_CONCLUSIONS = 4  # more comparisons than these are better read in a column
+FEW_TEST_IMAGES = 1000  # with fewer, an accuracy can be off by three points and more
+
+ResultsByCell = Mapping[str, list[SeedResult]]
+
+
+@dataclass(frozen=True)
+class Table:
+    """A table with all its numbers, and the facts about their runs that a reader needs.
+
+    Attributes:
+        numbers: our number and the paper's, by cell and metric.
+        untrained: the results of the untrained encoder by metric, if the profile evaluates it and it has no row.
+        imported_cells: the cells whose encoder was imported, and not trained by this project.
+        scale_note: how data, epochs or other settings differ from the paper's; empty if they do not.
+        datasets: the paper's dataset and ours, for each cell of a paper's table that is scored on another one.
+        used_values: the settings that our runs used instead of those in the row's labels, by cell and column.
+        replaced: for each cell, the settings that the profile changed and that the notes must mention.
+        same_run_cells: groups of cells that need the same run at this profile.
+        same_condition_cells: groups of cells whose runs differ at most in settings without effect.
+        fewer_seeds: the numbers of requested and of declared seeds; None if all declared seeds were requested.
+        caveats: those of the runs of each cell.
+        changed_code: for each cell, the seeds that were computed by code that has changed since.
+        origin: a sentence that says where our numbers come from, if they do not come from the runs in HARNESS_HOME.
+        tuned_on: the tables by whose results the profile's settings were chosen; None if the profile does not say.
+        in_float16: whether any of the runs uses float16, which only HARNESS_PRECISION or a user's sweep selects.
+        differences, shows_differences: each number minus that of the baseline, and whether they have columns.
+        conclusions: a sentence on each of the main differences.
+
+    """
+
+    layout: TableLayout
+    profile: str
+    numbers: dict[Place, CellNumber]
+    untrained: Mapping[str, CellNumber] = field(default_factory=dict)
+    imported_cells: tuple[str, ...] = ()
+    scale_note: str = ""
+    datasets: Mapping[str, ReplacedSetting] = field(default_factory=dict)
+    used_values: Mapping[tuple[str, str], Any] = field(default_factory=dict)
+    replaced: Mapping[str, tuple[ReplacedSetting, ...]] = field(default_factory=dict)
+    same_run_cells: Sequence[tuple[str, ...]] = ()
+    same_condition_cells: Sequence[tuple[str, ...]] = ()
+    fewer_seeds: tuple[int, int] | None = None
+    caveats: Mapping[str, list[str]] = field(default_factory=dict)
+    changed_code: Mapping[str, list[int]] = field(default_factory=dict)
+    origin: str = ""
+    tuned_on: tuple[str, ...] | None = None
+    in_float16: bool = False
+    differences: Mapping[Place, Difference] = field(default_factory=dict)
+    shows_differences: bool = False
+    conclusions: tuple[str, ...] = ()
+
+    @cached_property
+    def cells(self) -> tuple[str, ...]:
+        return tuple(dict.fromkeys(cell for cell, _ in self.numbers))
+
+    @cached_property
+    def rows(self) -> list[Row]:
+        """Return the rows of the layout that have a number."""
+        cells = set(self.cells)
+        return [row for row in self.layout.rows if cells.intersection(cells_by_group(row).values())]
+
+    @cached_property
+    def expected_numbers(self) -> list[CellNumber]:
+        """Return the numbers that have a result of ours once the table is finished."""
+        return [number for number in self.numbers.values() if number.status != "quoted"]
+
+    @property
+    def has_results(self) -> bool:
+        """Return whether any cell has a result, other than an encoder before its training."""
+        return any(number.values and not is_before_training(number.cell) for number in self.numbers.values())
+
+    @property
+    def stand_in(self) -> bool:
+        return any(number.stand_in for number in self.numbers.values())
+
+    @property
+    def profile_text(self) -> str:
+        """Return the name of the profile, and the precision if it is float16, in which cells can diverge earlier."""
+        return f"{self.profile} in float16" if self.in_float16 else self.profile
+
+    @property
+    def used_for_tuning(self) -> bool:
+        """Return whether the profile was tuned on this table, so that agreement with the paper says less."""
+        return self.layout.paper_table in (self.tuned_on or ())
+
+    @property
+    def caption(self) -> str:
+        """Return what the table shows and how our numbers were made; the latter first, if it is not the paper's way."""
+        subject = self.layout.caption.removesuffix(".")
+        facts = "; ".join(filter(None, (*_list_conditions(self), _describe_seeds(self))))
+        planned = [number for number in self.numbers.values() if number.seeds_required]
+        if planned and not any(number.values or number.diverged for number in planned):
+            facts = "no results yet"
+        elif self.layout.has_paper and self.scale_note:
+            return f"Ours: {facts}. Adapted from: {subject}."
+        if not facts:
+            return f"{subject}."
+        if self.layout.shows_paper:
+            return f"{subject}. Ours: {facts}."
+        return f"{subject}. {facts[0].upper()}{facts[1:]}."
+
+    def find_hidden_replacements(self, cell: str) -> dict[str, str]:
+        """Return our values of those settings that the profile changed, and that no label of the cell's row shows."""
+        shown = {path.partition("[")[0] for path in self.layout.shown_settings(cell).values()}
+        return {
+            one.setting: format_setting(one.here) for one in self.replaced.get(cell, ()) if one.setting not in shown
+        }
+
+
+def format_setting(value: object) -> str:
+    return f"{value:.4g}" if isinstance(value, float) else str(value)
+
+
+def _list_conditions(table: Table) -> Iterator[str]:
+    """Yield what a reader must know before comparing our numbers with any others."""
+    if table.layout.table == AUGMENTATION_TABLE:
+        yield f"as set by the profile {table.profile}"
+    if table.layout.has_paper or table.scale_note not in table.layout.caption:
+        yield table.scale_note
+    if table.stand_in and table.layout.shows_paper:
+        yield "stand-in data, not comparable with the published numbers"
+    if table.in_float16:
+        yield "in float16"
+    if table.used_for_tuning:
+        yield "settings tuned on this table"
+
+
+def _describe_seeds(table: Table) -> str:
+    """Say how many seeds our numbers have, and what ± means; the notes name the cells that have fewer."""
+    numbers = [number for number in table.numbers.values() if number.seeds_required]
+    if not numbers:
+        return ""
+    *fewer, most = sorted({number.seeds_required for number in numbers})
+    seeds = "one seed" if most == 1 else f"mean of {most} seeds"
+    if fewer:
+        seeds += f" ({' or '.join(map(str, fewer))} in some cells)"
+    elif table.fewer_seeds:
+        seeds += f" instead of {table.fewer_seeds[1]}"
+    if most == 1:
+        return seeds
+    return f"{seeds}, ± {_explain_spread(table, numbers)}"
+
+
+def _explain_spread(table: Table, numbers: Sequence[CellNumber]) -> str:
+    if numbers[0].shows_std:
+        if any(number.paper and number.paper.half_range for number in table.numbers.values()):
+            return "standard deviation (published: half the range)"
+        return "standard deviation"
+    units = {METRICS[number.metric].unit for number in numbers if not table.layout.is_diagnostic(number.metric)}
+    if units == {"percent"}:
+        return f"half the range if above {MAX_HIDDEN_HALF_RANGE}"
+    if "percent" in units:
+        return f"half the range (of a percentage only if above {MAX_HIDDEN_HALF_RANGE})"
+    return "half the range"
+
+
+def drop_published_numbers(table: Table) -> Table:
+    """Return a table with our numbers alone, and so without the rows that only quote other work."""
+    numbers = {(number.cell, number.metric): replace(number, paper=None) for number in table.expected_numbers}
+    differences = {}
+    for place, difference in table.differences.items():
+        differences[place] = replace(difference, number=replace(difference.number, paper=None))
+    layout = replace(table.layout, paper={}, source="", citations={})
+    return replace(table, layout=layout, numbers=numbers, differences=differences)
+
+
+def build_table(
+    layout: TableLayout,
+    expansion: ExpandedTable | None,
+    collected: ResultsByCell,
+    profile: str = "",
+    prepared: PreparedDatasets = PreparedDatasets(),  # noqa: B008  # frozen
+) -> Table:
+    """Build a table from its layout and the results of its runs.
+
+    If a table has no runs, `expansion` is None, and `profile` is the profile for which the table is printed.
+    """
+    if expansion is None:
+        return Table(layout, profile, _place_numbers(layout, {}, profile, prepared))
+
+    metrics = {cell: layout.group_metrics(group) for cell, (_, group) in layout.locate_cells().items()}
+    frame = tabulate_results(expansion, collected, {UNTRAINED_CELL: layout.metrics, **metrics})
+    layout = rank_rows(layout, expansion, frame)
+    measured = _add_scale(summarize_seeds(frame), expansion)
+    numbers = _place_numbers(layout, measured, expansion.profile, prepared)
+
+    untrained = {}
+    if UNTRAINED_CELL not in metrics:  # a sweep has a row for it, and most of the papers' tables have a note
+        for metric in layout.metrics:
+            if (UNTRAINED_CELL, metric) in measured and not metric.startswith(PRETRAIN_METRIC_PREFIX):
+                untrained[metric] = measured[UNTRAINED_CELL, metric]
+
+    table = _add_settings(Table(layout, expansion.profile, numbers, untrained), expansion)
+    table = _add_runs(table, expansion, collected)
+    return _add_differences(table, expansion) if expansion.experiment.baseline else table
+
+
+def _add_scale(numbers: Mapping[Place, CellNumber], expansion: ExpandedTable) -> dict[Place, CellNumber]:
+    """Return numbers that know whether they can be compared with the paper's."""
+    replicates = expansion.replicates
+    scaled = {one.cell for one in replicates if not one.at_paper_scale}
+    on_stand_ins = {one.cell for one in replicates if one.evaluation.data.stand_in}
+    pretrained = {one.cell for one in replicates if one.pretraining}
+    known = {}
+    for (cell, metric), number in numbers.items():
+        if metric.startswith(PRETRAIN_METRIC_PREFIX) and cell not in pretrained:
+            known[cell, metric] = CellNumber(cell, metric, "quoted")  # there is no training to measure
+        else:
+            known[cell, metric] = replace(
+                number,
+                at_paper_scale=cell not in scaled,
+                stand_in=cell in on_stand_ins,
+                shows_std=expansion.experiment.plus_minus == "std",
+            )
+    return known
+
+
+def _place_numbers(
+    layout: TableLayout, measured: Mapping[Place, CellNumber], profile: str, prepared: PreparedDatasets
+) -> dict[Place, CellNumber]:
+    """Return a number for each place of a layout, in the order of its rows, with the published number beside ours."""
+    facts = protocol_numbers(layout.table, profile, prepared)
+    numbers = {}
+    for cell, metric in _list_places(layout, {cell for cell, _ in measured}):
+        if (cell, metric) in measured:
+            number = measured[cell, metric]
+        elif (cell, metric) in facts:
+            stand_in = layout.table == IMAGE_COUNT_TABLE and prepared.stand_ins
+            number = CellNumber(cell, metric, "complete", ours=facts[cell, metric], stand_in=stand_in)
+        else:
+            number = CellNumber(cell, metric, "quoted" if cell in layout.quoted else "pending")
+        if number.status not in ("complete", "quoted"):
+            number = replace(number, commands=prepared.commands.get((layout.table, cell), ()))
+        numbers[cell, metric] = replace(number, paper=layout.paper.get(cell, {}).get(metric))
+    return numbers
+
+
+def _list_places(layout: TableLayout, requested: set[str]) -> Iterator[Place]:
+    """Yield the cells and metrics of a layout; if only some of its runs are requested, just the cells of these."""
+    cells = layout.locate_cells()
+    shows_all = not requested or cells.keys() <= {*requested, *layout.quoted}
+    for cell, (_, group) in cells.items():
+        if shows_all or cell in requested:
+            for metric in layout.group_metrics(group):
+                if layout.shows_result(cell, metric):
+                    yield cell, metric
+
+
+def _add_settings(table: Table, expansion: ExpandedTable) -> Table:
+    """Return a table that knows how the settings of its runs differ from the paper's."""
+    replicates = expansion.replicates
+    keys = defaultdict[str, tuple[object, ...]](tuple)
+    conditions = defaultdict[str, tuple[object, ...]](tuple)
+    precisions = set()
+    for replicate in replicates:
+        keys[replicate.cell] += (replicate.evaluation_key,)
+        conditions[replicate.cell] += (replicate.condition,)
+        precisions |= {getattr(spec, "precision", None) for spec in replicate.specs.values()}
+
+    scale_note = describe_scale(replicates)
+    datasets = {}
+    if table.layout.has_paper:
+        scale_note = scale_note or describe_evaluation_scale(replicates)
+        datasets = _find_replaced_datasets(replicates)
+    seeds = len(expansion.seeds)
+    return replace(
+        table,
+        imported_cells=tuple(dict.fromkeys(one.cell for one in replicates if one.encoder.is_imported)),
+        scale_note=scale_note,
+        datasets=datasets,
+        used_values=_find_used_values(table.layout, replicates),
+        replaced=notable_replacements_by_method(replicates, expansion.custom_cells),
+        same_run_cells=group_equal_cells(keys),
+        same_condition_cells=group_equal_cells(conditions),
+        fewer_seeds=(seeds, expansion.seeds_declared) if seeds < expansion.seeds_declared else None,
+        tuned_on=expansion.tuned_on,
+        in_float16="float16" in precisions,
+    )
+
+
+def _find_replaced_datasets(replicates: Sequence[CellReplicate]) -> dict[str, ReplacedSetting]:
+    datasets = {}
+    for replicate in replicates:
+        scored_on = "evaluate.data.dataset" if replicate.evaluation_config else "data.dataset"
+        for replaced in replicate.replaced:
+            if replaced.setting == scored_on:
+                datasets[replicate.cell] = replaced
+    return datasets
+
+
+def _find_used_values(layout: TableLayout, replicates: Sequence[CellReplicate]) -> dict[tuple[str, str], Any]:
+    """Return the values of our runs where they differ from the row's labels, by cell and column.
+
+    A setting whose value is None has no effect. A label may have capitals where the setting has none: `ImageNet`.
+    """
+    pretrainings = {replicate.cell: replicate.pretraining for replicate in replicates}
+    used = {}
+    for cell, (row, _) in layout.locate_cells().items():
+        if pretraining := pretrainings.get(cell):
+            for column, setting in layout.shown_settings(cell).items():
+                value = _read_setting(pretraining, setting)
+                if value not in (None, row[column], str(row[column]).lower()):
+                    used[cell, column] = value
+    return used
+
+
+def _read_setting(spec: PretrainSpec, setting: str) -> Any:
+    """Return the value of a setting in a spec, given a path such as `model.projector[-1]`."""
+    path, _, index = setting.partition("[")
+    value = attrgetter(path)(spec)
+    return value[int(index.removesuffix("]"))] if index else value
+
+
+def _add_runs(table: Table, expansion: ExpandedTable, collected: ResultsByCell) -> Table:
+    """Return a table with the caveats of its runs, and with the legend and the notes that follow from them."""
+    caveats = defaultdict[str, list[str]](list)
+    changed_code = defaultdict[str, list[int]](list)
+    changed_files: list[str] = []
+    for cell, results in collected.items():
+        for result in results:
+            caveats[cell] += result.caveats
+            for run in result.runs:
+                changed_files += run.changed_files
+            if any(run.changed_files for run in result.runs):
+                changed_code[cell].append(result.seed)
+
+    layout = table.layout
+    notes = [
+        expansion.note,
+        *describe_size_differences(expansion),
+        *layout.notes,
+        *_describe_mixed_versions(layout, collected),
+        *describe_conversions(expansion),
+    ]
+    if changed_code:
+        cells = "; ".join(f"{cell} seed {', '.join(map(str, seeds))}" for cell, seeds in changed_code.items())
+        notes.append(f"Computed by code that has changed since ({name_files(changed_files)}): {cells}.")
+    legend = (*layout.legend, *describe_methods(expansion), *_describe_small_sets(table, expansion.replicates))
+    layout = replace(layout, notes=tuple(filter(None, notes)), legend=legend)
+    return replace(table, layout=layout, caveats=dict(caveats), changed_code=dict(changed_code))
+
+
+def _describe_mixed_versions(layout: TableLayout, collected: ResultsByCell) -> Iterator[str]:
+    """Yield a note for each package of which the runs of one cell have imported several versions."""
+    cells_by_package = defaultdict[str, list[str]](list)
+    for cell, results in collected.items():
+        for package, versions in _list_versions(results).items():
+            if len(versions) > 1:
+                cells_by_package[f"{package} ({join_words(sorted(versions))})"].append(cell)
+    for package, cells in cells_by_package.items():
+        if names := layout.short_names(cells):
+            yield f"Made with different versions of {package}: {'; '.join(names)}."
+
+
+def _list_versions(results: Sequence[SeedResult]) -> dict[str, set[str]]:
+    pins = []
+    for result in results:
+        pins += [run.packages for run in result.runs if run.state == "done"]
+    versions = defaultdict[str, set[str]](set)
+    for pin in " ".join(pins).split():
+        package, _, version = escape_controls(pin).partition("==")
+        versions[package].add(version)
+    return versions
+
+
+def _describe_small_sets(table: Table, replicates: Sequence[CellReplicate]) -> Iterator[str]:
+    """Yield the size of each small test split with the interval of its best accuracy, and what is cross-validated."""
+    best: dict[str, float] = {}
+    for replicate in replicates:
+        name = replicate.evaluation.data.dataset
+        is_small = DATASETS[name].is_custom and DATASETS[name].test_images < FEW_TEST_IMAGES
+        number = table.numbers.get((replicate.cell, replicate.test_metric))
+        if is_small and number and number.ours is not None:
+            best[name] = max(number.ours, best.get(name, 0))
+    for name, accuracy in best.items():
+        images = DATASETS[name].test_images
+        low, high = wilson_interval(accuracy, images)
+        yield f"Only {images} test images in {name}: {accuracy:.1f} has the {INTERVAL_NAME} {low:.1f} to {high:.1f}."
+    if any(isinstance(one.evaluation, LogisticSpec) and one.evaluation.cross_validates for one in replicates):
+        yield f"Validation is by {FOLDS}-fold cross-validation on the training and validation images."
+
+
+def _add_differences(table: Table, expansion: ExpandedTable) -> Table:
+    """Return a table with its differences from the baseline, and with a sentence on each if the main ones are few."""
+    experiment = expansion.experiment
+    layout = table.layout
+    names = layout.cell_names() | {UNTRAINED_CELL: "the untrained encoder"}
+    methods = dict(names)  # a method's name is enough where it says which cell is meant
+    if layout.row_names:
+        methods |= {cell: str(row[METHOD_COLUMN]) for cell, row in expansion.row_values.items()}
+    baseline_names = names if experiment.baseline in expansion.declared else methods
+    which_simclr = layout.simclr if experiment.baseline == "simclr" else ""
+
+    differences = {}
+    main: dict[str, Difference] = {}
+    untrained = {(UNTRAINED_CELL, metric): number for metric, number in table.untrained.items()}
+    for found in compare_with_baseline(expansion, table.numbers | untrained):
+        cell = found.number.cell
+        difference = replace(found, baseline_name="SimCLR" if which_simclr else baseline_names[found.baseline.cell])
+        differences[cell, found.number.metric] = difference
+        if not which_simclr or "byol" in cell.split("_") or cell in layout.custom_rows:
+            main.setdefault(cell, difference)
+
+    conclusions = []
+    if len(main) <= MAX_CONCLUSIONS:
+        compared = {*main, *(difference.baseline.cell for difference in main.values())}
+        subjects = methods if len({methods[cell] for cell in compared}) == len(compared) else names
+        conclusions = [one.describe(subjects[cell], which_simclr) for cell, one in main.items() if one.ours is not None]
+    return replace(
+        table, differences=differences, shows_differences=experiment.differences, conclusions=tuple(conclusions)
+    )

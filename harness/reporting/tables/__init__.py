@@ -1,1 +1,0 @@
-"""Compute a table's numbers from its runs, and write the table as Markdown, LaTeX and CSV."""

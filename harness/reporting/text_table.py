@@ -1,0 +1,385 @@
+"""Turn a table into text: its numbers with their signs, its columns and its legend. Every format renders these."""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from decimal import Decimal
+from typing import Literal
+
+from harness.reporting.layouts.table_layout import LabelValue, NumberColumn, Row, cells_by_group
+from harness.reporting.marks import MarkCounts
+from harness.reporting.statistics import INTERVAL_NAME, MAX_HIDDEN_HALF_RANGE, CellNumber, Difference
+from harness.reporting.table import Table, format_setting
+from harness.specs.datasets import STAND_IN_SUFFIX
+from harness.specs.diagnosis import COLLAPSED_BELOW_SPREAD
+from harness.specs.metrics import METRICS, is_test_metric
+
+MISSING_TEXT = "--"
+SIGNS = {"collapsed": "†", "diverged": "‡"}  # all other marks are only in the notes and in the CSV file
+DIFFERENT_SIGN = "≠"
+DATASET_TITLES = {"imagenet": "ImageNet", "cifar10": "CIFAR-10", "cifar100": "CIFAR-100", "places365": "Places365"}
+# the sign of the exponent is required, because a run key or a commit may look like 12e45
+POWER_OF_TEN = re.compile(r"(?<![\w.])(\d+(?:\.\d+)?)e([+-]\d+)(?!\w|\.\d)")
+_PRINTED_NUMBER = re.compile(rf"([-+]?\d+)?((?:\.\d+)?(?:e[+-]\d+)?|{MISSING_TEXT})( .*)?")
+
+Side = Literal["ours", "paper", "ours difference", "paper difference"]
+
+
+# Numbers
+
+
+def format_our_number(number: CellNumber) -> str:
+    """Return our mean with its spread and its signs, such as `70.5 ± 0.5 (2/3) †`."""
+    parts = [format_our_mean(number)]
+    hides_small_ranges = METRICS[number.metric].unit == "percent" and not number.shows_std
+    largest_hidden = MAX_HIDDEN_HALF_RANGE if hides_small_ranges else 0.0
+    if number.plus_minus and number.plus_minus > largest_hidden:
+        parts.append(f"± {format_spread(number.plus_minus, number)}")
+    parts.append(format_seed_signs(number))
+    if number.differs:
+        parts.append(DIFFERENT_SIGN)
+    return " ".join(filter(None, parts))
+
+
+def format_our_mean(number: CellNumber) -> str:
+    if number.status == "quoted":
+        return ""
+    if number.ours is None:
+        return MISSING_TEXT
+    return METRICS[number.metric].format_value(number.ours)
+
+
+def format_spread(spread: float | None, number: CellNumber) -> str:
+    """Return what follows ±, with the decimals and the power of ten of the mean: `0.00785 ± 0.00005`.
+
+    A spread that would be rounded to zero keeps its first digit, unless the metric has a fixed number of decimals.
+    """
+    if spread is None:
+        return ""
+    metric = METRICS[number.metric]
+    if metric.unit != "1" or not spread:
+        return metric.format_value(spread)
+    digits, letter, exponent = format_our_mean(number).partition("e")
+    scaled = spread / 10 ** int(exponent or 0)
+    decimals = max(len(digits.partition(".")[2]), -Decimal(f"{scaled:.0e}").adjusted())
+    return f"{scaled:.{decimals}f}{letter}{exponent}"
+
+
+def format_seed_signs(number: CellNumber) -> str:
+    """Return the signs for the seeds that a mean lacks, and for those that have collapsed or diverged."""
+    signs = format_signs(select_signed_marks(number), number.seeds_known)
+    if number.lacks_seeds:
+        signs = f"({number.seeds}/{number.seeds_required}){signs}"
+    return signs.strip()
+
+
+def select_signed_marks(number: CellNumber) -> MarkCounts:
+    """Return the marks whose signs follow a number; a dash has only that of a divergence, which explains it."""
+    names = ["diverged"] if number.ours is None else list(SIGNS)
+    return {name: number.marks[name] for name in names if name in number.marks}
+
+
+def format_signs(marks: MarkCounts, seeds: int) -> str:
+    """Return a text such as ` † ‡ 1/3`; a sign without a fraction applies to every seed."""
+    text = ""
+    for name, sign in SIGNS.items():
+        if name in marks:
+            text += f" {sign}" if marks[name] == seeds else f" {sign} {marks[name]}/{seeds}"
+    return text
+
+
+def format_paper_number(number: CellNumber) -> str:
+    """Return the published number with its half range; empty if there is none."""
+    if number.paper is None:
+        return ""
+    mean = format_published(number.paper.mean, number.metric)
+    if number.paper.half_range is None:
+        return mean
+    return f"{mean} ± {format_published(number.paper.half_range, number.metric)}"
+
+
+def format_published(value: float | None, metric: str) -> str:
+    if value is None:
+        return ""
+    # the papers print two decimals of a loss, and further zeros would claim digits that they do not give
+    return re.sub(r"(\.\d\d\d*?)0+$", r"\1", METRICS[metric].format_value(value))
+
+
+def format_difference(difference: Difference) -> str:
+    if difference.ours is None:
+        return MISSING_TEXT
+    text = difference.format_value(difference.ours)
+    if difference.interval:
+        text += f" [{difference.format_interval(', ')}]"
+    if not difference.is_paired:
+        text += " (unpaired)"
+    return text
+
+
+def split_at_point(text: str) -> tuple[str, str, str]:
+    """Split a printed number for alignment: `70.5 ± 0.3` into `70`, `.5` and ` ± 0.3`.
+
+    An exponent and the dash for a missing number belong to the second part, and any other text to the third.
+    """
+    number = _PRINTED_NUMBER.fullmatch(text)
+    if number is None:
+        return "", "", text
+    whole, decimals, rest = number.groups("")
+    return whole, decimals, rest
+
+
+# Columns
+
+
+@dataclass(frozen=True)
+class Entry:
+    """The text of one row in one column; a label is `repeated` if a printed table has it only in a row above."""
+
+    text: str
+    bold: bool = False
+    repeated: bool = False
+    number: CellNumber | None = None
+
+
+@dataclass(frozen=True)
+class Column:
+    """A column with its headings from top to bottom, and an entry for each row; one of labels has no metric."""
+
+    headings: tuple[str, ...]
+    entries: list[Entry]
+    group: str = ""
+    metric: str = ""
+    side: Side = "ours"
+
+
+def list_label_columns(table: Table) -> list[Column]:
+    """Return the columns of labels; where our runs use other values than a label says, these get a column too."""
+    layout = table.layout
+    columns = []
+    for place, (name, title) in enumerate(layout.columns.items()):
+        entries = []
+        above = None
+        for row in table.rows:
+            labels = [_format_label(row.get(column)) for column in list(layout.columns)[: place + 1]]
+            entries.append(Entry(labels[-1], repeated=name in layout.merged and labels == above))
+            above = labels
+        columns.append(Column((title,), entries))
+        if any(column == name for _, column in table.used_values):
+            columns.append(Column((f"{title}, ours",), [_show_used_values(table, row, name) for row in table.rows]))
+    return columns
+
+
+def _format_label(value: LabelValue | dict[str, str]) -> str:
+    if isinstance(value, bool):
+        return "✓" if value else ""
+    return "" if value is None else str(value)
+
+
+def _show_used_values(table: Table, row: Row, column: str) -> Entry:
+    texts = []
+    for cell in cells_by_group(row).values():
+        if (cell, column) in table.used_values:
+            texts.append(format_setting(table.used_values[cell, column]))
+        elif cell in table.cells and cell not in table.layout.quoted:
+            texts.append(_format_label(row.get(column)))
+    return Entry(", ".join(dict.fromkeys(texts)))
+
+
+def list_number_columns(table: Table) -> list[Column]:
+    """Return the columns of our numbers, the published ones and the differences, as far as there can be any."""
+    best = find_best_numbers(table)
+    columns = []
+    for column in table.layout.number_columns():
+        numbers = _list_numbers(table, column)
+        for side in _list_sides(table, list(filter(None, numbers))):
+            entries = []
+            for number in numbers:
+                if number is None:
+                    entries.append(Entry(""))
+                else:
+                    is_best = (number.cell, number.metric, side) in best
+                    entries.append(Entry(_format_entry(table, number, side), bold=is_best, number=number))
+            columns.append(Column(_head_column(table, column, side), entries, column.group, column.metric, side))
+    return columns
+
+
+def _list_numbers(table: Table, column: NumberColumn) -> list[CellNumber | None]:
+    cells = [cells_by_group(row).get(column.group, "") for row in table.rows]
+    return [table.numbers.get((cell, column.metric)) for cell in cells]
+
+
+def _list_sides(table: Table, numbers: Sequence[CellNumber]) -> Iterator[Side]:
+    if any(number.status != "quoted" for number in numbers):
+        yield "ours"
+    if any(number.paper for number in numbers):
+        yield "paper"
+    if table.shows_differences:
+        differences = [table.differences.get((number.cell, number.metric)) for number in numbers]
+        if any(differences):
+            yield "ours difference"
+        if any(difference and difference.paper is not None for difference in differences):
+            yield "paper difference"
+
+
+def _format_entry(table: Table, number: CellNumber, side: Side) -> str:
+    if number.ours is not None and table.layout.is_diagnostic(number.metric):
+        return f"{number.ours:.2f}"
+    if side == "ours":
+        return format_our_number(number)
+    if side == "paper":
+        return format_paper_number(number)
+    difference = table.differences.get((number.cell, number.metric))
+    if difference is None:
+        return ""
+    return format_difference(difference) if side == "ours difference" else difference.format_paper()
+
+
+def _head_column(table: Table, column: NumberColumn, side: Side) -> tuple[str, ...]:
+    """Return the headings of a column; the last says whose numbers these are, and on which data if that differs."""
+    headings = list(column.headings)
+    whose, _, is_difference = side.partition(" ")
+    if is_difference:
+        names = {difference.baseline_name for difference in table.differences.values()}
+        headings[-1] += f" vs {names.pop() if len(names) == 1 else 'baseline'}"
+    if not (table.datasets or any(number.paper for number in table.numbers.values())):
+        return tuple(headings)
+    if dataset := _name_dataset(table, column, whose):
+        whose += f" ({dataset})"
+    return (*headings, whose)
+
+
+def _name_dataset(table: Table, column: NumberColumn, whose: str) -> str:
+    """Return the dataset of a column if the profile has replaced it, and the heading above does not name it."""
+    names = set()
+    for number in filter(None, _list_numbers(table, column)):
+        if replaced := table.datasets.get(number.cell):
+            names.add(str(replaced.here if whose == "ours" else replaced.paper))
+    if len(names) != 1 or column.group in names or table.layout.is_diagnostic(column.metric):
+        return ""
+    name = names.pop()
+    return "stand-in" if name.endswith(STAND_IN_SUFFIX) else DATASET_TITLES.get(name, name)
+
+
+def find_best_numbers(table: Table) -> set[tuple[str, str, Side]]:
+    """Return the numbers to print in bold: the best of at least two, and all that equal it after rounding.
+
+    Our best number is bold only when all its rivals have all their seeds. A difference is bold if it is significant.
+    """
+    best: set[tuple[str, str, Side]] = set()
+    if table.shows_differences:
+        for place, difference in table.differences.items():
+            if difference.is_significant:
+                best.add((*place, "ours difference"))
+    for metric, rivals in _group_rivals(table):
+        published = {number.cell: number.paper.mean for number in rivals if number.paper}
+        best.update((cell, metric, "paper") for cell in _find_best_cells(published, metric))
+        measured = [number for number in rivals if number.status != "quoted"]
+        ours = {number.cell: number.ours for number in measured if number.ours is not None and not number.lacks_seeds}
+        if len(ours) == len(measured):
+            best.update((cell, metric, "ours") for cell in _find_best_cells(ours, metric))
+    return best
+
+
+def _group_rivals(table: Table) -> list[tuple[str, list[CellNumber]]]:
+    """Return each metric with numbers that compete for bold type; a column that only quotes other work has none."""
+    rule = table.layout.bold
+    if not rule.best:
+        return []
+    rivals = defaultdict[tuple[str, str, object], list[CellNumber]](list)
+    for column in table.layout.number_columns():
+        numbers = _list_numbers(table, column)
+        only_quotes = all(number.status == "quoted" for number in numbers if number)
+        if only_quotes or table.layout.is_diagnostic(column.metric):
+            continue
+        group = "" if rule.across_groups else column.group
+        for row, number in zip(table.rows, numbers, strict=True):
+            if number:
+                rivals[column.metric, group, row.get(rule.within or "")].append(number)
+    return [(metric, numbers) for (metric, _, _), numbers in rivals.items()]
+
+
+def _find_best_cells(values: dict[str, float], metric_name: str) -> list[str]:
+    if len(values) < 2:
+        return []
+    metric = METRICS[metric_name]
+    best = max(values.values()) if metric.higher_is_better else min(values.values())
+    return [cell for cell, value in values.items() if metric.format_value(value) == metric.format_value(best)]
+
+
+# The legend
+
+
+def legend_lines(table: Table) -> list[str]:
+    """Return a short line for each sign that a reader sees in the table, and what the layout adds."""
+    layout = table.layout
+    lines = [*_name_metrics(table), *_explain_signs(table), *_explain_differences(table)]
+    if any(map(layout.is_diagnostic, layout.metrics)):
+        lines.append(
+            f"Spread: of the projections, from 0 (all equal) to 1; below {COLLAPSED_BELOW_SPREAD} is a collapse."
+        )
+    if layout.has_paper:  # the caption of a sweep says that its encoders are imported
+        names = layout.name_encoders(table.imported_cells)
+        lines += [f"{name}: an imported encoder, not trained here." for name in names]
+    lines += layout.legend
+    if reasons := [_explain_absence(number) for number in table.expected_numbers if number.ours is None]:
+        lines.append(f"{MISSING_TEXT} {', or '.join(dict.fromkeys(reasons))}.")
+    if layout.hidden_cells and any(is_test_metric(number.metric) for number in table.expected_numbers):
+        lines.append("Blank: only a method's best validation score shows its test result.")
+    return lines
+
+
+def _name_metrics(table: Table) -> Iterator[str]:
+    """Yield the metric of each column, if the headings do not name it."""
+    if not table.layout.metrics_in_footer:
+        return
+    groups_by_metric = defaultdict[str, list[str]](list)
+    for group in table.layout.groups.values():
+        groups_by_metric[METRICS[group.metrics[0]].title].append(group.title)
+    parts = [f"{metric}: {', '.join(titles)}" for metric, titles in groups_by_metric.items() if titles != [metric]]
+    if parts:
+        yield f"{'; '.join(parts)}."
+
+
+def _explain_signs(table: Table) -> Iterator[str]:
+    numbers = table.expected_numbers
+    for name, sign in SIGNS.items():
+        signed = [number for number in numbers if name in select_signed_marks(number)]
+        if not signed:
+            continue
+        line = f"{sign} {name}"
+        if any(number.marks[name] < number.seeds_known for number in signed):
+            line += " (k/n: in k of n seeds)"
+        if name == "diverged":
+            line += "; an accuracy counts as chance level"
+        yield f"{line}."
+    if any(number.lacks_seeds for number in numbers):
+        yield "(k/n) mean of only k of n seeds."
+    if any(number.differs for number in numbers):
+        yield f"{DIFFERENT_SIGN} over a point from the published number, beyond the noise of seeds."
+
+
+def _explain_differences(table: Table) -> Iterator[str]:
+    differences = table.differences.values()
+    if not (table.shows_differences and differences):
+        return
+    line = "vs: difference of the means"
+    if any(difference.interval for difference in differences):
+        line += f" [{INTERVAL_NAME} of the paired t-test]"
+    if any(difference.is_significant for difference in differences):
+        line += "; bold if significant"
+    yield f"{line}."
+    if any(difference.ours is not None and not difference.is_paired for difference in differences):
+        yield "(unpaired) the two have different seeds, so an interval is Welch's."
+    if any(difference.interval and not difference.repeats_training for difference in differences):
+        yield "Seeds that repeat only the evaluation show no significance."
+
+
+def _explain_absence(number: CellNumber) -> str:
+    if number.status in ("failed", "outdated", "diverged"):
+        return number.status
+    if number.status == "stopped":
+        return "stopped early"
+    return "data not prepared" if number.commands or not number.seeds_required else "no result yet"

@@ -1,0 +1,242 @@
+"""Check what a reader sees in a table: caption, heads, labels, numbers, signs, bold type and legend."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Any
+
+import pytest
+
+from harness.config.expanded_table import ReplacedSetting
+from harness.config.experiment import table_ids
+from harness.reporting.layouts.table_layout import BoldRule, PaperNumber
+from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.reporting.markdown import render_markdown
+from harness.reporting.statistics import CellNumber
+from harness.reporting.table import Table
+from harness.reporting.text_table import (
+    find_best_numbers,
+    format_our_number,
+    format_paper_number,
+    legend_lines,
+    list_label_columns,
+    list_number_columns,
+)
+
+Build = Callable[..., Table]
+TOP1 = "linear_imagenet.top1"
+# how each mark looks in a row, by the beginning of its line in the legend
+PATTERNS = {"†": "†", "‡": "‡", "≠": "≠", "--": " -- ", "(k/n)": r"\(\d/\d\)"}
+
+
+@pytest.mark.variants
+@pytest.mark.parametrize(("state", "profile"), [("none", "imagenet"), ("partial", "imagenet"), ("partial", "laptop")])
+def test_every_table_is_short_and_explains_its_marks(example: Build, state: str, profile: str) -> None:
+    """Check that a caption has two sentences at most, and that the legend has exactly the marks that the rows show."""
+    for name in table_layout_ids():
+        made = example(name, state if name in table_ids() else "none", profile)
+        assert made.caption.endswith(".")
+        assert made.caption.count(". ") <= 1, made.caption
+        rows = "\n".join([line for line in render_markdown(made).splitlines() if line.startswith("|")][2:])
+        legend = legend_lines(made)
+        for mark, pattern in PATTERNS.items():
+            explained = any(line.startswith(f"{mark} ") for line in legend)
+            assert explained == bool(re.search(pattern, rows)), (name, mark)
+        # inside somebody's own paper, "the paper" would be theirs
+        assert "the paper" not in " ".join((made.caption, *legend, made.layout.source)), name
+        assert all(len(line.split()) <= 14 for line in legend[made.layout.metrics_in_footer :]), name
+
+
+def test_the_caption_names_scale_and_seeds(table: Build, example: Build) -> None:
+    """Check that a reader of the caption alone learns of stand-in data, tuning, float16 and the number of seeds."""
+    assert table().caption.endswith("ImageNet). Ours: mean of 3 seeds, ± half the range if above 0.25.")
+    assert table("laptop").caption.startswith("Ours: 40 epochs on digits; stand-in data")
+    assert "tuned on this table" in table("laptop").caption
+    assert "in float16" in replace(table(), in_float16=True).caption
+    assert table(seeds=1, cell="nopred_ema_beta1").caption.endswith("Ours: one seed instead of 3.")
+    assert "mean of 5 seeds (1 in some cells)" in example("4a", "complete").caption
+    assert "mean of 3 seeds (1 in some cells)" in example("extras", "complete").caption
+
+
+def test_verdicts_and_missing_seeds_are_marks(table: Build) -> None:
+    """Check that only a different number is marked, and that a mean of too few seeds is not compared."""
+    told = {
+        "byol": ("72.5", "72.5", "72.5"),
+        "simclr": ("60.0", "60.1", "60.2"),
+        "pred_ema_beta1": ("70.6", "70.9", "71.2"),
+        "nopred_ema_beta1": ("70.7", "70.7", "pending"),
+    }
+    numbers = table(results=told).numbers
+    texts = [format_our_number(numbers[cell, TOP1]) for cell in told]
+    assert texts == ["72.5", "60.1 ≠", "70.9 ± 0.3", "70.7 (2/3)"]
+
+
+def test_a_table_without_a_finished_run(example: Build) -> None:
+    assert legend_lines(example("5b", "none")) == ["-- no result yet."]
+    assert legend_lines(example("10", "none"))[0].startswith("-- data not prepared")
+
+
+def test_the_caption_claims_no_runs_that_do_not_exist(example: Build) -> None:
+    """Check that epochs, data and seeds are not stated before the first result."""
+    assert example("1a", "none", "laptop").caption.endswith("(1000 epochs). Ours: no results yet.")
+
+
+def test_metrics_are_listed_by_dataset(example: Build) -> None:
+    """Check that the legend of Table 3 names the metric of each dataset, which the headings do not name."""
+    assert (
+        "Top-1: Food101, CIFAR10, CIFAR100, Birdsnap, SUN397, Cars, DTD; "
+        "Mean per class: Aircraft, Pets, Caltech-101, Flowers; 11-point mAP: VOC2007."
+    ) in legend_lines(example("3", "none"))
+    assert not any(line.startswith("AP50: AP50") for line in legend_lines(example("4a", "complete")))
+
+
+def test_the_caption_says_which_ranges_are_hidden(example: Build) -> None:
+    """Check that the limit of 0.25 is claimed only for percentages; the range of an error or a loss is never hidden."""
+    made = example("raft1", "complete")
+    assert made.caption.endswith("± half the range (of a percentage only if above 0.25).")
+    losses = {place: number for place, number in made.numbers.items() if place[1].startswith("pretrain.")}
+    assert replace(made, numbers=losses).caption.endswith("± half the range.")
+
+
+def test_an_imported_encoder_is_named(table: Build) -> None:
+    """Check that a row is not taken for our training, of which the caption speaks, if its encoder was imported."""
+    made = replace(table(), imported_cells=("simclr",))
+    assert "SimCLR: an imported encoder, not trained here." in legend_lines(made)
+
+
+def _number(ours: float | None, half: float = 0.0, metric: str = TOP1, seeds: int = 3, **rest: Any) -> CellNumber:
+    values = {} if ours is None else dict(enumerate([ours - half, ours + half, ours][:seeds]))
+    return replace(CellNumber("c", metric, "complete", ours, values=values, seeds_required=3), **rest)
+
+
+@pytest.mark.parametrize(
+    ("number", "text"),
+    [
+        (_number(72.5, 0.25), "72.5"),
+        (_number(72.46, 0.2501), "72.5 ± 0.3"),
+        (_number(72.46, 0.5, "linear_raft.top1"), "72.46 ± 0.50"),
+        (_number(-2.071, 0.0004, "pretrain.uniform"), "-2.07 ± 0.0004"),
+        (_number(0.00785, 5.43e-5, "pretrain.align"), "0.00785 ± 0.00005"),
+        (_number(-2.071, 0.1234, "pretrain.uniform"), "-2.07 ± 0.12"),
+        (_number(1.94e-10, 5.43e-11, "pretrain.align"), "1.94e-10 ± 0.54e-10"),
+        (_number(1.94e-10, 0, "pretrain.align"), "1.94e-10"),
+        (_number(0.54, 0, "depth.rms"), "0.540"),
+        (_number(1281167.0, 0, "split.train"), "1281167"),
+        (_number(0.2, marks={"collapsed": 3}), "0.2 †"),
+        (_number(0.2, marks={"collapsed": 1, "diverged": 2}), "0.2 † 1/3 ‡ 2/3"),
+        (_number(71.0, marks={"trivial": 3, "grid_edge": 1}), "71.0"),
+        (_number(None, marks={"not_finite": 3}), "--"),
+        (_number(None, marks={"collapsed": 1}), "--"),
+        (_number(None, marks={"diverged": 3}, metric="transfer.map11"), "-- ‡"),
+        (_number(None, status="quoted"), ""),
+        (_number(70.8, 0.5, seeds=2, seeds_unknown=1, marks={"collapsed": 1}), "70.8 ± 0.5 (2/3) † 1/2"),
+        (_number(66.0, seeds=1, seeds_unknown=2, marks={"collapsed": 1}), "66.0 (1/3) †"),
+    ],
+)
+def test_the_text_of_our_numbers(number: CellNumber, text: str) -> None:
+    """Check how our numbers are printed: their spread, their number of digits, and their marks."""
+    assert format_our_number(number) == text
+
+
+def test_the_text_of_the_paper_s_numbers() -> None:
+    """Check how the paper's numbers are printed: with the paper's spread, or not at all."""
+    assert format_paper_number(_number(None, paper=PaperNumber(mean=18.8, half_range=0.7))) == "18.8 ± 0.7"
+    assert format_paper_number(_number(None, paper=PaperNumber(mean=72.5))) == "72.5"
+    for mean, text in ((-2.0, "-2.00"), (-0.1, "-0.10"), (-0.006, "-0.006")):
+        assert format_paper_number(_number(None, metric="pretrain.uniform", paper=PaperNumber(mean=mean))) == text
+    assert not format_paper_number(_number(None))
+
+
+def read_labels(table: Table) -> dict[str, list[str]]:
+    labels = {}
+    for column in list_label_columns(table):
+        labels[column.headings[0]] = [entry.text for entry in column.entries]
+    return labels
+
+
+def test_values_that_a_profile_replaces_get_a_column_beside_the_papers(example: Build) -> None:
+    batches = read_labels(example("16", "none", "laptop"))
+    assert batches["Batch size"][::3] == ["4096", "512", "64"]
+    assert batches["Batch size, ours"][::3] == ["128", "16", "4"]
+    assert list(read_labels(example("16", "none"))) == ["Batch size"]
+    assert read_labels(example("5a", "none", "laptop"))["τ, ours"] == ["1", "0.9951", "0.9515", "0.594", "0"]
+    assert "cifar100" in read_labels(example("13", "none", "cifar10"))["Pretraining, ours"]
+
+
+def test_a_blank_label_hides_no_replaced_setting(example: Build) -> None:
+    replaced = dict.fromkeys(("byol", "batch_512"), (ReplacedSetting("schedule.update_batch", 512, 64),))
+    table = replace(example("extras", "none", "laptop"), replaced=replaced)
+    assert table.find_hidden_replacements("byol") == {"schedule.update_batch": "64"}
+    assert not table.find_hidden_replacements("batch_512")
+
+
+@pytest.mark.parametrize(
+    ("name", "profile", "heads"),
+    [
+        ("5b", "imagenet", ["ours", "paper"]),
+        ("5b", "cpu-evening", ["ours (CIFAR-10)", "paper (ImageNet)"]),
+        ("raft1", "laptop", ["ours (digits)", "paper (CIFAR-10)"]),
+    ],
+)
+def test_heads_name_the_data_that_a_profile_replaces(example: Build, name: str, profile: str, heads: list[str]) -> None:
+    assert [column.headings[-1] for column in list_number_columns(example(name, "none", profile))][:2] == heads
+
+
+# The numbers that the paper prints in bold. If several equal numbers are the best and the paper prints only one of them
+# in bold, all are listed.
+BOLD = {
+    "7": ["74.8", "91.8", "91.8", "91.8", "79.0", "94.5", "80.0", "95.0", "95.0"],
+    "8": ["78.9", "94.2", "77.7", "93.9"],
+    "9": ["79.6", "94.9", "80.9", "95.3", "95.3", "95.3"],
+    "11": ["77.5", "76.3"],
+    "12": ["84.6", "96.7", "99.1", "99.1", "0.399", "0.127"],
+    "13": ["53.2", "58.5", "64.7", "84.5", "66.1", "28.8", "64.2", "55.6", "55.9", "68.5", "66.1", "84.3", "90.0"],
+    "14a": ["72.5", "90.8"],
+    "14b": ["72.6", "91.0", "91.0"],
+    "15a": ["72.5", "90.8"],
+    "15b": ["72.6", "91.0"],
+    "16": ["72.5", "90.8", "90.8"],
+    "18": ["72.7", "72.7", "72.7", "72.7", "72.7", "91.2"],
+    "19": ["72.5"],
+    "20": ["72.5", "72.5 ± 0.4", "90.8"],
+    "22": [],
+}
+
+
+@pytest.mark.parametrize("table", BOLD)
+def test_the_best_numbers_of_the_paper_are_bold(example: Build, table: str) -> None:
+    """Check that the best numbers of the paper are bold; for errors and losses, these are the smallest."""
+    columns = list_number_columns(example(table, "none"))
+    assert sorted(entry.text for column in columns for entry in column.entries if entry.bold) == sorted(BOLD[table])
+
+
+def test_our_best_number_is_bold_once_all_cells_are_finished(table: Build) -> None:
+    """Check that our best number is bold only if all cells are finished."""
+    finished = dict.fromkeys(table().cells, ("71.0", "71.0", "71.0")) | {"simclr": ("71.5", "71.5", "71.5")}
+    best = {cell for cell, _, side in find_best_numbers(table(results=finished)) if side == "ours"}
+    assert best == {"simclr"}
+    for fate in ("pending", "failed"):
+        unfinished = finished | {"byol": ("71.0", fate, "71.0")}
+        assert not [1 for *_, side in find_best_numbers(table(results=unfinished)) if side == "ours"]
+    plain = table(results=finished)
+    assert not find_best_numbers(replace(plain, layout=replace(plain.layout, bold=BoldRule(best=False))))
+
+
+@pytest.mark.parametrize("table", table_layout_ids())
+def test_every_published_number_is_printed(example: Build, table: str) -> None:
+    made = example(table, "partial")
+    texts = []
+    for column in list_number_columns(made):
+        if column.side == "paper":
+            texts += [entry.text for entry in column.entries if entry.text]
+    assert sorted(texts) == sorted(format_paper_number(number) for number in made.numbers.values() if number.paper)
+
+
+def test_a_group_of_quoted_numbers_has_no_column_for_ours(example: Build) -> None:
+    assert [column.headings for column in list_number_columns(example("9", "none"))][-3:] == [
+        ("Supervised", "Top-5", "ours"),
+        ("Supervised", "Top-5", "paper"),
+        ("Supervised (SimCLR)", "Top-1", "paper"),
+    ]
