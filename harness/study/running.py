@@ -65,7 +65,7 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
     announce_work(price_on_machine(ready, local, site) if local else ready, say, with_ray=not debug)
     advise_on_stand_ins(plan.expansions, say)
     suggest_bfloat16(ready, site, say)
-    rewrite = partial(_rewrite_tables, selection, site, say, set())
+    rewrite = partial(_rewrite_tables, selection, site, say, _find_tables_with_a_seed(plan))
     execute = _execute_here if debug else _execute_with_ray
     started = time.monotonic()
     outcome = execute(ready, site, say, rewrite)
@@ -102,22 +102,33 @@ def _execute_with_ray(plan: Plan, site: Site, say: Say, on_result: Callable[[], 
         return execute_plan(plan, site, say, begun=begun, on_result=on_result)
 
 
-def _rewrite_tables(selection: Selection, site: Site, say: Say, shown: set[str]) -> None:
-    """Write the tables from the records so far; say once, of each that is not in `shown`, when it has a whole seed."""
+def _find_tables_with_a_seed(plan: Plan) -> set[str]:
+    """Return the tables in which every cell has a seed that needs no more runs."""
+    missing = {run.key for run in plan.missing}
+    tables = set()
+    for expansion in plan.expansions:
+        cells = {replicate.cell for replicate in expansion.replicates if replicate.evaluation_key not in missing}
+        if cells == set(expansion.cells):
+            tables.add(expansion.table)
+    return tables
+
+
+def _rewrite_tables(selection: Selection, site: Site, say: Say, with_a_seed: set[str]) -> None:
+    """Write the tables from the records so far, and say once of each when its first seed becomes complete."""
     tables = build_tables(selection, read_results(site.runs, (), warn=print_notice), PreparedDatasets())
     folders = find_folders(selection, selection.profile)
-    for name in (name for name in selection.tables if selection.experiments[name].has_runs):
-        numbers = (table := tables[name]).expected_numbers
-        if table.has_results:
-            write_table(table, folders[name])
-        if (
-            name not in shown
-            and all(one.seeds or one.diverged for one in numbers)
-            and any(one.status == "partial" for one in numbers)
-        ):
-            shown.add(name)
-            for line in render_markdown(table).split("\n") if len(selection.tables) == 1 else ():
-                say(line)
+    for name in selection.tables:
+        table = tables[name]
+        if not table.has_results:
+            continue
+        write_table(table, folders[name])
+        has_a_seed = all(number.seeds or number.diverged for number in table.expected_numbers)
+        awaits_more = any(number.status == "partial" for number in table.expected_numbers)
+        if has_a_seed and awaits_more and name not in with_a_seed:
+            with_a_seed.add(name)
+            if len(selection.tables) == 1:
+                for line in render_markdown(table).split("\n"):
+                    say(line)
             say(f"a first seed is complete; the others update {display_path(folders[name] / table.layout.name)}.md")
 
 

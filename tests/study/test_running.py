@@ -166,3 +166,31 @@ def test_tables_and_sweeps_open_with_their_runs_and_time(
     )
     assert time.endswith("the loader")
     assert starting.startswith("starting Ray")
+
+
+@pytest.mark.parametrize(("finished_before", "printed"), [(0, 2), (1, 1)])
+def test_a_table_is_printed_midway_only_when_it_gets_its_first_seed(
+    write: Callable[..., Record],
+    monkeypatch: pytest.MonkeyPatch,
+    capsys: pytest.CaptureFixture[str],
+    finished_before: int,
+    printed: int,
+) -> None:
+    def finish_seed(seed: int) -> None:
+        for replicate in expand_table("5b", "laptop", seeds=3).replicates:
+            if replicate.seed == seed:
+                if replicate.pretraining:
+                    write(replicate.encoder, "done", results={"pretrain.spread": 0.9})
+                write(replicate.evaluation, "done", results={"linear_imagenet.top1": 90.0})
+
+    def execute_plan(*_: object, on_result: Callable[[], None], **__: object) -> SimpleNamespace:
+        for seed in range(finished_before, 3):
+            finish_seed(seed)
+            on_result()
+        return SimpleNamespace(statuses={}, errors={})
+
+    for seed in range(finished_before):
+        finish_seed(seed)
+    monkeypatch.setitem(sys.modules, "harness.launch.tune", SimpleNamespace(execute_plan=execute_plan))
+    assert main(["run", "5b"]) == 0
+    assert capsys.readouterr().out.count("**Table 5b.**") == printed
