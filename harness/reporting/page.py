@@ -1,34 +1,52 @@
-"""Write all tables, figures and findings of a profile to a single HTML page.
-
-The page is written to tables/built/<profile>/index.html. The page loads nothing from the network.
-"""
+"""Write tables, figures, findings and learning curves as one HTML page, which loads nothing from the network."""
 
 from __future__ import annotations
 
 import base64
 import hashlib
+import math
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
+from itertools import groupby
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, get_args
 
 from jinja2 import Environment, FileSystemLoader, StrictUndefined, select_autoescape
 from markupsafe import Markup
 
+from harness.config.cells import is_before_training
 from harness.config.expanded_table import ExpandedTable
 from harness.core.atomic_write import write_atomically
+from harness.reporting.colours import METHOD_COLOURS, choose_colour
 from harness.reporting.findings import HEADINGS, LEGEND, Judgement, caption_findings, format_judgement
+from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.learning import SHOWN_METRICS, summarize_custom_pretrainings, summarize_learning
+from harness.reporting.marks import count_marks
 from harness.reporting.notes import note_sections
-from harness.reporting.page_curves import collect_curves
-from harness.reporting.page_outline import find_best_number, outline_page
-from harness.reporting.page_table import html_body_rows, html_header_rows, typeset_powers
 from harness.reporting.provenance import collect_provenance
-from harness.reporting.statistics import NumberStatus
+from harness.reporting.seed_results import collect_results
+from harness.reporting.statistics import CellNumber, NumberStatus
 from harness.reporting.table import Table
-from harness.reporting.text_table import format_our_number, legend_lines
+from harness.reporting.text_table import (
+    MISSING_TEXT,
+    POWER_OF_TEN,
+    Column,
+    Side,
+    format_our_number,
+    format_signs,
+    legend_lines,
+    list_label_columns,
+    list_number_columns,
+    split_at_point,
+)
+from harness.specs.custom_method import TERM_PREFIX
+from harness.specs.datasets import DATASETS
+from harness.specs.metrics import METRICS
+from harness.specs.pretraining import PretrainSpec
+from harness.tracking.inputs import OUTDATED
+from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
 
@@ -38,6 +56,17 @@ if TYPE_CHECKING:  # matplotlib is slow to import
 TEMPLATE_FOLDER = Path(__file__).parent / "templates"
 MAX_PICTURES = 8  # a picture adds about 200 kB to the page
 IMAGE_TYPES = {".svg": "image/svg+xml", ".jpg": "image/jpeg"}
+MAX_INDENT = 3  # page.css has a class for each indent up to this one
+_RAISED = str.maketrans("-0123456789", "⁻⁰¹²³⁴⁵⁶⁷⁸⁹")
+# the metrics that a plot offers, with the titles of their axes; it begins with the first one that its cells have
+CURVE_TITLES = {
+    "pretrain.knn_valid": "kNN accuracy (%)",
+    "pretrain.online_top1": "Online accuracy (%)",
+    "pretrain.loss": "Loss",
+    "pretrain.spread": "Spread of the projections",
+    "pretrain.effective_rank": "Effective rank",
+}
+MAX_CURVE_POINTS = 60  # longer curves are thinned out, because curves are a large part of the page's size
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -75,47 +104,56 @@ class RunCounts:
     running: int
 
 
-def write_page(report: Page, folder: Path, name: str = "index") -> Path:
+def write_page(page: Page, folder: Path, name: str = "index") -> Path:
     """Write the page atomically and return its path; the same results always give an identical file."""
     path = folder / f"{name}.html"
-    write_atomically(path, render_page(report).encode())
+    write_atomically(path, render_page(page).encode())
     return path
 
 
-def render_page(report: Page) -> str:
-    style, script = _read_template("page.css"), _read_template("page.js") + _read_template("plot.js")
-    run_data = collect_provenance(report.tables, report.expansions, report.results, report.run_progress)
-    numbers = [number for table in report.tables for number in table.numbers.values()]
-    outline = outline_page(report.tables)
-    learning = summarize_custom_pretrainings(report.tables, report.expansions, report.results)
+def render_page(page: Page) -> str:
+    style = _read_template("page.css")
+    script = _read_template("page.js") + _read_template("plot.js")
+    policy = f"default-src 'none'; img-src data:; style-src {_hash_source(style)}; script-src {_hash_source(script)}"
+    script_data = collect_provenance(page.tables, page.expansions, page.results, page.run_progress)
+    script_data["curves"] = collect_curves(page.tables, page.expansions, page.results)
+
+    outline = _outline_page(page.tables)
+    numbers: list[CellNumber] = []
+    for table in page.tables:
+        numbers += table.numbers.values()
+
+    learning = summarize_custom_pretrainings(page.tables, page.expansions, page.results)
     pictures: dict[str, tuple[int, Path]] = {}  # of the first seed of each cell
+    reported: set[str] = set()
     for name, seed, summary in learning:
+        reported.update(summary.changes)
         if summary.picture and len(pictures) < MAX_PICTURES:
             pictures.setdefault(name, (seed, summary.picture))
-    reported = {heading for _, _, summary in learning for heading in summary.changes}
-    template = _template_environment().get_template("page.html")
+
+    template = _load_templates().get_template("page.html")
     return template.render(
-        report=report,
+        report=page,
         outline=outline,
-        best=find_best_number(outline.shown[0].table) if outline.shown else None,
-        stand_in=any(table.stand_in and table.layout.has_paper for table in report.tables),
+        best=_find_best_number(outline.shown[0].table) if outline.shown else None,
+        stand_in=any(table.stand_in and table.layout.has_paper for table in page.tables),
         style=style,
         script=script,
-        policy=f"default-src 'none'; img-src data:; style-src {_hash(style)}; script-src {_hash(script)}",
-        behind=run_data | {"curves": collect_curves(report.tables, report.expansions, report.results)},
-        overall=_count_runs(report.expansions, run_data["runs"]),
-        progress={expansion.table: _count_runs([expansion], run_data["runs"]) for expansion in report.expansions},
+        policy=policy,
+        behind=script_data,
+        overall=_count_runs(page.expansions, script_data["runs"]),
+        progress={expansion.table: _count_runs([expansion], script_data["runs"]) for expansion in page.expansions},
         learning=learning,
         learning_headings=[heading for heading, _ in SHOWN_METRICS.values() if heading in reported],
         pictures=pictures,
-        running=_running_runs(report),
+        running=_list_running_runs(page),
         statuses=Counter(number.status for number in numbers),
         collapsed=sum(number.collapsed > 0 for number in numbers),
     )
 
 
 @cache
-def _template_environment() -> Environment:
+def _load_templates() -> Environment:
     """Return the templates, with the functions that they use."""
     templates = Environment(
         loader=FileSystemLoader(TEMPLATE_FOLDER),
@@ -128,11 +166,11 @@ def _template_environment() -> Environment:
     templates.filters["ours"] = lambda number: typeset_powers(format_our_number(number))
     templates.filters["powers"] = typeset_powers
     templates.filters["findings_row"] = format_judgement
-    templates.filters["image"] = _data_url
-    templates.globals |= {"status_names": get_args(NumberStatus)}
+    templates.filters["image"] = _embed_image
     templates.globals |= {
-        "headings": html_header_rows,
-        "rows": html_body_rows,
+        "status_names": get_args(NumberStatus),
+        "headings": _list_header_rows,
+        "rows": _list_body_rows,
         "legend": legend_lines,
         "notes": note_sections,
         "findings_headings": HEADINGS,
@@ -147,13 +185,13 @@ def _read_template(name: str) -> Markup:
     return Markup((TEMPLATE_FOLDER / name).read_text(encoding="utf-8"))  # noqa: S704  # our own templates are safe
 
 
-def _hash(source: str) -> str:
+def _hash_source(source: str) -> str:
     """Return the hash of a style or script; the browser uses only styles and scripts whose hash the page declares."""
     digest = hashlib.sha256(source.encode()).digest()
     return f"'sha256-{base64.b64encode(digest).decode()}'"
 
 
-def _data_url(image: Path) -> str:
+def _embed_image(image: Path) -> str:
     """Return an SVG or JPEG file as a data URL, which embeds the image in the page.
 
     The ids and styles inside an embedded image cannot affect the page or other figures.
@@ -162,7 +200,9 @@ def _data_url(image: Path) -> str:
 
 
 def _count_runs(expansions: Sequence[ExpandedTable], runs: Mapping[str, Any]) -> RunCounts:
-    keys = dict.fromkeys(key for expansion in expansions for key in expansion.runs())
+    keys: set[str] = set()
+    for expansion in expansions:
+        keys.update(expansion.runs())
     states = Counter(runs[key]["state"] for key in keys)
     return RunCounts(
         required=len(keys),
@@ -172,13 +212,317 @@ def _count_runs(expansions: Sequence[ExpandedTable], runs: Mapping[str, Any]) ->
     )
 
 
-def _running_runs(report: Page) -> list[tuple[str, float]]:
+def _list_running_runs(page: Page) -> list[tuple[str, float]]:
     """Return the progress of each run that is being executed, with the first cell that needs it and its diagnosis."""
-    titles: dict[str, str] = {}
-    for replicate in (replicate for expansion in report.expansions for replicate in expansion.replicates):
-        for key, spec in replicate.specs.items():
-            titles.setdefault(key, f"{spec.kind} {replicate.table}:{replicate.cell} seed {replicate.seed}")
-    for key in titles.keys() & report.run_progress.keys():
-        if (summary := summarize_learning(key, report.results)) is not None:
-            titles[key] += f", {summary.diagnosis.describe()}"
-    return [(title, report.run_progress[key]) for key, title in titles.items() if key in report.run_progress]
+    running: dict[str, tuple[str, float]] = {}
+    for expansion in page.expansions:
+        for replicate in expansion.replicates:
+            for key, spec in replicate.specs.items():
+                if key in running or key not in page.run_progress:
+                    continue
+                title = f"{spec.kind} {replicate.table}:{replicate.cell} seed {replicate.seed}"
+                if summary := summarize_learning(key, page.results):
+                    title += f", {summary.diagnosis.describe()}"
+                running[key] = (title, page.run_progress[key])
+    return list(running.values())
+
+
+# Which tables are shown first, and which are folded away
+
+
+@dataclass(frozen=True)
+class TableProgress:
+    """A table, and how far its numbers have come.
+
+    Attributes:
+        expected: how many numbers of ours the finished table has.
+        known: how many of them have a result of at least one seed; a diverged run is a result.
+        final: how many of them have the results of all seeds.
+
+    """
+
+    table: Table
+    expected: int
+    known: int
+    final: int
+
+    @property
+    def finished(self) -> bool:
+        return self.final == self.expected
+
+    @property
+    def needs_runs(self) -> bool:
+        """Return whether the table shows results of runs, and not settings or the sizes of datasets."""
+        return any(number.run_keys for number in self.table.numbers.values())
+
+    @property
+    def command(self) -> str:
+        """Return the command that makes the missing numbers."""
+        layout = self.table.layout
+        profile = self.table.profile
+        if layout.name.startswith("table"):
+            return f"make {layout.name} PROFILE={profile}"
+        return f"harness run {layout.name} --profile {profile}"
+
+
+@dataclass(frozen=True)
+class PageOutline:
+    """The tables of the page, by the part in which they stand.
+
+    Attributes:
+        shown: the unfolded tables, the most telling one first.
+        begun: the tables in which at least half of the numbers are missing.
+        empty: the tables of runs that have no result.
+        without_runs: the tables of settings and of the sizes of datasets.
+
+    """
+
+    shown: list[TableProgress] = field(default_factory=list)
+    begun: list[TableProgress] = field(default_factory=list)
+    empty: list[TableProgress] = field(default_factory=list)
+    without_runs: list[TableProgress] = field(default_factory=list)
+
+
+def _outline_page(tables: Sequence[Table]) -> PageOutline:
+    """Sort the tables into the parts of the page; within a part they keep their order, the finished ones first."""
+    outline = PageOutline()
+    with_results = []
+    for progress in map(_count_numbers, tables):
+        if not progress.needs_runs:
+            outline.without_runs.append(progress)
+        elif not progress.known:
+            outline.empty.append(progress)
+        else:
+            with_results.append(progress)
+    if not with_results:
+        return outline
+
+    lead = max(with_results, key=_rank_as_lead)
+    outline.shown.append(lead)
+    for progress in sorted(with_results, key=lambda one: not one.finished):
+        if progress is lead:
+            continue
+        if 2 * progress.known > progress.expected:
+            outline.shown.append(progress)
+        else:
+            outline.begun.append(progress)
+    return outline
+
+
+def _rank_as_lead(progress: TableProgress) -> tuple[bool, float, bool, bool, int]:
+    """Prefer the table that has come furthest; among equals Table 5b, and then the others of the BYOL paper."""
+    name = progress.table.layout.table
+    return progress.finished, progress.known / progress.expected, name == "5b", name[0].isdigit(), progress.known
+
+
+def _find_best_number(table: Table) -> CellNumber | None:
+    """Return the highest validation score of a sweep that has all its seeds; None for the tables of the papers."""
+    if not table.layout.validation_metric:
+        return None
+    scores = []
+    for number in table.numbers.values():
+        # an imported encoder may stay the best before its training, but an untrained one is no choice
+        competes = not is_before_training(number.cell) or number.cell in table.imported_cells
+        if competes and number.metric == table.layout.validation_metric and number.status == "complete":
+            scores.append(number)
+    return max(scores, key=lambda number: number.ours or 0.0, default=None)
+
+
+def _count_numbers(table: Table) -> TableProgress:
+    ours = table.expected_numbers
+    return TableProgress(
+        table,
+        expected=len(ours),
+        known=sum(number.ours is not None or number.diverged > 0 for number in ours),
+        final=sum(map(_is_final, ours)),
+    )
+
+
+def _is_final(number: CellNumber) -> bool:
+    """Return whether no seed of a number is still to come.
+
+    A diverged seed has a value, the chance level, only if the metric counts guesses.
+    """
+    if number.status != "diverged":
+        return number.status in ("complete", "stopped")
+    without_value = number.diverged if METRICS[number.metric].guesses is None else 0
+    return number.seeds + without_value >= number.seeds_required
+
+
+# The headings and rows of a table
+
+
+def typeset_powers(text: str) -> str:
+    """Write 1.95e-05 as 1.95×10⁻⁵; the exponent is plain text, so that it survives copying and the page's dialogs."""
+    return POWER_OF_TEN.sub(lambda power: f"{power[1]}\u00d710{str(int(power[2])).translate(_RAISED)}", text)
+
+
+@dataclass(frozen=True)
+class HtmlHeading:
+    """A heading cell of a table, with the number of columns and rows that it spans."""
+
+    text: str
+    columns: int = 1
+    rows: int = 1
+
+
+def _list_header_rows(table: Table) -> list[list[HtmlHeading]]:
+    """Return the header rows of a table from top to bottom.
+
+    The columns with labels come first, and their headings span all header rows. The last header row says which columns
+    contain our numbers and which the paper's.
+    """
+    paths = [column.headings for column in list_number_columns(table)]
+    levels = []
+    for depth in range(len(paths[0])):
+        shared = groupby(path[: depth + 1] for path in paths)
+        levels.append([HtmlHeading(above[-1], columns=len(list(same))) for above, same in shared])
+    labels = [HtmlHeading(column.headings[0], rows=len(levels)) for column in list_label_columns(table)]
+    levels[0] = labels + levels[0]
+    return levels
+
+
+@dataclass(frozen=True)
+class HtmlCell:
+    """A cell of a table on the page, which shows either our number or the paper's.
+
+    `column` is the heading that our number and the paper's have in common. `first` is true for the leftmost cell below
+    this heading; this cell also shows the state of our number. `indent` is the number of digits by which the number
+    moves to the right, so that the decimal points of a column stand below each other.
+    """
+
+    number: CellNumber
+    side: Side
+    text: str
+    first: bool
+    best: bool
+    column: str
+    indent: int
+
+
+@dataclass(frozen=True)
+class HtmlRow:
+    """A row of a table on the page: its name, its labels, and its numbers; None stands for an empty cell."""
+
+    name: str
+    labels: tuple[str, ...]
+    cells: tuple[HtmlCell | None, ...]
+
+
+def _list_body_rows(table: Table) -> Iterator[HtmlRow]:
+    labels = list_label_columns(table)
+    columns = []
+    for _, neighbours in groupby(list_number_columns(table), key=lambda column: (column.group, column.metric)):
+        sides = list(neighbours)
+        columns += [_list_cells(table, column, sides[0]) for column in sides]
+    for place, row in enumerate(table.rows):
+        texts = tuple(column.entries[place].text for column in labels)
+        yield HtmlRow(table.layout.row_name(row), texts, tuple(cells[place] for cells in columns))
+
+
+def _list_cells(table: Table, column: Column, first: Column) -> list[HtmlCell | None]:
+    """Return the cells of a column; `first` is the leftmost one of the same group and metric."""
+    shared = {(one.group, one.metric): one.headings for one in table.layout.number_columns()}
+    heading = ", ".join(shared[column.group, column.metric])
+    widest = max(_count_whole_digits(entry.text) for entry in column.entries)
+    cells: list[HtmlCell | None] = []
+    for entry in column.entries:
+        if entry.number is None:
+            cells.append(None)
+        else:
+            indent = min(widest - _count_whole_digits(entry.text), MAX_INDENT)
+            cells.append(HtmlCell(entry.number, column.side, entry.text, column is first, entry.bold, heading, indent))
+    return cells
+
+
+def _count_whole_digits(text: str) -> int:
+    """Return how many characters stand before the decimal point of a printed number."""
+    return 1 if text.startswith(MISSING_TEXT) else len(split_at_point(text)[0])
+
+
+# Learning curves
+
+
+def collect_curves(tables: Sequence[Table], expansions: Sequence[ExpandedTable], results: Results) -> dict[str, Any]:
+    """Return the learning curves for the page's script. Each run, and each list of epochs, is stored once.
+
+    `lines` maps a key and the title of a metric to a position in `epochs`, and the values at these epochs. `cells` has
+    the name, colour and pretrainings of each cell, and `tables` the cells of each table in the order of its rows.
+    """
+    pretrainings = {}
+    for expansion in expansions:
+        pretrainings |= {one.encoder_key: one.pretraining for one in expansion.replicates if one.pretraining}
+
+    titles = list(CURVE_TITLES.values())
+    lines: dict[str, dict[str, tuple[int, str]]] = {}
+    epoch_lists: dict[str, int] = {}
+    stored = results.find(pretrainings)
+    for key, spec in pretrainings.items():
+        if key not in stored or stored[key].state == OUTDATED:
+            continue
+        for title, points in _split_by_metric(results.curve(key), spec).items():
+            stride = math.ceil(len(points) / MAX_CURVE_POINTS)
+            kept = [*points[:-1:stride], points[-1]]
+            epochs = " ".join(f"{epoch:.4g}" for epoch, _ in kept)
+            values = " ".join(f"{value:.4g}" for _, value in kept)
+            place = epoch_lists.setdefault(epochs, len(epoch_lists))
+            lines.setdefault(key, {})[title] = (place, values)
+            if title not in titles:
+                titles.append(title)
+
+    cells = {}
+    cells_by_table = {}
+    tables_by_id = {table.layout.table: table for table in tables}
+    for expansion in expansions:
+        if expansion.table not in tables_by_id:
+            continue
+        if described := _describe_cells(tables_by_id[expansion.table], expansion, results, lines):
+            cells |= described
+            cells_by_table[expansion.table] = list(described)
+    return {"titles": titles, "tables": cells_by_table, "cells": cells, "lines": lines, "epochs": list(epoch_lists)}
+
+
+def _split_by_metric(reports: Sequence[MetricPoint], spec: PretrainSpec) -> dict[str, list[tuple[float, float]]]:
+    """Return the epochs and finite values of each metric that the page offers, by its title."""
+    images = DATASETS[spec.data.dataset].images(spec.data.split)
+    term_prefix = f"pretrain.{TERM_PREFIX}"
+    values_by_title: dict[str, dict[float, float]] = {}
+    for report in reports:
+        epoch = report.step * spec.schedule.update_batch / images
+        for metric, value in report.metrics.items():
+            title = CURVE_TITLES.get(metric)
+            if metric.startswith(term_prefix):
+                title = f"Term of the loss: {metric.removeprefix(term_prefix)}"
+            if title and math.isfinite(value):
+                values_by_title.setdefault(title, {})[epoch] = value
+    return {title: sorted(values.items()) for title, values in values_by_title.items()}
+
+
+def _describe_cells(
+    table: Table, expansion: ExpandedTable, results: Results, with_curves: Collection[str]
+) -> dict[str, dict[str, Any]]:
+    """Return the entries of a plot's legend, for the cells of a table that have curves."""
+    names = table.layout.cell_names()
+    collected = collect_results(expansion, results)
+    described = {}
+    for row in table.rows:
+        for cell in cells_by_group(row).values():
+            seeds = collected.get(cell, [])
+            keys = {one.seed: one.encoder_key for one in seeds if one.encoder_key in with_curves}
+            if not keys:
+                continue
+            known = sum(one.seed in keys or one.state in ("done", "diverged") for one in seeds)
+            described[f"{expansion.table}:{cell}"] = {
+                "name": names[cell] + format_signs(count_marks(seeds, ()), known),
+                "colour": _choose_cell_colour(names[cell]),
+                "keys": keys,
+            }
+    return described
+
+
+def _choose_cell_colour(name: str) -> str:
+    """Return the colour of a cell's method, which the papers' tables may name after a setting: `256, SimCLR`."""
+    for label in name.split(", "):
+        if label.partition(" (")[0] in METHOD_COLOURS:
+            return choose_colour(label)
+    return choose_colour(name)

@@ -15,8 +15,7 @@ import pytest
 from harness.reporting.figures.drawing import FigureFile
 from harness.reporting.findings import Finding, Judgement
 from harness.reporting.notes import MISPRINTS_HEADING
-from harness.reporting.page import Page, render_page, write_page
-from harness.reporting.page_table import typeset_powers
+from harness.reporting.page import Page, render_page, typeset_powers, write_page
 from harness.reporting.provenance import server_address
 from harness.reporting.table import Table
 from harness.reporting.table_files import render_csv
