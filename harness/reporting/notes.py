@@ -58,9 +58,9 @@ def list_warnings(table: Table) -> list[str]:
     measured = {number.cell for number in numbers if number.values}
     replaced = [cell for cell in measured if table.find_hidden_replacements(cell)]
     cells_by_problem["Other settings than published, which the notes name"] = replaced
-    equal = []
-    for cells in table.same_condition_cells:
-        equal += measured.intersection(cells)
+    equal: list[str] = []
+    for group in table.same_condition_cells:
+        equal += measured.intersection(group)
     cells_by_problem["Equal to another cell at this profile, which the notes name"] = equal
 
     warnings = []

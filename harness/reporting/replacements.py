@@ -22,7 +22,7 @@ def notable_replacements_by_method(
     for replicate in replicates:
         own = custom_cells.get(replicate.cell)
         groups[own.row if own and own.method else ""].append(replicate)
-    notable = {}
+    notable: dict[str, tuple[ReplacedSetting, ...]] = {}
     for group in groups.values():
         notable |= notable_replacements(group)
     return notable

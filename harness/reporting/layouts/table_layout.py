@@ -206,15 +206,18 @@ class TableLayout:
 
     def shown_settings(self, cell: str) -> dict[str, str]:
         """Return those entries of `settings` for whose column the row of a cell has a label."""
-        return {
-            column: setting
-            for column, setting in self.settings.items()
-            if any(row.get(column) is not None and cell in cells_by_group(row).values() for row in self.rows)
-        }
+        if not self.settings:
+            return {}
+        row, _ = self.locate_cells().get(cell, (Row(), NO_GROUP))
+        return {column: setting for column, setting in self.settings.items() if row.get(column) is not None}
 
     def locate_cells(self) -> dict[str, tuple[Row, str]]:
         """Return the row and the group of each cell."""
-        return {cell: (row, group) for row in self.rows for group, cell in cells_by_group(row).items()}
+        places = {}
+        for row in self.rows:
+            for group, cell in cells_by_group(row).items():
+                places[cell] = (row, group)
+        return places
 
     def cell_names(self) -> dict[str, str]:
         """Return a readable name for each cell: the name of its row, followed by its group if the table has groups."""
@@ -226,7 +229,8 @@ class TableLayout:
 
     def short_names(self, cells: Collection[str]) -> list[str]:
         """Return readable names for the given cells; if all cells of a row are given, return the row's name once."""
-        names, short_names = self.cell_names(), []
+        names = self.cell_names()
+        short_names = []
         for row in self.rows:
             all_cells = list(cells_by_group(row).values())
             given_cells = [cell for cell in all_cells if cell in cells]

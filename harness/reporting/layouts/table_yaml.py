@@ -49,7 +49,8 @@ def read_table_layout(table: str, cells: tuple[str, ...]) -> TableLayout:
 def _expand_rows(layout: TableLayout, document: YamlDocument) -> Iterator[Row]:
     """Yield the rows; each pattern such as `{group}_4096` is replaced by the cells of all groups."""
     for number, row in enumerate(layout.rows):
-        where, name = f"rows[{number}]", "cells" if layout.groups else "cell"
+        where = f"rows[{number}]"
+        name = "cells" if layout.groups else "cell"
         for key in row:
             _check_known(key, [name, *layout.columns], "column", document, where)
         declared = row.get(name)
