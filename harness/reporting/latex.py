@@ -105,7 +105,7 @@ def _render_tabular(labels: Sequence[Column], numbers: Sequence[Column]) -> list
     alignments = [_choose_alignment(column) for column in columns]
     sources = []
     for column, alignment in zip(columns, alignments, strict=True):
-        cells = [_render_heading(column), *_render_cells(column, alignment)]
+        cells = [_render_heading(column, alignment), *_render_cells(column, alignment)]
         width = max(map(len, cells))
         sources.append([cell.ljust(width) for cell in cells])
     heading, *rows = [" & ".join(cells) + " \\\\" for cells in zip(*sources, strict=True)]
@@ -124,14 +124,13 @@ def _render_tabular(labels: Sequence[Column], numbers: Sequence[Column]) -> list
 
 
 def _choose_alignment(column: Column) -> str:
-    """Centre check marks, and set bare numbers flush right; a ± or a sign would push its number out of line there."""
-    texts = {entry.text for entry in column.entries} - {""}
+    """Centre check marks, and set whole numbers flush right; other numbers may be followed by a ± or a sign."""
+    texts = {entry.text for entry in column.entries} - {"", MISSING_TEXT}
     if texts == {"✓"}:
         return "c"
-    if any(split_at_point(text)[2] for text in texts):
-        return "l"
-    decimals = {len(split_at_point(text)[1]) for text in texts - {MISSING_TEXT}}
-    return "r" if len(decimals) <= 1 else "l"
+    if texts and all(text.lstrip("-").isdigit() for text in texts):
+        return "r"
+    return "l"
 
 
 def _render_cells(column: Column, alignment: str) -> list[str]:
@@ -152,10 +151,10 @@ def _wrap_heading(column: Column) -> list[str]:
     return textwrap.wrap(column.headings[-1], width, break_long_words=False, break_on_hyphens=False)
 
 
-def _render_heading(column: Column) -> str:
+def _render_heading(column: Column, alignment: str) -> str:
     lines = [escape_latex(line) for line in _wrap_heading(column)]
     stacked = "\\\\".join(lines)
-    return f"\\shortstack{{{stacked}}}" if len(lines) > 1 else stacked
+    return f"\\shortstack[{alignment}]{{{stacked}}}" if len(lines) > 1 else stacked
 
 
 def _render_upper_headings(columns: Sequence[Column]) -> list[str]:

@@ -156,7 +156,7 @@ class Column:
 
 
 def list_label_columns(table: Table) -> list[Column]:
-    """Return the columns of labels; where our runs use other values than a label says, these get a column too."""
+    """Return the columns that have labels; where our runs use other values than these say, they get a column too."""
     layout = table.layout
     columns = []
     for place, (name, title) in enumerate(layout.columns.items()):
@@ -166,7 +166,8 @@ def list_label_columns(table: Table) -> list[Column]:
             labels = [_format_label(row.get(column)) for column in list(layout.columns)[: place + 1]]
             entries.append(Entry(labels[-1], repeated=name in layout.merged and labels == above))
             above = labels
-        columns.append(Column((title,), entries))
+        if place == 0 or any(entry.text for entry in entries):
+            columns.append(Column((title,), entries))
         if any(column == name for _, column in table.used_values):
             columns.append(Column((f"{title}, ours",), [_show_used_values(table, row, name) for row in table.rows]))
     return columns

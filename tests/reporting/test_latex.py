@@ -63,6 +63,7 @@ def test_a_split_table_has_each_of_our_numbers_in_one_cell(example: Build, name:
 def test_our_numbers_alone_have_the_papers_shape(example: Build) -> None:
     assert [len(row) for row in read_rows(render_our_latex(example("22", "complete")))] == [1 + 5] * 5
     assert [row[0] for row in read_rows(render_our_latex(example("1a", "complete")))] == ["SimCLR", "BYOL"]
+    assert "backbone" not in render_our_latex(example("11", "complete")), "only quoted rows have this label"
 
 
 def test_merged_labels_are_printed_once(example: Build) -> None:
