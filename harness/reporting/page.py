@@ -449,7 +449,7 @@ def collect_curves(tables: Sequence[Table], expansions: Sequence[ExpandedTable],
     `lines` maps a key and the title of a metric to a position in `epochs`, and the values at these epochs. `cells` has
     the name, colour and pretrainings of each cell, and `tables` the cells of each table in the order of its rows.
     """
-    pretrainings = {}
+    pretrainings: dict[str, PretrainSpec] = {}
     for expansion in expansions:
         pretrainings |= {one.encoder_key: one.pretraining for one in expansion.replicates if one.pretraining}
 
@@ -470,7 +470,7 @@ def collect_curves(tables: Sequence[Table], expansions: Sequence[ExpandedTable],
             if title not in titles:
                 titles.append(title)
 
-    cells = {}
+    cells: dict[str, dict[str, Any]] = {}
     cells_by_table = {}
     tables_by_id = {table.layout.table: table for table in tables}
     for expansion in expansions:
