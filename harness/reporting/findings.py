@@ -235,7 +235,7 @@ def render_findings_latex(judgements: Sequence[Judgement], profile: str) -> str:
         rf"\caption{{Findings. {escape_latex(caption_findings(profile))} {escape_latex(LEGEND)}}}",
         r"\label{tab:findings}",
         r"\smallskip\footnotesize\setlength{\tabcolsep}{3pt}",
-        r"\begin{tabularx}{\linewidth}{@{}>{\raggedright}Xlrrcc>{\raggedright\arraybackslash}p{0.19\linewidth}@{}}",
+        r"\begin{tabularx}{\linewidth}{@{}>{\raggedright}Xlrrcc>{\raggedright\arraybackslash}p{0.21\linewidth}@{}}",
         r"\toprule",
         " & ".join(map(escape_latex, HEADINGS)) + r" \\",
         r"\midrule",
