@@ -88,4 +88,4 @@ def test_the_reference_has_every_setting() -> None:
 def test_the_reference_has_every_target_of_make() -> None:
     page = "\n".join(describe_make_targets(CHECKOUT / "Makefile"))
     assert page.count("\n: ") == len(re.findall(r"^[a-z].* ## ", (CHECKOUT / "Makefile").read_text(), re.MULTILINE))
-    assert "`make plan-table%`, `make plan-figure%`\n: list the runs" in page
+    assert "`make plan-table%`, `make plan-figure%`\n: say what one table" in page
