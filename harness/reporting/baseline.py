@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Any
 from harness.config.cells import DeclaredCell, is_before_training
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import find_recipe
-from harness.reporting.seed_results import PRETRAIN_METRIC_PREFIX
+from harness.reporting.frame import PRETRAIN_METRIC_PREFIX
 from harness.reporting.statistics import CellNumber, Difference, Place, summarize_seeds
 from harness.specs.metrics import find_metric, is_test_metric
 

@@ -7,43 +7,35 @@ from dataclasses import asdict
 from typing import Any
 
 from harness.config.expand import expand_experiment
-from harness.config.expanded_table import ExpandedTable
-from harness.reporting.frame import list_hidden_cells, tabulate_results
-from harness.reporting.marks import list_seed_marks
-from harness.reporting.seed_results import collect_results
+from harness.config.expanded_table import CellReplicate, ExpandedTable
+from harness.reporting.frame import (
+    NO_METRIC,
+    count_marks,
+    list_hidden_cells,
+    list_reported_metrics,
+    tabulate_results,
+    tabulate_seed,
+)
 from harness.specs.base import Spec
-from harness.specs.metrics import is_test_metric
+from harness.specs.datasets import DATASETS
+from harness.specs.metrics import find_metric, is_test_metric
 from harness.tracking.inputs import OUTDATED
-from harness.tracking.record import Record
-from harness.tracking.results import Results
-from harness.tracking.store import TrackedRun
+from harness.tracking.results import Results, list_scores
+
+RECORD_FACTS = ("caveats", "selection", "commit", "code", "inputs", "output", "environment", "cost", "error", "notes")
 
 
 def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[str, Any]:
     """Return the specs and runs that produced the numbers of a cell, without test results that its table hides."""
     whole = expand_experiment(expansion.experiment, expansion.profile) if expansion.experiment.varied else expansion
-    is_hidden = cell in list_hidden_cells(whole, tabulate_results(whole, collect_results(whole, results)))
+    is_hidden = cell in list_hidden_cells(whole, tabulate_results(whole, results))
     seeds = []
-    for result in collect_results(expansion, results)[cell]:
-        reported = {name for run in (result.encoder, result.evaluation) if run for name in run.results}
-        marks = list_seed_marks(result, reported)
-        entry: dict[str, Any] = {"seed": result.seed, "state": result.state, "marks": marks, "runs": {}}
-        for role, key, stored in (
-            ("encoder", result.encoder_key, result.encoder),
-            ("evaluation", result.evaluation_key, result.evaluation),
-        ):
-            # a cell without an evaluation shows metrics that its pretraining has reported
-            if role == "evaluation" and key == result.encoder_key:
-                continue
-            record, folder = results.record(key), results.folder(key)
-            entry["runs"][role] = {
-                "key": key,
-                "folder": str(folder) if folder else None,
-                **_run_facts(stored, record),
-            }
-            if is_hidden and (scores := entry["runs"][role].get("results")):
-                entry["runs"][role]["results"] = {name: one for name, one in scores.items() if not is_test_metric(name)}
-        seeds.append(entry)
+    for replicate in expansion.with_cells([cell]).replicates:
+        runs = {"encoder": _describe_run(replicate.encoder_key, results, is_hidden)}
+        if replicate.evaluation_key != replicate.encoder_key:  # or the cell shows metrics of its pretraining
+            runs["evaluation"] = _describe_run(replicate.evaluation_key, results, is_hidden)
+        marks = _list_marks(replicate, results)
+        seeds.append({"seed": replicate.seed, "state": results.seed_state(replicate), "marks": marks, "runs": runs})
     replicate = next(candidate for candidate in expansion.replicates if candidate.cell == cell)
     specs: dict[str, Spec] = {"encoder": replicate.encoder}
     if replicate.evaluation_key != replicate.encoder_key:
@@ -56,19 +48,31 @@ def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[
     }
 
 
-def _run_facts(stored: TrackedRun | None, record: Record | None) -> dict[str, Any]:
-    """Return what is known about a run: its state, results and flags, and more facts from its record."""
-    facts: dict[str, Any] = {}
-    for source, names in (
-        (stored or record, ("state", "results", "flags", "caveats")),
-        (record, ("selection", "commit", "code", "inputs", "output", "environment", "cost", "error", "notes")),
-    ):
-        facts.update({name: value for name in names if (value := getattr(source, name, None))})
-    if facts.get("state") == OUTDATED:  # these are no longer results of the cell
-        facts = {name: value for name, value in facts.items() if name not in ("results", "flags", "selection")}
-    if record is not None and record.earlier:
-        facts["earlier_commits"] = [origin.commit for origin in record.earlier]
-    return facts
+def _list_marks(replicate: CellReplicate, results: Results) -> list[str]:
+    """Return the marks of a seed as a whole; with five classes or fewer, its trivial top-5 accuracy is none."""
+    classes = DATASETS[replicate.evaluation.data.dataset].classes
+    metrics = [NO_METRIC]
+    for name in list_reported_metrics([replicate], results):
+        metric = find_metric(name)
+        if metric and metric.chance(classes) != 100:
+            metrics.append(name)
+    return list(count_marks(list(tabulate_seed(replicate, results, metrics))))
+
+
+def _describe_run(key: str, results: Results, hides_test: bool) -> dict[str, Any]:
+    """Return where a run is, and all that its record says."""
+    folder = results.folder(key)
+    place = {"key": key, "folder": str(folder) if folder else None}
+    record = results.record(key)
+    if record is None:
+        return place
+    scores = {name: value for name, value in list_scores(record).items() if not (hides_test and is_test_metric(name))}
+    facts: dict[str, Any] = {"state": results.state(key), "results": scores, "flags": record.flags}
+    facts |= {name: getattr(record, name) for name in RECORD_FACTS}
+    facts["earlier_commits"] = [origin.commit for origin in record.earlier]
+    if facts["state"] == OUTDATED:  # these are no longer results of the cell
+        del facts["results"], facts["flags"], facts["selection"]
+    return place | {name: value for name, value in facts.items() if value}
 
 
 def format_explanation(explained: dict[str, Any]) -> Iterator[str]:

@@ -3,29 +3,32 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from statistics import mean
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
-from harness.config.expanded_table import ExpandedTable
-from harness.reporting.marks import MARK_COLUMNS, count_marks
-from harness.reporting.seed_results import SeedResult, collect_results
+from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.specs.datasets import DATASETS
-from harness.specs.metrics import find_metric, is_test_metric
+from harness.specs.metrics import GRID_EDGE_FLAG, find_metric, is_test_metric, trivial_flag
 from harness.tracking.inputs import OUTDATED
-from harness.tracking.results import Results
+from harness.tracking.results import Results, list_scores
 
 if TYPE_CHECKING:
     import pandas as pd
 
+PRETRAIN_METRIC_PREFIX = "pretrain."  # of the metrics that the pretraining itself reports, such as its alignment
+# the reasons not to take a number at face value; tables have signs for the first two, and their notes explain all
+MARK_COLUMNS = ("collapsed", "diverged", "not_finite", "trivial", "grid_edge")
 COLUMNS = ("experiment", "cell", "seed", "metric", "value", "state", "encoder_key", "evaluation_key", *MARK_COLUMNS)
 CURVE_COLUMNS = ("experiment", "cell", "seed", "metric", "update", "epoch", "value")
+NO_METRIC = ""  # its rows have only the marks of the runs themselves
+
+MarkCounts = Mapping[str, int]  # the number of seeds with each mark, by its name; marks that no seed has are left out
 
 
 def tabulate_results(
-    expansion: ExpandedTable,
-    collected: Mapping[str, list[SeedResult]],
-    metrics: Mapping[str, Iterable[str]] | None = None,
+    expansion: ExpandedTable, results: Results, metrics: Mapping[str, Iterable[str]] | None = None
 ) -> pd.DataFrame:
     """Return a row for each cell, seed and metric, without the test results that the experiment does not show.
 
@@ -34,37 +37,86 @@ def tabulate_results(
     """
     import pandas as pd  # noqa: PLC0415  # a plan should not wait for it
 
+    seeds_by_cell = defaultdict[str, list[CellReplicate]](list)
+    for replicate in expansion.replicates:
+        seeds_by_cell[replicate.cell].append(replicate)
+
     rows = []
-    for cell, replicate in {replicate.cell: replicate for replicate in expansion.replicates}.items():
-        seeds = collected.get(cell, ())
-        reported = (name for seed in seeds for run in (seed.encoder, seed.evaluation) if run for name in run.results)
-        names = (
-            replicate.validation_metric,
-            replicate.test_metric or "pretrain.loss",
-            *(metrics.get(cell, ()) if metrics else reported),
-        )
-        rows += [
-            tabulate_seed(expansion.name, cell, seed, metric)
-            for seed in seeds
-            for metric in dict.fromkeys(names)
-            if metric
-        ]
+    for cell, seeds in seeds_by_cell.items():
+        names = [seeds[0].validation_metric, seeds[0].test_metric or "pretrain.loss"]
+        names += metrics.get(cell, ()) if metrics else list_reported_metrics(seeds, results)
+        names = [name for name in dict.fromkeys(names) if name]
+        for replicate in seeds:
+            rows += [{"experiment": expansion.name, **row} for row in tabulate_seed(replicate, results, names)]
     frame = pd.DataFrame(rows, columns=COLUMNS).astype({"value": float})
     if hidden := list_hidden_cells(expansion, frame):
         frame = frame[~(frame["cell"].isin(hidden) & frame["metric"].map(is_test_metric))].reset_index(drop=True)
     return frame
 
 
+def list_reported_metrics(seeds: Iterable[CellReplicate], results: Results) -> list[str]:
+    names: list[str] = []
+    for replicate in seeds:
+        for key in (replicate.encoder_key, replicate.evaluation_key):
+            if record := results.record(key):
+                names += list_scores(record)
+    return names
+
+
+def tabulate_seed(replicate: CellReplicate, results: Results, metrics: Iterable[str]) -> Iterator[dict[str, Any]]:
+    """Yield the value and the marks of each metric for one seed of a cell.
+
+    A diverged seed has the score of random guessing, or no value if the metric has no such score.
+    """
+    state = results.seed_state(replicate)
+    encoder = results.record(replicate.encoder_key)
+    evaluation = results.record(replicate.evaluation_key)
+    encoder_flags = encoder.flags if encoder and results.state(encoder.key) != OUTDATED else {}
+    evaluation_flags = evaluation.flags if evaluation else {}
+
+    for metric in metrics:
+        is_of_pretraining = metric.startswith(PRETRAIN_METRIC_PREFIX)
+        record = encoder if is_of_pretraining else evaluation
+        known = find_metric(metric)
+        value = None
+        if state == "done" and record:
+            value = list_scores(record).get(metric)
+        elif state == "diverged" and known:
+            value = known.chance(DATASETS[replicate.evaluation.data.dataset].classes)
+        is_score = state == "done" and known is not None
+        is_trivial = encoder_flags.get(trivial_flag(metric)) or evaluation_flags.get(trivial_flag(metric), False)
+        yield {
+            "cell": replicate.cell,
+            "seed": replicate.seed,
+            "metric": metric,
+            "value": value,
+            "state": state,
+            "encoder_key": replicate.encoder_key,
+            "evaluation_key": replicate.evaluation_key,
+            "collapsed": encoder_flags.get("collapsed", False),
+            "diverged": state == "diverged",
+            "not_finite": is_score and (value is None or not math.isfinite(value)),
+            "trivial": is_score and is_trivial,
+            "grid_edge": is_score and not is_of_pretraining and evaluation_flags.get(GRID_EDGE_FLAG, False),
+        }
+
+
+def count_marks(rows: Sequence[Mapping[str, Any]]) -> MarkCounts:
+    counts = {}
+    for mark in MARK_COLUMNS:
+        if count := sum(row[mark] for row in rows):
+            counts[mark] = count
+    return counts
+
+
 def tabulate_curves(expansion: ExpandedTable, results: Results) -> pd.DataFrame:
     """Return a row for each value that the pretraining of a cell and seed has reported, unless it is outdated."""
     import pandas as pd  # noqa: PLC0415  # a plan should not wait for it
 
-    runs = results.find(expansion.encoders())
     rows = []
     for replicate in expansion.replicates:
         spec = replicate.pretraining
-        run = runs.get(replicate.encoder_key)
-        if spec is None or run is None or run.state == OUTDATED:
+        if spec is None or results.state(replicate.encoder_key) in ("pending", OUTDATED):
             continue
         images = DATASETS[spec.data.dataset].images(spec.data.split)
         for point in results.curve(replicate.encoder_key):
@@ -80,20 +132,14 @@ def tabulate_with_settings(expansions: Iterable[ExpandedTable], results: Results
 
     frames = []
     for expansion in expansions:
-        settings = {
-            cell: {name: tuple(one) if isinstance(one, list) else one for name, one in used.items() if name != "seed"}
-            for cell, used in expansion.cell_settings.items()
-        }
-        frame = tabulate_results(expansion, collect_results(expansion, results))
+        settings = defaultdict[str, dict[str, Any]](dict)
+        for cell, used in expansion.cell_settings.items():
+            for name, value in used.items():
+                if name != "seed":
+                    settings[cell][name] = tuple(value) if isinstance(value, list) else value
+        frame = tabulate_results(expansion, results)
         frames.append(frame.join(pd.DataFrame.from_dict(settings, orient="index"), on="cell"))
     return pd.concat(frames, ignore_index=True)
-
-
-def tabulate_seed(experiment: str, cell: str, result: SeedResult, metric: str) -> tuple[object, ...]:
-    """Return the values of COLUMNS for one metric of one seed."""
-    marks = count_marks([result], [metric] if find_metric(metric) else [])
-    facts = (result.value(metric), result.state, result.encoder_key, result.evaluation_key)
-    return (experiment, cell, result.seed, metric, *facts, *(name in marks for name in MARK_COLUMNS))
 
 
 def score_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> dict[str, float]:
@@ -119,8 +165,10 @@ def list_hidden_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> set[str]
         return set(expansion.cells)
     if experiment.test == "all" or not experiment.varied:
         return set()
-    scores, hidden = score_cells(expansion, frame), set()
+    scores = score_cells(expansion, frame)
+    hidden = set()
     for cells in expansion.group_cells_by_row():
-        is_decided = scores.keys() >= set(cells)
-        hidden |= set(cells) - {max(cells, key=scores.__getitem__) if is_decided else ""}
+        hidden.update(cells)
+        if scores.keys() >= set(cells):
+            hidden.remove(max(cells, key=scores.__getitem__))
     return hidden

@@ -33,14 +33,14 @@ class LearningSummary:
 
 def summarize_learning(key: str, results: Results) -> LearningSummary | None:
     """Return how a pretraining is doing; None if it has not reported yet, has failed or no longer counts."""
-    run = results.find([key]).get(key)
-    if run is None or run.state not in ("running", "done", "diverged"):
+    state = results.state(key)
+    if state not in ("running", "done", "diverged"):
         return None
     reports = [point.metrics for point in results.curve(key)]
-    if (diagnosis := diagnose_pretraining(reports, run.state)) is None:
+    if (diagnosis := diagnose_pretraining(reports, state)) is None:
         return None
     record, folder = results.record(key), results.folder(key)
-    if record and run.state == "done" and "collapsed" in record.flags:  # a results file may lack some of the reports
+    if record and state == "done" and "collapsed" in record.flags:  # a results file may lack some of the reports
         diagnosis = replace(diagnosis, state="collapsed" if record.flags["collapsed"] else "learning")
     changes = {
         heading: f"{values[0]:{form}} → {values[-1]:{form}}" if len(values) > 1 else f"{values[0]:{form}}"

@@ -21,12 +21,11 @@ from harness.config.expanded_table import ExpandedTable
 from harness.core.atomic_write import write_atomically
 from harness.reporting.colours import METHOD_COLOURS, choose_colour
 from harness.reporting.findings import HEADINGS, LEGEND, Judgement, caption_findings, format_judgement
+from harness.reporting.frame import NO_METRIC, count_marks, tabulate_seed
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.learning import SHOWN_METRICS, summarize_custom_pretrainings, summarize_learning
-from harness.reporting.marks import count_marks
 from harness.reporting.notes import note_sections
 from harness.reporting.provenance import collect_provenance
-from harness.reporting.seed_results import collect_results
 from harness.reporting.statistics import CellNumber, NumberStatus
 from harness.reporting.table import Table
 from harness.reporting.text_table import (
@@ -456,9 +455,8 @@ def collect_curves(tables: Sequence[Table], expansions: Sequence[ExpandedTable],
     titles = list(CURVE_TITLES.values())
     lines: dict[str, dict[str, tuple[int, str]]] = {}
     epoch_lists: dict[str, int] = {}
-    stored = results.find(pretrainings)
     for key, spec in pretrainings.items():
-        if key not in stored or stored[key].state == OUTDATED:
+        if results.state(key) in ("pending", OUTDATED):
             continue
         for title, points in _split_by_metric(results.curve(key), spec).items():
             stride = math.ceil(len(points) / MAX_CURVE_POINTS)
@@ -503,17 +501,18 @@ def _describe_cells(
 ) -> dict[str, dict[str, Any]]:
     """Return the entries of a plot's legend, for the cells of a table that have curves."""
     names = table.layout.cell_names()
-    collected = collect_results(expansion, results)
     described = {}
     for row in table.rows:
         for cell in cells_by_group(row).values():
-            seeds = collected.get(cell, [])
-            keys = {one.seed: one.encoder_key for one in seeds if one.encoder_key in with_curves}
+            seeds: list[dict[str, Any]] = []
+            for replicate in expansion.with_cells([cell]).replicates:
+                seeds += tabulate_seed(replicate, results, [NO_METRIC])
+            keys = {one["seed"]: one["encoder_key"] for one in seeds if one["encoder_key"] in with_curves}
             if not keys:
                 continue
-            known = sum(one.seed in keys or one.state in ("done", "diverged") for one in seeds)
+            known = sum(one["seed"] in keys or one["state"] in ("done", "diverged") for one in seeds)
             described[f"{expansion.table}:{cell}"] = {
-                "name": names[cell] + format_signs(count_marks(seeds, ()), known),
+                "name": names[cell] + format_signs(count_marks(seeds), known),
                 "colour": _choose_cell_colour(names[cell]),
                 "keys": keys,
             }

@@ -12,8 +12,7 @@ from harness.config.expanded_table import ExpandedTable
 from harness.reporting.table import Table
 from harness.specs.run_key import to_json_value
 from harness.tracking.record import Record
-from harness.tracking.results import Results, mlflow_run_url
-from harness.tracking.store import TrackedRun
+from harness.tracking.results import Results
 
 HOST_PATTERN = re.compile(r"[A-Za-z0-9.:_-]+")
 # settings that differ between the runs of a cell, and are therefore shown for each run
@@ -29,7 +28,6 @@ def collect_provenance(
     """
     replicates = [replicate for expansion in expansions for replicate in expansion.replicates]
     specs = {key: spec for replicate in replicates for key, spec in replicate.specs.items()}
-    stored = results.find(specs)
     distinct: dict[str, int] = {}  # maps each spec, as JSON text, to its position in the list of specs
     runs = {}
     for key, spec in specs.items():
@@ -38,9 +36,7 @@ def collect_provenance(
         state = "needs no run" if getattr(spec, "initial_seed", None) is not None else "pending"
         facts = {"kind": spec.kind, "spec": place, "state": state, "share": run_progress.get(key)}
         facts["candidates"] = getattr(spec, "candidates", None)
-        runs[key] = _without_empty_values(
-            facts | _mlflow_facts(stored.get(key), results.uri) | _record_facts(key, results)
-        )
+        runs[key] = _without_empty_values(facts | _mlflow_facts(key, results) | _record_facts(key, results))
     cells: dict[str, list[dict[str, Any]]] = {}
     for replicate in replicates:
         seed_keys = {"seed": replicate.seed, "encoder": replicate.encoder_key, "evaluation": replicate.evaluation_key}
@@ -58,19 +54,23 @@ def _without_empty_values(facts: dict[str, Any]) -> dict[str, Any]:
     return {name: value for name, value in facts.items() if value not in (None, "", ())}
 
 
-def _mlflow_facts(stored: TrackedRun | None, uri: str) -> dict[str, Any]:
-    """Return the state of a run, and where MLflow shows the run."""
-    if stored is None:
+def _mlflow_facts(key: str, results: Results) -> dict[str, str]:
+    """Return the id of the row in which MLflow shows a run, and its address if there is a server."""
+    copy = results.copies.get(key)
+    if copy is None:
         return {}
-    return {"state": stored.state, "mlflow": stored.run_id, "link": mlflow_run_url(server_address(uri), stored)}
+    server = server_address(results.uri).rstrip("/")
+    link = f"{server}/#/experiments/{copy.experiment_id}/runs/{copy.run_id}" if server else ""
+    return {"mlflow": copy.run_id, "link": link}
 
 
 def _record_facts(key: str, results: Results) -> dict[str, Any]:
-    """Return what the record of a run says about its code, its hardware and its cost."""
+    """Return what the record of a run says about its state, its code, its hardware and its cost."""
     record = results.record(key)
     if record is None:
         return {}
     return {
+        "state": results.state(key),
         "commit": ", ".join(dict.fromkeys(origin.commit for origin in record.code_versions)),
         "chosen": record.selection.get("chosen"),
         "hardware": describe_hardware(record),

@@ -14,8 +14,8 @@ from statistics import mean
 from typing import TYPE_CHECKING, Any, Literal
 
 from harness.core.wording import pluralize
+from harness.reporting.frame import MARK_COLUMNS, MarkCounts
 from harness.reporting.layouts.table_layout import PaperNumber
-from harness.reporting.marks import MARK_COLUMNS, MarkCounts
 from harness.specs.metrics import METRICS
 
 if TYPE_CHECKING:

@@ -22,7 +22,7 @@ from harness.config.labels import METHOD_COLUMN
 from harness.core.redaction import escape_controls
 from harness.core.wording import join_words
 from harness.reporting.baseline import compare_with_baseline
-from harness.reporting.frame import tabulate_results
+from harness.reporting.frame import PRETRAIN_METRIC_PREFIX, tabulate_results
 from harness.reporting.layouts.experiment_layout import rank_rows
 from harness.reporting.layouts.protocol_tables import (
     AUGMENTATION_TABLE,
@@ -37,7 +37,6 @@ from harness.reporting.replacements import (
     group_equal_cells,
     notable_replacements_by_method,
 )
-from harness.reporting.seed_results import PRETRAIN_METRIC_PREFIX, SeedResult
 from harness.reporting.statistics import (
     INTERVAL_NAME,
     MAX_HIDDEN_HALF_RANGE,
@@ -52,11 +51,10 @@ from harness.specs.logistic import FOLDS, LogisticSpec
 from harness.specs.metrics import METRICS
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.code_digest import name_files
+from harness.tracking.results import Results
 
 MAX_CONCLUSIONS = 4  # more comparisons than these are better read in a column
 FEW_TEST_IMAGES = 1000  # with fewer, an accuracy can be off by three points and more
-
-ResultsByCell = Mapping[str, list[SeedResult]]
 
 
 @dataclass(frozen=True)
@@ -223,7 +221,7 @@ def drop_published_numbers(table: Table) -> Table:
 def build_table(
     layout: TableLayout,
     expansion: ExpandedTable | None,
-    collected: ResultsByCell,
+    results: Results,
     profile: str = "",
     prepared: PreparedDatasets = PreparedDatasets(),  # noqa: B008  # frozen
 ) -> Table:
@@ -235,7 +233,7 @@ def build_table(
         return Table(layout, profile, _place_numbers(layout, {}, profile, prepared))
 
     metrics = {cell: layout.group_metrics(group) for cell, (_, group) in layout.locate_cells().items()}
-    frame = tabulate_results(expansion, collected, {UNTRAINED_CELL: layout.metrics, **metrics})
+    frame = tabulate_results(expansion, results, {UNTRAINED_CELL: layout.metrics, **metrics})
     layout = rank_rows(layout, expansion, frame)
     measured = _add_scale(summarize_seeds(frame), expansion)
     numbers = _place_numbers(layout, measured, expansion.profile, prepared)
@@ -247,7 +245,7 @@ def build_table(
                 untrained[metric] = measured[UNTRAINED_CELL, metric]
 
     table = _add_settings(Table(layout, expansion.profile, numbers, untrained), expansion)
-    table = _add_runs(table, expansion, collected)
+    table = _add_runs(table, expansion, results)
     return _add_differences(table, expansion) if expansion.experiment.baseline else table
 
 
@@ -367,25 +365,30 @@ def _read_setting(spec: PretrainSpec, setting: str) -> Any:
     return value[int(index.removesuffix("]"))] if index else value
 
 
-def _add_runs(table: Table, expansion: ExpandedTable, collected: ResultsByCell) -> Table:
+def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table:
     """Return a table with the caveats of its runs, and with the legend and the notes that follow from them."""
     caveats = defaultdict[str, list[str]](list)
     changed_code = defaultdict[str, list[int]](list)
     changed_files: list[str] = []
-    for cell, results in collected.items():
-        for result in results:
-            caveats[cell] += result.caveats
-            for run in result.runs:
-                changed_files += run.changed_files
-            if any(run.changed_files for run in result.runs):
-                changed_code[cell].append(result.seed)
+    packages = defaultdict[str, list[str]](list)
+    for replicate in expansion.replicates:
+        changed: list[str] = []
+        for record in results.finished(replicate.keys):
+            changed += results.list_changed_files(record)
+            if record.key in (replicate.encoder_key, replicate.evaluation_key):
+                caveats[replicate.cell] += record.caveats
+            if record.state == "done":
+                packages[replicate.cell] += record.packages.split()
+        if changed:
+            changed_files += changed
+            changed_code[replicate.cell].append(replicate.seed)
 
     layout = table.layout
     notes = [
         expansion.note,
         *describe_size_differences(expansion),
         *layout.notes,
-        *_describe_mixed_versions(layout, collected),
+        *_describe_mixed_versions(layout, packages),
         *describe_conversions(expansion),
     ]
     if changed_code:
@@ -396,11 +399,11 @@ def _add_runs(table: Table, expansion: ExpandedTable, collected: ResultsByCell) 
     return replace(table, layout=layout, caveats=dict(caveats), changed_code=dict(changed_code))
 
 
-def _describe_mixed_versions(layout: TableLayout, collected: ResultsByCell) -> Iterator[str]:
+def _describe_mixed_versions(layout: TableLayout, packages: Mapping[str, list[str]]) -> Iterator[str]:
     """Yield a note for each package of which the runs of one cell have imported several versions."""
     cells_by_package = defaultdict[str, list[str]](list)
-    for cell, results in collected.items():
-        for package, versions in _list_versions(results).items():
+    for cell, pins in packages.items():
+        for package, versions in _list_versions(pins).items():
             if len(versions) > 1:
                 cells_by_package[f"{package} ({join_words(sorted(versions))})"].append(cell)
     for package, cells in cells_by_package.items():
@@ -408,12 +411,9 @@ def _describe_mixed_versions(layout: TableLayout, collected: ResultsByCell) -> I
             yield f"Made with different versions of {package}: {'; '.join(names)}."
 
 
-def _list_versions(results: Sequence[SeedResult]) -> dict[str, set[str]]:
-    pins = []
-    for result in results:
-        pins += [run.packages for run in result.runs if run.state == "done"]
+def _list_versions(pins: Sequence[str]) -> dict[str, set[str]]:
     versions = defaultdict[str, set[str]](set)
-    for pin in " ".join(pins).split():
+    for pin in pins:
         package, _, version = escape_controls(pin).partition("==")
         versions[package].add(version)
     return versions

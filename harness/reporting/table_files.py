@@ -8,6 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from harness.core.atomic_write import write_atomically
+from harness.reporting.frame import MARK_COLUMNS
 from harness.reporting.latex import (
     BIBLIOGRAPHY_FILE,
     read_bibliography,
@@ -16,7 +17,6 @@ from harness.reporting.latex import (
     render_our_latex,
 )
 from harness.reporting.markdown import render_markdown, render_notes
-from harness.reporting.marks import MARK_COLUMNS
 from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table, format_setting
 

@@ -9,8 +9,8 @@ from dataclasses import dataclass
 from decimal import Decimal
 from typing import Literal
 
+from harness.reporting.frame import MarkCounts
 from harness.reporting.layouts.table_layout import LabelValue, NumberColumn, Row, cells_by_group
-from harness.reporting.marks import MarkCounts
 from harness.reporting.statistics import INTERVAL_NAME, MAX_HIDDEN_HALF_RANGE, CellNumber, Difference
 from harness.reporting.table import Table, format_setting
 from harness.specs.datasets import STAND_IN_SUFFIX

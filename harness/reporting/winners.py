@@ -10,7 +10,6 @@ from harness.config.expanded_table import ExpandedTable
 from harness.config.labels import lower_heading, title_row, title_settings
 from harness.core.wording import join_words
 from harness.reporting.frame import score_cells, tabulate_results
-from harness.reporting.seed_results import collect_results
 from harness.specs.run_key import flatten_settings, to_json_value
 from harness.tracking.results import Results
 
@@ -19,7 +18,7 @@ _EXPECTED_DIFFERENCES = ("objective.", "recipe_version", "seed")
 
 
 def read_scores(expansion: ExpandedTable, results: Results) -> dict[str, float]:
-    return score_cells(expansion, tabulate_results(expansion, collect_results(expansion, results)))
+    return score_cells(expansion, tabulate_results(expansion, results))
 
 
 def find_winners(expansion: ExpandedTable, scores: Mapping[str, float]) -> dict[str, str]:

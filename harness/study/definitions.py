@@ -40,7 +40,7 @@ from harness.specs.datasets import DATASETS, DatasetFacts
 from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.study.saving import FileCopies
 from harness.tracking.inputs import find_usual_splits
-from harness.tracking.results import LiveResults, Results
+from harness.tracking.results import Results
 from harness.tracking.results_file import ResultsFile
 from harness.tracking.sqlite_file import SQLITE_PREFIX
 
@@ -165,7 +165,7 @@ class Source:
 
             owner = "" if address.startswith(SQLITE_PREFIX) else "".join(_OWNER.findall(address))
             mlflow = Mlflow(address.removesuffix(f"#{owner}"), home_folder(), owner)
-            self.results = LiveResults(None, mlflow.read_copies(print_notice), mlflow.uri)
+            self.results = Results(None, mlflow.read_copies(print_notice), mlflow.uri)
             self.definitions = mlflow.read_definitions(profile, print_notice)
             self.name = "mlflow"
             self.origin = f"Our numbers come from MLflow at {mask_secrets(address)}."

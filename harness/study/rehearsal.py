@@ -18,7 +18,6 @@ from harness.launch.gpus import ClusterGpus, RehearsedRuns
 from harness.launch.plan import Plan
 from harness.launch.progress import describe_notes, run_title
 from harness.launch.site import Site, check_site_writable, check_tables_writable
-from harness.reporting.seed_results import collect_results
 from harness.reporting.table import build_table
 from harness.reporting.table_files import write_table
 from harness.specs.backbone import find_import_key
@@ -62,9 +61,7 @@ def rehearse_runs(selection: Selection, real: Site, say: Say) -> Rehearsal:
         problems, gpus = _execute_short_runs(plan, runs, site, say)
         results = sync_results(plan, site)
         for expansion in (one for one in short if one.table in selection.tables):
-            write_table(
-                build_table(selection.layouts[expansion.table], expansion, collect_results(expansion, results)), folder
-            )
+            write_table(build_table(selection.layouts[expansion.table], expansion, results), folder)
         records = site.runs.read_all(run.key for run in plan.runs)
         for key in records:
             _delete_large_files(site.runs, key)

@@ -19,7 +19,6 @@ from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.markdown import render_markdown
 from harness.reporting.notes import compare_collapses, list_warnings
 from harness.reporting.page import Page, write_page
-from harness.reporting.seed_results import collect_results
 from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table, build_table
 from harness.reporting.table_files import NOTES_SUFFIX, write_table
@@ -92,8 +91,7 @@ def build_tables(
             shown = replace(
                 layout, quoted=tuple(cell for cell in cells if cell not in {*expansion.cells, *layout.custom_rows})
             )
-        collected = collect_results(expansion, results) if expansion else {}
-        tables[name] = replace(build_table(shown, expansion, collected, selection.profile, prepared), origin=origin)
+        tables[name] = replace(build_table(shown, expansion, results, selection.profile, prepared), origin=origin)
     return tables
 
 
@@ -102,8 +100,7 @@ def _shown_runs(selection: Selection, results: Results) -> dict[str, ExpandedTab
     shown = {one.table: resolve_best_baseline(one, results) for one in selection.expansions}
     for name, expansion in shown.items():
         if len(cells := list_requested_cells(expansion)) < len(expansion.cells):
-            collected = collect_results(expansion, results).items()
-            cells += [cell for cell, seeds in collected if any(seed.state in FINISHED_STATES for seed in seeds)]
+            cells += [one.cell for one in expansion.replicates if results.seed_state(one) in FINISHED_STATES]
             shown[name] = expansion.with_cells(cells)
     return shown
 

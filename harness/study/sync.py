@@ -81,7 +81,7 @@ def sync_home(site: Site) -> int:
     mlflow = open_mlflow(site)
     keys = site.runs.keys()
     results = read_results(site.runs, keys, warn=print_notice)
-    records = [record for key in keys if (record := results.record(key))]
+    records = list(filter(None, map(results.record, keys)))
     # a command may have asked for more seeds than an experiment declares
     seeds = {record.spec["seed"] for record in records if isinstance(record.spec.get("seed"), int)}
     indexes = read_all_indexes(site.home)

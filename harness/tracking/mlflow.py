@@ -54,8 +54,8 @@ from harness.core.redaction import escape_controls, mask_secrets
 from harness.core.storage_failures import make_folder, shared_path_exists
 from harness.specs.metrics import is_test_metric
 from harness.tracking.metric_log import MetricLog, MetricPoint
-from harness.tracking.record import FINISHED_STATES, Record, RecordError, parse_record
-from harness.tracking.results import DEFINITION_FILE, Copy, LiveResults, TrackingError, find_seed_state
+from harness.tracking.record import Record, RecordError, parse_record
+from harness.tracking.results import DEFINITION_FILE, Copy, Results, TrackingError, list_scores
 from harness.tracking.sqlite_file import ARTIFACTS_FOLDER, SQLITE_PREFIX, connection_uri, find_sqlite_file, take_turn
 
 ROW_TAG = "harness.row"  # identifies a row, which people may rename
@@ -104,27 +104,26 @@ class Row:
         return round(1000 * max(record.ended_unix_s or record.started_unix_s for record in self.records.values()))
 
 
-def build_row(expansion: ExpandedTable, replicate: CellReplicate, results: LiveResults) -> Row | None:
+def build_row(expansion: ExpandedTable, replicate: CellReplicate, results: Results) -> Row | None:
     """Return the row of a cell and seed; None if none of its runs has begun here, or if a record cannot be read."""
-    runs = results.find(replicate.keys)
-    records = {key: record for key in runs if (record := results.record(key))}
-    if not results.has_begun(replicate) or not results.unreadable.isdisjoint(replicate.keys):
+    records = {record.key: record for record in filter(None, map(results.record, replicate.keys))}
+    if results.runs is None or not results.has_begun(replicate) or not results.unreadable.isdisjoint(replicate.keys):
         return None
-    state = find_seed_state(replicate, runs)
+    state = results.seed_state(replicate)
     for unfinished in ("retired", "running"):
-        if state == "pending" and any(run.state == unfinished for run in runs.values()):
+        if state == "pending" and unfinished in map(results.state, records):
             state = unfinished
 
     logs = {}
     if replicate.encoder_key in records:
-        logs["encoder"] = records[replicate.encoder_key], results.metric_log(replicate.encoder_key)
+        logs["encoder"] = records[replicate.encoder_key], results.runs.metric_log(replicate.encoder_key)
     if replicate.evaluation_key in records and replicate.evaluation_key != replicate.encoder_key:
-        logs["evaluation"] = records[replicate.evaluation_key], results.metric_log(replicate.evaluation_key)
-    finished = [record for record, _ in logs.values() if runs[record.key].state in FINISHED_STATES]
+        logs["evaluation"] = records[replicate.evaluation_key], results.runs.metric_log(replicate.evaluation_key)
+    finished = results.finished(record.key for record, _ in logs.values())
     scores = {}
     for record in finished:
         ended_unix_ms = round(1000 * (record.ended_unix_s or record.started_unix_s))
-        for metric, value in runs[record.key].results.items():
+        for metric, value in list_scores(record).items():
             if not (is_test_metric(metric) and _hides_test_results(expansion)):
                 column = re.sub(r"^pretrain\.", "final.", metric)  # its curve has the name already
                 scores[column] = Metric(column, value, ended_unix_ms, 0)
@@ -278,9 +277,7 @@ class Mlflow:
 
     # Sending
 
-    def sync_experiment(
-        self, expansion: ExpandedTable, results: LiveResults, warn: Warn
-    ) -> tuple[int, dict[str, Copy]]:
+    def sync_experiment(self, expansion: ExpandedTable, results: Results, warn: Warn) -> tuple[int, dict[str, Copy]]:
         """Send the rows that differ from their records; return their number, and where MLflow has each run.
 
         The rows of which this home has no record are returned too, with MLflow's records.
@@ -313,7 +310,7 @@ class Mlflow:
         return sent, self._parse_rows(elsewhere, warn) | copies
 
     def send_rows(
-        self, expansion: ExpandedTable, replicates: Sequence[CellReplicate], results: LiveResults, warn: Warn
+        self, expansion: ExpandedTable, replicates: Sequence[CellReplicate], results: Results, warn: Warn
     ) -> None:
         """Send a few rows, without listing all others."""
         experiment_id = self._open_experiment(expansion)
@@ -500,7 +497,7 @@ class Mlflow:
     def _search_experiments(self) -> list[Experiment]:
         if self._file and not shared_path_exists(self._file):
             return []
-        found = self._read_pages(lambda client, token: client.search_experiments(page_token=token))
+        found: list[Experiment] = self._read_pages(lambda client, token: client.search_experiments(page_token=token))
         return [one for one in found if "harness.name" in one.tags and one.tags.get("harness.owner", "") == self._owner]
 
     def _search_runs(self, experiment_id: str, condition: str = "") -> list[Run]:

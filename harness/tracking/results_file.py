@@ -1,6 +1,6 @@
 """Export the results of runs to one file, and read them from it.
 
-Tables made from an exported file are identical to tables made from MLflow. docs/tables.md describes the format.
+Tables made from an exported file are identical to tables made from the records. docs/tables.md describes the format.
 The file is written atomically, and is always identical for the same runs. If its name ends in .gz, it is compressed.
 """
 
@@ -11,36 +11,36 @@ import hashlib
 import json
 import math
 import zlib
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import nullcontext
-from dataclasses import asdict, fields, replace
+from dataclasses import asdict
 from pathlib import Path
 from typing import Any, BinaryIO
 
 from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError
-from harness.core.from_dict import StructureError, from_dict
+from harness.core.from_dict import StructureError
 from harness.core.paths import display_path
-from harness.tracking.code_digest import find_changed_files
+from harness.tracking.inputs import OUTDATED
 from harness.tracking.metric_log import MetricPoint
-from harness.tracking.record import FINISHED_STATES, Record, parse_record
+from harness.tracking.record import Record, parse_record
 from harness.tracking.results import Results
-from harness.tracking.store import TrackedRun
 
 FORMAT_VERSION = 1  # version of the file format; increase it when older code would misunderstand the file
-_HEADER_FIELDS = {"form": int, "commit": str, "uri": str, "definitions": dict, "runs": dict}
+_HEADER_FIELDS = {"form": int, "commit": str, "definitions": dict, "runs": dict}
 _GZIP_MAGIC = b"\x1f\x8b"
 _NOT_FINITE = "not_finite"  # this key marks NaN and infinite numbers, which JSON does not have
 
 
-class ResultsFile:
+class ResultsFile(Results):
     """The results in an exported file. The data of each run is parsed when it is first requested."""
 
     def __init__(self, path: Path) -> None:
+        super().__init__()
         self._path = path
+        self._records: dict[str, Record] = {}
         raw = _read_checked(path)
         self.commit: str = raw["commit"]
-        self.uri: str = raw["uri"]
         self._runs: dict[str, dict[str, Any]] = raw["runs"]
         self._definitions: dict[str, dict[str, str]] = raw["definitions"]
 
@@ -56,22 +56,25 @@ class ResultsFile:
         inputs = (record.get("inputs") for record in records if isinstance(record, dict))
         return [name for named in inputs if isinstance(named, dict) for name in named]
 
-    def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
-        found = {}
-        for key in keys:
-            data = self._part(key, "stored")
-            if data is None:
-                continue
-            run = self._convert(_parse_tracked_run, key, "stored", data)
-            record = self.record(key)
-            if record is not None and run.state in FINISHED_STATES:
-                run = replace(run, changed_files=find_changed_files(record.code_digests, None))
-            found[key] = run
-        return found
-
     def record(self, key: str) -> Record | None:
         data = self._part(key, "record")
-        return None if data is None else self._convert(parse_record, key, "record", data)
+        if data is not None and key not in self._records:
+            try:
+                self._records[key] = parse_record(data)
+            except StructureError as error:
+                raise ConfigError(
+                    f"{display_path(self._path)}: runs.{key}.record.{error}; export the results again"
+                ) from None
+        return self._records.get(key)
+
+    def state(self, key: str) -> str:
+        """Return the state of a run when it was exported; only its home could compare it with the datasets."""
+        record = self.record(key)
+        if record is None:
+            return "pending"
+        stored = self._part(key, "stored")
+        is_outdated = isinstance(stored, dict) and stored.get("state") == OUTDATED
+        return OUTDATED if is_outdated else record.state
 
     def curve(self, key: str) -> list[MetricPoint]:
         columns = self._part(key, "curve")
@@ -82,19 +85,8 @@ class ResultsFile:
                 f"{display_path(self._path)}: runs.{key}.curve: is not a curve; export the results again"
             ) from None
 
-    def folder(self, _key: str) -> Path | None:
-        return None
-
     def _part(self, key: str, part: str) -> Any:
         return self._runs.get(key, {}).get(part)
-
-    def _convert(self, parse: Callable[[object], Any], key: str, part: str, data: object) -> Any:
-        try:
-            return parse(data)
-        except StructureError as error:
-            raise ConfigError(
-                f"{display_path(self._path)}: runs.{key}.{part}.{error}; export the results again"
-            ) from None
 
 
 def write_results_file(
@@ -104,10 +96,8 @@ def write_results_file(
 
     Return how many runs were written.
     """
-    requested = sorted(set(keys))
-    tracked = results.find(requested)
-    runs = {key: run for key in requested if (run := _export_run(key, tracked.get(key), results))}
-    head = {"form": FORMAT_VERSION, "commit": commit, "uri": ""}
+    runs = {record.key: _export_run(record, results) for record in filter(None, map(results.record, sorted(set(keys))))}
+    head = {"form": FORMAT_VERSION, "commit": commit}
     head["definitions"] = {name: _export_definition(name, text) for name, text in (definitions or {}).items()}
 
     def write(file: BinaryIO) -> None:
@@ -127,25 +117,11 @@ def _export_definition(name: str, text: str) -> dict[str, str]:
     return {"text": text, "digest": _digest({"name": name, "text": text})}
 
 
-def _export_run(key: str, stored: TrackedRun | None, results: Results) -> dict[str, Any]:
-    """Return everything that is known about a run, except for tags, which only users of MLflow's web interface need."""
-    record, points = results.record(key), results.curve(key)
-    parts: dict[str, Any] = {}
-    if stored is not None:
-        parts["stored"] = {**asdict(stored), "tags": {}, "stamp": ""}
-        del parts["stored"]["changed_files"]  # they depend on the code that reads the file
-    if record is not None:
-        parts["record"] = asdict(record)
-    if points:
+def _export_run(record: Record, results: Results) -> dict[str, Any]:
+    parts = {"stored": {"state": results.state(record.key)}, "record": asdict(record)}
+    if points := results.curve(record.key):
         parts["curve"] = _columns(points)
     return {part: _encode_non_finite(value) for part, value in parts.items()}
-
-
-def _parse_tracked_run(values: object) -> TrackedRun:
-    """Convert JSON data to a run; a file stays readable after a field has been removed from `TrackedRun`."""
-    if isinstance(values, dict):
-        values = {field.name: values[field.name] for field in fields(TrackedRun) if field.name in values}
-    return from_dict(TrackedRun, values)
 
 
 def _columns(points: list[MetricPoint]) -> dict[str, Any]:

@@ -15,7 +15,7 @@ import pytest
 import harness
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.reporting.marks import MARKS
+from harness.reporting.frame import MARK_COLUMNS
 from harness.reporting.notes import MEANINGS
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
@@ -36,9 +36,9 @@ CAUSES: dict[str, dict[str, Any]] = {
 
 def test_every_mark_is_tested() -> None:
     """Check that a new mark gets a cause above, and a row in the documentation."""
-    assert list(MARKS) == list(CAUSES)
+    assert list(MARK_COLUMNS) == list(CAUSES)
     page = (CHECKOUT / "docs" / "verdicts.md").read_text()
-    assert all(f"| `{mark}` |" in page for mark in MARKS)
+    assert all(f"| `{mark}` |" in page for mark in MARK_COLUMNS)
 
 
 @pytest.fixture
@@ -71,7 +71,7 @@ def test_tables_and_page(marked_home: Path, capfd: pytest.CaptureFixture[str]) -
         assert "(5/6) † 1/6 ‡ 1/6" in text
     assert "(5/6) $\\dagger$ 1/6 $\\ddagger$ 1/6" in (out / "table5b.tex").read_text()
     for text in (texts[2], (out / "table5b.notes.md").read_text()):
-        for mark in MARKS:
+        for mark in MARK_COLUMNS:
             assert f"{MEANINGS[mark]}: BYOL (1 of 6 seeds)." in text
     for mark in ("not_finite", "trivial", "grid_edge"):
         assert f"Warning: {MEANINGS[mark]}: BYOL." in texts[0]
@@ -100,7 +100,7 @@ def test_top_5_of_five_classes_does_not_mark_the_seed(
     write_spec(runs, replicate.encoder)
     write(replicate.encoder, "done")
     write(replicate.evaluation, "done", results={TOP1: 95.0, TOP5: 100.0}, flags={f"trivial.{TOP5}": True})
-    monkeypatch.setattr("harness.reporting.seed_results.DATASETS", {"digits": SimpleNamespace(classes=classes)})
+    monkeypatch.setattr("harness.reporting.explain.DATASETS", {"digits": SimpleNamespace(classes=classes)})
     rows = harness.results("table5b").query("cell == 'simclr' and seed == 0").set_index("metric")
     assert list(rows["trivial"][[TOP1, TOP5]]) == [False, True]
     assert main(["explain", "table5b:simclr:0", "--json"]) == 0

@@ -19,7 +19,7 @@ from harness.study.report import build_tables, write_paper
 from harness.study.study import Study
 from harness.tracking.code_digest import UNKNOWN_FILES, code_digest
 from harness.tracking.record import Record
-from harness.tracking.results import LiveResults
+from harness.tracking.results import Results
 from harness.tracking.results_file import write_results_file
 from harness.tracking.runs_folder import RunsFolder
 from tests.support import CHECKOUT, copy_declarations
@@ -71,7 +71,7 @@ def test_the_notes_name_cells_made_by_changed_code_also_from_a_file(
         write(replicate.evaluation, "done", code=code, results={"linear_imagenet.top1": 90.0})
         keys |= set(replicate.keys)
     assert main(["report", "5b", "--seeds", "1"]) == 0
-    write_results_file(tmp_path / "results.json", LiveResults(runs), keys, "c0ffee")
+    write_results_file(tmp_path / "results.json", Results(runs), keys, "c0ffee")
     assert main(["report", "5b", "--seeds", "1", "--from", str(tmp_path / "results.json")]) == 0
     built = tmp_path / "tables" / "built"
     for folder in ("laptop", "laptop-from-results"):

@@ -20,6 +20,7 @@ from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.table import build_table
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
+from harness.tracking.results import Results
 from tests.support import GOLDEN_FOLDER
 
 # For each table of the papers: the number of rows, the number of values, their sum, and the sum of the values after ±.
@@ -297,10 +298,10 @@ def test_a_column_prints_the_field_that_it_names(
 
     At smaller scales, tables print the profile's value in a column beside the paper's value.
     """
-    found = build_table(_layout(table), paper_scale[table], {})
+    found = build_table(_layout(table), paper_scale[table], Results())
     assert not [key for key in found.used_values if key[1] == column]
     laptop = expand_table(table, "laptop", 1)
-    assert build_table(_layout(table), laptop, {}).used_values
+    assert build_table(_layout(table), laptop, Results()).used_values
 
 
 def _labels(table: str, column: str) -> dict[str, LabelValue]:

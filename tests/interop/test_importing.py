@@ -29,7 +29,6 @@ from harness.launch.plan import make_plan
 from harness.launch.site import Site
 from harness.models.resnet import ResNet
 from harness.reporting.layouts.table_layout import TableLayout
-from harness.reporting.seed_results import collect_results
 from harness.reporting.table import build_table
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.linear import LinearSpec
@@ -148,7 +147,7 @@ def test_a_table_cell_names_an_import(
         paper={},
         source="nobody",
     )
-    table = build_table(layout, expansion, collect_results(expansion, MemoryStore()))
+    table = build_table(layout, expansion, MemoryStore())
     assert "theirs is an imported encoder, not trained by this harness." in note_lines(table)
 
 

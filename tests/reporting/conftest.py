@@ -15,11 +15,10 @@ from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import table_ids
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout
-from harness.reporting.seed_results import collect_results
 from harness.reporting.table import Table, build_table
 from harness.specs.metrics import METRICS
-from harness.tracking.store import TrackedRun
-from tests.support.memory_store import MemoryStore
+from harness.tracking.results import Results
+from tests.support.memory_store import MemoryStore, make_record
 
 TOP1 = "linear_imagenet.top1"
 
@@ -54,11 +53,11 @@ def filled(results: Mapping[str, tuple[str, ...]]) -> MemoryStore:
         for seed, told in enumerate(seeds):
             subject, evaluation = f"{cell}.{seed}", f"{cell}.{seed}.linear"
             if told in ("failed", "diverged"):
-                store.runs[subject] = TrackedRun(subject, "r", told, "")
+                store.records[subject] = make_record(subject, told)
             elif told != "pending":
                 flags = {"collapsed": told.endswith("*")}
-                store.runs[subject] = TrackedRun(subject, "r", "done", "", {"pretrain.loss": 1.0}, flags)
-                store.runs[evaluation] = TrackedRun(evaluation, "r", "done", "", {TOP1: float(told.rstrip("*"))})
+                store.records[subject] = make_record(subject, "done", {"pretrain.loss": 1.0}, flags)
+                store.records[evaluation] = make_record(evaluation, "done", {TOP1: float(told.rstrip("*"))})
     return store
 
 
@@ -103,7 +102,7 @@ def example() -> Callable[..., Table]:
     def build(table: str, state: str, profile: str = "imagenet") -> Table:
         layout = layout_of(table)
         if table not in table_ids():
-            return build_table(layout, None, {}, profile)
+            return build_table(layout, None, Results(), profile)
         expansion, store = expanded(table, profile), MemoryStore()
         for replicate in expansion.replicates:
             fates = FATES[state][expansion.cells.index(replicate.cell) % len(FATES[state])]
@@ -113,10 +112,10 @@ def example() -> Callable[..., Table]:
                 for metric in METRICS
             }
             if told in ("failed", "diverged"):
-                store.runs[of] = TrackedRun(of, "r", told, "")
+                store.records[of] = make_record(of, told)
             elif told != "pending":
-                store.runs |= {key: TrackedRun(key, "r", "done", "", results) for key in (of, to)}
-        return build_table(layout, expansion, collect_results(expansion, store))
+                store.records |= {key: make_record(key, "done", results) for key in (of, to)}
+        return build_table(layout, expansion, store)
 
     return build
 
@@ -127,8 +126,6 @@ def table() -> Callable[..., Table]:
 
     def build(profile: str = "imagenet", results: Mapping[str, tuple[str, ...]] = RESULTS, **chosen: object) -> Table:
         expansion = readable(expand_table("5b", profile, **chosen))  # type: ignore[arg-type]
-        return build_table(
-            read_table_layout("5b", declared_cell_ids("5b")), expansion, collect_results(expansion, filled(results))
-        )
+        return build_table(read_table_layout("5b", declared_cell_ids("5b")), expansion, filled(results))
 
     return build

@@ -24,12 +24,11 @@ from harness.config.expanded_table import ExpandedTable
 from harness.reporting.explain import explain_cell
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout
-from harness.reporting.seed_results import collect_results
 from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table, build_table
 from harness.reporting.table_files import write_table
 from harness.tracking.record import Record
-from harness.tracking.results import Copy, LiveResults, Results
+from harness.tracking.results import Copy, Results
 from harness.tracking.results_file import ResultsFile, write_results_file
 
 # Table 5b prints only the first of these metrics
@@ -93,8 +92,8 @@ def _record(key: str, told: Told, started: float) -> Record:
     )
 
 
-def _read(world: Mapping[str, Told | None]) -> LiveResults:
-    return LiveResults(None, {key: Copy(_record(key, told, 1_000.0), "", "") for key, told in world.items() if told})
+def _read(world: Mapping[str, Told | None]) -> Results:
+    return Results(None, {key: Copy(_record(key, told, 1_000.0), "", "") for key, told in world.items() if told})
 
 
 def _fate(told: list[Told | None]) -> str:
@@ -141,7 +140,7 @@ def _check(number: CellNumber, expansion: ExpandedTable, world: Mapping[str, Tol
 
 
 def _table(expansion: ExpandedTable, results: Results) -> Table:
-    return build_table(_layout(), expansion, collect_results(expansion, results))
+    return build_table(_layout(), expansion, results)
 
 
 def _text(results: Mapping[str, float]) -> str:

@@ -313,7 +313,7 @@ def test_html_in_texts_has_no_effect(page: Opened, tmp_path: Path) -> None:
     key = table.numbers["byol", "linear_imagenet.top1"].run_keys[0]
     results = page.report.results
     assert isinstance(results, InMemoryResults)
-    held = InMemoryResults(results.uri, dict(results.stored), dict(results.records))
+    held = InMemoryResults(results.uri, results.records.values())
     held.add(replace(results.records[key], error=HOSTILE, commit=HOSTILE))
     rows = ({**table.layout.rows[0], next(iter(table.layout.columns)): HOSTILE}, *table.layout.rows[1:])
     layout = replace(table.layout, caption=HOSTILE, rows=rows)

@@ -11,8 +11,7 @@ from harness.reporting.explain import explain_cell, format_explanation
 from harness.tracking.record import Record
 from harness.tracking.results import read_results
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.store import TrackedRun
-from tests.support.memory_store import MemoryStore
+from tests.support.memory_store import MemoryStore, make_record
 
 
 def test_a_partly_finished_cell(tmp_path: Path) -> None:
@@ -65,9 +64,7 @@ def test_a_supervised_training_has_no_separate_evaluation(tmp_path: Path) -> Non
     """Check that a supervised training, which evaluates itself, has no separate evaluation."""
     expansion, store = expand_table("9", "laptop", 1, "supervised_50x1"), MemoryStore()
     (replicate,) = expansion.replicates
-    store.runs[replicate.encoder_key] = TrackedRun(
-        replicate.encoder_key, "run", "done", "", {"pretrain.top1": 99.0}, {}
-    )
+    store.records[replicate.encoder_key] = make_record(replicate.encoder_key, "done", {"pretrain.top1": 99.0}, {})
     facts = explain_cell(expansion, "supervised_50x1", store)
     (seed,) = facts["seeds"]
     assert seed["state"] == "done"

@@ -13,7 +13,6 @@ from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.experiment import table_ids
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.reporting.markdown import render_markdown
-from harness.reporting.seed_results import collect_results
 from harness.reporting.table import Table, build_table
 from tests.support import GOLDEN_FOLDER
 from tests.support.memory_store import MemoryStore
@@ -82,9 +81,7 @@ def test_a_table_of_one_cell(table: Build) -> None:
     lines = render_markdown(table(cell="nopred_ema_beta1")).splitlines()
     assert len([line for line in lines if line.startswith("|")]) == 3
     expansion = expand_table("16", "imagenet", 1, "byol_512")
-    one = build_table(
-        read_table_layout("16", declared_cell_ids("16")), expansion, collect_results(expansion, MemoryStore())
-    )
+    one = build_table(read_table_layout("16", declared_cell_ids("16")), expansion, MemoryStore())
     header, _, row = [line for line in render_markdown(one).splitlines() if line.startswith("|")]
     assert [cell.strip() for cell in header.strip("|").split("|")] == [
         *("Batch size", "Top-1, BYOL, ours", "Top-1, BYOL, paper", "Top-5, BYOL, ours", "Top-5, BYOL, paper")

@@ -11,10 +11,9 @@ import pytest
 from harness.config.expand import expand_table
 from harness.reporting.layouts.table_yaml import table_layout_ids
 from harness.reporting.notes import MISPRINTS_HEADING, compare_collapses, list_warnings, note_sections
-from harness.reporting.seed_results import collect_results
 from harness.reporting.table import Table, build_table
 from harness.tracking.record import Record
-from harness.tracking.results import read_results
+from harness.tracking.results import Results, read_results
 from harness.tracking.runs_folder import RunsFolder
 from tests.support.table_notes import note_lines
 
@@ -38,7 +37,7 @@ def test_float16_is_named_with_the_profile(table: Build, monkeypatch: pytest.Mon
     layout = table().layout
     monkeypatch.setenv("HARNESS_PRECISION", "float16")
     for profile, beginning in (("gpu-day", "Profile gpu-day in float16."), ("laptop", "Profile laptop.")):
-        built = build_table(layout, expand_table("5b", profile, seeds=1, cell="byol"), {})
+        built = build_table(layout, expand_table("5b", profile, seeds=1, cell="byol"), Results())
         assert note_lines(built)[0].startswith(beginning)
 
 
@@ -47,7 +46,7 @@ def test_seeds_with_different_packages_are_noted(table: Build, runs: RunsFolder,
     for replicate in expansion.replicates:
         packages = [f"einops==0.{replicate.seed}", "numpy==2"]
         write(replicate.encoder, "done", environment={"packages": packages})
-    collected = collect_results(expansion, read_results(runs, (), warn=pytest.fail))
+    collected = read_results(runs, (), warn=pytest.fail)
     lines = note_lines(build_table(table().layout, expansion, collected))
     assert "Made with different versions of einops (0.0 and 0.1): BYOL." in lines
     assert "numpy" not in str(lines)

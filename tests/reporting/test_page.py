@@ -130,7 +130,7 @@ def test_the_loss_of_every_pretraining_is_stored(small: Page) -> None:
     (expansion,) = small.expansions
     for cell in expansion.cells:
         keys = {replicate.encoder_key for replicate in expansion.replicates if replicate.cell == cell}
-        assert set(curves["cells"][f"5b:{cell}"]["keys"].values()) == set(small.results.find(keys))
+        assert set(curves["cells"][f"5b:{cell}"]["keys"].values()) == set(filter(small.results.record, keys))
     (epochs,) = ([float(epoch) for epoch in text.split()] for text in curves["epochs"])
     assert len(epochs) <= 61
     assert epochs[-1] == pytest.approx(100 * epochs[0], rel=1e-3)
@@ -226,7 +226,7 @@ def test_html_in_texts_is_escaped(small: Page) -> None:
     results = small.results
     assert isinstance(results, InMemoryResults)
     key = table.numbers["byol", "linear_imagenet.top1"].run_keys[1]
-    held = InMemoryResults(f"http://{HOSTILE}", dict(results.stored), dict(results.records))
+    held = InMemoryResults(f"http://{HOSTILE}", results.records.values())
     held.add(replace(results.records[key], error=HOSTILE, commit=HOSTILE, notes=(HOSTILE,)))
     tables = (replace(table, layout=layout), find_table(small, "10"))
     root = read(replace(small, tables=tables, results=held, profile=HOSTILE))

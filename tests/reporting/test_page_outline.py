@@ -6,7 +6,6 @@ from dataclasses import replace
 from pathlib import Path
 
 from harness.reporting.page import Page
-from harness.reporting.seed_results import collect_results
 from harness.reporting.table import build_table
 from harness.tracking.results_file import ResultsFile
 from tests.reporting.test_page import Element, read
@@ -20,9 +19,7 @@ def report_of(results: ResultsFile | InMemoryResults) -> Page:
     sample = sample_report("laptop", tables=("15a", "6", "5b", "raft1"))
     expanded = {expansion.table: expansion for expansion in sample.expansions}
     tables = tuple(
-        build_table(table.layout, expansion, collect_results(expansion, results))
-        if (expansion := expanded.get(table.layout.table))
-        else table
+        build_table(table.layout, expansion, results) if (expansion := expanded.get(table.layout.table)) else table
         for table in sample.tables
     )
     return replace(sample, tables=tables, results=results, run_progress={})

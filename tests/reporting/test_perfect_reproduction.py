@@ -11,14 +11,12 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.config.experiment import table_ids
-from harness.reporting.seed_results import collect_results
 from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table, build_table
 from harness.reporting.text_table import format_our_number
 from harness.specs.metrics import METRICS
-from harness.tracking.store import TrackedRun
 from tests.reporting.conftest import layout_of
-from tests.support.memory_store import MemoryStore
+from tests.support.memory_store import MemoryStore, make_record
 
 SEED_NOISE = 0.15
 COLLAPSED_BELOW = 6  # the papers print no diagnostics, so their accuracy has to tell of a collapse
@@ -78,9 +76,9 @@ def test_only_numbers_about_which_the_paper_contradicts_itself_are_marked() -> N
         for replicate in expansion.replicates:
             key = replicate.evaluation_key
             results = {metric: one.mean for metric, one in layout.paper.get(replicate.cell, {}).items()}
-            if key in store.runs:
-                results |= store.runs[key].results
-            store.runs[key] = TrackedRun(key, "r", "done", "", results)
-        table = build_table(layout, expansion, collect_results(expansion, store))
+            if key in store.records:
+                results |= store.records[key].results
+            store.records[key] = make_record(key, "done", results)
+        table = build_table(layout, expansion, store)
         marked |= {(name, number.cell) for number in table.numbers.values() if is_marked(number)}
     assert marked == {("19", "pred_sg_beta0"), ("21", "lambda_1.0")}, "0.3 in Table 5a is 5.5 in these two"

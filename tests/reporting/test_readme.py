@@ -148,7 +148,7 @@ def test_the_published_encoders() -> None:
     kept = CHECKOUT / "docs" / "results"
     recorded = []
     for file in (ResultsFile(kept / "transfer.json.gz"), ResultsFile(kept / "caltech101.json.gz")):
-        records = filter(None, map(file.record, file.find(file.keys())))
+        records = filter(None, map(file.record, file.keys()))
         recorded += [f"{one.results['transfer.mean_per_class']:.2f}" for one in records if one.kind == "logistic"]
     rows = re.findall(r"` \| [A-Z]\S+ \| ([\d.]+) \| ([\d.]*)", (kept / "published.md").read_text())
     assert sorted(ours for ours, _ in rows) == sorted(recorded)

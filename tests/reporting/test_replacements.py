@@ -12,7 +12,6 @@ from harness.reporting.figures.papers import FIGURES
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.notes import list_warnings
 from harness.reporting.replacements import notable_replacements
-from harness.reporting.seed_results import collect_results
 from harness.reporting.table import Table, build_table
 from tests.support.memory_store import MemoryStore
 from tests.support.table_notes import note_lines
@@ -26,9 +25,7 @@ def told(table: Table, cell: str) -> dict[str, tuple[object, object]]:
 
 def test_rows_with_a_replaced_encoder_are_noted() -> None:
     expansion = expand_table("9", "laptop")
-    table = build_table(
-        read_table_layout("9", declared_cell_ids("9")), expansion, collect_results(expansion, MemoryStore())
-    )
+    table = build_table(read_table_layout("9", declared_cell_ids("9")), expansion, MemoryStore())
     assert told(table, "byol_152x3") == {"model.encoder": ("resnet152", "resnet_tiny"), "model.width": (3, 2)}
     assert any({"byol_50x3", "byol_152x3"} <= set(cells) for cells in table.same_run_cells)
     lines = note_lines(table)
@@ -68,9 +65,7 @@ def test_rows_of_one_condition_are_listed_together(example: Build) -> None:
 def test_cells_that_share_a_run_are_listed_once() -> None:
     """Check that cells that share a run are not listed again under "Same condition at this profile"."""
     expansion = expand_table("16", "laptop")
-    table = build_table(
-        read_table_layout("16", declared_cell_ids("16")), expansion, collect_results(expansion, MemoryStore())
-    )
+    table = build_table(read_table_layout("16", declared_cell_ids("16")), expansion, MemoryStore())
     assert [line for line in note_lines(table) if line.startswith("Same ")] == [
         "Same run at this profile: batch size 128 = batch size 64, each for BYOL, SimCLR (repro)."
     ]

@@ -6,6 +6,8 @@ import math
 import sys
 from collections.abc import Callable
 from dataclasses import replace
+from typing import Any
+from unittest.mock import patch
 
 import numpy as np
 import pandas as pd
@@ -15,31 +17,36 @@ from hypothesis import strategies as st
 from scipy import stats
 
 from harness.config.expand import declared_cell_ids, expand_table
-from harness.reporting.frame import COLUMNS, tabulate_seed
+from harness.reporting.frame import COLUMNS, tabulate_results, tabulate_seed
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
-from harness.reporting.seed_results import SeedResult, collect_results
 from harness.reporting.statistics import CellNumber, estimate_paper_spread, judge_number, summarize_seeds
 from harness.reporting.table import Table, build_table
 from harness.reporting.text_table import format_our_number
-from harness.tracking.store import TrackedRun
-from tests.support.memory_store import MemoryStore
+from harness.specs.datasets import DATASETS
+from tests.support.memory_store import MemoryStore, make_record
 
 Build = Callable[..., Table]
 TOP1 = "linear_imagenet.top1"
+(BYOL,) = expand_table("5b", "laptop", 1, "byol").replicates
 
 
-def _seed(subject: str | None, evaluation: str | None, value: float | None = None, seed: int = 0) -> SeedResult:
-    def stored(state: str | None, results: dict[str, float]) -> TrackedRun | None:
-        return None if state is None else TrackedRun("k", "r", state, "", results)
+def _seed(subject: str | None, evaluation: str | None, value: float | None = None, seed: int = 0) -> dict[str, Any]:
+    """Return the row of a seed whose pretraining and evaluation have these states, on a dataset of two classes."""
+    replicate = replace(BYOL, cell="c", seed=seed)
+    store = MemoryStore()
+    if subject:
+        store.records[BYOL.encoder_key] = make_record(BYOL.encoder_key, subject)
+    if evaluation:
+        results = {} if value is None else {TOP1: value}
+        store.records[BYOL.evaluation_key] = make_record(BYOL.evaluation_key, evaluation, results)
+    with patch.dict(DATASETS, digits=replace(DATASETS["digits"], classes=2)):
+        (row,) = tabulate_seed(replicate, store, [TOP1])
+    return row
 
-    return SeedResult(
-        seed, "s", "e", stored(subject, {}), stored(evaluation, {} if value is None else {TOP1: value}), classes=2
-    )
 
-
-def _aggregate(seeds: list[SeedResult], paper: PaperNumber | None) -> CellNumber:
-    frame = pd.DataFrame([tabulate_seed("t", "c", seed, TOP1) for seed in seeds], columns=COLUMNS)
+def _aggregate(seeds: list[dict[str, Any]], paper: PaperNumber | None) -> CellNumber:
+    frame = pd.DataFrame(seeds, columns=COLUMNS)
     return replace(summarize_seeds(frame.astype({"value": float}))["c", TOP1], paper=paper)
 
 
@@ -164,8 +171,8 @@ def test_a_diverged_run_has_no_number_in_map() -> None:
     ):
         expansion, store = expand_table("3", "imagenet", cell=cell), MemoryStore()
         subject = expansion.replicates[0].encoder_key
-        store.runs[subject] = TrackedRun(subject, "r", "diverged", "")
-        made = build_table(layout, expansion, collect_results(expansion, store))
+        store.records[subject] = make_record(subject, "diverged")
+        made = build_table(layout, expansion, store)
         number = made.numbers[cell, metric]
         assert (number.ours, number.status, number.diverged) == (chance, "diverged", 1)
         assert format_our_number(number).endswith("‡" if chance is None else "‡ ≠")
@@ -184,8 +191,8 @@ def test_runs_of_another_profile_are_not_used(table: Build) -> None:
     small, paper = expand_table("5b", "cifar10"), expand_table("5b", "imagenet")
     store = MemoryStore()
     for replicate in small.replicates:
-        store.runs[replicate.evaluation_key] = TrackedRun(replicate.evaluation_key, "r", "done", "", {TOP1: 50.0})
-    made = build_table(read_table_layout("5b", declared_cell_ids("5b")), paper, collect_results(paper, store))
+        store.records[replicate.evaluation_key] = make_record(replicate.evaluation_key, "done", {TOP1: 50.0})
+    made = build_table(read_table_layout("5b", declared_cell_ids("5b")), paper, store)
     assert {number.status for number in made.numbers.values()} == {"pending"}
 
 
@@ -194,10 +201,10 @@ def test_each_seed_gets_its_own_results() -> None:
     expansion = expand_table("5b", "laptop", 2)
     store = MemoryStore()
     wanted = expansion.replicates[3]
-    store.runs[wanted.evaluation_key] = TrackedRun(wanted.evaluation_key, "r", "done", "", {TOP1: 50.0})
-    cells = collect_results(expansion, store)
-    assert tuple(cells) == expansion.cells
-    found = [(cell, one.seed) for cell, seeds in cells.items() for one in seeds if one.value(TOP1) is not None]
+    store.records[wanted.evaluation_key] = make_record(wanted.evaluation_key, "done", {TOP1: 50.0})
+    frame = tabulate_results(expansion, store)
+    assert tuple(frame["cell"].unique()) == expansion.cells
+    found = list(frame.dropna(subset="value")[["cell", "seed"]].itertuples(index=False, name=None))
     assert found == [(wanted.cell, wanted.seed)]
 
 

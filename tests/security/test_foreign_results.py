@@ -14,7 +14,7 @@ from harness.tracking.results_file import FORMAT_VERSION, ResultsFile, _digest
 from harness.tracking.runs_folder import RunsFolder
 
 KEY = "a" * 16
-HEAD = {"form": FORMAT_VERSION, "commit": "c", "uri": "sqlite:///x", "definitions": {}}
+HEAD = {"form": FORMAT_VERSION, "commit": "c", "definitions": {}}
 
 
 def written(path: Path, run: Any) -> Path:
@@ -63,7 +63,7 @@ def test_invalid_files_give_one_sentence(content: str, words: str, tmp_path: Pat
         {"curve": {"time_unix_ms": [1, 2], "step": [1], "metrics": {}}},
         {"curve": {"time_unix_ms": [1], "step": [1], "metrics": {"loss": []}}},
         {"record": {"key": KEY}},
-        {"stored": {"key": KEY, "results": {"x": "many"}}},
+        {"record": {"key": KEY, "results": {"x": "many"}}},
         {"stored": [], "record": [], "curve": []},
     ],
 )
@@ -71,7 +71,7 @@ def test_every_part_of_a_file_is_validated(run: dict[str, Any], tmp_path: Path) 
     """Check that each part of a file is validated when it is read, even if its digest is correct."""
     read = ResultsFile(written(tmp_path / "results.json", run))
     with pytest.raises(ConfigError, match=rf"results\.json: runs\.{KEY}\."):
-        (read.find([KEY]), read.record(KEY), read.curve(KEY))
+        (read.state(KEY), read.record(KEY), read.curve(KEY))
 
 
 def test_an_invalid_record_is_reported_with_its_run(tmp_path: Path) -> None:

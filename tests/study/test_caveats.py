@@ -16,7 +16,7 @@ from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.study.definitions import Source
 from harness.study.report import build_tables
 from harness.study.study import Study
-from harness.tracking.results import LiveResults
+from harness.tracking.results import Results
 from harness.tracking.results_file import ResultsFile, write_results_file
 from tests.data.test_custom_images import FILES, by_hash
 from tests.support import CHECKOUT
@@ -53,7 +53,7 @@ def pretrain(options: str) -> None:
 def find_notes(experiment: str, words: str) -> list[str]:
     """Return the notes with these words, which must be the same from the home, a results file and MLflow."""
     found, site, selection = [], read_site(), Study(experiment).selection
-    home = LiveResults(site.runs)
+    home = Results(site.runs)
     write_results_file(file := Path("results.json"), home, site.runs.keys(), "")
     for results in (home, ResultsFile(file), Source(site.tracking_uri, "laptop").results):
         (table,) = build_tables(selection, results, PreparedDatasets()).values()

@@ -30,6 +30,7 @@ from harness.study.saving import save_experiment
 from harness.study.selection import Selection
 from harness.study.study import Study
 from harness.tracking.record import Record
+from harness.tracking.results import Results
 from tests.support import CHECKOUT
 
 pytestmark = pytest.mark.usefixtures("own_checkout", "without_ray")
@@ -126,7 +127,7 @@ def test_a_recipe_puts_no_marks_on_the_papers_rows(table: str) -> None:
     """Check a recipe whose crops and batches differ from BYOL's at the paper's scale, but not at the profile's."""
     selection = Study([table, harness.experiment(table, method=EXAMPLES / "moco.py")], seeds=1).selection
     (papers, own), layouts = selection.expansions, selection.layouts
-    before, after = (build_table(layouts[one.table], one, {}) for one in (papers, own))
+    before, after = (build_table(layouts[one.table], one, Results()) for one in (papers, own))
     assert {
         cell: changed for cell, changed in after.replaced.items() if cell not in own.custom_cells
     } == before.replaced
@@ -145,7 +146,7 @@ def test_note_and_probe_stand_under_the_table(target: str, profile: str, has_pro
     """Check that the note is always shown, and the probe only where it differs from BYOL's."""
     selection = _select(target, str(EXAMPLES / "moco.py"), profile=profile)
     (expansion,), (layout,) = selection.expansions, selection.layouts.values()
-    text = render_markdown(build_table(layout, expansion, {}))
+    text = render_markdown(build_table(layout, expansion, Results()))
     assert text.count("shuffled batch norm") == 1
     assert ("learning rates 10 to 100" in text) == has_probe
     assert any("MoCo is evaluated like BYOL" in note for note in layout.notes) != has_probe

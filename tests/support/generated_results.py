@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable
-from pathlib import Path
+from dataclasses import replace
 
 from harness.config.expand import declared_cell_ids
 from harness.config.expanded_table import ExpandedTable
@@ -16,7 +16,7 @@ from harness.specs.metrics import DirectionCounts
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
-from harness.tracking.store import TrackedRun
+from tests.support.memory_store import MemoryStore, make_record
 
 StateRule = Callable[[str, int], str]  # a function that returns the state of a run for a cell and a seed
 CURVE_METRICS = ("loss", "align", "uniform", "representation_norm", "projection_norm", "online_top1")
@@ -32,10 +32,8 @@ def generated_score(cell: str, metric: str, seed: int) -> float:
     return 50 + 10 * math.sin(sum(map(ord, cell + metric)) + 0.1 * seed)
 
 
-class GeneratedResults:
+class GeneratedResults(MemoryStore):
     """Generated results for every run of the given tables; unfinished runs have only half of their learning curves."""
-
-    uri = "generated"
 
     def __init__(
         self,
@@ -43,7 +41,7 @@ class GeneratedResults:
         state: StateRule = always_done,
         number: Callable[..., float] = generated_score,
     ) -> None:
-        self._stored: dict[str, TrackedRun] = {}
+        super().__init__()
         self._curves: dict[str, list[MetricPoint]] = {}
         for expansion in expansions:
             metrics = {metric for numbers in _layout(expansion.table).paper.values() for metric in numbers}
@@ -52,46 +50,24 @@ class GeneratedResults:
                 results = {metric: number(replicate.cell, metric, replicate.seed) for metric in metrics}
                 for key in (replicate.encoder_key, replicate.evaluation_key):
                     if run_state != "pending":
-                        self._stored[key] = TrackedRun(key, f"run-{key}", run_state, "", results)
+                        self.records[key] = make_record(key, run_state, results)
                 if isinstance(replicate.encoder, PretrainSpec):
                     self._curves[replicate.encoder_key] = list(
                         _points(replicate.encoder, replicate.cell, replicate.seed, run_state)
                     )
 
-    def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
-        return {key: self._stored[key] for key in keys if key in self._stored}
-
-    def definitions(self) -> dict[str, str]:
-        return {}
-
     def curve(self, key: str) -> list[MetricPoint]:
-        return self._curves[key]
-
-    def record(self, _key: str) -> Record | None:
-        return None
-
-    def folder(self, _key: str) -> Path | None:
-        return None
+        return self._curves.get(key, [])
 
 
 class GeneratedResultsWithRecords(GeneratedResults):
-    """Generated results whose pretrainings have records, with three sectors that hold 1, 0 and 3 images."""
+    """Generated results whose pretrainings have counted directions, in three sectors that hold 1, 0 and 3 images."""
 
     def record(self, key: str) -> Record | None:
-        if key not in self._stored or key not in self._curves:
+        if key not in self.records:
             return None
-        directions = tuple(DirectionCounts(point.step, (1, 0, 3)) for point in self._curves[key][2::3])
-        state = self._stored[key].state
-        return Record(
-            key=key,
-            kind="pretrain",
-            state=state,
-            spec={},
-            commit="",
-            environment={},
-            started_unix_s=0,
-            directions=directions,
-        )
+        directions = tuple(DirectionCounts(point.step, (1, 0, 3)) for point in self.curve(key)[2::3])
+        return replace(self.records[key], directions=directions)
 
 
 def reported_steps(spec: PretrainSpec) -> list[int]:

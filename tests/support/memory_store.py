@@ -2,29 +2,27 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-from pathlib import Path
+from collections.abc import Mapping
+from typing import Any
 
-from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record
-from harness.tracking.store import TrackedRun
+from harness.tracking.results import Results
 
 
-class MemoryStore:
-    """Results that a test has put into `runs`."""
+class MemoryStore(Results):
+    """Results that a test has put into `records`."""
 
-    def __init__(self, uri: str = "memory") -> None:
-        self.uri = uri
-        self.runs: dict[str, TrackedRun] = {}
+    def __init__(self) -> None:
+        super().__init__()
+        self.records: dict[str, Record] = {}
 
-    def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
-        return {key: self.runs[key] for key in keys if key in self.runs}
+    def record(self, key: str) -> Record | None:
+        return self.records.get(key)
 
-    def record(self, _key: str) -> Record | None:
-        return None
 
-    def curve(self, _key: str) -> list[MetricPoint]:
-        return []
-
-    def folder(self, _key: str) -> Path | None:
-        return None
+def make_record(
+    key: str, state: Any, results: Mapping[str, float] | None = None, flags: Mapping[str, bool] | None = None
+) -> Record:
+    """Return a record that says nothing but this."""
+    nothing: dict[str, Any] = {"kind": "", "spec": {}, "commit": "", "environment": {}, "started_unix_s": 0}
+    return Record(key=key, state=state, results=dict(results or {}), flags=dict(flags or {}), **nothing)

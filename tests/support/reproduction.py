@@ -7,8 +7,8 @@ from random import Random
 
 from harness.specs.metrics import METRICS
 from harness.study.selection import Selection
-from harness.tracking.store import TrackedRun
 from tests.support.generated_results import GeneratedResultsWithRecords, generated_score
+from tests.support.memory_store import make_record
 
 SEED_NOISE = 0.15  # in points, or in percent of a number that is no percentage
 COLLAPSED_BELOW = 6  # the papers print no diagnostics, so their accuracy has to tell of a collapse
@@ -37,7 +37,7 @@ class Reproduction(GeneratedResultsWithRecords):
                     if metric.endswith("top1") and replicate.pretraining:
                         self._store(replicate.encoder_key, {}, collapsed=results[metric] < COLLAPSED_BELOW)
         for key, results in measured.items():
-            self._store(key, results, collapsed=self._stored[key].flags.get("collapsed", False))
+            self._store(key, results, collapsed=self.records[key].flags.get("collapsed", False))
 
     def _fill_unpublished(self, selection: Selection) -> None:
         """Give a score to the cells of which the papers only draw a point, or say nothing."""
@@ -48,5 +48,5 @@ class Reproduction(GeneratedResultsWithRecords):
                 self._store(replicate.evaluation_key, scores, collapsed=False)
 
     def _store(self, key: str, results: Mapping[str, float], collapsed: bool) -> None:
-        results = {**self._stored[key].results, **results}
-        self._stored[key] = TrackedRun(key, f"run-{key}", "done", "", results, {"collapsed": collapsed})
+        results = {**self.records[key].results, **results}
+        self.records[key] = make_record(key, "done", results, {"collapsed": collapsed})

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable
-from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
 from harness.config.expand import declared_cell_ids, expand_table
@@ -14,15 +12,15 @@ from harness.config.experiment import table_ids
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.reporting.page import Page
-from harness.reporting.seed_results import collect_results
 from harness.reporting.table import Table, build_table
 from harness.specs.metrics import METRICS
 from harness.specs.run_key import to_json_value
 from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record, RunState
-from harness.tracking.store import TrackedRun
+from harness.tracking.results import Copy, Results
 
+SERVER = "https://someone:secret@mlflow.example.org/lab/"
 TRANSFER_METRICS = tuple(
     name for name in METRICS if name.startswith(("transfer.", "segmentation.", "detection.", "depth."))
 )
@@ -35,22 +33,14 @@ FIXED_STATES: tuple[RunState, ...] = (
 )  # the states of seed 0 in the second to fourth cell
 
 
-@dataclass
-class InMemoryResults:
-    """A store that keeps its results in memory."""
+class InMemoryResults(Results):
+    """Results as if a server had them."""
 
-    uri: str = "https://someone:secret@mlflow.example.org/lab/"
-    stored: dict[str, TrackedRun] = field(default_factory=dict)
-    records: dict[str, Record] = field(default_factory=dict)
-
-    def find(self, keys: Iterable[str]) -> dict[str, TrackedRun]:
-        return {key: self.stored[key] for key in keys if key in self.stored}
-
-    def record(self, key: str) -> Record | None:
-        return self.records.get(key)
-
-    def definitions(self) -> dict[str, str]:
-        return {}
+    def __init__(self, uri: str = SERVER, records: Iterable[Record] = ()) -> None:
+        super().__init__(uri=uri)
+        self.records: dict[str, Record] = {}
+        for record in records:
+            self.add(record)
 
     def curve(self, key: str) -> list[MetricPoint]:
         """Return a falling loss curve for every pretraining that has started."""
@@ -58,20 +48,9 @@ class InMemoryResults:
             return []
         return [MetricPoint(0, 100 * step, {"pretrain.loss": 2 / step}) for step in range(1, 101)]
 
-    def folder(self, key: str) -> Path | None:
-        return None
-
     def add(self, record: Record) -> None:
         self.records[record.key] = record
-        self.stored[record.key] = TrackedRun(
-            key=record.key,
-            run_id=f"run-{record.key}",
-            state=record.state,
-            stamp="",
-            results=record.results,
-            flags=record.flags,
-            experiment="7",
-        )
+        self.copies[record.key] = Copy(record, "7", f"run-{record.key}")
 
 
 def sample_report(profile: str = "imagenet", tables: Iterable[str] | None = None, **changes: Any) -> Page:
@@ -79,12 +58,12 @@ def sample_report(profile: str = "imagenet", tables: Iterable[str] | None = None
     results, built, expansions = InMemoryResults(), [], []
     for name in tables or table_layout_ids():
         if name not in table_ids():
-            built.append(build_table(read_table_layout(name, ()), None, {}, profile))
+            built.append(build_table(read_table_layout(name, ()), None, Results(), profile))
             continue
         layout, expansion = read_table_layout(name, declared_cell_ids(name)), expand_table(name, profile)
         for replicate in expansion.replicates:
             _add_cell_records(results, replicate, layout, expansion.cells.index(replicate.cell))
-        built.append(build_table(layout, expansion, collect_results(expansion, results)))
+        built.append(build_table(layout, expansion, results))
         expansions.append(expansion)
     running = [key for key, record in results.records.items() if record.state == "running"]
     fields: dict[str, Any] = {

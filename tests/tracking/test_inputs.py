@@ -22,7 +22,7 @@ from harness.tracking.code_digest import code_digest
 from harness.tracking.garbage_collection import find_garbage
 from harness.tracking.inputs import InputCheck, dataset_digests, read_inputs
 from harness.tracking.record import Record
-from harness.tracking.results import LiveResults
+from harness.tracking.results import Results
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 
@@ -131,7 +131,7 @@ def test_curves_leave_out_an_outdated_pretraining(runs: RunsFolder, finish: Fini
     (runs.attempt_folder(record.key) / "spool.jsonl").write_text(json.dumps(point) + "\n")
 
     def count_points() -> int:
-        return len(tabulate_curves(expand_table("5b", "laptop", seeds=1, cell="byol"), LiveResults(runs)))
+        return len(tabulate_curves(expand_table("5b", "laptop", seeds=1, cell="byol"), Results(runs)))
 
     assert count_points() == 1
     runs.write(replace(record, inputs=dict.fromkeys(record.inputs, "other images")))

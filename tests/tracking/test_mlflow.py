@@ -19,7 +19,7 @@ from harness.cli import main
 from harness.launch.site import Site, read_site
 from harness.study.sync import BackgroundSync
 from harness.tracking.mlflow import Mlflow
-from harness.tracking.results import LiveResults, TrackingError
+from harness.tracking.results import Results, TrackingError
 from tests.support.programs.ports import free_port
 from tests.support.small_disk import mount_small_disk
 from tests.support.stress.mlflow_points import compare_with_mlflow
@@ -181,13 +181,13 @@ def test_a_command_with_outdated_points_cannot_add_them_to_the_present_ones(
     def resume_meanwhile(*arguments: Any, **options: Any) -> None:
         monkeypatch.setattr(MlflowClient, "log_batch", log_batch)
         site.runs.metric_log(first.encoder_key).drop_after(1)
-        mlflow.send_rows(expansion, [first], LiveResults(site.runs), pytest.fail)
+        mlflow.send_rows(expansion, [first], Results(site.runs), pytest.fail)
         log_batch(*arguments, **options)
 
     MlflowClient(site.tracking_uri).delete_experiment(find_runs(site)[0].info.experiment_id)
     monkeypatch.setattr(MlflowClient, "log_batch", resume_meanwhile)
     for _ in range(2):
-        mlflow.send_rows(expansion, [first], LiveResults(site.runs), pytest.fail)
+        mlflow.send_rows(expansion, [first], Results(site.runs), pytest.fail)
     assert_each_point_once(site)
 
 

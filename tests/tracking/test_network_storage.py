@@ -26,7 +26,7 @@ from harness.tracking import sqlite_file
 from harness.tracking.attempt import Attempt, attempt_is_over, begin_attempt
 from harness.tracking.mlflow import Mlflow
 from harness.tracking.record import Record
-from harness.tracking.results import LiveResults, TrackingError
+from harness.tracking.results import Results, TrackingError
 from harness.tracking.runs_folder import RunsFolder
 
 KEY = "0" * 16
@@ -89,7 +89,7 @@ def test_a_sweep_waits_for_hidden_records_and_names_those_that_stay_so(
 
 
 def create_experiment(mlflow: Mlflow, table: str) -> None:
-    mlflow.send_rows(expand_table(table, "laptop", seeds=1), [], LiveResults(None), pytest.fail)
+    mlflow.send_rows(expand_table(table, "laptop", seeds=1), [], Results(), pytest.fail)
 
 
 def test_the_database_is_used_in_turns_and_closed_after_each(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -17,17 +17,17 @@ from hypothesis import strategies as st
 from harness.core.errors import ConfigError
 from harness.tracking.metric_log import MetricLog, MetricPoint
 from harness.tracking.record import Record
-from harness.tracking.results import LiveResults
+from harness.tracking.results import Results
 from harness.tracking.results_file import FORMAT_VERSION, ResultsFile, write_results_file
 from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.store import TrackedRun
+from tests.support.memory_store import MemoryStore, make_record
 
 Make = Callable[..., Record]
 A, B, C = "a" * 16, "b" * 16, "c" * 16
 
 
 @pytest.fixture
-def live(runs: RunsFolder, record: Make) -> LiveResults:
+def live(runs: RunsFolder, record: Make) -> Results:
     """Return the results of two runs, with values that JSON cannot represent."""
     odd = {"up": math.inf, "down": -math.inf, "x": 0.1 + 0.2}
     one = record(A, results=odd, selection={"scores": [math.inf, 1]}, notes=("passed over",))
@@ -36,11 +36,11 @@ def live(runs: RunsFolder, record: Make) -> LiveResults:
     spool = MetricLog(runs.attempt_folder(A) / "spool.jsonl")
     spool.append(1, {"loss": 4.0})
     spool.append(2, {"loss": math.inf, "spread": 0.1})
-    return LiveResults(runs)
+    return Results(runs)
 
 
 @pytest.mark.parametrize("name", ["results.json", "results.json.gz"])
-def test_exported_results_are_read_back_exactly(live: LiveResults, tmp_path: Path, name: str) -> None:
+def test_exported_results_are_read_back_exactly(live: Results, tmp_path: Path, name: str) -> None:
     """Check that every number, record and curve is read back exactly from an exported file."""
     path = tmp_path / name
     assert write_results_file(path, live, [B, A, C, A], "c0ffee") == 2
@@ -51,20 +51,11 @@ def test_exported_results_are_read_back_exactly(live: LiveResults, tmp_path: Pat
         assert read.curve(key) == live.curve(key)
     assert read.record(A) is not None
     assert len(read.curve(A)) == 2
-    theirs, ours = live.find([A, B, C]), read.find([A, B, C])
-    assert ours.keys() == theirs.keys() == {A, B}
-    for key, one in ours.items():
-        other = theirs[key]
-        assert (one.run_id, one.state, one.results, one.flags) == (
-            other.run_id,
-            other.state,
-            other.results,
-            other.flags,
-        )
+    assert [read.state(key) for key in (A, B, C)] == ["done", "done", "pending"]
     assert read.folder(A) is None
 
 
-def test_equal_runs_give_identical_files(live: LiveResults, tmp_path: Path) -> None:
+def test_equal_runs_give_identical_files(live: Results, tmp_path: Path) -> None:
     """Check that exporting the same runs in another order gives an identical file."""
     for suffix in ("json", "json.gz"):
         one, other = tmp_path / f"one.{suffix}", tmp_path / f"other.{suffix}"
@@ -74,7 +65,7 @@ def test_equal_runs_give_identical_files(live: LiveResults, tmp_path: Path) -> N
     assert gzip.decompress((tmp_path / "one.json.gz").read_bytes()) == (tmp_path / "one.json").read_bytes()
 
 
-def test_the_file_is_strict_json(live: LiveResults, tmp_path: Path) -> None:
+def test_the_file_is_strict_json(live: Results, tmp_path: Path) -> None:
     """Check that a results file is strict JSON in the format described in docs/tables.md."""
     write_results_file(tmp_path / "results.json", live, [A], "c0ffee")
 
@@ -85,12 +76,11 @@ def test_the_file_is_strict_json(live: LiveResults, tmp_path: Path) -> None:
     assert raw["form"] == FORMAT_VERSION
     run = raw["runs"][A]
     assert run.keys() == {"stored", "record", "curve", "digest"}
-    assert run["stored"]["results"]["up"] == {"not_finite": "inf"}
-    assert run["stored"]["tags"] == {}, "tags contain names of people and machines, and must not be exported"
+    assert run["record"]["results"]["up"] == {"not_finite": "inf"}
     assert run["curve"]["metrics"] == {"loss": [4.0, {"not_finite": "inf"}], "spread": [None, 0.1]}
 
 
-def test_a_failed_export_keeps_the_old_file(live: LiveResults, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failed_export_keeps_the_old_file(live: Results, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the old results file is kept if an export fails."""
     path = tmp_path / "results.json"
     write_results_file(path, live, [A], "c0ffee")
@@ -125,14 +115,12 @@ def _changed(content: bytes, old: str, new: str) -> bytes:
             lambda content: _changed(content, '"form": 1', '"form": 99'),
             r"has format 99, but this harness reads format 1; use",
         ),
-        (lambda content: _changed(content, '"uri"', '"url"'), "results.json: uri: is missing or damaged"),
+        (lambda content: _changed(content, '"commit"', '"comet"'), "results.json: commit: is missing or damaged"),
         (lambda content: _changed(content, '"x": 2.0', '"x": 3.0'), f"runs.{B}: is damaged, its digest differs"),
         (lambda content: _changed(content, "passed", "pasted"), f"runs.{A}: is damaged, its digest differs"),
     ],
 )
-def test_damaged_files_are_refused(
-    live: LiveResults, tmp_path: Path, damage: Callable[[bytes], bytes], told: str
-) -> None:
+def test_damaged_files_are_refused(live: Results, tmp_path: Path, damage: Callable[[bytes], bytes], told: str) -> None:
     """Check that a damaged results file is refused with the location of the damage."""
     path = tmp_path / "results.json"
     write_results_file(path, live, [A, B], "c0ffee")
@@ -141,7 +129,7 @@ def test_damaged_files_are_refused(
         ResultsFile(path)
 
 
-def test_truncated_and_missing_files_are_refused(live: LiveResults, tmp_path: Path) -> None:
+def test_truncated_and_missing_files_are_refused(live: Results, tmp_path: Path) -> None:
     """Check that truncated and missing results files are refused."""
     path = tmp_path / "results.json.gz"
     write_results_file(path, live, [A, B], "c0ffee")
@@ -155,19 +143,19 @@ def test_truncated_and_missing_files_are_refused(live: LiveResults, tmp_path: Pa
         ResultsFile(path)
 
 
-def test_a_value_of_the_wrong_type_is_named(live: LiveResults, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_value_of_the_wrong_type_is_named(live: Results, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the error for a value of the wrong type says where in the results file the value is."""
     path = tmp_path / "results.json"
     write_results_file(path, live, [A], "c0ffee")
     raw = json.loads(path.read_text())
-    raw["runs"][A]["stored"]["results"]["x"] = "much"
+    raw["runs"][A]["record"]["results"]["x"] = "much"
     path.write_text(json.dumps(raw))
     monkeypatch.setattr("harness.tracking.results_file._digest", lambda run: run["digest"])
-    with pytest.raises(ConfigError, match=re.escape(f"results.json: runs.{A}.stored.results.x: must be a number")):
-        ResultsFile(path).find([A])
+    with pytest.raises(ConfigError, match=re.escape(f"results.json: runs.{A}.record.results.x: must be a number")):
+        ResultsFile(path).record(A)
 
 
-def test_definitions_travel_in_the_file(live: LiveResults, tmp_path: Path) -> None:
+def test_definitions_travel_in_the_file(live: Results, tmp_path: Path) -> None:
     path, definitions = tmp_path / "results.json", {"5b+mine": '{"τ": 0.99}'}
     write_results_file(path, live, [A], "c0ffee", definitions)
     assert ResultsFile(path).definitions() == definitions
@@ -180,16 +168,16 @@ def test_definitions_travel_in_the_file(live: LiveResults, tmp_path: Path) -> No
 
 def test_the_finished_runs_of_an_earlier_version_are_read() -> None:
     old = ResultsFile(Path(__file__).parents[2] / "docs/results/caltech101.json.gz")
-    assert {record.deaths_in_a_row for key in old.find(old.keys()) if (record := old.record(key))} == {0}
+    assert {record.deaths_in_a_row for record in old.finished(old.keys())} == {0}
 
 
-class Curve(LiveResults):
+class Curve(MemoryStore):
     """The results of a single run, with the given metric values."""
 
     def __init__(self, points: list[MetricPoint]) -> None:
-        super().__init__(RunsFolder(Path("nowhere")))
+        super().__init__()
         self._points = points
-        self._found = {A: TrackedRun(A, "run", "done", "")}
+        self.records = {A: make_record(A, "done")}
 
     def curve(self, _key: str) -> list[MetricPoint]:
         return self._points

@@ -18,7 +18,7 @@ from harness.reporting.colours import GREY
 from harness.reporting.figures.drawing import STYLE, Drawing, add_legend, make_figure
 from harness.reporting.figures.papers import PaperFigure
 from harness.reporting.figures.plotter import PAPER_STYLE, Plotter
-from harness.reporting.marks import MARK_COLUMNS
+from harness.reporting.frame import MARK_COLUMNS
 from harness.reporting.table import Table
 from harness.tracking.results import Results
 

@@ -16,11 +16,9 @@ from matplotlib.patches import Wedge
 from harness.config.custom_rows import CUSTOM_PREFIX
 from harness.config.expanded_table import ExpandedTable
 from harness.reporting.colours import choose_colour
-from harness.reporting.frame import tabulate_curves
-from harness.reporting.marks import MARK_COLUMNS
+from harness.reporting.frame import MARK_COLUMNS, tabulate_curves
 from harness.reporting.table import Table
 from harness.specs.datasets import DATASETS
-from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results
 
 # `of` is ours or paper. `form` is points, curve, beyond (one seed, after the last epoch that all have reached) or ring.
@@ -200,10 +198,9 @@ class Plotter:
     def _read_directions(self, table: str, cell: str) -> dict[str, Sequence[int]]:
         """Return the images in each sector by epoch, if the pretraining of the first seed is done and not outdated."""
         first = self.expansions[table].with_cells([cell]).replicates[0]
-        run = self._results.find([first.encoder_key]).get(first.encoder_key)
         record = self._results.record(first.encoder_key)
         spec = first.pretraining
-        if spec is None or record is None or run is None or run.state != "done":
+        if spec is None or record is None or self._results.state(record.key) != "done":
             return {}
         epochs_per_update = spec.schedule.update_batch / DATASETS[spec.data.dataset].images(spec.data.split)
         counted = [moment for moment in record.directions if any(moment.counts)]
@@ -212,7 +209,7 @@ class Plotter:
     def _describe_training(self, table: str, cell: str, metric: str, has_values: bool) -> dict[str, Any]:
         """Return the origin of a curve: its pretrainings, how far they are, and the marks that concern them."""
         keys = self.expansions[table].with_cells([cell]).encoders()
-        finished = [run for run in self._results.find(keys).values() if run.state in FINISHED_STATES]
+        finished = self._results.finished(keys)
         if len(finished) == len(keys):
             status = "complete" if has_values else "not reported"
         else:

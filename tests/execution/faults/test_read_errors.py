@@ -22,7 +22,7 @@ from harness.models import tensor_files
 from harness.models.resnet import ResNet
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.results import LiveResults
+from harness.tracking.results import Results
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.checkpoint import Checkpoints
@@ -103,7 +103,7 @@ def test_a_curve_is_not_left_out_silently(runs: RunsFolder, capsys: pytest.Captu
     """Check that reports and exports name a spool that cannot be read."""
     runs.metric_log("key").append(1, {"loss": 0.5})
     with failing("*/spool.jsonl"):
-        assert LiveResults(runs).curve("key") == []
+        assert Results(runs).curve("key") == []
     assert "spool.jsonl cannot be read at the moment" in capsys.readouterr().err
 
 

@@ -142,10 +142,10 @@ def test_a_ring_is_wide_where_it_has_many_images() -> None:
 @pytest.mark.parametrize("figure", ["3a", "raft3", "raft4"])
 def test_nothing_is_drawn_without_a_current_result(figure: str, state: str) -> None:
     results = GeneratedResultsWithRecords(select(figure).expansions)
-    stored = results.find
-    results.find = lambda keys: {key: replace(run, state=state) for key, run in stored(keys).items()}
     if state == "pending":
-        results.find = lambda _: {}
+        results.records.clear()
+    else:  # made from a run that no longer exists
+        results.records = {key: replace(run, inputs={"run:0": "gone"}) for key, run in results.records.items()}
     assert draw(select(figure), results=results) is None
 
 

@@ -8,6 +8,7 @@ from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.table import build_table
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
+from harness.tracking.results import Results
 
 
 def test_the_augmentations_are_those_of_table_6() -> None:
@@ -21,13 +22,13 @@ def test_the_augmentations_are_those_of_table_6() -> None:
 def test_table_10_shows_only_prepared_datasets() -> None:
     """Check that Table 10 shows numbers of images only for datasets that are prepared on this machine."""
     counts = {("dtd", "split.train"): 1880.0, ("pets", "split.train"): 2941.0}
-    made = build_table(read_table_layout("10", ()), None, {}, "imagenet", PreparedDatasets(counts=counts))
+    made = build_table(read_table_layout("10", ()), None, Results(), "imagenet", PreparedDatasets(counts=counts))
     numbers = {key: (number.ours, number.delta) for key, number in made.numbers.items() if number.ours is not None}
     assert numbers == {("dtd", "split.train"): (1880.0, 0.0), ("pets", "split.train"): (2941.0, 1.0)}
     assert made.numbers["dtd", "split.valid"].status == "pending"
     assert not made.stand_in
     twins = build_table(
-        read_table_layout("10", ()), None, {}, "laptop", PreparedDatasets(counts=counts, stand_ins=True)
+        read_table_layout("10", ()), None, Results(), "laptop", PreparedDatasets(counts=counts, stand_ins=True)
     )
     assert twins.stand_in
 

@@ -25,7 +25,7 @@ from harness.config.expand import expand_table
 from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.tracking.mlflow import Mlflow
 from harness.tracking.record import Record
-from harness.tracking.results import LiveResults, TrackingError
+from harness.tracking.results import Results, TrackingError
 from harness.tracking.runs_folder import RunsFolder
 
 METRICS = ("pretrain.loss", "pretrain.spread", "pretrain.alignment", "pretrain.learning_rate")
@@ -94,7 +94,7 @@ class Writer:
 
     def send(self, replicates: list[CellReplicate]) -> bool:
         try:
-            self._mlflow.send_rows(self._table, replicates, LiveResults(self._runs), print)
+            self._mlflow.send_rows(self._table, replicates, Results(self._runs), print)
         except TrackingError:
             self._counts.refused[self._number] += 1
             time.sleep(0.2)

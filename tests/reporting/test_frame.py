@@ -8,10 +8,9 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import CellReplicate
+from harness.reporting.frame import tabulate_seed
 from harness.reporting.provenance import collect_provenance
-from harness.reporting.seed_results import collect_results
-from harness.tracking.store import TrackedRun
-from tests.support.memory_store import MemoryStore
+from tests.support.memory_store import MemoryStore, make_record
 
 EIGHT = expand_table("8", "laptop", cell="byol")
 
@@ -27,9 +26,7 @@ def store(**states: str) -> MemoryStore:
     keys = dict(zip(("encoder", "first", "second", "choice"), replicate().keys, strict=True))
     made = MemoryStore()
     for name, state in states.items():
-        made.runs[keys[name]] = TrackedRun(
-            keys[name], "r", state, "", {"finetune.top1": 70.0, "finetune.valid.top1": 60.0}
-        )
+        made.records[keys[name]] = make_record(keys[name], state, {"finetune.top1": 70.0, "finetune.valid.top1": 60.0})
     return made
 
 
@@ -53,9 +50,8 @@ def test_a_failed_candidate_fails_the_cell_until_the_choice_is_made(
 
     If a fine-tuning diverges, the cell stays `pending`, because another fine-tuning can still be selected.
     """
-    (result,) = collect_results(EIGHT, store(**states))["byol"]
-    assert result.state == state
-    assert result.value("finetune.top1") == top1
+    (row,) = tabulate_seed(replicate(), store(**states), ["finetune.top1"])
+    assert (row["state"], row["value"]) == (state, top1)
 
 
 def test_the_page_lists_every_candidate(tmp_path: Path) -> None:
