@@ -16,8 +16,6 @@ RAY_ENVIRONMENT = {
     "RAY_TRAIN_ENABLE_PREEMPTION_WATCHER": "0",
     # By default, Tune starts one trial after the other, which takes half an hour for hundreds of GPUs.
     "TUNE_MAX_PENDING_TRIALS_PG": "1000",
-    # Workers keep their place in Ray's queue for up to a week, as when a lost node has to be replaced.
-    "RAY_TRAIN_WORKER_GROUP_START_TIMEOUT_S": str(7 * 24 * 3600),
     "RAY_TRAIN_HEALTH_CHECK_INTERVAL_S": "0.5",
     "RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO": "0",
     "TUNE_DISABLE_SIGINT_HANDLER": "1",  # Ctrl-C lets the runs save their progress

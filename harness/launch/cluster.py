@@ -27,6 +27,7 @@ from harness.launch.gpus import GPU_MEMORY_KEY, Resources, describe_resources, e
 
 Node = Mapping[str, float]  # the resources of a node, by the names that Ray gives them
 
+NODE_LABEL = "ray.io/node-id"
 CONNECT_TIMEOUT_S = 5.0
 NODE_TIMEOUT_S = 120.0  # a new node first has to unpack the code and start a process
 START_ATTEMPTS = 3
@@ -128,6 +129,11 @@ def list_nodes() -> dict[str, dict[str, float]]:
 
 def pin_to_node(node: str) -> NodeAffinitySchedulingStrategy:
     return NodeAffinitySchedulingStrategy(node, soft=False)
+
+
+def avoid_nodes(nodes: Sequence[str]) -> dict[str, str]:
+    """Return the label selector with which Ray places nothing on the nodes with these ids."""
+    return {NODE_LABEL: f"!in({','.join(nodes)})"} if nodes else {}
 
 
 def node_resources() -> list[dict[str, float]]:

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import time
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import suppress
 
+from harness.core.errors import describe_error
+from harness.core.storage_failures import is_storage_failure
 from harness.launch.plan import ENDED_STATUSES, Plan, PlannedRun, read_status
 from harness.specs.base import find_encoder_key
 from harness.tracking.attempt import end_dead_attempt, end_idle_run
@@ -37,7 +40,7 @@ class RunQueue:
         self.begun = set() if begun is None else begun
         self._taken: set[str] = set()
         self._busy_until: dict[str, float] = {}  # when to look again at each run on which another process works
-        self._checkpoints: dict[str, str] = {}  # the last checkpoint of each run when it was last taken
+        self._failures = Counter[tuple[str, str]]()  # by the key of a run and its last checkpoint at the time
         for run in plan.runs:
             if run.key not in self.left:
                 self._end_dependents(run, run.status)
@@ -74,7 +77,6 @@ class RunQueue:
             self._busy_until.pop(member.key, None)
             self._taken.add(member.key)
             self.begun.add(member.key)
-        self._checkpoints[run.key] = self._find_last_checkpoint(run)
         return group
 
     def put_back(self, run: PlannedRun) -> None:
@@ -96,32 +98,36 @@ class RunQueue:
         self.errors[run.key] = error
         self.end(run, "failed")
 
-    def has_advanced(self, run: PlannedRun) -> bool:
-        """Return whether a run has saved a checkpoint since it was taken, or first found in another's hands."""
-        return self._find_last_checkpoint(run) > self._checkpoints[run.key]
+    def count_failure(self, run: PlannedRun) -> int:
+        """Note that an attempt has failed, and return how many have since the run has last saved a checkpoint."""
+        try:
+            names = [path.name for path in self.runs.attempt_folder(run.key).glob("checkpoints/checkpoint-*.pt")]
+        except OSError:
+            names = []
+        place = run.key, max(names, default="")
+        self._failures[place] += 1
+        return self._failures[place]
 
     def _is_free(self, run: PlannedRun) -> bool:
         """Read the state of a run, and return whether it still has to be executed and no process works on it."""
+        self._busy_until.pop(run.key, None)
         try:
             status = read_status(self.runs, run.key, run.spec, end_dead_attempt, run.rivals)
-        except OSError:  # shared storage fails now and then
-            status = "running"
-        was_busy = self._busy_until.pop(run.key, None) is not None
+        except OSError as error:
+            if not is_storage_failure(error):  # such as a full disk
+                self.fail(run, describe_error(error))
+                return False
+            status = "running"  # it is asked again, because shared storage fails now and then
         if status == "running":
-            if run.key not in self._checkpoints:
-                self._checkpoints[run.key] = self._find_last_checkpoint(run)
             pause_s = POLL_INTERVAL_S * max(1, len(self._busy_until) / RUNS_PER_POLL)
             self._busy_until[run.key] = time.monotonic() + pause_s
-            return False
-        if status in ENDED_STATUSES:
+        elif status == "unreadable":
+            self.fail(run, "its record cannot be read")
+        elif status in ENDED_STATUSES:
             self.end(run, status)
-            return False
-        # two commands would otherwise take turns for ever at a run that always fails
-        has_failed_elsewhere = status == "failed" and was_busy and not self.has_advanced(run)
-        if has_failed_elsewhere or status == "unreadable":
-            self.end(run, "failed")
-            return False
-        return True
+        else:
+            return True
+        return False
 
     def _end_dependents(self, run: PlannedRun, status: str) -> None:
         if status == "done":
@@ -133,10 +139,3 @@ class RunQueue:
                 self.end(other, "skipped")
             elif find_encoder_key(other.spec) == run.key:  # a choice, however, does without a diverged candidate
                 self.end(other, status)
-
-    def _find_last_checkpoint(self, run: PlannedRun) -> str:
-        try:
-            names = [path.name for path in self.runs.attempt_folder(run.key).glob("checkpoints/checkpoint-*.pt")]
-        except OSError:
-            return self._checkpoints.get(run.key, "")
-        return max(names, default="")

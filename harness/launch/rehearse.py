@@ -33,7 +33,8 @@ def assign_images(runs: Sequence[PlannedRun]) -> dict[str, int]:
 
     A training skips these images, because they may be in the memory of its node, which would hide slow storage.
     """
-    taken, starts = Counter[str](), {}
+    taken = Counter[str]()
+    starts = {}
     for run in runs:
         if run.spec.update_batch:
             starts[run.key] = taken[run.dataset]

@@ -11,21 +11,29 @@ import ray.train.torch
 from torch.distributed import DistError
 
 from harness.core.errors import GLOO_ERROR_MARKER, PROCESS_DIED, UserError
+from harness.launch.cluster import avoid_nodes
 from harness.launch.driver import TrialSetup
 from harness.launch.gpus import Resources
 
 Report = dict[str, Any]  # the metrics that a trial gives to Tune
 
 
+class RunInterruptedError(Exception):
+    """Raised if a run was asked to stop, another process has it, or Ray has no room for it yet."""
+
+
 class WorkerLostError(UserError):
     """Raised if a worker of Ray Train has died."""
 
 
-def train_with_workers(execute: Callable[[str], Report], resources: Resources, setup: TrialSetup, name: str) -> Report:
+def train_with_workers(
+    execute: Callable[[str], Report], config: dict[str, Any], setup: TrialSetup, name: str
+) -> Report:
     """Call `execute` with its device on every worker; return what the first returns, or raise the cause of a failure.
 
     Ray Train tries nothing again, because Tune does, for runs of any width.
     """
+    resources = Resources(**config["resources"])
     per_worker: dict[str, float] = {"CPU": resources.cpus}
     if resources.gpu:
         per_worker["GPU"] = resources.gpu
@@ -40,6 +48,7 @@ def train_with_workers(execute: Callable[[str], Report], resources: Resources, s
             use_gpu=resources.gpu > 0,
             resources_per_worker=per_worker,
             placement_strategy="PACK",  # on as few nodes as are free
+            label_selector=avoid_nodes(config["avoided_nodes"]) or None,
         ),
         run_config=ray.train.RunConfig(
             name=f"train-{name}",
@@ -52,6 +61,9 @@ def train_with_workers(execute: Callable[[str], Report], resources: Resources, s
     except ray.train.WorkerGroupError as error:
         raise find_cause(error.worker_failures or {0: error}) from None
     except ray.train.ControllerError as error:
+        # Tune keeps one idle process with its GPU until there is a new trial, which may be all that the workers lack.
+        if "StartupTimeout" in type(error.controller_failure).__name__:
+            raise RunInterruptedError from None
         raise error.controller_failure from None
     return report
 

@@ -1,7 +1,7 @@
 """Execute a run as a trial of Ray Tune, and report its metrics.
 
-Every report has a `state`: `waiting` for its workers, `running`, and at the end that of the run's record, or
-`interrupted` if the run was asked to stop or another process has it.
+Every report has a `state`: `waiting` for its workers, `running`, and at the end that of the run's record,
+`interrupted` if the run has to be continued later, or `refused` if its node is unsuitable.
 """
 
 from __future__ import annotations
@@ -18,19 +18,21 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import ray
 import torch
 from ray import tune
 
 from harness.core.breakpoints import refuse_breakpoints
 from harness.core.devices import require_gpu
-from harness.core.errors import CustomCodeError, describe_error
+from harness.core.errors import ConfigError, CustomCodeError, describe_error
 from harness.core.storage_failures import is_listed
 from harness.execution.run import execute_run
 from harness.launch.cluster import check_this_node
 from harness.launch.driver import TrialSetup
 from harness.launch.gpus import Resources
-from harness.launch.train import Report, train_with_workers
-from harness.tracking.attempt import RunBusyError, attempt_seems_over
+from harness.launch.plan import describe_stop
+from harness.launch.train import Report, RunInterruptedError, train_with_workers
+from harness.tracking.attempt import RunBusyError, attempt_seems_over, end_idle_run
 from harness.tracking.git_commit import current_commit
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import RecordError
@@ -44,8 +46,8 @@ MIN_POLL_S, MAX_POLL_S = 0.25, 30.0
 _OWN_COMMIT = current_commit()
 
 
-class RunInterruptedError(Exception):
-    """Raised if a run was asked to stop, or another process has it. It ends the other ranks too."""
+class UnsuitableNodeError(Exception):
+    """Raised on a node that cannot execute any run; its arguments are Ray's id of the node, and the reason."""
 
 
 def run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
@@ -59,11 +61,14 @@ def run_trial(config: dict[str, Any], setup: TrialSetup) -> None:
         work = partial(execute, "cuda:0" if resources.gpu else "cpu")
     else:
         tune.report({"state": "waiting"})
-        work = partial(train_with_workers, execute, resources, setup, tune.get_context().get_trial_id())
+        work = partial(train_with_workers, execute, config, setup, tune.get_context().get_trial_id())
     try:
         last_report = _report_while_working(work, config, RunsFolder(Path(setup.context.runs)))
     except RunInterruptedError:
         tune.report({"state": "interrupted"})
+    except UnsuitableNodeError as error:
+        node, reason = error.args
+        tune.report({"state": "refused", "node": node, "error": reason})
     except CustomCodeError as error:  # every attempt would repeat the mistake
         tune.report({"state": "failed", "error": describe_error(error)})
     except Exception as error:
@@ -78,7 +83,7 @@ def _report_while_working(work: Callable[[], Report], config: dict[str, Any], ru
 
     A report waits for the driver, and one of Ray Train for all ranks too. In this way, no update ever does.
     """
-    key, started = config["key"], time.monotonic()
+    started = time.monotonic()
     outcome = Future[Report]()
     threading.Thread(target=_fulfil, args=(outcome, work), name="run", daemon=True).start()
     reported: int | None = None
@@ -87,7 +92,7 @@ def _report_while_working(work: Callable[[], Report], config: dict[str, Any], ru
         wait([outcome], pause_s)
         has_ended = outcome.done()
         with suppress(OSError, RecordError):  # the run itself fails if this lasts
-            folder = runs.attempt_folder(key)
+            folder = runs.attempt_folder(config["key"])
             if reported is None and not attempt_seems_over(folder):
                 tune.report({"state": "running"})
                 reported = max((point.step for point in MetricLog(folder / SPOOL_FILE).read()), default=-1)
@@ -116,8 +121,13 @@ def _report_new_metrics(folder: Path, reported: int, updates: int) -> int:
 
 def execute_on_worker(config: dict[str, Any], setup: TrialSetup, device: str) -> Report:
     """Execute the run, alone or as one of its ranks; return its state, and the validation score of an evaluation."""
-    check_this_node(setup.versions, [str(setup.folder), setup.context.data])  # it may have joined the cluster late
     resources = Resources(**config["resources"])
+    try:  # the driver has checked the nodes that were there at its start
+        check_this_node(setup.versions, [str(setup.folder), setup.context.data])
+        if resources.gpu:  # Ray Train names the CPU as the device if torch cannot use the GPU
+            require_gpu("cuda" if device == "cpu" else device)
+    except ConfigError as error:
+        raise UnsuitableNodeError(ray.get_runtime_context().get_node_id(), str(error)) from None
     context = replace(
         setup.context,
         commit=setup.context.commit if _OWN_COMMIT == "unknown" else _OWN_COMMIT,
@@ -127,13 +137,16 @@ def execute_on_worker(config: dict[str, Any], setup: TrialSetup, device: str) ->
         recomputes=resources.recomputes,
         online_knn=setup.context.online_knn or bool(config["rivals"]),
     )
-    if resources.gpu:  # Ray Train names the CPU as the device if torch cannot use the GPU
-        require_gpu("cuda" if device == "cpu" else device)
     stop_files = _StopFiles(setup.stop_file(), setup.stop_file(config["key"]))
     try:
         with refuse_breakpoints():
             record = execute_run(config["key"], context, config["companions"], stop_files.exist)
-    except (Stopped, RunBusyError):
+    except Stopped:
+        if is_listed(setup.stop_file(config["key"])):
+            runs = RunsFolder(Path(context.runs), Path(context.data))
+            end_idle_run(runs, config["key"], "stopped", describe_stop(config["rivals"]))
+        raise RunInterruptedError from None
+    except RunBusyError:
         raise RunInterruptedError from None
     finally:
         if resources.gpu:  # Tune gives this process to the next run

@@ -6,6 +6,7 @@ ended. Ray places them on its nodes, tries failed ones again, and stops the poor
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -27,7 +28,9 @@ from harness.core.wording import pluralize
 from harness.execution.compiled_runs import list_runs_to_check
 from harness.execution.context import RunContext
 from harness.launch.cluster import (
+    NODE_LABEL,
     Node,
+    avoid_nodes,
     check_all_nodes,
     check_resources_fit,
     connect_to_ray,
@@ -54,17 +57,16 @@ from harness.launch.gpus import (
     describe_widths,
     summarize_gpus,
 )
-from harness.launch.plan import Plan, PlannedRun, describe_stop
+from harness.launch.plan import Plan, PlannedRun
 from harness.launch.progress import Progress, run_title
 from harness.launch.queue import RunQueue
 from harness.launch.rehearse import adapt_context, describe_duration
 from harness.launch.site import Site
 from harness.launch.slurm import is_job_short_of_nodes, request_requeue
 from harness.launch.watchdog import Watchdog
-from harness.tracking.attempt import end_idle_run
-from harness.tracking.record import FINISHED_STATES, RecordError
+from harness.tracking.record import FINISHED_STATES
 
-RETRIES = 2  # of a trial that raises an error or loses a process
+RETRIES = 2  # of a run that raises an error or loses a process; each new checkpoint earns as many again
 REHEARSAL_RETRIES = 1  # a rehearsal kills one of its runs on purpose
 NODE_POLL_INTERVAL_S = 5.0
 # ASHA compares trainings by this accuracy after so many tenths of their updates, and continues the best third.
@@ -178,7 +180,7 @@ def _fit_tuner(searcher: PlanSearcher, setup: TrialSetup) -> None:
         run_config=tune.RunConfig(
             name="runs",
             storage_path=str(setup.folder),  # a temporary folder is enough, because the runs have their own
-            failure_config=tune.FailureConfig(max_failures=REHEARSAL_RETRIES if setup.context.rehearsal else RETRIES),
+            failure_config=tune.FailureConfig(max_failures=searcher.retries),
             callbacks=[Recovery(searcher)],
             verbose=0,
         ),
@@ -200,8 +202,12 @@ def request_resources(config: dict[str, Any], own_node: str) -> tune.PlacementGr
     """
     resources = Resources(**config["resources"])
     if resources.workers == 1:
-        return tune.PlacementGroupFactory([{"CPU": resources.cpus, "GPU": resources.gpu}])
-    return tune.PlacementGroupFactory([{"memory": 2**20}], bundle_label_selector=[{"ray.io/node-id": own_node}])
+        bundle = {"CPU": resources.cpus, "GPU": resources.gpu}
+        selector = avoid_nodes(config["avoided_nodes"])
+    else:
+        bundle = {"memory": 2**20}
+        selector = {NODE_LABEL: own_node}
+    return tune.PlacementGroupFactory([bundle], bundle_label_selector=[selector] if selector else None)
 
 
 @dataclass
@@ -213,7 +219,7 @@ class _Trial:
     resources: Resources
     state: str = "waiting"
     error: str = PROCESS_DIED
-    has_lost_to_rivals: bool = False
+    last_failure: str = ""  # once the run has used up its retries
 
 
 class PlanSearcher(Searcher):
@@ -227,8 +233,10 @@ class PlanSearcher(Searcher):
         self._queue, self._resources, self._setup, self._say = queue, resources, setup, say
         self._trials: dict[str, _Trial] = {}
         self._is_closed = False
-        self._nodes: dict[str, Node] = dict(list_nodes())
-        self._nodes_polled_at = time.monotonic()
+        self.retries = REHEARSAL_RETRIES if setup.context.rehearsal else RETRIES
+        self._nodes: dict[str, Node] = {}
+        self._avoided_nodes: list[str] = []
+        self._nodes_polled_at = -math.inf
         self._too_wide: set[Resources] = set()  # for the nodes that are left
 
     def __getstate__(self) -> None:
@@ -253,7 +261,7 @@ class PlanSearcher(Searcher):
                     return None
                 if group := self._queue.take(run):
                     self._trials[trial_id] = _Trial(run, group[1:], resources)
-                    return _describe_trial(self._trials[trial_id])
+                    return _describe_trial(self._trials[trial_id]) | {"avoided_nodes": list(self._avoided_nodes)}
         if self._trials or (self._queue.left and not self._is_closed):
             return None
         return str(Searcher.FINISHED)
@@ -276,12 +284,13 @@ class PlanSearcher(Searcher):
         if time.monotonic() - self._nodes_polled_at < NODE_POLL_INTERVAL_S:
             return
         self._nodes_polled_at = time.monotonic()
-        nodes = list_nodes()
-        if nodes.keys() == self._nodes.keys():
-            return
+        nodes = {node: resources for node, resources in list_nodes().items() if node not in self._avoided_nodes}
         gone = len(self._nodes.keys() - nodes.keys())
         new = len(nodes.keys() - self._nodes.keys())
-        self._say(f"Ray's nodes: {gone} gone, {new} new, {len(nodes)} living")
+        if not gone and not new:
+            return
+        if self._nodes:
+            self._say(f"Ray's nodes: {gone} gone, {new} new, {len(nodes)} in use")
         self._nodes = dict(nodes)
         needed = {self._resources[key] for key in self._queue.left}
         too_wide = {one for one in needed if count_places(nodes.values(), one) < one.workers}
@@ -293,35 +302,48 @@ class PlanSearcher(Searcher):
     def on_trial_result(self, trial_id: str, result: dict[str, Any]) -> None:
         trial = self._trials[trial_id]
         trial.state = result["state"]
-        trial.error = result.get("error", PROCESS_DIED)
+        trial.error = result.get("error") or PROCESS_DIED
+        if trial.state == "refused":
+            self._avoid_node(result["node"], trial)
 
-    def on_trial_complete(self, trial_id: str, result: dict[str, Any] | None = None, error: bool = False) -> None:
-        trial = self._trials.pop(trial_id)
-        if trial.state in FINISHED_STATES:
-            self._queue.end(trial.run, trial.state)
-        elif trial.has_lost_to_rivals:
-            with suppress(OSError, RecordError):  # without its record, the run would only be trained to its end
-                end_idle_run(self._queue.runs, trial.run.key, "stopped", describe_stop(trial.run.rivals))
-                self._setup.stop_file(trial.run.key).unlink()
-            self._queue.put_back(trial.run)
-        elif trial.state == "interrupted" or self._is_closed:
-            self._queue.put_back(trial.run)
-        elif error and self._queue.has_advanced(trial.run) and not self._setup.context.rehearsal:
-            # Tune's retries are used up, but a run of weeks may lose any number of nodes.
-            self._say(f"retrying {run_title(trial.run)}: {trial.error}")
-            self._queue.put_back(trial.run)
-        else:
-            self._queue.fail(trial.run, trial.error)
-        for companion in trial.companions:
-            self._queue.put_back(companion)
-        if error:
-            self._release_workers(trial_id)
+    def _avoid_node(self, node: str, trial: _Trial) -> None:
+        """Send no more runs to a node; it would always have room, and fail one run after the other."""
+        if self._setup.context.rehearsal or not self._nodes.keys() - {node, *self._avoided_nodes}:
+            trial.state = "failed"
+        elif node not in self._avoided_nodes:
+            self._say(f"{trial.error}; the runs avoid this node")
+            self._avoided_nodes.append(node)
+            self._nodes_polled_at = -math.inf
 
     def on_trial_retry(self, trial_id: str) -> None:
         trial = self._trials[trial_id]
-        self._say(f"retrying {run_title(trial.run)}: {trial.error}")
+        self._note_failure(trial_id)
         trial.state, trial.error = "waiting", PROCESS_DIED
+
+    def on_trial_complete(self, trial_id: str, result: dict[str, Any] | None = None, error: bool = False) -> None:
+        """End the run of a trial, or put it back: a run of weeks may lose more nodes than Tune has retries."""
+        if error:
+            self._note_failure(trial_id)
+        trial = self._trials.pop(trial_id)
+        if trial.state in FINISHED_STATES:
+            self._queue.end(trial.run, trial.state)
+        elif trial.last_failure:
+            self._queue.fail(trial.run, trial.last_failure)
+        elif trial.state == "failed" and not error:  # it has raised nothing, because no retry would help
+            self._queue.fail(trial.run, trial.error)
+        else:
+            self._queue.put_back(trial.run)
+        for companion in trial.companions:
+            self._queue.put_back(companion)
+
+    def _note_failure(self, trial_id: str) -> None:
+        trial = self._trials[trial_id]
         self._release_workers(trial_id)
+        if self._queue.count_failure(trial.run) > self.retries:
+            trial.last_failure = trial.error
+        else:
+            trial.last_failure = ""
+            self._say(f"retrying {run_title(trial.run)}: {trial.error}")
 
     def _release_workers(self, trial_id: str) -> None:
         """Free the CPUs and GPUs of Ray Train; without a dashboard, Ray keeps them after its controller has died."""
@@ -329,12 +351,10 @@ class PlanSearcher(Searcher):
             group_id = bytes.fromhex(self._setup.placement_file(trial_id).read_text())
             remove_placement_group(PlacementGroup(ray.PlacementGroupID(group_id)))
 
-    def stop_early(self, trial_id: str) -> None:
-        """Ask the run of a trial to stop for good."""
-        trial = self._trials[trial_id]
+    def stop_early(self, key: str) -> None:
+        """Ask a run to stop for good."""
         with suppress(OSError):  # the run would only be trained further
-            self._setup.stop_file(trial.run.key).touch()
-            trial.has_lost_to_rivals = True
+            self._setup.stop_file(key).touch()
 
 
 def _describe_trial(trial: _Trial) -> dict[str, Any]:
@@ -392,7 +412,7 @@ class EarlyStopping(FIFOScheduler):
         # ASHA would count the later accuracy of a resumed run for a comparison that the run has missed
         is_compared = result.get("tenths") == ASHA_TENTHS
         if asha and is_compared and asha.on_trial_result(tune_controller, trial, result) == asha.STOP:
-            self._searcher.stop_early(trial.trial_id)
+            self._searcher.stop_early(trial.config["key"])
         return str(self.CONTINUE)
 
     def choose_trial_to_run(self, tune_controller: Any) -> None:

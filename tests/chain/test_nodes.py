@@ -293,6 +293,28 @@ def test_a_run_continues_after_the_death_of_its_controller(tmp_path: Path) -> No
     assert key in finished_records(runs)
 
 
+@pytest.mark.soak
+def test_a_late_node_with_other_versions_gets_no_more_runs(tmp_path: Path) -> None:
+    """Check that the sweep stops counting such a node, and that runs avoid it although it has the most free CPUs."""
+    checkout, said = Checkout(tmp_path, epochs=4, cells={"long": {}}, pause_s=0.2), tmp_path / "said"
+    nodes = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS)
+    command = checkout.command(*COMMAND, **cluster_variables(nodes))
+    try:
+        nodes.add_node(num_cpus=1)
+        with said.open("w") as out, Child(**command, stdout=out, stderr=subprocess.PIPE) as driver:
+            (pid,) = driver.until(lambda: pids_of_young_runs(checkout)).values()
+            kill_node_of(nodes, pid)
+            late = nodes.add_node(num_cpus=8, env_vars=python_path(fake_other_torch(tmp_path / "packages")))
+            driver.until(lambda: "has torch 0.0.1" in said.read_text())
+            nodes.add_node(num_cpus=1)
+            _, complaint = driver.communicate()
+        assert psutil.pid_exists(raylet_pid(late)), "other users of the cluster may need the node"
+    finally:
+        nodes.shutdown()
+    assert driver.returncode == 0, said.read_text() + complaint
+    assert said.read_text().count("has torch 0.0.1") == 1, "the evaluation was sent to the node too"
+
+
 @pytest.mark.slow
 def test_the_end_of_the_driver_and_of_the_head(cluster: Cluster, tmp_path: Path) -> None:
     """Check that SIGTERM ends a sweep after saving its progress, and that a dead head ends it too."""

@@ -117,22 +117,7 @@ def test_the_run_of_a_command_that_has_ended_is_continued(queue: RunQueue, hold:
     assert take_ready(queue) == [byol]
 
 
-@pytest.mark.parametrize("has_advanced", [False, True])
-def test_a_run_that_fails_in_another_command_is_repeated_only_if_it_advances(
-    queue: RunQueue, hold: Holding, has_advanced: bool
-) -> None:
-    byol = queue.plan.runs[0]
-    other = hold(byol.key)
-    take_ready(queue)
-    if has_advanced:
-        (other.folder / "checkpoints").mkdir()
-        (other.folder / "checkpoints" / "checkpoint-000000005.pt").touch()
-    end_attempt(other, "failed")
-    assert take_ready(queue) == ([byol] if has_advanced else [])
-    assert (byol.key in queue.left) == has_advanced
-
-
-def test_a_run_that_has_failed_before_the_command_is_repeated(queue: RunQueue, hold: Holding) -> None:
+def test_a_run_that_has_failed_in_another_command_is_tried_here(queue: RunQueue, hold: Holding) -> None:
     byol = queue.plan.runs[0]
     end_attempt(hold(byol.key), "failed")
     assert byol in take_ready(queue)
@@ -143,6 +128,13 @@ def test_a_run_whose_state_cannot_be_read_is_asked_again(queue: RunQueue, monkey
         patch.setattr(queue_module, "read_status", Mock(side_effect=OSError(errno.ESTALE, "Stale file handle")))
         assert take_ready(queue) == []
     assert len(take_ready(queue)) == 3
+
+
+def test_a_full_disk_is_not_waited_for(queue: RunQueue, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(queue_module, "read_status", Mock(side_effect=OSError(errno.EDQUOT, "Disk quota exceeded")))
+    assert take_ready(queue) == []
+    assert not queue.left
+    assert all("quota" in error for error in queue.errors.values())
 
 
 def test_the_record_of_a_dead_run_gets_the_reason(queue: RunQueue, hold: Holding, runs: RunsFolder) -> None:

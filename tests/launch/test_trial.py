@@ -11,7 +11,6 @@ from unittest.mock import Mock
 import pytest
 from torch.distributed import DistNetworkError
 
-from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.launch.driver import TrialSetup
 from harness.launch.gpus import Resources
@@ -42,7 +41,8 @@ def reports(monkeypatch: pytest.MonkeyPatch) -> Reports:
 
 
 @pytest.fixture
-def setup(place: RunContext, tmp_path: Path) -> TrialSetup:
+def setup(place: RunContext, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> TrialSetup:
+    monkeypatch.setattr("ray.get_runtime_context", lambda: Mock(get_node_id=lambda: "this node"))
     return TrialSetup(replace(place, commit="before a pull"), tmp_path, package_versions())
 
 
@@ -62,6 +62,7 @@ def test_a_trial_that_is_stopped_and_continued_reports_its_metrics(
     setup.stop_file(config["key"]).touch()
     trial.run_trial(config, setup)
     assert reports[-1] == {"state": "interrupted"}
+    assert runs.read(config["key"]).state == "stopped"
 
     setup.stop_file(config["key"]).unlink()
     trial.run_trial(config, setup)
@@ -103,15 +104,18 @@ def test_any_other_error_is_left_to_tune(
     assert reports[-1] == {"state": "failed", "error": "RuntimeError: CUDA error"}
 
 
-def test_no_run_starts_on_a_node_that_differs_from_the_driver(config: dict[str, Any], setup: TrialSetup) -> None:
+def test_no_run_starts_on_a_node_that_differs_from_the_driver(
+    config: dict[str, Any], setup: TrialSetup, reports: Reports
+) -> None:
     unsuitable = {
-        r"0\.0\.1": replace(setup, versions=setup.versions | {"torch": "0.0.1"}),
+        "0.0.1": replace(setup, versions=setup.versions | {"torch": "0.0.1"}),
         "/no/data": replace(setup, context=replace(setup.context, data="/no/data")),
         "/no/home": replace(setup, folder=Path("/no/home")),
     }
     for named, there in unsuitable.items():
-        with pytest.raises(ConfigError, match=named):
-            trial.execute_on_worker(config, there, "cpu")
+        trial.run_trial(config, there)
+        assert (reports[-1]["state"], reports[-1]["node"]) == ("refused", "this node")
+        assert named in reports[-1]["error"]
 
 
 @pytest.mark.parametrize("device", ["cuda:0", "cpu"], ids=["alone", "as Ray Train names it"])
@@ -120,7 +124,7 @@ def test_a_run_that_was_given_a_gpu_never_trains_on_the_cpu(
 ) -> None:
     install_old_driver(tmp_path, monkeypatch)
     config["resources"]["gpu"] = 1.0
-    with pytest.raises(ConfigError, match=OLD_DRIVER_MESSAGE):
+    with pytest.raises(trial.UnsuitableNodeError, match=OLD_DRIVER_MESSAGE):
         trial.execute_on_worker(config, setup, device)
 
 

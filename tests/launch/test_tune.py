@@ -25,11 +25,11 @@ from harness.core.lease import read_lease
 from harness.execution.context import RunContext
 from harness.launch.driver import TrialSetup
 from harness.launch.gpus import Resources
-from harness.launch.plan import Plan
+from harness.launch.plan import Plan, describe_stop
 from harness.launch.queue import RunQueue
 from harness.launch.site import Site
 from harness.specs.base import find_encoder_key
-from harness.tracking.attempt import Attempt, begin_attempt
+from harness.tracking.attempt import Attempt, begin_attempt, end_idle_run
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from tests.support.ray_settings import RAY_HEAD_OPTIONS
@@ -72,8 +72,8 @@ class Handout:
     def trial(self, place: int) -> SimpleNamespace:
         return SimpleNamespace(trial_id=self._trial_ids[place], config=self.configs[self._trial_ids[place]])
 
-    def report(self, place: int, state: str) -> None:
-        self.searcher.on_trial_result(self._trial_ids[place], {"state": state})
+    def report(self, place: int, state: str, **facts: str) -> None:
+        self.searcher.on_trial_result(self._trial_ids[place], {"state": state, **facts})
 
     def end(self, place: int, state: str = "done", error: bool = False) -> None:
         self.report(place, state)
@@ -156,9 +156,30 @@ def test_a_run_that_advances_survives_any_number_of_failed_trials(
         (attempt.folder / "checkpoints" / f"checkpoint-{update:09d}.pt").touch()
         attempt.release()
         trials.end(0, "running", error=True)
-    assert trials.start() == [0]
-    trials.end(0, "running", error=True)
+    for _ in range(tune.RETRIES):
+        assert trials.start() == [0]
+        trials.end(0, "running", error=True)
     assert trials.queue.ended == {trials.keys[0]: "failed"}
+
+
+def test_waiting_for_a_lease_does_not_wipe_out_earlier_failures(hand_out: Callable[..., Handout]) -> None:
+    trials = hand_out(8)
+    for _ in range(tune.RETRIES + 1):
+        assert trials.start() == [0]
+        trials.report(0, "failed", error="rank 3 has raised this")
+        trials.searcher.on_trial_retry(trials.trial(0).trial_id)
+        trials.end(0, "interrupted")
+    assert trials.queue.errors == {trials.keys[0]: "rank 3 has raised this"}
+
+
+def test_an_unsuitable_node_is_avoided_unless_it_is_the_last(hand_out: Callable[..., Handout]) -> None:
+    trials = hand_out(1)
+    for node, avoided in (("a", []), ("b", ["a"])):
+        assert trials.start() == [0]
+        assert trials.trial(0).config["avoided_nodes"] == avoided
+        trials.report(0, "refused", node=node, error="its GPU is broken")
+        trials.searcher.on_trial_complete(trials.trial(0).trial_id)
+    assert trials.queue.errors == {trials.keys[0]: "its GPU is broken"}
 
 
 def test_no_run_starts_after_a_signal(hand_out: Callable[..., Handout]) -> None:
@@ -191,6 +212,7 @@ def test_asha_compares_each_method_with_itself_and_a_stopped_trial_stays_stopped
     assert stopped == [2, 5]
 
     hold(trials.keys[2]).release()
+    end_idle_run(runs, trials.keys[2], "stopped", describe_stop(trials.trial(2).config["rivals"]))  # as its worker does
     trials.end(2, "interrupted")
     assert trials.start() == []
     (probe,) = (run.key for run in trials.queue.plan.runs if find_encoder_key(run.spec) == trials.keys[2])
