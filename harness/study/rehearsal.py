@@ -98,6 +98,8 @@ def _execute_short_runs(plan: Plan, runs: RehearsedRuns, site: Site, say: Say) -
         return problems, ClusterGpus(0)
     from harness.launch.tune import execute_plan  # noqa: PLC0415  # imports Ray
 
+    if any(run.spec.is_pretraining for run in ready.missing):
+        say("one pretraining is killed on purpose and must resume, so Ray will report a dead worker")
     outcome = execute_plan(ready, site, say, runs)
     records = site.runs.read_all(run.key for run in ready.missing)
     problems += describe_failures(ready, outcome, records, site)
