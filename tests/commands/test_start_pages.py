@@ -22,7 +22,7 @@ PAGES = ("reproduce.md", "evaluate.md")
 BLOCK = re.compile(r"^```(\w*)\n(.+?)^```$", re.MULTILINE | re.DOTALL)
 REAL_SCALE = "\n## At the real scale\n"
 # Only Ray's driver prints these lines; tests/promises/test_whole_table.py starts it.
-PROGRESS = re.compile(r"starting Ray |\d+ of \d+ runs finished; |done: ")
+PROGRESS = re.compile(r"starting the workers|\d+ of \d+ runs finished in | *\d+%  |done: ")
 
 
 def read_page(page: str) -> tuple[str, str]:

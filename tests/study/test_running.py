@@ -165,7 +165,7 @@ def test_tables_and_sweeps_open_with_their_runs_and_time(
         f"time: about {minutes:.0f} minutes to {2 * minutes:.0f} minutes on one CPU core (assumed speed"
     )
     assert time.endswith("the loader")
-    assert starting.startswith("starting Ray")
+    assert starting.startswith("starting the workers")
 
 
 @pytest.mark.parametrize(("finished_before", "printed"), [(0, 2), (1, 1)])

@@ -292,5 +292,5 @@ def test_a_mistake_in_an_encoders_forward_is_blamed_on_its_line() -> None:
         "from torch import nn\nclass Net(nn.Conv2d):\n    def forward(self, x):\n        assert len(x) < 20\n"
         "        return super().forward(x).mean((2, 3))\ndef build_encoder():\n    return Net(3, 4, 3)\n"
     )
-    with pytest.raises(harness.RunsFailedError, match=r"CustomCodeError: .*:4: AssertionError.*run\.log"):
+    with pytest.raises(harness.RunsFailedError, match=r"failed: \S+\.py:4: AssertionError.*run\.log"):
         harness.evaluate("net.py", set={"evaluate.data.image_size": 16}, debug=True)
