@@ -7,6 +7,7 @@ import textwrap
 import unicodedata
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from itertools import groupby
 from pathlib import Path
 
@@ -36,6 +37,7 @@ CITE_MACROS = Path(__file__).parent / "templates" / "cite.tex"
 NUMBER_MACROS = Path(__file__).parent / "templates" / "table_numbers.tex"
 KEY_PREFIX = "harness:"
 NARROW_ROW = 54  # characters; a table with longer rows takes both columns of a paper that has two
+PAGE_ROWS = 40  # a float cannot break across pages, so a table with more rows continues in another
 HEADING_LINE = 11  # characters; a longer heading is broken into lines, unless its column is as wide
 
 
@@ -55,21 +57,34 @@ def _render_float(table: Table, label: str, split_before: Sequence[str]) -> str:
     is_narrow = len(parts) == 1 and _count_characters([*labels, *parts[0]]) <= NARROW_ROW
     environment = "table" if is_narrow else "table*"
     lines = [
-        f"% Needs \\usepackage{{{LATEX_PACKAGES}}}. The \\resizebox acts only if the table is wider than the text.",
-        f"\\begin{{{environment}}}[tbp]",
-        "  \\centering",
-        f"  \\caption{{{escape_latex(table.caption)}}}",
-        f"  \\label{{{label}}}",
-        "  \\footnotesize\\setlength{\\tabcolsep}{4pt}\\smallskip",
+        f"% Needs \\usepackage{{{LATEX_PACKAGES}}}. The \\resizebox acts only if the table is wider than the text."
     ]
-    for numbers in parts:
-        lines.append("  \\resizebox{\\ifdim\\width>\\linewidth\\linewidth\\else\\width\\fi}{!}{%")
-        lines += [f"  {line}" for line in _render_tabular(labels, numbers)]
-        lines[-1] += "}"
-        lines.append("  \\par\\medskip")
-    lines += [f"  {line}" for line in _render_legend(table)]
-    lines.append(f"\\end{{{environment}}}%")
+    for first in range(0, len(table.rows), PAGE_ROWS):
+        lines += [f"\\begin{{{environment}}}[tbp]", "  \\centering"]
+        if first == 0:
+            lines += [f"  \\caption{{{escape_latex(table.caption)}}}", f"  \\label{{{label}}}"]
+        else:
+            lines.append(f"  Table~\\ref{{{label}}}, continued.\\par")
+        lines.append("  \\footnotesize\\setlength{\\tabcolsep}{4pt}\\smallskip")
+        for numbers in parts:
+            tabular = _render_tabular(_cut_page(labels, first), _cut_page(numbers, first))
+            lines.append("  \\resizebox{\\ifdim\\width>\\linewidth\\linewidth\\else\\width\\fi}{!}{%")
+            lines += [f"  {line}" for line in tabular]
+            lines[-1] += "}"
+            lines.append("  \\par\\medskip")
+        if first + PAGE_ROWS >= len(table.rows):
+            lines += [f"  {line}" for line in _render_legend(table)]
+        lines.append(f"\\end{{{environment}}}%")
     return "\n".join(lines) + "\n"
+
+
+def _cut_page(columns: Sequence[Column], first: int) -> list[Column]:
+    """Return the rows of the page that begins with row `first`, which repeats the labels of its group."""
+    page = []
+    for column in columns:
+        top, *others = column.entries[first : first + PAGE_ROWS]
+        page.append(replace(column, entries=[replace(top, repeated=False), *others]))
+    return page
 
 
 def _split_columns(columns: Sequence[Column], split_before: Sequence[str]) -> list[list[Column]]:

@@ -108,6 +108,16 @@ def test_special_characters_and_many_settings_compile(table: Build, tmp_path: Pa
     assert not paper.overfull
 
 
+@pytest.mark.browser
+@needs_pdflatex
+@pytest.mark.parametrize("options", ["onecolumn", "twocolumn"])
+def test_no_row_of_a_long_table_runs_off_the_page(table: Build, tmp_path: Path, options: str) -> None:
+    names = [f"trial {number}" for number in range(100)]
+    write_table(with_rows(table(), "long", {"a": "Trial"}, [{"a": name} for name in names]), tmp_path)
+    assert [row[0] for row in read_rows((tmp_path / "tablelong.tex").read_text())][:100] == names
+    assert not compile_paper(tmp_path, "\\input{tablelong}", options).overfull
+
+
 @pytest.mark.parametrize(
     ("text", "latex"),
     [
