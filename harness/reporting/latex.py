@@ -56,9 +56,7 @@ def _render_float(table: Table, label: str, split_before: Sequence[str]) -> str:
     parts = _split_columns(list_number_columns(table), split_before)
     is_narrow = len(parts) == 1 and _count_characters([*labels, *parts[0]]) <= NARROW_ROW
     environment = "table" if is_narrow else "table*"
-    lines = [
-        f"% Needs \\usepackage{{{LATEX_PACKAGES}}}. The \\resizebox acts only if the table is wider than the text."
-    ]
+    lines = [f"% Needs \\usepackage{{{LATEX_PACKAGES}}}. The \\resizebox acts only on a table wider than the text."]
     for first in range(0, len(table.rows), PAGE_ROWS):
         lines += [f"\\begin{{{environment}}}[tbp]", "  \\centering"]
         if first == 0:

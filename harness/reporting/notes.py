@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from harness.config.cells import is_before_training
 from harness.core.redaction import escape_controls
@@ -49,10 +49,17 @@ def note_sections(table: Table) -> dict[str, list[str]]:
     return {heading: sentences for heading, sentences in sections.items() if sentences}
 
 
-def list_warnings(table: Table) -> list[str]:
-    """Return what the table does not show although it may change a conclusion; a collapse of all seeds outweighs it."""
-    numbers = [number for number in table.numbers.values() if number.collapsed + number.diverged < number.seeds_known]
+def list_warnings(table: Table, of_cells: Collection[str] = ()) -> list[str]:
+    """Return what the table does not show although it may change a conclusion, of some cells or by default of all.
+
+    A collapse of all seeds outweighs the rest.
+    """
+    shown = [number for number in table.numbers.values() if not of_cells or number.cell in of_cells]
+    numbers = [number for number in shown if number.collapsed + number.diverged < number.seeds_known]
     cells_by_problem = {}
+    if table.origin:  # for the runs in HARNESS_HOME, the command has said so already, with the remedy
+        changed = [number.cell for number in shown if number.cell in table.changed_code]
+        cells_by_problem["Computed by code that has changed since"] = changed
     for mark in ("not_finite", "trivial", "grid_edge"):
         cells_by_problem[MEANINGS[mark]] = [number.cell for number in numbers if mark in number.marks]
     measured = {number.cell for number in numbers if number.values}

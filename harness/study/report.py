@@ -154,6 +154,9 @@ def write_report(
         report.lines.append(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
     judgements = judge_findings(tables) if selection.request.findings else []
     _add_findings(report, judgements, selection.profile, folders, kept)
+    for name, table in tables.items():
+        if name not in written and (cells := _list_judged_cells(name, judgements)):
+            _add_warnings(report, table, cells)
     if selection.request.everything:
         papers = [name for name in selection.tables if selection.experiments[name].is_packaged]
         page = replace(build_page(papers), judgements=tuple(judgements))
@@ -170,6 +173,19 @@ def _add_findings(
     report.lines += ["", *render_findings_markdown(judgements, profile).split("\n")]
     if not kept or any(judgement.seeds for judgement in judgements):
         report.add_files("written", write_findings(judgements, profile, folders[judgements[0].finding.table]))
+
+
+def _list_judged_cells(table: str, judgements: Sequence[Judgement]) -> set[str]:
+    cells: set[str] = set()
+    for judgement in judgements:
+        if judgement.finding.table == table and judgement.seeds:
+            cells.update(judgement.finding.cells)
+    return cells
+
+
+def _add_warnings(report: Report, table: Table, of_cells: Collection[str] = ()) -> None:
+    """Add the warnings of a table that is not printed itself."""
+    report.lines += [f"Warning ({table.layout.name}): {warning}" for warning in list_warnings(table, of_cells)]
 
 
 def _write_paper_figures(
@@ -261,6 +277,7 @@ def write_paper(
         is_named = not (selection.request.everything and selection.experiments[name].is_packaged)
         if _are_finished(table.numbers.values()) or (is_named and table.has_results):
             shown.append(table)
+            _add_warnings(report, table)
         elif is_named or table.has_results:
             unfinished.append(name)
     if unfinished:

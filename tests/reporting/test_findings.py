@@ -79,7 +79,9 @@ def test_a_difference_of_differences_has_the_interval_of_the_paired_t_test(selec
     assert (judgement.low, judgement.high) == pytest.approx(stats.ttest_rel(*losses).confidence_interval())
 
 
-def test_one_recorded_seed_shows_its_difference_and_decides_only_collapse(own_checkout: Path) -> None:
+def test_one_recorded_seed_shows_its_difference_and_decides_only_collapse(
+    own_checkout: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     results = CHECKOUT / "docs" / "results" / "cpu-evening.json.gz"
     assert main(["report", "findings", "--profile", "cpu-evening", "--seeds", "1", "--from", str(results)]) == 0
     folder = own_checkout / "tables" / "built" / "cpu-evening-from-cpu-evening"
@@ -89,6 +91,7 @@ def test_one_recorded_seed_shows_its_difference_and_decides_only_collapse(own_ch
     assert (first["published"], first["low"], first["seeds"], first["verdict"]) == ("3.1", "", "1", "undecided")
     decided = [row for row in others if row["verdict"] in ("holds", "fails")]
     assert decided
+    assert "Warning (table5b)" in capsys.readouterr().out, "a judged probe has chosen the edge of its grid"
     assert all(row["collapsed"] for row in decided)
 
 

@@ -134,6 +134,13 @@ def test_collapses_are_those_of_our_runs_and_of_the_published_numbers(table: Bui
     assert not compare_collapses(table(results={}))
 
 
+def test_changed_code_is_a_warning_for_results_from_elsewhere(table: Build) -> None:
+    made = replace(table(), changed_code={"pred_ema_beta1": [0]}, origin="From a file.")
+    (warning,) = list_warnings(made)
+    assert warning.endswith(": BYOL + negatives.")
+    assert not list_warnings(made, of_cells=["byol"])
+
+
 def test_the_edge_of_a_grid_is_a_warning_unless_the_encoder_has_collapsed(table: Build) -> None:
     made = table()
     numbers = dict(made.numbers)
