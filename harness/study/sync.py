@@ -73,7 +73,7 @@ def send_files(expansions: Sequence[ExpandedTable], written: Sequence[Path], sit
                     files[path.name] = path.read_bytes()
             mlflow.send_files(expansion, files)
     except (OSError, TrackingError) as error:
-        print_notice(f"{error}; the next report sends the tables to MLflow")
+        print_notice(f"{error}; MLflow has the rows, but not the present definitions and tables")
 
 
 def sync_home(site: Site) -> int:
@@ -96,7 +96,7 @@ def sync_home(site: Site) -> int:
             continue
         if any(map(results.has_begun, expansion.replicates)):
             sent, copies = mlflow.sync_experiment(expansion, results, print_notice)
-            mlflow.send_files(expansion, _pack_definition(expansion))
+            send_files([expansion], (), site)
             total += sent
             unknown -= copies.keys()
     if unknown:  # the homes of earlier versions have no index

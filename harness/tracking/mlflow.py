@@ -44,6 +44,7 @@ os.environ.setdefault("GIT_PYTHON_REFRESH", "quiet")
 from mlflow import MlflowClient
 from mlflow.entities import Experiment, Metric, Param, Run, RunTag
 from mlflow.exceptions import MlflowException
+from mlflow.store.artifact.mlflow_artifacts_repo import MlflowArtifactsRepository
 from mlflow.store.entities import PagedList
 from sqlalchemy import Connection, Engine, NullPool, create_engine, event, text
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
@@ -68,6 +69,7 @@ CHARACTERS_PER_PARAMETER = 6000
 RUNS_PER_PAGE = 200  # a server can answer this within ten seconds
 SEND_ATTEMPTS = 4
 POSTGRES_LOCK_ID = 5_716_093  # any number that no other program uses
+SERVED_ARTIFACTS = re.compile(r"mlflow-artifacts:(/\w[\w.-]*)+")  # without a host, so on the server itself
 STATUS_BY_STATE = {
     "pending": "SCHEDULED",
     "running": "RUNNING",
@@ -270,6 +272,7 @@ class Mlflow:
         for library in ("alembic", "mlflow", "sqlalchemy"):
             logging.getLogger(library).setLevel(logging.CRITICAL)  # their errors reach the user as one sentence
         self.uri = uri
+        self._is_server = uri.startswith(("http://", "https://"))
         self._file = find_sqlite_file(uri)
         self._artifacts = (self._file.parent if self._file else home) / ARTIFACTS_FOLDER
         self._owner = "" if self._file else owner or _find_user()
@@ -357,13 +360,13 @@ class Mlflow:
             run_id: str = run.info.run_id
             if digests.items() <= run.data.tags.items():
                 return run_id
+            client.set_terminated(run_id)
             with tempfile.TemporaryDirectory() as temporary:
-                folder = self._find_local_artifacts(run) or Path(temporary)
+                folder = Path(temporary) if self._is_server else self._find_local_artifacts(run)
                 for name, content in files.items():
                     write_atomically(folder / name, content)
-                if not self._file:
-                    client.log_artifacts(run_id, temporary)
-            client.set_terminated(run_id)
+                if self._is_server:
+                    self._open_served_artifacts(run).log_artifacts(temporary)
             client.log_batch(run_id, tags=[RunTag(*item) for item in digests.items()])
             return run_id
 
@@ -400,9 +403,8 @@ class Mlflow:
         with self._connect(writes=True) as client:
             experiment = client.get_experiment_by_name(name)
             if experiment is None:
-                is_server = self.uri.startswith(("http://", "https://"))
                 try:
-                    return str(client.create_experiment(name, None if is_server else str(self._artifacts), tags))
+                    return str(client.create_experiment(name, None if self._is_server else str(self._artifacts), tags))
                 except MlflowException:
                     experiment = client.get_experiment_by_name(name)  # another command may have been faster
                     if experiment is None:
@@ -454,15 +456,24 @@ class Mlflow:
         return definitions
 
     def _read_artifact(self, run: Run, name: str) -> str:
-        with self._connect() as client, tempfile.TemporaryDirectory() as temporary:
-            if not self._file:
-                client.download_artifacts(run.info.run_id, name, temporary)
-            folder = self._find_local_artifacts(run) or Path(temporary)
+        with self._connect(), tempfile.TemporaryDirectory() as temporary:
+            if self._is_server:
+                self._open_served_artifacts(run).download_artifacts(name, temporary)
+            folder = Path(temporary) if self._is_server else self._find_local_artifacts(run)
+            if not shared_path_exists(folder / name):
+                raise TrackingError(f"{self._artifacts} lacks the artifacts of MLflow at {mask_secrets(self.uri)}")
             return (folder / name).read_text(encoding="utf-8", errors="replace")
 
-    def _find_local_artifacts(self, run: Run) -> Path | None:
-        """Return the artifacts' folder beside a SQLite file; that in a moved or foreign file could be anywhere."""
-        return self._artifacts / quote(run.info.run_id, safe="") / "artifacts" if self._file else None
+    def _find_local_artifacts(self, run: Run) -> Path:
+        """Return our own folder for a run's artifacts; the one that a moved or foreign database names may be any."""
+        return self._artifacts / quote(run.info.run_id, safe="") / "artifacts"
+
+    def _open_served_artifacts(self, run: Run) -> MlflowArtifactsRepository:
+        """Return a run's artifacts on the server; MLflow's client would go to any folder or host, with the password."""
+        if not SERVED_ARTIFACTS.fullmatch(run.info.artifact_uri):
+            where = f"MLflow at {mask_secrets(self.uri)}"
+            raise TrackingError(f"{where} keeps artifacts elsewhere than under mlflow-artifacts:/")
+        return MlflowArtifactsRepository(run.info.artifact_uri, self.uri)
 
     def _parse_rows(self, runs: Sequence[Run], warn: Warn) -> dict[str, Copy]:
         """Return the records in rows by their keys; of a run that is in several rows, the one that was sent last."""

@@ -307,3 +307,30 @@ def test_an_outage_gets_one_notice_and_does_not_end_the_sending(
     with BackgroundSync(site, plan, (), every_seconds=0.001):
         assert over.wait(60)
     assert len(capsys.readouterr().err.splitlines()) == notices
+
+
+@pytest.mark.parametrize("store", ["database", "server"])
+@pytest.mark.parametrize("location", ["file://{folder}", "http://{host}/a", "mlflow-artifacts://{host}/a"])
+def test_a_store_cannot_choose_where_artifacts_go(
+    site: Site, store: str, location: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    write_sweep()
+    assert main(SYNC) == 0
+    client = MlflowClient(site.tracking_uri)
+    folder = site.home / "elsewhere"
+    client.create_experiment("rates (laptop, ann)", location.format(folder=folder, host="evil.example"))
+    uri = "http://mlflow.example" if store == "server" else f"{site.tracking_uri}?timeout=5"
+    monkeypatch.setenv("MLFLOW_TRACKING_URI", uri)
+    monkeypatch.setenv("MLFLOW_TRACKING_USERNAME", "ann")
+    monkeypatch.setattr("harness.tracking.mlflow.MlflowClient", lambda _: client)
+    monkeypatch.setattr("requests.Session.request", lambda *request, **_: pytest.fail(f"{request} was sent"))
+    assert main(["report", "rates"]) == 0
+    assert not folder.exists()
+    assert len(find_runs(site, "rates (laptop, ann)")) == 2
+    assert ("mlflow-artifacts:/" in capsys.readouterr().err) == (store == "server")
+
+    (files,) = find_runs(site, "rates (laptop, ann)", "attributes.run_name = 'definition and tables'")
+    (own,) = find_runs(site, condition="attributes.run_name = 'definition and tables'")
+    for tag, value in own.data.tags.items():
+        client.set_tag(files.info.run_id, tag, value)
+    assert ("rates" in Mlflow(uri, site.home).read_definitions("laptop", print)) == (store == "database")
