@@ -54,6 +54,7 @@ from harness.core.atomic_write import link_once, temporary_path, write_atomicall
 from harness.core.redaction import escape_controls, mask_secrets
 from harness.core.storage_failures import make_folder, shared_path_exists
 from harness.specs.metrics import is_test_metric
+from harness.tracking.inputs import OUTDATED
 from harness.tracking.metric_log import MetricLog, MetricPoint
 from harness.tracking.record import Record, RecordError, parse_record
 from harness.tracking.results import DEFINITION_FILE, Copy, Results, TrackingError, list_scores
@@ -61,6 +62,7 @@ from harness.tracking.sqlite_file import ARTIFACTS_FOLDER, SQLITE_PREFIX, connec
 
 ROW_TAG = "harness.row"  # identifies a row, which people may rename
 RECORDS_TAG = "harness.records"  # JSON, in numbered parts
+OUTDATED_TAG = "harness.outdated"  # the keys of those runs; only their home can compare them with the datasets
 FILES_ROW = "definition and tables"
 VIEW_NAME = "harness"
 CHARTED_CURVES = ("pretrain.loss", "pretrain.spread")
@@ -138,6 +140,7 @@ def build_row(expansion: ExpandedTable, replicate: CellReplicate, results: Resul
         "state": state,
         "collapsed": str(any(record.flags.get("collapsed") for record in finished)),
         "error": " ".join(record.error for record in records.values() if record.error)[:CHARACTERS_PER_TAG],
+        OUTDATED_TAG: " ".join(key for key in records if results.state(key) == OUTDATED),
         **_pack_records(records.values()),
         # changes with new points, and is sent last, so that it shows that everything else has arrived
         "harness.stamp": _digest(repr((sorted(scores), [_measure_log(log) for _, log in logs.values()])).encode()),
@@ -487,7 +490,8 @@ class Mlflow:
             for record in records:
                 names = [name for name in run.data.metrics if name.startswith(f"{record.kind}.")]
                 read_curve = partial(self._read_curve, run.info.run_id, names)
-                copies[record.key] = Copy(record, run.info.experiment_id, run.info.run_id, read_curve)
+                is_outdated = record.key in run.data.tags.get(OUTDATED_TAG, "").split()
+                copies[record.key] = Copy(record, run.info.experiment_id, run.info.run_id, read_curve, is_outdated)
         return copies
 
     def _read_curve(self, run_id: str, names: Sequence[str]) -> list[MetricPoint]:

@@ -30,6 +30,7 @@ class Copy:
     experiment_id: str
     run_id: str
     read_curve: Callable[[], list[MetricPoint]] = list  # needed only if the record is not at hand
+    is_outdated: bool = False  # when it was sent
 
 
 class Results:
@@ -81,6 +82,8 @@ class Results:
         record = self.record(key)
         if record is None:
             return "pending"
+        if key in self.copies and self.copies[key].is_outdated and self.read_record(key) is None:
+            return OUTDATED
         return OUTDATED if self._check.is_outdated(record) else record.state
 
     def finished(self, keys: Iterable[str]) -> list[Record]:

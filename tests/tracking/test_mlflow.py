@@ -334,3 +334,17 @@ def test_a_store_cannot_choose_where_artifacts_go(
     for tag, value in own.data.tags.items():
         client.set_tag(files.info.run_id, tag, value)
     assert ("rates" in Mlflow(uri, site.home).read_definitions("laptop", print)) == (store == "database")
+
+
+def test_mlflow_alone_leaves_out_what_a_new_dataset_has_outdated(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    first, _ = write_sweep().replicates
+    images = "dataset:cifar10:1:official:32:test"
+    write_run(site.runs, first.evaluation, updates=(), results={VALID_TOP1: 99.0}, inputs={images: "old"})
+    assert main(SYNC) == 0
+    with monkeypatch.context() as patch:
+        patch.setattr("harness.tracking.inputs.read_dataset_digests", lambda *_: {images: "new"})
+        assert main(SYNC) == 0
+        recorded = harness.results("rates")
+    alone = harness.results("rates", source=site.tracking_uri)
+    assert alone.query("metric == @VALID_TOP1")["value"].dropna().tolist() == [20.0]
+    assert alone.equals(recorded)
