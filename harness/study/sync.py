@@ -23,7 +23,7 @@ from harness.study.definitions import pack_definitions
 from harness.study.saving import is_superseded
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import DEFINITION_FILE, Copy, Results, TrackingError, read_results
-from harness.tracking.run_index import list_keys, read_all_indexes
+from harness.tracking.run_index import list_keys, list_seeds, read_all_indexes
 from harness.tracking.sqlite_file import find_sqlite_file
 
 if TYPE_CHECKING:
@@ -82,8 +82,6 @@ def sync_home(site: Site) -> int:
     keys = site.runs.keys()
     results = read_results(site.runs, keys, warn=print_notice)
     records = list(filter(None, map(results.record, keys)))
-    # a command may have asked for more seeds than an experiment declares
-    seeds = {record.spec["seed"] for record in records if isinstance(record.spec.get("seed"), int)}
     indexes = read_all_indexes(site.home)
     unknown = {record.key for record in records if record.kind != "imported"}
     unknown = unknown.difference(*map(list_keys, indexes.values()))
@@ -91,7 +89,12 @@ def sync_home(site: Site) -> int:
     total = 0
     for profile, name in sorted({*indexes, *mlflow.list_experiments()}):
         try:
-            expansion = expand_experiment(find_experiment(name), profile, also=seeds)
+            experiment = find_experiment(name)
+            # a command may have asked for more seeds; lower ones may be those with which a search has chosen
+            seeds = list_seeds(indexes.get((profile, name), {}))
+            expansion = expand_experiment(
+                experiment, profile, also=[one for one in seeds if one > max(experiment.seeds)]
+            )
         except ConfigError:  # it was never saved here, has been deleted, or no longer fits this profile
             continue
         if any(map(results.has_begun, expansion.replicates)):

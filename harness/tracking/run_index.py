@@ -56,6 +56,11 @@ def list_keys(index: Index) -> set[str]:
     return set().union(*index.values())
 
 
+def list_seeds(index: Index) -> set[int]:
+    seeds = [name.rpartition(":")[2] for name in index]
+    return {int(seed) for seed in seeds if seed.isdecimal()}
+
+
 def _index_file(home: Path, profile: str, experiment: str) -> Path:
     return home / INDEX_FOLDER / profile / f"{experiment}.json"
 

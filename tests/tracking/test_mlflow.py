@@ -7,6 +7,7 @@ import math
 import os
 import shutil
 import threading
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -16,10 +17,13 @@ from mlflow.entities import Run
 
 import harness
 from harness.cli import main
+from harness.config.expand import expand_experiment
 from harness.launch.site import Site, read_site
+from harness.study.saving import save_experiment
 from harness.study.sync import BackgroundSync
 from harness.tracking.mlflow import Mlflow
 from harness.tracking.results import Results, TrackingError
+from harness.tracking.run_index import add_to_index
 from tests.support.programs.ports import free_port
 from tests.support.small_disk import mount_small_disk
 from tests.support.stress.mlflow_points import compare_with_mlflow
@@ -348,3 +352,11 @@ def test_mlflow_alone_leaves_out_what_a_new_dataset_has_outdated(site: Site, mon
     alone = harness.results("rates", source=site.tracking_uri)
     assert alone.query("metric == @VALID_TOP1")["value"].dropna().tolist() == [20.0]
     assert alone.equals(recorded)
+
+
+def test_an_experiment_gets_no_rows_for_the_seeds_of_another(site: Site) -> None:
+    best = replace(write_sweep(seeds=4).experiment, name="best", seeds=(1,), seed_count=None, test="all")
+    save_experiment(best, expand_experiment(best, "laptop"))
+    add_to_index(site.home, expand_experiment(replace(best, seed_count=2), "laptop"))
+    assert main(SYNC) == 0
+    assert {row.data.params["seed"] for row in find_runs(site, "best (laptop)")} == {"1", "2"}
