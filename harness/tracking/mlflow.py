@@ -56,7 +56,7 @@ from harness.core.storage_failures import make_folder, shared_path_exists
 from harness.specs.metrics import is_test_metric
 from harness.tracking.inputs import OUTDATED
 from harness.tracking.metric_log import MetricLog, MetricPoint
-from harness.tracking.record import Record, RecordError, parse_record
+from harness.tracking.record import FINISHED_STATES, Record, RecordError, parse_record
 from harness.tracking.results import DEFINITION_FILE, Copy, Results, TrackingError, list_scores
 from harness.tracking.sqlite_file import ARTIFACTS_FOLDER, SQLITE_PREFIX, connection_uri, find_sqlite_file, take_turn
 
@@ -207,6 +207,21 @@ def _is_complete(run: Run, row: Row) -> bool:
     )
 
 
+def _has_only_copy(run: Run, row: Row) -> bool:
+    """Return whether MLflow has this row finished, with a run that the home lacks, and nobody has retired it."""
+    is_same = run.data.params.get("evaluation_key") == row.parameters["evaluation_key"]
+    is_retired = any(record.state == "retired" for record in row.records.values())
+    if not is_same or is_retired or run.data.tags.get("state") not in FINISHED_STATES:
+        return False
+    return not _list_sent_runs(run) <= row.records.keys()
+
+
+def _list_sent_runs(run: Run) -> set[str]:
+    """Return the keys of a row's encoder and evaluation, as far as they had begun when it was sent."""
+    parameters = run.data.params
+    return {parameters.get(f"{role}_key", "") for role in ("encoder", "evaluation") if f"{role}_attempt" in parameters}
+
+
 def _can_be_completed(run: Run, row: Row, parameters: Mapping[str, str], curves: Collection[Metric]) -> bool:
     scores = run.data.metrics.keys() - {metric.key for metric in curves}
     has_right_scores = all(_has_score(run, name, row) for name in scores)
@@ -286,7 +301,7 @@ class Mlflow:
     def sync_experiment(self, expansion: ExpandedTable, results: Results, warn: Warn) -> tuple[int, dict[str, Copy]]:
         """Send the rows that differ from their records; return their number, and where MLflow has each run.
 
-        The rows of which this home has no record are returned too, with MLflow's records.
+        The rows whose records this home lacks are returned too, with MLflow's records.
         """
         has_begun = any(map(results.has_begun, expansion.replicates))
         experiment_id = self._open_experiment(expansion) if has_begun else self._find_experiment_id(expansion)
@@ -305,6 +320,9 @@ class Mlflow:
             with _warn_if_unreadable(warn):
                 row = build_row(expansion, replicate, results)
                 if row is None:
+                    continue
+                if kept := [run for run in runs if _has_only_copy(run, row)]:
+                    elsewhere += kept
                     continue
                 if len(runs) == 1 and _is_complete(runs[0], row):
                     run_id = runs[0].info.run_id
@@ -331,6 +349,8 @@ class Mlflow:
 
         def send(client: MlflowClient) -> str:
             run = _find_only_run(client, experiment_id, row.name)
+            if run and _has_only_copy(run, row):
+                return str(run.info.run_id)
             if run and not _can_be_completed(run, row, parameters, curves):
                 client.delete_run(run.info.run_id)
                 run = None

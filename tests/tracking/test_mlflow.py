@@ -22,6 +22,7 @@ from harness.launch.site import Site, read_site
 from harness.study.saving import save_experiment
 from harness.study.sync import BackgroundSync
 from harness.tracking.mlflow import Mlflow
+from harness.tracking.record import RunState
 from harness.tracking.results import Results, TrackingError
 from harness.tracking.run_index import add_to_index
 from tests.support.programs.ports import free_port
@@ -360,3 +361,20 @@ def test_an_experiment_gets_no_rows_for_the_seeds_of_another(site: Site) -> None
     add_to_index(site.home, expand_experiment(replace(best, seed_count=2), "laptop"))
     assert main(SYNC) == 0
     assert {row.data.params["seed"] for row in find_runs(site, "best (laptop)")} == {"1", "2"}
+
+
+@pytest.mark.parametrize("state", ["running", "done"])
+def test_a_home_with_only_the_pretraining_keeps_the_finished_row(site: Site, state: RunState) -> None:
+    expansion = write_sweep()
+    first = expansion.replicates[0]
+    assert main(SYNC) == 0
+    shutil.rmtree(site.runs.path)
+    write_run(site.runs, first.encoder, state)
+    Mlflow(site.tracking_uri, site.home).send_rows(expansion, [first], Results(site.runs), pytest.fail)
+    report = harness.Study("rates").report()
+    assert [(row.info.status, row.data.metrics.get(VALID_TOP1)) for row in find_runs(site)] == [
+        ("FINISHED", 10.0),
+        ("FINISHED", 20.0),
+    ]
+    (table,) = report.tables.values()
+    assert table.numbers[first.cell, VALID_TOP1].values == {0: 10.0}
