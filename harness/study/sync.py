@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from harness.tracking.mlflow import Mlflow
 
 RUNS_PER_TURN = 16  # of the runs that are executed, so that shared storage gets few requests
+STOP_TIMEOUT_S = 15.0  # for the row that is being sent when the runs end
 TABLE_ENDINGS = (".csv", ".md", ".tex", ".svg", ".html")  # PDF files differ each time that they are written
 
 
@@ -160,15 +161,18 @@ class BackgroundSync:
 
     def __exit__(self, *error: object) -> None:
         self._stop.set()
-        self._thread.join()
+        self._thread.join(STOP_TIMEOUT_S)
 
     def send(self) -> None:
         """Send the rows of the runs whose turn it is."""
         due = [key for key in self._waiting if key in self._begun][:RUNS_PER_TURN]
         results = read_results(self._site.runs, due, warn=self._warn_once)
         for expansion in self._expansions:
-            if replicates := [one for one in expansion.replicates if not set(due).isdisjoint(one.keys)]:
-                self._mlflow.send_rows(expansion, replicates, results, self._warn_once)
+            for replicate in expansion.replicates:
+                if self._stop.is_set():
+                    return
+                if not set(due).isdisjoint(replicate.keys):
+                    self._mlflow.send_rows(expansion, [replicate], results, self._warn_once)
         for key in due:
             self._waiting.remove(key)
             record = results.record(key)

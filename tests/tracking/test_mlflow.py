@@ -378,3 +378,22 @@ def test_a_home_with_only_the_pretraining_keeps_the_finished_row(site: Site, sta
     ]
     (table,) = report.tables.values()
     assert table.numbers[first.cell, VALID_TOP1].values == {0: 10.0}
+
+
+def test_the_end_of_the_runs_does_not_wait_for_a_hanging_mlflow(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    keys = write_sweep(finished=False).runs()
+    hangs, answers = threading.Event(), threading.Event()
+    answered = []
+
+    def hang(*_: object) -> None:
+        hangs.set()
+        answered.append(answers.wait(20))
+
+    monkeypatch.setattr(Mlflow, "send_rows", hang)
+    monkeypatch.setattr("harness.study.sync.STOP_TIMEOUT_S", 0.0)
+    with BackgroundSync(site, harness.Study("rates").plan().plan, keys, every_seconds=0.001):
+        assert hangs.wait(60)
+        (thread,) = (one for one in threading.enumerate() if one.name == "sync")
+    answers.set()
+    thread.join()
+    assert answered == [True], "the second row is left to the report"
