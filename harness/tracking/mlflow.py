@@ -87,6 +87,10 @@ Warn = Callable[[str], None]
 Item = TypeVar("Item")
 
 
+class RefusedError(TrackingError):
+    """Raised if MLflow answers, but does not take a row."""
+
+
 @dataclass(frozen=True)
 class Row:
     """One cell and seed as MLflow should show it; `logs` has the curves of its encoder and of its evaluation."""
@@ -129,7 +133,7 @@ def build_row(expansion: ExpandedTable, replicate: CellReplicate, results: Resul
         ended_unix_ms = round(1000 * (record.ended_unix_s or record.started_unix_s))
         for metric, value in list_scores(record).items():
             if not (is_test_metric(metric) and _hides_test_results(expansion)):
-                column = re.sub(r"^pretrain\.", "final.", metric)  # its curve has the name already
+                column = re.sub(r"^pretrain\.", "final.", _name_metric(metric))  # its curve has the name already
                 scores[column] = Metric(column, value, ended_unix_ms, 0)
 
     settings = {**expansion.cell_settings[replicate.cell], "cell": replicate.cell, "seed": replicate.seed}
@@ -151,6 +155,11 @@ def build_row(expansion: ExpandedTable, replicate: CellReplicate, results: Resul
 
 def _name_row(replicate: CellReplicate) -> str:
     return f"{replicate.cell}/seed{replicate.seed}"
+
+
+def _name_metric(name: str) -> str:
+    """Replace the characters that MLflow refuses, as in a custom method's `acc@1`."""
+    return re.sub(r"[^\w./: -]", "_", name)
 
 
 def _hides_test_results(expansion: ExpandedTable) -> bool:
@@ -194,7 +203,8 @@ def _read_curves(row: Row) -> tuple[dict[str, str], list[Metric]]:
         points, drop_count = log.history()
         versions[f"{role}_attempt"] = f"{record.started_unix_s!r}/{drop_count}"
         for point in points:
-            metrics += [Metric(name, value, point.time_unix_ms, point.step) for name, value in point.metrics.items()]
+            for name, value in point.metrics.items():
+                metrics.append(Metric(_name_metric(name), value, point.time_unix_ms, point.step))
     return versions, metrics
 
 
@@ -317,7 +327,7 @@ class Mlflow:
             if not results.has_begun(replicate):
                 elsewhere += [run for run in runs if run.data.params.get("evaluation_key") == replicate.evaluation_key]
                 continue
-            with _warn_if_unreadable(warn):
+            with _skip_faulty_row(warn):
                 row = build_row(expansion, replicate, results)
                 if row is None:
                     continue
@@ -339,7 +349,7 @@ class Mlflow:
         """Send a few rows, without listing all others."""
         experiment_id = self._open_experiment(expansion)
         for replicate in replicates:
-            with _warn_if_unreadable(warn):
+            with _skip_faulty_row(warn):
                 if row := build_row(expansion, replicate, results):
                     self._send_row(experiment_id, row)
 
@@ -369,7 +379,7 @@ class Mlflow:
             client.log_batch(run_id, tags=[RunTag(*item) for item in tags.items()])
             return run_id
 
-        return self._repeat_on_conflict(send)
+        return self._repeat_on_conflict(row.name, send)
 
     def send_files(self, expansion: ExpandedTable, files: Mapping[str, bytes]) -> None:
         """Make files the artifacts of an experiment, by their names, unless MLflow has no row of it."""
@@ -393,7 +403,7 @@ class Mlflow:
             client.log_batch(run_id, tags=[RunTag(*item) for item in digests.items()])
             return run_id
 
-        self._repeat_on_conflict(send)
+        self._repeat_on_conflict(FILES_ROW, send)
 
     def delete_rows(self, keys: Collection[str]) -> None:
         """Delete the rows whose encoder or evaluation is one of these runs."""
@@ -403,7 +413,7 @@ class Mlflow:
                     with self._connect(writes=True) as client:
                         client.delete_run(run.info.run_id)
 
-    def _repeat_on_conflict(self, send: Callable[[MlflowClient], str]) -> str:
+    def _repeat_on_conflict(self, name: str, send: Callable[[MlflowClient], str]) -> str:
         """Send a row; try again if another command has deleted it or has set its parameters meanwhile."""
         with self._connect(writes=True) as client:
             for _ in range(SEND_ATTEMPTS - 1):
@@ -412,7 +422,13 @@ class Mlflow:
                 except MlflowException as error:
                     if error.error_code not in ("INVALID_PARAMETER_VALUE", "BAD_REQUEST"):
                         raise
-            return send(client)
+            try:
+                return send(client)
+            except MlflowException as error:
+                if error.error_code != "INVALID_PARAMETER_VALUE":
+                    raise
+                reason = textwrap.shorten(mask_secrets(error), 120)
+                raise RefusedError(f"MLflow at {mask_secrets(self.uri)} refuses the row {name}: {reason}") from error
 
     def _open_experiment(self, expansion: ExpandedTable) -> str:
         """Return the id of an experiment, which is created or restored if necessary."""
@@ -594,10 +610,10 @@ def _digest(content: bytes) -> str:
 
 
 @contextmanager
-def _warn_if_unreadable(warn: Warn) -> Iterator[None]:
+def _skip_faulty_row(warn: Warn) -> Iterator[None]:
     try:
         yield
-    except RecordError as error:
+    except (RecordError, RefusedError) as error:
         warn(str(error))
     except OSError as error:  # shared storage fails now and then
         warn(f"{error.filename} cannot be read at the moment ({error.strerror}); MLflow gets its run later")

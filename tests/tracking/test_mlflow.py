@@ -397,3 +397,16 @@ def test_the_end_of_the_runs_does_not_wait_for_a_hanging_mlflow(site: Site, monk
     answers.set()
     thread.join()
     assert answered == [True], "the second row is left to the report"
+
+
+def test_an_odd_name_of_a_metric_keeps_no_other_row_from_mlflow(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
+    refused, renamed, _ = write_sweep((0.1, 0.2, 0.3)).replicates
+    site.runs.metric_log(refused.encoder_key).append(4, {"pretrain.a//b": 1.0})
+    site.runs.metric_log(renamed.encoder_key).append(4, {"pretrain.acc@1": 2.0})
+    write_run(site.runs, renamed.encoder, updates=(), results={"pretrain.acc@1": 3.0})
+    assert main(SYNC) == 0
+    rows = find_runs(site, condition="attributes.status = 'FINISHED' AND params.seed != ''")
+    assert [row.data.metrics[VALID_TOP1] for row in rows] == [20.0, 30.0]
+    assert (rows[0].data.metrics["pretrain.acc_1"], rows[0].data.metrics["final.acc_1"]) == (2.0, 3.0)
+    (notice,) = capsys.readouterr().err.splitlines()
+    assert refused.cell in notice
