@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import threading
+import time
 from collections.abc import Collection, Container, Iterable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
     from harness.tracking.mlflow import Mlflow
 
 RUNS_PER_TURN = 16  # of the runs that are executed, so that shared storage gets few requests
+REPORT_SENDING_S = 60.0  # after this, a report writes its tables and leaves the other rows for later
 STOP_TIMEOUT_S = 15.0  # for the row that is being sent when the runs end
 TABLE_ENDINGS = (".csv", ".md", ".tex", ".svg", ".html")  # PDF files differ each time that they are written
 
@@ -50,13 +52,20 @@ def sync_results(plan: Plan, site: Site) -> Results:
         return results
     mlflow = open_mlflow(site)
     copies: dict[str, Copy] = {}
+    deadline = time.monotonic() + REPORT_SENDING_S
+    postponed = 0
     try:
         for expansion in expansions:
-            _, found = mlflow.sync_experiment(expansion, results, print_notice)
-            copies |= found
+            synced = mlflow.sync_experiment(expansion, results, print_notice, deadline)
+            copies |= synced.copies
+            postponed += synced.postponed
     except TrackingError as error:
         print_notice(f"{error}; reporting from {site.runs.path}, and `harness mlflow sync` updates MLflow later")
         return results
+    if postponed:
+        print_notice(
+            f"MLflow still lacks {pluralize(postponed, 'row')} of these tables; `harness mlflow sync` sends all"
+        )
     if elsewhere := [key for key in copies if results.read_record(key) is None]:
         folder = display_path(site.runs.path)
         print_notice(f"{folder} lacks {pluralize(len(elsewhere), 'run')}, for which the tables show what MLflow has")
@@ -74,7 +83,7 @@ def send_files(expansions: Sequence[ExpandedTable], written: Sequence[Path], sit
                     files[path.name] = path.read_bytes()
             mlflow.send_files(expansion, files)
     except (OSError, TrackingError) as error:
-        print_notice(f"{error}; MLflow has the rows, but not the present definitions and tables")
+        print_notice(f"{error}; MLflow lacks the present definitions and tables")
 
 
 def sync_home(site: Site) -> int:
@@ -99,10 +108,10 @@ def sync_home(site: Site) -> int:
         except ConfigError:  # it was never saved here, has been deleted, or no longer fits this profile
             continue
         if any(map(results.has_begun, expansion.replicates)):
-            sent, copies = mlflow.sync_experiment(expansion, results, print_notice)
+            synced = mlflow.sync_experiment(expansion, results, print_notice)
             send_files([expansion], (), site)
-            total += sent
-            unknown -= copies.keys()
+            total += synced.sent
+            unknown -= synced.copies.keys()
     if unknown:  # the homes of earlier versions have no index
         remedy = "`harness report NAME` sends those of an experiment"
         print_notice(f"the home does not know the experiments of {pluralize(len(unknown), 'run')}; {remedy}")

@@ -70,6 +70,7 @@ CHARACTERS_PER_TAG = 5000  # every store accepts this many
 CHARACTERS_PER_PARAMETER = 6000
 RUNS_PER_PAGE = 200  # a server can answer this within ten seconds
 SEND_ATTEMPTS = 4
+ROWS_TO_ANNOUNCE = 50  # fewer take only seconds
 POSTGRES_LOCK_ID = 5_716_093  # any number that no other program uses
 SERVED_ARTIFACTS = re.compile(r"mlflow-artifacts:(/\w[\w.-]*)+")  # without a host, so on the server itself
 STATUS_BY_STATE = {
@@ -110,6 +111,18 @@ class Row:
     @property
     def ended_unix_ms(self) -> int:
         return round(1000 * max(record.ended_unix_s or record.started_unix_s for record in self.records.values()))
+
+    def list_copies(self, experiment_id: str, run_id: str) -> dict[str, Copy]:
+        return {key: Copy(record, experiment_id, run_id) for key, record in self.records.items()}
+
+
+@dataclass
+class Synced:
+    """Where MLflow has each run of an experiment, also those that the home lacks, and how many rows were sent."""
+
+    copies: dict[str, Copy]
+    sent: int = 0
+    postponed: int = 0
 
 
 def build_row(expansion: ExpandedTable, replicate: CellReplicate, results: Results) -> Row | None:
@@ -308,20 +321,19 @@ class Mlflow:
 
     # Sending
 
-    def sync_experiment(self, expansion: ExpandedTable, results: Results, warn: Warn) -> tuple[int, dict[str, Copy]]:
-        """Send the rows that differ from their records; return their number, and where MLflow has each run.
-
-        The rows whose records this home lacks are returned too, with MLflow's records.
-        """
+    def sync_experiment(
+        self, expansion: ExpandedTable, results: Results, warn: Warn, deadline: float = math.inf
+    ) -> Synced:
+        """Send the rows that differ from their records, until `time.monotonic()` reaches the deadline."""
         has_begun = any(map(results.has_begun, expansion.replicates))
         experiment_id = self._open_experiment(expansion) if has_begun else self._find_experiment_id(expansion)
         if experiment_id is None:
-            return 0, {}
+            return Synced({})
         stored = defaultdict[str, list[Run]](list)
         for run in self._search_runs(experiment_id):
             stored[run.data.tags.get(ROW_TAG, "")].append(run)
 
-        sent, copies, elsewhere = 0, {}, []
+        copies, elsewhere, due = {}, [], []
         for replicate in expansion.replicates:
             runs = stored[_name_row(replicate)]
             if not results.has_begun(replicate):
@@ -333,15 +345,26 @@ class Mlflow:
                     continue
                 if kept := [run for run in runs if _has_only_copy(run, row)]:
                     elsewhere += kept
-                    continue
-                if len(runs) == 1 and _is_complete(runs[0], row):
-                    run_id = runs[0].info.run_id
+                elif len(runs) == 1 and _is_complete(runs[0], row):
+                    copies |= row.list_copies(experiment_id, runs[0].info.run_id)
                 else:
-                    run_id = self._send_row(experiment_id, row)
-                    sent += 1
-                for key, record in row.records.items():
-                    copies[key] = Copy(record, experiment_id, run_id)
-        return sent, self._parse_rows(elsewhere, warn) | copies
+                    due.append(row)
+
+        if len(due) >= ROWS_TO_ANNOUNCE and time.monotonic() < deadline:
+            warn(f"sending {len(due)} rows of {expansion.name} to MLflow")
+        synced = self._send_until(deadline, experiment_id, due, warn)
+        return replace(synced, copies=self._parse_rows(elsewhere, warn) | copies | synced.copies)
+
+    def _send_until(self, deadline: float, experiment_id: str, rows: Sequence[Row], warn: Warn) -> Synced:
+        synced = Synced({})
+        for row in rows:
+            if time.monotonic() >= deadline:
+                synced.postponed += 1
+                continue
+            with _skip_faulty_row(warn):
+                synced.copies |= row.list_copies(experiment_id, self._send_row(experiment_id, row))
+                synced.sent += 1
+        return synced
 
     def send_rows(
         self, expansion: ExpandedTable, replicates: Sequence[CellReplicate], results: Results, warn: Warn

@@ -7,8 +7,10 @@ import math
 import os
 import shutil
 import threading
+import time
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -410,3 +412,24 @@ def test_an_odd_name_of_a_metric_keeps_no_other_row_from_mlflow(site: Site, caps
     assert (rows[0].data.metrics["pretrain.acc_1"], rows[0].data.metrics["final.acc_1"]) == (2.0, 3.0)
     (notice,) = capsys.readouterr().err.splitlines()
     assert refused.cell in notice
+
+
+def test_a_report_announces_many_rows_and_leaves_the_late_ones_to_sync(
+    site: Site, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    write_sweep((0.1, 0.2, 0.3))
+    clock = SimpleNamespace(monotonic=lambda: 3600.0 * len(sent), time_ns=time.time_ns)  # a row takes an hour
+    sent: list[object] = []
+    monkeypatch.setattr(MlflowClient, "set_terminated", lambda *row: sent.append(row))
+    monkeypatch.setattr("harness.tracking.mlflow.time", clock)
+    monkeypatch.setattr("harness.study.sync.time", clock)
+    monkeypatch.setattr("harness.tracking.mlflow.ROWS_TO_ANNOUNCE", 3)
+    assert main(["report", "rates"]) == 0
+    assert len(find_runs(site)) == 1
+    assert "30.0" in (site.home / "experiments/rates/laptop/rates.md").read_text()
+    announcement, rest = capsys.readouterr().err.splitlines()
+    assert "3 rows" in announcement
+    assert "2 rows" in rest
+    assert "harness mlflow sync" in rest
+    assert main(SYNC) == 0
+    assert len(find_runs(site)) == 3
