@@ -60,7 +60,7 @@ from harness.study.running import check_custom_methods, execute_missing, plan_ex
 from harness.study.saving import FileCopies, describe_saving, is_superseded, list_changes, save_experiment
 from harness.study.search import declare_best, describe_later_runs, describe_winners
 from harness.study.selection import Request, Selection, Target, select_experiments, select_request
-from harness.study.sync import send_files, sync_results
+from harness.study.sync import fetch_results, send_files, sync_results
 from harness.tracking.results import Results, read_results
 from harness.tracking.run_index import add_to_index
 
@@ -285,7 +285,7 @@ class Study:
         its 95 % interval from `difference_low` to `difference_high`.
         """
         self._require_runs("tabulate")
-        results = self._read_records()
+        results = self._read_reported()
         expansions = [resolve_best_baseline(one, results) for one in self.selection.expansions]
         return tabulate_differences(expansions, tabulate_with_settings(expansions, results))
 
@@ -297,7 +297,7 @@ class Study:
         import pandas as pd  # noqa: PLC0415  # a plan should not wait for it
 
         self._require_runs("tabulate")
-        results = self._read_records()
+        results = self._read_reported()
         return pd.concat([tabulate_curves(one, results) for one in self.selection.expansions], ignore_index=True)
 
     def report(self, *, pdf: bool = False, columns: int = 1) -> Report:
@@ -327,6 +327,12 @@ class Study:
         if not source and results.uri:
             send_files(selection.expansions, report.files, self.site)
         return report
+
+    def _read_reported(self) -> Results:
+        """Return the results that a report would show, with its warnings."""
+        if self._source:
+            return self._source.results
+        return fetch_results(self._plan_and_warn(self.selection.expansions, measured=False), self.site)
 
     def _read_home(self) -> tuple[Plan | None, Results]:
         """Return the plan of all cells and their results; if the storage fails, only the results that can be read."""

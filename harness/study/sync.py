@@ -44,8 +44,7 @@ def open_mlflow(site: Site) -> Mlflow:
 
 def sync_results(plan: Plan, site: Site) -> Results:
     """Send MLflow what is new, and return its results; if it does not answer, those of the records, with a notice."""
-    # the plan has already warned of unreadable records
-    results = read_results(site.runs, [run.key for run in plan.runs if run.status != "unreadable"], warn=print_notice)
+    results = _read_planned(plan, site)
     expansions = _list_named(plan.expansions)
     has_begun = any(any(map(results.has_begun, expansion.replicates)) for expansion in expansions)
     if not expansions or (_is_empty(site) and not has_begun):
@@ -66,10 +65,35 @@ def sync_results(plan: Plan, site: Site) -> Results:
         print_notice(
             f"MLflow still lacks {pluralize(postponed, 'row')} of these tables; `harness mlflow sync` sends all"
         )
+    return _add_copies(results, copies, site)
+
+
+def fetch_results(plan: Plan, site: Site) -> Results:
+    """Return the results that `sync_results` does, but send nothing, and ask MLflow only if the home lacks a run."""
+    results = _read_planned(plan, site)
+    if _is_empty(site) or all(results.read_record(run.key) for run in plan.runs):
+        return results
+    mlflow = open_mlflow(site)
+    copies: dict[str, Copy] = {}
+    try:
+        for expansion in _list_named(plan.expansions):
+            copies |= mlflow.read_lacking(expansion, results, print_notice)
+    except TrackingError as error:
+        print_notice(f"{error}; reading only {site.runs.path}")
+        return results
+    return _add_copies(results, copies, site)
+
+
+def _read_planned(plan: Plan, site: Site) -> Results:
+    keys = [run.key for run in plan.runs if run.status != "unreadable"]  # the plan has already warned of these
+    return read_results(site.runs, keys, warn=print_notice)
+
+
+def _add_copies(results: Results, copies: dict[str, Copy], site: Site) -> Results:
     if elsewhere := [key for key in copies if results.read_record(key) is None]:
         folder = display_path(site.runs.path)
         print_notice(f"{folder} lacks {pluralize(len(elsewhere), 'run')}, for which the tables show what MLflow has")
-    return results.with_copies(copies, mlflow.uri)
+    return results.with_copies(copies, site.tracking_uri)
 
 
 def send_files(expansions: Sequence[ExpandedTable], written: Sequence[Path], site: Site) -> None:

@@ -230,13 +230,16 @@ def _is_complete(run: Run, row: Row) -> bool:
     )
 
 
-def _has_only_copy(run: Run, row: Row) -> bool:
-    """Return whether MLflow has this row finished, with a run that the home lacks, and nobody has retired it."""
-    is_same = run.data.params.get("evaluation_key") == row.parameters["evaluation_key"]
-    is_retired = any(record.state == "retired" for record in row.records.values())
-    if not is_same or is_retired or run.data.tags.get("state") not in FINISHED_STATES:
+def _stands_in(run: Run, replicate: CellReplicate, results: Results) -> bool:
+    """Return whether a row is read from MLflow, and not replaced: the home lacks all of it, or a finished part."""
+    if run.data.params.get("evaluation_key") != replicate.evaluation_key:
         return False
-    return not _list_sent_runs(run) <= row.records.keys()
+    if not results.has_begun(replicate):
+        return True
+    if run.data.tags.get("state") not in FINISHED_STATES or "retired" in map(results.state, replicate.keys):
+        return False
+    sent = _list_sent_runs(run).intersection(replicate.keys)
+    return any(results.read_record(key) is None and key not in results.unreadable for key in sent)
 
 
 def _list_sent_runs(run: Run) -> set[str]:
@@ -336,16 +339,14 @@ class Mlflow:
         copies, elsewhere, due = {}, [], []
         for replicate in expansion.replicates:
             runs = stored[_name_row(replicate)]
-            if not results.has_begun(replicate):
-                elsewhere += [run for run in runs if run.data.params.get("evaluation_key") == replicate.evaluation_key]
-                continue
             with _skip_faulty_row(warn):
+                if kept := [run for run in runs if _stands_in(run, replicate, results)]:
+                    elsewhere += kept
+                    continue
                 row = build_row(expansion, replicate, results)
                 if row is None:
                     continue
-                if kept := [run for run in runs if _has_only_copy(run, row)]:
-                    elsewhere += kept
-                elif len(runs) == 1 and _is_complete(runs[0], row):
+                if len(runs) == 1 and _is_complete(runs[0], row):
                     copies |= row.list_copies(experiment_id, runs[0].info.run_id)
                 else:
                     due.append(row)
@@ -373,7 +374,11 @@ class Mlflow:
         experiment_id = self._open_experiment(expansion)
         for replicate in replicates:
             with _skip_faulty_row(warn):
-                if row := build_row(expansion, replicate, results):
+                row = build_row(expansion, replicate, results)
+                if row is None:
+                    continue
+                runs = self._search_runs(experiment_id, f"tags.`{ROW_TAG}` = '{row.name}'")
+                if not any(_stands_in(run, replicate, results) for run in runs):
                     self._send_row(experiment_id, row)
 
     def _send_row(self, experiment_id: str, row: Row) -> str:
@@ -382,8 +387,6 @@ class Mlflow:
 
         def send(client: MlflowClient) -> str:
             run = _find_only_run(client, experiment_id, row.name)
-            if run and _has_only_copy(run, row):
-                return str(run.info.run_id)
             if run and not _can_be_completed(run, row, parameters, curves):
                 client.delete_run(run.info.run_id)
                 run = None
@@ -503,6 +506,19 @@ class Mlflow:
             remedy = "end the address with #NAME to read those of another account"
             warn(f"MLflow at {mask_secrets(self.uri)} has no runs of {self._owner}; {remedy}")
         return self._parse_rows(runs, warn)
+
+    def read_lacking(self, expansion: ExpandedTable, results: Results, warn: Warn) -> dict[str, Copy]:
+        """Return the runs of those rows of an experiment that the home lacks, without changing MLflow."""
+        experiment_id = self._find_experiment_id(expansion)
+        if experiment_id is None:
+            return {}
+        replicates = {_name_row(replicate): replicate for replicate in expansion.replicates}
+        kept = []
+        for run in self._search_runs(experiment_id):
+            replicate = replicates.get(run.data.tags.get(ROW_TAG, ""))
+            if replicate and _stands_in(run, replicate, results):
+                kept.append(run)
+        return self._parse_rows(kept, warn)
 
     def read_definitions(self, profile: str, warn: Warn) -> dict[str, str]:
         """Return the definitions of custom experiments by their names; of several, the one of this profile."""

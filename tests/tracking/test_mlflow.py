@@ -8,6 +8,7 @@ import os
 import shutil
 import threading
 import time
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
@@ -109,6 +110,8 @@ def test_mlflow_alone_gives_the_frames_and_the_table_of_the_records(
     assert main(["report", "rates"]) == 0
     assert "lacks 10 runs" in capsys.readouterr().err
     assert table.read_text() == recorded
+    assert harness.results("rates").equals(results)
+    assert harness.curves("rates").equals(curves)
 
     moved = site.home.rename(site.home.with_name("moved"))
     source = f"sqlite:///{moved / 'mlflow.db'}"
@@ -433,3 +436,13 @@ def test_a_report_announces_many_rows_and_leaves_the_late_ones_to_sync(
     assert "harness mlflow sync" in rest
     assert main(SYNC) == 0
     assert len(find_runs(site)) == 3
+
+
+@pytest.mark.parametrize("tabulate", [harness.results, harness.curves])
+def test_a_frame_warns_of_changed_code(
+    tabulate: Callable[[str], object], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    write_sweep()
+    monkeypatch.setattr("harness.launch.plan.find_changed_files", lambda *_: ("harness/methods/edited.py",))
+    tabulate("rates")
+    assert "edited.py" in capsys.readouterr().err
