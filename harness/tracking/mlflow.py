@@ -242,6 +242,14 @@ def _stands_in(run: Run, replicate: CellReplicate, results: Results) -> bool:
     return any(results.read_record(key) is None and key not in results.unreadable for key in sent)
 
 
+def _is_dropped(run: Run, expansion: ExpandedTable, results: Results) -> bool:
+    """Return whether an experiment no longer has the cell of a row, and the home could send the row again."""
+    keys = _list_sent_runs(run)
+    if not keys or run.data.params.get("cell") in expansion.declared:
+        return False
+    return all(key.isalnum() and results.read_record(key) for key in keys)  # a key becomes part of a path
+
+
 def _list_sent_runs(run: Run) -> set[str]:
     """Return the keys of a row's encoder and evaluation, as far as they had begun when it was sent."""
     parameters = run.data.params
@@ -334,7 +342,11 @@ class Mlflow:
             return Synced({})
         stored = defaultdict[str, list[Run]](list)
         for run in self._search_runs(experiment_id):
-            stored[run.data.tags.get(ROW_TAG, "")].append(run)
+            if _is_dropped(run, expansion, results):
+                with self._connect(writes=True) as client:
+                    client.delete_run(run.info.run_id)
+            else:
+                stored[run.data.tags.get(ROW_TAG, "")].append(run)
 
         copies, elsewhere, due = {}, [], []
         for replicate in expansion.replicates:

@@ -446,3 +446,15 @@ def test_a_frame_warns_of_changed_code(
     monkeypatch.setattr("harness.launch.plan.find_changed_files", lambda *_: ("harness/methods/edited.py",))
     tabulate("rates")
     assert "edited.py" in capsys.readouterr().err
+
+
+def test_a_dropped_cell_leaves_the_chart_unless_mlflow_has_its_only_copy(site: Site) -> None:
+    _, purged, _ = write_sweep((0.1, 0.2, 0.3)).replicates
+    assert main(SYNC) == 0
+    shutil.rmtree(site.runs.run_folder(purged.evaluation_key))
+    write_sweep((0.3, 0.4), finished=False)
+    assert main(SYNC) == 0
+    assert [row.data.metrics[VALID_TOP1] for row in find_runs(site)] == [20.0, 30.0]
+    write_sweep((0.1, 0.3), finished=False)
+    assert main(SYNC) == 0
+    assert [row.data.metrics[VALID_TOP1] for row in find_runs(site)] == [10.0, 20.0, 30.0]
