@@ -16,12 +16,12 @@ from harness.config.names import EXPERIMENT_FILE
 from harness.core.errors import ConfigError
 from harness.core.notice import print_notice
 from harness.core.paths import display_path
-from harness.core.storage_failures import shared_path_exists
+from harness.core.storage_failures import list_folder, shared_path_exists
 from harness.core.wording import pluralize
 from harness.launch.plan import Plan
 from harness.launch.site import Site
 from harness.study.definitions import pack_definitions
-from harness.study.saving import is_superseded
+from harness.study.saving import experiment_folder, is_superseded
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import DEFINITION_FILE, Copy, Results, TrackingError, read_results
 from harness.tracking.run_index import list_keys, list_seeds, read_all_indexes
@@ -105,7 +105,8 @@ def send_files(expansions: Sequence[ExpandedTable], written: Sequence[Path], sit
             for path in written:
                 if path.name.startswith(f"{expansion.name}.") and path.suffix in TABLE_ENDINGS:
                     files[path.name] = path.read_bytes()
-            mlflow.send_files(expansion, files)
+            if files:
+                mlflow.send_files(expansion, files)
     except (OSError, TrackingError) as error:
         print_notice(f"{error}; MLflow lacks the present definitions and tables")
 
@@ -133,7 +134,7 @@ def sync_home(site: Site) -> int:
             continue
         if any(map(results.has_begun, expansion.replicates)):
             synced = mlflow.sync_experiment(expansion, results, print_notice)
-            send_files([expansion], (), site)
+            send_files([expansion], list(list_folder(experiment_folder(experiment, profile))), site)
             total += synced.sent
             unknown -= synced.copies.keys()
     if unknown:  # the homes of earlier versions have no index

@@ -458,3 +458,14 @@ def test_a_dropped_cell_leaves_the_chart_unless_mlflow_has_its_only_copy(site: S
     write_sweep((0.1, 0.3), finished=False)
     assert main(SYNC) == 0
     assert [row.data.metrics[VALID_TOP1] for row in find_runs(site)] == [10.0, 20.0, 30.0]
+
+
+def test_sync_sends_the_tables_that_were_written_during_an_outage(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    write_sweep()
+    with monkeypatch.context() as patch:
+        patch.setenv("MLFLOW_TRACKING_URI", "nonsense://somewhere")
+        assert main(["report", "rates"]) == 0
+    assert main(SYNC) == 0
+    (files,) = find_runs(site, condition="attributes.run_name = 'definition and tables'")
+    sent = Path(MlflowClient(site.tracking_uri).download_artifacts(files.info.run_id, "rates.csv"))
+    assert sent.read_text() == (site.home / "experiments/rates/laptop/rates.csv").read_text()
