@@ -348,7 +348,8 @@ class Mlflow:
             else:
                 stored[run.data.tags.get(ROW_TAG, "")].append(run)
 
-        copies, elsewhere, due = {}, [], []
+        copies: dict[str, Copy] = {}
+        elsewhere, due = [], []
         for replicate in expansion.replicates:
             runs = stored[_name_row(replicate)]
             with _skip_faulty_row(warn):
