@@ -105,7 +105,7 @@ def show_curves(page: Opened, folder: Path, losses: dict[str, list[float]]) -> N
         def curve(self, key: str) -> list[MetricPoint]:
             return [MetricPoint(0, 3000 * at, {"pretrain.loss": loss}) for at, loss in enumerate(by_key[key], start=1)]
 
-    page.browser.open(write_page(replace(report, results=WithLosses(**vars(report.results))), folder))
+    page.browser.open(write_page(replace(report, results=WithLosses(records=report.results.records.values())), folder))
 
 
 def read_plot(page: Opened, logarithmic: bool = False) -> dict[str, list[float]]:
