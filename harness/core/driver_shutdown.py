@@ -9,7 +9,6 @@ from __future__ import annotations
 import signal
 import time
 from collections.abc import Callable
-from pathlib import Path
 from types import FrameType
 
 STOP_SIGNALS = (signal.SIGTERM, signal.SIGINT)
@@ -33,7 +32,7 @@ class DriverShutdown:
     """Handles the signals that end a sweep, inside a `with` block.
 
     Before `let_runs_finish` is called, the first signal ends the sweep immediately. Once `let_runs_finish` has been
-    called, the first signal only asks the sweep to end: a file tells the runs to stop, and no more runs start. If a
+    called, the first signal only asks the sweep to end: the runs are told to stop, and no more start. If a
     second signal arrives, or if the sweep has not ended after GRACE_SECONDS, StoppedBySignal is raised in the main
     thread. A later sweep continues stopped runs from their last checkpoints.
     """
@@ -55,15 +54,11 @@ class DriverShutdown:
         if isinstance(error, SystemExit) and error.code == signal.SIGTERM:
             raise StoppedBySignal(signal.SIGTERM) from None
 
-    def let_runs_finish(self, stop: Path, close: Callable[[], None], say: Callable[[str], None]) -> None:
-        """From now on, the first signal asks all runs to save their progress and stop.
-
-        `stop` is the file whose existence tells the runs to stop. `close` is called so that no more runs start.
-        """
+    def let_runs_finish(self, stop_runs: Callable[[], None], say: Callable[[str], None]) -> None:
+        """From now on, the first signal calls `stop_runs`, which asks all runs to save their progress and stop."""
 
         def request_end() -> None:
-            close()
-            stop.touch()
+            stop_runs()
             say(f"stopping: runs save their progress, within {GRACE_SECONDS:g} s; a second signal stops at once")
 
         self._request_end = request_end

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import os
+import threading
 import time
 from bdb import BdbQuit
 from collections.abc import Callable
 from dataclasses import replace
 
+from harness.core.driver_shutdown import DriverShutdown
 from harness.core.errors import describe_error
 from harness.core.notice import Say
 from harness.core.parallel_map import usable_cores
@@ -22,12 +24,13 @@ from harness.launch.progress import Progress, run_title
 from harness.launch.queue import POLL_INTERVAL_S, RunQueue
 from harness.launch.site import Site
 from harness.tracking.attempt import RunBusyError
+from harness.training.loop import Stopped
 
 
 def execute_in_process(plan: Plan, site: Site, say: Say, on_result: Callable[[], None] | None = None) -> Outcome:
     """Execute one run after the other, on the first GPU if there is one; none is retried or stopped early.
 
-    Raises KeyboardInterrupt if the user quits pdb.
+    Raises KeyboardInterrupt after a signal, or if the user quits pdb.
     """
     check_imported_encoders(plan, site.runs)
     first_gpu = list_local_gpus()[:1]
@@ -43,23 +46,27 @@ def execute_in_process(plan: Plan, site: Site, say: Say, on_result: Callable[[],
             say(note)
 
     queue = RunQueue(plan, site.runs)
-    with Progress(queue, say, on_result, redraws=False):  # a display that is redrawn would hide the prompt of pdb
-        while queue.left:
+    stop = threading.Event()
+    # a display that is redrawn would hide the prompt of pdb
+    with DriverShutdown() as shutdown, Progress(queue, say, on_result, redraws=False):
+        shutdown.let_runs_finish(stop.set, say)
+        while queue.left and not stop.is_set():
             run = next(queue.list_ready(), None)
             if run is None:  # all that is left waits for another command
                 time.sleep(POLL_INTERVAL_S)
             elif group := queue.take(run):
                 say(f"running: {', '.join(map(run_title, group))}")
                 own = resources[run.key]
-                _execute_group(group, replace(context, threads=own.cpus, recomputes=own.recomputes), queue)
+                _execute_group(group, replace(context, threads=own.cpus, recomputes=own.recomputes), queue, stop)
+        shutdown.raise_if_stopped()
     return Outcome(queue.ended, queue.errors, gpus)
 
 
-def _execute_group(group: list[PlannedRun], context: RunContext, queue: RunQueue) -> None:
+def _execute_group(group: list[PlannedRun], context: RunContext, queue: RunQueue, stop: threading.Event) -> None:
     run, *companions = group
     try:
-        record = execute_run(run.key, context, [companion.key for companion in companions])
-    except RunBusyError:
+        record = execute_run(run.key, context, [companion.key for companion in companions], stop.is_set)
+    except (RunBusyError, Stopped):
         queue.put_back(run)
     except Exception as error:
         if _has_quit_debugger(error):

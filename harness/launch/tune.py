@@ -106,7 +106,7 @@ def execute_plan(
 
         queue = RunQueue(plan, site.runs, begun)
         searcher = PlanSearcher(queue, resources, setup, say)
-        shutdown.let_runs_finish(setup.stop_file(), searcher.close, say)
+        shutdown.let_runs_finish(searcher.close, say)
         with Progress(queue, say, on_result), Watchdog(queue, say):
             _fit_tuner(searcher, setup)
         shutdown.raise_if_stopped()
@@ -246,8 +246,9 @@ class PlanSearcher(Searcher):
         """Save nothing, for the same reason."""
 
     def close(self) -> None:
-        """Start no more runs."""
+        """Start no more runs, and ask the others to stop."""
         self._is_closed = True
+        self._setup.stop_file().touch()
 
     def suggest(self, trial_id: str) -> dict[str, Any] | str | None:
         """Return the config of the next trial, None if no run can start yet, or FINISHED."""

@@ -32,7 +32,7 @@ class Sweep:
     def go(self, *numbers: int, wait: bool) -> None:
         """Send the given signals to this process; `wait` says whether the sweep then still waits for its runs."""
         with DriverShutdown() as end:
-            end.let_runs_finish(self.stop, self._close, self.said.append)
+            end.let_runs_finish(self._close, self.said.append)
             end.raise_if_stopped()
             for number in numbers:
                 os.kill(os.getpid(), number)
@@ -44,6 +44,7 @@ class Sweep:
 
     def _close(self) -> None:
         self.closed += 1
+        self.stop.touch()
 
 
 def tune() -> None:

@@ -15,6 +15,7 @@ import pytest
 
 from harness.config.expanded_table import ExpandedTable
 from harness.config.method_file import METHOD_SOURCES
+from harness.core.driver_shutdown import StoppedBySignal
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.execution.run_log import log_path
@@ -71,7 +72,7 @@ def plan_cell(
 def test_ctrl_c_changes_no_number(plan_cell: Planning, site: Site, place: RunContext) -> None:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(RunObserver, "resumed", lambda *_: signal.raise_signal(signal.SIGINT))
-        with pytest.raises(KeyboardInterrupt):
+        with pytest.raises(StoppedBySignal):
             execute_in_process(plan_cell(), site, print)
     plan, said = plan_cell(), list[str]()
     assert [run.status for run in plan.runs] == ["interrupted", "missing"]

@@ -186,6 +186,7 @@ def test_no_run_starts_after_a_signal(hand_out: Callable[..., Handout]) -> None:
     trials = hand_out(16, 16)
     trials.start()
     trials.searcher.close()
+    assert trials.setup.stop_file().exists()
     assert trials.searcher.suggest("trial") is None
     trials.end(0, "interrupted")
     assert trials.searcher.suggest("trial") == tune.Searcher.FINISHED

@@ -225,7 +225,7 @@ def test_workers_without_gpus_get_gloo(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_debugging_on_a_gpu(memory_gb: float, recomputes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     workers = []
 
-    def note_run(_key: str, context: RunContext, _companions: list[str]) -> None:
+    def note_run(_key: str, context: RunContext, *_: object) -> None:
         workers.append(context)
         raise StudyEnded
 
