@@ -65,12 +65,8 @@ def list_warnings(table: Table, of_cells: Collection[str] = ()) -> list[str]:
     measured = {number.cell for number in numbers if number.values}
     replaced = [cell for cell in measured if table.find_hidden_replacements(cell)]
     cells_by_problem["Other settings than published, which the notes name"] = replaced
-    equal: list[str] = []
-    for group in table.same_condition_cells:
-        equal += measured.intersection(group)
-    cells_by_problem["Equal to another cell at this profile, which the notes name"] = equal
 
-    warnings = []
+    warnings = [] if of_cells else list(_describe_equal_cells(table))
     for problem, cells in cells_by_problem.items():
         names = table.layout.short_names(cells)
         if len(names) > MOST_WARNED_ROWS:
