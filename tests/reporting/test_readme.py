@@ -35,9 +35,11 @@ def test_the_table_of_the_first_guide_is_what_its_command_prints(
     monkeypatch.chdir(own_checkout)
     assert main(list(commands.pop())) == 0
     printed, _, paths = capfd.readouterr().out.partition("written: ")
-    written, notes, _, conclusion, _, *collapses = paths.splitlines()
+    # whether a warning names changed code depends on the edits since the results were recorded
+    lines = [line for line in paths.splitlines() if line and "code that has changed" not in line]
+    written, notes, conclusion, *collapses = lines
     assert conclusion in " ".join(text.split())
-    assert "\n".join(collapses) in text
+    assert "\n    ".join(collapses) in text
     assert re.fullmatch(r"tables/built/laptop-from-laptop/table5b\.\{[\w.,]+\}, \S+/harness\.bib", written)
     assert notes == "notes: tables/built/laptop-from-laptop/table5b.notes.md"
     assert printed == "".join(f"\n{table}\n" for table in TABLE.findall(text))

@@ -86,7 +86,7 @@ def test_a_method_is_neither_executed_nor_saved(folder: Path) -> None:
 
 
 def test_unpacked_files_are_deleted(folder: Path) -> None:
-    source = Source(str(write_results(define({}))))
+    source = Source(str(write_results(define({}))), "laptop")
     source.unpack("theirs")
     assert list(folder.glob(f"tmp/*/{EXPERIMENT_FILE}"))
     del source
