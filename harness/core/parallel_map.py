@@ -1,8 +1,9 @@
-"""Apply a function to items in several threads, and yield the results in the order of the items."""
+"""Work in threads: apply a function to items and yield the results in their order, or start a single call."""
 
 from __future__ import annotations
 
 import os
+import threading
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -45,3 +46,17 @@ def map_in_order(
     finally:
         for job in waiting:
             job.cancel()
+
+
+def start_daemon_call(function: Callable[[], Result], name: str) -> Future[Result]:
+    """Call a function in a thread for which Python does not wait at its exit, as it would for those of an executor."""
+    future: Future[Result] = Future()
+
+    def call() -> None:
+        try:
+            future.set_result(function())
+        except BaseException as error:
+            future.set_exception(error)
+
+    threading.Thread(target=call, name=name, daemon=True).start()
+    return future

@@ -8,10 +8,9 @@ from __future__ import annotations
 
 import gc
 import math
-import threading
 import time
 from collections.abc import Callable
-from concurrent.futures import Future, wait
+from concurrent.futures import wait
 from contextlib import suppress
 from dataclasses import replace
 from functools import partial
@@ -25,6 +24,7 @@ from ray import tune
 from harness.core.breakpoints import refuse_breakpoints
 from harness.core.devices import require_gpu
 from harness.core.errors import ConfigError, CustomCodeError, describe_error
+from harness.core.parallel_map import start_daemon_call
 from harness.core.storage_failures import is_listed
 from harness.execution.run import execute_run
 from harness.launch.cluster import check_this_node
@@ -84,8 +84,7 @@ def _report_while_working(work: Callable[[], Report], config: dict[str, Any], ru
     A report waits for the driver, and one of Ray Train for all ranks too. In this way, no update ever does.
     """
     started = time.monotonic()
-    outcome = Future[Report]()
-    threading.Thread(target=_fulfil, args=(outcome, work), name="run", daemon=True).start()
+    outcome = start_daemon_call(work, "run")
     reported: int | None = None
     while True:
         pause_s = min(max(MIN_POLL_S, (time.monotonic() - started) / 100), MAX_POLL_S)
@@ -100,13 +99,6 @@ def _report_while_working(work: Callable[[], Report], config: dict[str, Any], ru
                 reported = _report_new_metrics(folder, reported, config["updates"])
         if has_ended:
             return outcome.result()
-
-
-def _fulfil(outcome: Future[Report], work: Callable[[], Report]) -> None:
-    try:
-        outcome.set_result(work())
-    except BaseException as error:
-        outcome.set_exception(error)
 
 
 def _report_new_metrics(folder: Path, reported: int, updates: int) -> int:

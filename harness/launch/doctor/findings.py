@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable
-from concurrent.futures import Future, wait
+from concurrent.futures import wait
 from dataclasses import dataclass
 from typing import Literal, TypeVar
 
 from harness.core.errors import UserError, first_line
+from harness.core.parallel_map import start_daemon_call
 
 STORAGE_LIMIT_S = 60.0  # for a few operations on a file system
 WORKER_LIMIT_S = 180.0  # for an answer of a node; importing torch from shared storage can take minutes
@@ -47,18 +47,9 @@ def explain_error(check: str, where: str, error: BaseException, remedy: str) -> 
 def call_with_time_limit(function: Callable[[], Result], seconds: float) -> Result:
     """Return the result of a function, or raise TimeoutError, which is an OSError, and leave the function behind.
 
-    A call that waits for a dead file server cannot be interrupted. So it gets a daemon thread, for which Python does
-    not wait at its exit, as it would for the threads of an executor.
+    A call that waits for a dead file server cannot be interrupted, so it gets a daemon thread.
     """
-    future: Future[Result] = Future()
-
-    def call() -> None:
-        try:
-            future.set_result(function())
-        except Exception as error:
-            future.set_exception(error)
-
-    threading.Thread(target=call, name="doctor", daemon=True).start()
+    future = start_daemon_call(function, "doctor")
     if not wait([future], seconds).done:
         raise TimeoutError(f"no answer within {seconds:g} s")
     return future.result()
