@@ -20,7 +20,7 @@ from torch import Tensor, nn
 from harness.config.method_file import METHOD_COPY_NAME
 from harness.core.atomic_write import write_json
 from harness.core.devices import can_compile_kernels, compiler_warning, device_name, is_accelerator
-from harness.core.errors import ConfigError, UserError, first_line
+from harness.core.errors import ConfigError, UserError, describe_error
 from harness.core.storage_failures import shared_path_exists
 from harness.evaluation.depth import decoder_filters
 from harness.execution.compiled_runs import (
@@ -109,7 +109,7 @@ def check_compilation(key: str, context: RunContext) -> str | None:
         except UserError:
             raise
         except Exception as error:  # such as a full GPU; it says nothing about the compiler's numbers
-            problem = f"the compiled code of {key} cannot be checked ({type(error).__name__}: {first_line(error)})"
+            problem = f"the compiled code of {key} cannot be checked ({describe_error(error)})"
             raise ConfigError(problem, SWITCH_REMEDY) from error
         if device.type == "cuda":  # leave its memory to the runs
             gc.collect()

@@ -13,7 +13,7 @@ from pathlib import Path
 import torch
 
 from harness.core.devices import is_accelerator
-from harness.core.errors import CustomCodeError, UserError, classify_custom_error, first_line, is_disk_full
+from harness.core.errors import CustomCodeError, UserError, classify_custom_error, describe_error, is_disk_full
 from harness.data.storage.beton import DamagedDatasetError, reset_checksum_cache
 from harness.execution.active_run import ActiveRun, start_run
 from harness.execution.companions import start_companion
@@ -161,7 +161,7 @@ def _blame_custom_code(runs: RunsFolder) -> Iterator[None]:
         if not frames or classify_custom_error(error) is not CustomCodeError:
             raise
         where = f"{frames[-1].filename}:{frames[-1].lineno}"
-        raise CustomCodeError(f"{where}: {type(error).__name__}: {first_line(error)}") from error
+        raise CustomCodeError(f"{where}: {describe_error(error)}") from error
 
 
 def _disk_full_error(runs: RunsFolder) -> DiskFullError:
