@@ -123,11 +123,12 @@ test-cluster: .venv/dev ## run the commands of docs/slurm.md on a real SLURM on 
 calibrate: .venv/dev ## compare the stored costs of networks and updates (operations, memory) with new counts
 	@$(PYTEST) -n $(CORES) --dist worksteal -m calibrate
 
-check: .venv/dev ## check style, types, import contracts, and known vulnerabilities of the locked packages
+check: .venv/dev ## check style, types, import contracts, shell scripts, and known vulnerabilities of the locked packages
 	@.venv/bin/ruff check
 	@.venv/bin/ruff format --check
 	@.venv/bin/mypy
 	@.venv/bin/lint-imports
+	@.venv/bin/shellcheck --external-sources --shell=bash .ci/run bench/*.sh cluster/*/*.sbatch tools/*.sh tests/support/*/*.sh
 	@.venv/bin/python tools/audit.py
 
 # What only the benchmarks or the site need is installed on first use, into a folder of its own.
