@@ -20,7 +20,13 @@ from harness.specs.metrics import METRICS, is_test_metric
 MISSING_TEXT = "--"
 SIGNS = {"collapsed": "†", "diverged": "‡"}  # all other marks are only in the notes and in the CSV file
 DIFFERENT_SIGN = "≠"
-DATASET_TITLES = {"imagenet": "ImageNet", "cifar10": "CIFAR-10", "cifar100": "CIFAR-100", "places365": "Places365"}
+DATASET_TITLES = {
+    "imagenet": "ImageNet",
+    "imagenet100": "ImageNet-100",
+    "cifar10": "CIFAR-10",
+    "cifar100": "CIFAR-100",
+    "places365": "Places365",
+}
 # the sign of the exponent is required, because a run key or a commit may look like 12e45
 POWER_OF_TEN = re.compile(r"(?<![\w.])(\d+(?:\.\d+)?)e([+-]\d+)(?!\w|\.\d)")
 _PRINTED_NUMBER = re.compile(rf"([-+]?\d+)?((?:\.\d+)?(?:e[+-]\d+)?|{MISSING_TEXT})( .*)?")

@@ -141,6 +141,7 @@ _PUBLIC_DATASETS = {
     # file.
     "nyu-depth-labelled": _facts(0, 700, 95, 654, "random-95", record="depth", metric="depth"),
     "imagenette": _facts(10, 8_469, 1_000, 3_925, "balanced-100"),
+    "imagenet100": _facts(100, 121_689, 5_000, 5_000, "last-5000-of-md5-order"),
 }
 
 
@@ -171,7 +172,7 @@ ORIGINALS = {
     for name, facts in DATASETS.items()
     if facts.record in ("class", "labels")
     and not facts.stand_in
-    and name.partition("-")[0] not in ("imagenet", "cifar10", "cifar100")
+    and name.partition("-")[0] not in ("imagenet", "imagenet100", "cifar10", "cifar100")
 }
 
 

@@ -82,19 +82,23 @@ TRANSFERRED = (
     *("caltech101", "flowers"),
 )
 
+# The cells of Table 13 that are one run if a profile has one dataset for both ImageNet and Places365.
+WITHOUT_PLACES = {
+    ("byol_imagenet_places365", "byol_places365_places365"),
+    ("byol_imagenet_imagenet", "byol_places365_imagenet"),
+    *((f"byol_imagenet_{name}", f"byol_places365_{name}") for name in TRANSFERRED if name != "voc2007"),
+}
+
 # Cells that are different runs in the paper, but the same run at some profile. For example, the laptop profile never
 # mirrors its images of digits, so it makes no difference to leave out the flip.
 SAME_AT = {
     **{
         (profile, table): same
-        for profile in ("laptop", "cifar10", "gpu-day", "cpu-evening", "imagenette")
+        for profile in ("laptop", "cifar10", "gpu-day", "cpu-evening", "imagenette", "imagenet100")
         for table, same in FEW_ENCODERS.items()
     },
-    ("imagenette", "13"): {
-        ("byol_imagenet_places365", "byol_places365_places365"),
-        ("byol_imagenet_imagenet", "byol_places365_imagenet"),
-        *((f"byol_imagenet_{name}", f"byol_places365_{name}") for name in TRANSFERRED if name != "voc2007"),
-    },
+    ("imagenette", "13"): WITHOUT_PLACES,
+    ("imagenet100", "13"): WITHOUT_PLACES,
     ("imagenet-short", "extras"): {("byol", "byol_1000ep")},  # the release has one preset for 40 epochs
     ("laptop", "16"): {("byol_128", "byol_64"), ("simclr_128", "simclr_64")},
     ("imagenet-node", "16"): {  # `imagenet-node` computes batch statistics over at most 512 images

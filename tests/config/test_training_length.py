@@ -45,7 +45,7 @@ def expand_sweep(profile: str, **changes: Any) -> PretrainSpec:
     return pretrainings_by_cell(expand_experiment(sweep, profile))["byol_r50_300ep"]
 
 
-@pytest.mark.parametrize("profile", ["cifar10", "gpu-day", "imagenette"])
+@pytest.mark.parametrize("profile", ["cifar10", "gpu-day", "imagenette", "imagenet100"])
 @pytest.mark.parametrize("table", ["5b", "1a"])
 def test_profiles_for_a_gpu_lie_among_published_recipes(profile: str, table: str) -> None:
     """Check the profiles that no GPU has tuned, at the lengths of the ablations and of the main results."""

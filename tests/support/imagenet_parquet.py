@@ -17,7 +17,7 @@ from harness.specs.datasets import DatasetFacts
 def write_stand_in_parquet(target: Path, facts: DatasetFacts) -> None:
     """Write the stand-in to parquet files like Hugging Face's, where images are not sorted by class."""
     rows: dict[str, list[dict[str, object]]] = {"train": [], "validation": []}
-    for split, wnid, name, content in generate_stand_in_images(facts):
+    for split, wnid, name, content in generate_stand_in_images(facts, STAND_IN_WNIDS):
         image = {"bytes": content, "path": name.replace(".JPEG", f"_{wnid}.JPEG")}
         rows["validation" if split == "test" else "train"].append({"image": image, "label": STAND_IN_WNIDS.index(wnid)})
     target.mkdir(parents=True, exist_ok=True)

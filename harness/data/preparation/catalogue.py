@@ -16,6 +16,7 @@ from harness.data.readers import (
     flowers,
     food101,
     imagenet,
+    imagenet100,
     imagenette,
     nyu_depth,
     nyu_depth_labelled,
@@ -74,11 +75,12 @@ READERS: dict[str, DatasetReader] = {
     "nyu-depth": nyu_depth,
     "nyu-depth-labelled": nyu_depth_labelled,
     "imagenette": imagenette,
+    "imagenet100": imagenet100,
 }
 # For these datasets, class-balanced subsets of the training images are selected, with the percentages of the paper's
 # Figures 4 and 5.
 SUBSET_PERCENTS = (1, 2, 5, 10, 20, 50)
-DATASETS_WITH_SUBSETS = ("digits", "imagenet", "cifar10", "imagenette")
+DATASETS_WITH_SUBSETS = ("digits", "imagenet", "cifar10", "imagenette", "imagenet100")
 
 
 def original_name(name: str) -> str:

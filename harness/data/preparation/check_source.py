@@ -9,7 +9,7 @@ from harness.core.errors import DataError
 from harness.data.storage.source import SPLITS, SourceDataset
 from harness.specs.datasets import DatasetFacts
 
-NOT_IN_TABLE_10 = ("nyu-depth", "nyu-depth-labelled", "imagenette")  # datasets that are not in the paper's Table 10
+NOT_IN_TABLE_10 = ("nyu-depth", "nyu-depth-labelled", "imagenette", "imagenet100")  # of the paper
 
 
 def check_source(name: str, source: SourceDataset, facts: DatasetFacts) -> None:

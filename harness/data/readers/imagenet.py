@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path, PurePosixPath
 
@@ -25,7 +25,7 @@ from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stan
 from harness.data.raw_files.tar_members import TarReader, list_members
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_last_by_md5
-from harness.specs.datasets import DatasetFacts
+from harness.specs.datasets import DATASETS, DatasetFacts
 
 TITLE = "ImageNet, ILSVRC 2012"
 LAYOUT = (
@@ -52,65 +52,79 @@ PARQUET_PATTERNS = {"train": "train-*.parquet", "test": "validation-*.parquet"}
 _NAME = re.compile(r"((n\d{8})_\d+|ILSVRC2012_val_\d{8})(?:_(n\d{8}))?\.JPEG")
 
 
-def read(source: Path, facts: DatasetFacts) -> SourceDataset:
-    """Return the official splits; the last training images in the order of TensorFlow Datasets are the valid split."""
+def read(source: Path, facts: DatasetFacts, wanted: tuple[str, ...] = ()) -> SourceDataset:
+    """Return the official splits; the last training images in the order of TensorFlow Datasets are the valid split.
+
+    If the sorted classes `wanted` are given, only their images are returned, and the source needs no others.
+    """
     root = dataset_root(source, "data")
     if next(root.glob(PARQUET_PATTERNS["train"]), None):
-        return _from_parquet(DatasetFolder(root, facts, WHERE))
+        return _from_parquet(DatasetFolder(root, facts, WHERE), wanted)
     if (source / TAR_FILES["train"]).is_file():
-        return _from_tars(DatasetFolder(source, facts, WHERE))
+        return _from_tars(DatasetFolder(source, facts, WHERE), wanted)
     tree = dataset_root(source, KAGGLE_FOLDER)
     if not (tree / "train").is_dir():
         known = f"neither {TAR_FILES['train']} nor a folder train nor files {PARQUET_PATTERNS['train']}"
         raise DataError(f"{source} holds {known}; get the dataset from {WHERE}")
-    return _from_tree(DatasetFolder(tree, facts, WHERE), DatasetFolder(source, facts, WHERE))
+    return _from_tree(DatasetFolder(tree, facts, WHERE), DatasetFolder(source, facts, WHERE), wanted)
 
 
-def write_stand_in(target: Path, facts: DatasetFacts) -> None:
+def write_stand_in(target: Path, facts: DatasetFacts, wnids: tuple[str, ...] = STAND_IN_WNIDS) -> None:
     """Write a small generated dataset with a folder for each class."""
-    for split, wnid, name, content in generate_stand_in_images(facts):
+    for split, wnid, name, content in generate_stand_in_images(facts, wnids):
         write_file(target / ("val" if split == "test" else "train") / wnid / name, content)
 
 
 def list_class_images(folder: DatasetFolder, part: str, classes: tuple[str, ...]) -> list[tuple[str, int]]:
-    """Return the images in the folders `part`/<class>, with their class numbers, sorted by file name."""
+    """Return the images in the folders `part`/<class>, with their class numbers; there must be no other classes."""
     folder_names = folder.list_class_folders(part)
     if folder_names != classes:
         strange = ", ".join(sorted(set(folder_names) ^ set(classes))[:5])
         raise folder.error(f"{folder.root / part} does not have the classes of the train split: {strange}")
-    rows = [
-        (f"{part}/{name}/{file}", label)
-        for label, name in enumerate(classes)
-        for file in os.listdir(folder.root / part / name)
-        if file.endswith(".JPEG")
-    ]
+    return _list_wanted_images(folder, part, classes)
+
+
+def _list_wanted_images(folder: DatasetFolder, part: str, classes: tuple[str, ...]) -> list[tuple[str, int]]:
+    """Return the images in the folders `part`/<class>, with their class numbers, sorted by file name."""
+    _require_classes(folder.root / part, os.listdir(folder.root / part), classes)
+    rows = []
+    for label, name in enumerate(classes):
+        files = os.listdir(folder.root / part / name)
+        rows += [(f"{part}/{name}/{file}", label) for file in files if file.endswith(".JPEG")]
     return sorted(rows, key=lambda row: PurePosixPath(row[0]).name)
 
 
-def _from_tree(folder: DatasetFolder, lists: DatasetFolder) -> SourceDataset:
+def _require_classes(place: Path, present: Iterable[str], wanted: tuple[str, ...]) -> None:
+    missing = sorted(set(wanted) - set(present))
+    if missing:
+        problem = f"{place} lacks {len(missing)} of the {len(wanted)} classes, such as {missing[0]}"
+        raise DataError(problem, "give the whole of ImageNet as --source, since subsets of it differ in their classes")
+
+
+def _from_tree(folder: DatasetFolder, lists: DatasetFolder, wanted: tuple[str, ...]) -> SourceDataset:
     """Read ImageNet from folders that contain the single images.
 
     If the validation images are not in a separate folder for each class, their classes are read from the files in
     `lists`.
     """
-    classes = folder.list_class_folders("train")
+    classes = wanted or folder.list_class_folders("train")
+    list_images = _list_wanted_images if wanted else list_class_images
+    train = list_images(folder, "train", classes)
     if not (folder.root / "val").is_dir():
         raise folder.error(f"the folder {folder.root / 'val'} is missing")
     flat = sorted(file for file in os.listdir(folder.root / "val") if file.endswith(".JPEG"))
     if flat:
-        test = [
-            (f"val/{file}", label) for file, label in zip(flat, _validation_labels(lists, flat, classes), strict=True)
-        ]
+        test = [(f"val/{file}", label) for file, label in _label_validation_images(lists, flat, classes).items()]
     else:
-        test = list_class_images(folder, "val", classes)
-    listing = concatenate_splits({"train": list_class_images(folder, "train", classes), "test": test})
+        test = list_images(folder, "val", classes)
+    listing = concatenate_splits({"train": train, "test": test})
     names = [PurePosixPath(path).name for path in listing.names]
     return replace(
         folder.to_source_dataset(listing, classes, _hold_out_valid(folder.facts, names, listing.splits)), names=names
     )
 
 
-def _from_tars(folder: DatasetFolder) -> SourceDataset:
+def _from_tars(folder: DatasetFolder, wanted: tuple[str, ...]) -> SourceDataset:
     """Read ImageNet from the original archives.
 
     The archive of the training images contains an archive for each class.
@@ -120,14 +134,16 @@ def _from_tars(folder: DatasetFolder) -> SourceDataset:
     }
     if "test" not in archives:
         raise folder.error(f"{folder.root / TAR_FILES['test']} is missing")
-    inner = sorted(list_members(archives["train"].path))
-    classes = tuple(PurePosixPath(archive.name).stem for archive in inner)
+    inner = {PurePosixPath(archive.name).stem: archive for archive in list_members(archives["train"].path)}
+    classes = wanted or tuple(sorted(inner))
+    _require_classes(archives["train"].path, inner, classes)
     # the inner archives contain more than a million files, whose headers are read in several threads
-    held = parallel_map(lambda archive: list_members(archives["train"].path, archive.start), inner)
+    held = parallel_map(lambda wnid: list_members(archives["train"].path, inner[wnid].start), classes)
     train = sorted((member, label) for label, images in enumerate(held) for member in images)
-    test = sorted(list_members(archives["test"].path))
-    truth = _validation_labels(folder, [member.name for member in test], classes)
-    tests = [(member.name, label) for member, label in zip(test, truth, strict=True)]
+    members = sorted(list_members(archives["test"].path))
+    truth = _label_validation_images(folder, [member.name for member in members], classes)
+    test = [member for member in members if member.name in truth]
+    tests = [(member.name, truth[member.name]) for member in test]
     listing = concatenate_splits({"train": [(member.name, label) for member, label in train], "test": tests})
     splits = _hold_out_valid(folder.facts, listing.names, listing.splits)
     folder.check_counts(len(classes), splits)
@@ -144,66 +160,79 @@ def _from_tars(folder: DatasetFolder) -> SourceDataset:
     )
 
 
-def _validation_labels(folder: DatasetFolder, files: Sequence[str], classes: tuple[str, ...]) -> list[int]:
-    """Return the classes of the sorted validation images `files`, from Kaggle's list or from the official one."""
+def _label_validation_images(folder: DatasetFolder, files: Sequence[str], classes: tuple[str, ...]) -> dict[str, int]:
+    """Return the class numbers of those of the sorted validation images `files` that belong to `classes`."""
     if (folder.root / KAGGLE_LABELS_FILE).is_file():
-        label_by_image = dict(folder.read_labelled_images(KAGGLE_LABELS_FILE, classes, _parse_kaggle_line, header=1))
-        if sorted(f"{name}.JPEG" for name in label_by_image) != list(files):
-            raise folder.error(f"{folder.root / KAGGLE_LABELS_FILE} does not list the {len(files)} images in val")
-        return [label_by_image[PurePosixPath(file).stem] for file in files]
+        wnids = _read_kaggle_classes(folder, files)
+    else:
+        wnids = _read_devkit_classes(folder, files)
+    labels = {wnid: label for label, wnid in enumerate(classes)}
+    return {file: labels[wnid] for file, wnid in zip(files, wnids, strict=True) if wnid in labels}
+
+
+def _read_kaggle_classes(folder: DatasetFolder, files: Sequence[str]) -> list[str]:
+    """Return the class of each image, from lines such as `ILSVRC2012_val_00048981,n03995372 85 1 499 272`."""
+    wnids = {}
+    for _, line in folder.read_lines(KAGGLE_LABELS_FILE)[1:]:
+        image, _, boxes = line.partition(",")
+        wnids[f"{image}.JPEG"] = boxes.partition(" ")[0]
+    if not wnids.keys() >= set(files):
+        raise folder.error(f"{folder.root / KAGGLE_LABELS_FILE} does not list the {len(files)} images in val")
+    return [wnids[file] for file in files]
+
+
+def _read_devkit_classes(folder: DatasetFolder, files: Sequence[str]) -> list[str]:
+    """Return the class of each image from the official list, which has a line for each of them and no names."""
     find_or_unpack(folder.root, DEVKIT, (f"{DEVKIT}.tar.gz",), WHERE)
     wnids = {
-        int(row["ILSVRC2012_ID"]): str(row["WNID"])
+        str(int(row["ILSVRC2012_ID"])): str(row["WNID"])
         for row in folder.read_matlab_variable(f"{DEVKIT}/data/meta.mat", "synsets")
     }
-    labels = {str(number): classes.index(wnid) for number, wnid in wnids.items() if wnid in classes}
     truth = f"{DEVKIT}/data/ILSVRC2012_validation_ground_truth.txt"
     lines = folder.read_lines(truth)
     if len(lines) != len(files):
         raise folder.error(f"there are {len(files)} validation images, but {truth} has the classes of {len(lines)}")
     for place, line in lines:
-        if line not in labels:
+        if line not in wnids:
             raise folder.error(f"{folder.root / truth}, line {place}: {line!r} is not a class number")
-    return [labels[line] for _, line in lines]
+    return [wnids[line] for _, line in lines]
 
 
-def _parse_kaggle_line(line: str) -> tuple[str, str]:
-    """Return the image and its class from a line such as `ILSVRC2012_val_00048981,n03995372 85 1 499 272`."""
-    image, _, boxes = line.partition(",")
-    return image, boxes.split()[0]
-
-
-def _from_parquet(folder: DatasetFolder) -> SourceDataset:
+def _from_parquet(folder: DatasetFolder, wanted: tuple[str, ...]) -> SourceDataset:
     from harness.data.raw_files.parquet import ParquetDataset  # noqa: PLC0415 - pyarrow is slow to import
 
-    shards = ParquetDataset(folder, PARQUET_PATTERNS)
-    parsed = [_NAME.fullmatch(PurePosixPath(path).name) for path in shards.paths]
-    unknown = next((row for row, match in enumerate(parsed) if match is None), None)
-    if unknown is not None:
-        raise folder.error(
-            f"{shards.describe_row(unknown)}: {shards.paths[unknown]!r} is not the name of an ImageNet image"
-        )
-    matches = [match for match in parsed if match]
-    classes = tuple(sorted({match[2] for match in matches if match[2]}))
-    rows = np.concatenate(
-        [sorted(part, key=lambda row: matches[row][1]) for part in shards.splits.values()], dtype=np.int64
-    )
-    names = [f"{matches[row][1]}.JPEG" for row in rows]
-    # `shards.splits` is still valid, because the images were sorted only within each split
-    splits = _hold_out_valid(folder.facts, names, shards.splits)
-    folder.check_counts(len(classes), splits)
-    for row, (match, label) in enumerate(zip(matches, shards.labels, strict=True)):
+    # the files may have the labels of all classes, however few are wanted
+    shards = ParquetDataset(replace(folder, facts=DATASETS["imagenet"]) if wanted else folder, PARQUET_PATTERNS)
+    files = []
+    wnids: dict[int, str] = {}  # the class that each label of the files stands for
+    for row, (path, label) in enumerate(zip(shards.paths, shards.labels.tolist(), strict=True)):
+        match = _NAME.fullmatch(PurePosixPath(path).name)
+        if match is None:
+            raise folder.error(f"{shards.describe_row(row)}: {path!r} is not the name of an ImageNet image")
+        files.append(f"{match[1]}.JPEG")
         wnid = match[2] or match[3]
-        if wnid and classes[label] != wnid:
-            raise folder.error(
-                f"{shards.describe_row(row)}: the label {label} is {classes[label]}, but the name has {wnid}"
-            )
+        if wnid and wnids.setdefault(label, wnid) != wnid:
+            problem = f"the label {label} is {wnids[label]}, but the name has {wnid}"
+            raise folder.error(f"{shards.describe_row(row)}: {problem}")
+    classes = wanted or tuple(sorted(set(wnids.values())))
+    _require_classes(folder.root, wnids.values(), classes)
+    labels = {label: classes.index(wnid) for label, wnid in wnids.items() if wnid in classes}
+    rows: list[int] = []
+    parts = {}
+    for split, part in shards.splits.items():
+        kept = [int(row) for row in part if shards.labels[row] in labels]
+        kept.sort(key=lambda row: files[row])
+        parts[split] = [(files[row], labels[shards.labels[row]]) for row in kept]
+        rows += kept
+    listing = concatenate_splits(parts)
+    splits = _hold_out_valid(folder.facts, listing.names, listing.splits)
+    folder.check_counts(len(classes), splits)
     return SourceDataset(
-        names,
-        shards.labels[rows],
+        listing.names,
+        listing.labels,
         classes,
         splits,
-        image=lambda number: shards.read_image(int(rows[number])),
+        image=lambda number: shards.read_image(rows[number]),
         # reading images in the order of the rows is fastest, because each read loads a whole row group
         read_order=np.argsort(rows),
     )
@@ -214,14 +243,14 @@ def _hold_out_valid(facts: DatasetFacts, names: list[str], official_splits: dict
     return {"train": train, "valid": valid, "test": official_splits["test"]}
 
 
-def generate_stand_in_images(facts: DatasetFacts) -> Iterator[tuple[str, str, str, bytes]]:
+def generate_stand_in_images(facts: DatasetFacts, wnids: tuple[str, ...]) -> Iterator[tuple[str, str, str, bytes]]:
     """Yield the split, class, file name and content of each image in the generated dataset.
 
     Consecutive images differ in class.
     """
     tests = 0
     for label, number, split in sorted(stand_in_samples(facts), key=lambda sample: sample[1]):
-        wnid = STAND_IN_WNIDS[label]
+        wnid = wnids[label]
         tests += split == "test"
         name = f"ILSVRC2012_val_{tests:08d}" if split == "test" else f"{wnid}_{10026 + 7 * number}"
         yield split, wnid, f"{name}.JPEG", encode_jpeg(generate_picture(label, number))

@@ -49,7 +49,7 @@ def is_generated(name: str) -> bool:
 def is_downloadable(name: str) -> bool:
     """Return whether `--download` has an address for a dataset; of the public ones, only ImageNet needs an account."""
     is_public = name in DATASETS and not (DATASETS[name].is_custom or is_generated(name))
-    return is_public and name.partition("-")[0] != "imagenet"
+    return is_public and name.partition("-")[0] not in ("imagenet", "imagenet100")
 
 
 def command_to_prepare(name: str) -> str:

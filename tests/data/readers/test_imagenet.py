@@ -17,7 +17,9 @@ import pytest
 from scipy.io import savemat
 from torchvision.datasets import ImageFolder
 
+from harness.cli import main
 from harness.core.errors import DataError
+from harness.data.readers import imagenet100
 from harness.data.readers.imagenet import STAND_IN_WNIDS, read, write_stand_in
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DATASETS
@@ -186,6 +188,49 @@ def test_kaggle_s_folders_are_read_with_their_list(tree: Path, own_tree: Path, t
     (kaggle / "LOC_val_solution.csv").write_text("\n".join(["ImageId,PredictionString", *lines[1:]]))
     with pytest.raises(DataError, match=r"LOC_val_solution.csv does not list the 50 images in val"):
         read(kaggle, FACTS)
+
+
+TWO_CLASSES = STAND_IN_WNIDS[1], STAND_IN_WNIDS[3]
+FACTS_OF_TWO = replace(FACTS, classes=2, train_images=48, valid_images=12, test_images=20)
+
+
+@pytest.fixture
+def kaggle(own_tree: Path) -> Path:
+    lines = [f"{name.removesuffix('.JPEG')},{wnid} 85 1 499 272" for name, wnid in flatten(own_tree).items()]
+    (own_tree / "LOC_val_solution.csv").write_text("\n".join(["ImageId,PredictionString", *lines]))
+    return own_tree
+
+
+@pytest.mark.parametrize("layout", ["tree", "tars", "kaggle", "shards"])
+def test_some_classes_of_any_layout_equal_a_folder_with_only_these(
+    layout: str, tree: Path, tmp_path: Path, request: pytest.FixtureRequest
+) -> None:
+    others = set(STAND_IN_WNIDS) - set(TWO_CLASSES)
+    only = shutil.copytree(tree, tmp_path / "only", ignore=shutil.ignore_patterns(*others))
+    source, expected = request.getfixturevalue(layout), read(only, FACTS_OF_TWO)
+    same(read(source, FACTS_OF_TWO, TWO_CLASSES), expected)
+    same(read(only, FACTS_OF_TWO, TWO_CLASSES), expected)
+    with pytest.raises(DataError, match="n09999999"):
+        read(source, FACTS_OF_TWO, (TWO_CLASSES[0], "n09999999"))
+
+
+def test_imagenet100_has_the_classes_of_cmc_and_solo_learn() -> None:
+    # of the sorted lines of imagenet100.txt in HobbitLong/CMC, which equal the list in vturrisi/solo-learn
+    published = "5ee5db69d488bb799a286d8e181801c3d02798776c1ce9203e5450f64e086e07"
+    lines = "".join(f"{wnid}\n" for wnid in imagenet100.WNIDS)
+    assert hashlib.sha256(lines.encode()).hexdigest() == published
+
+
+def test_a_missing_class_of_imagenet100_is_named_before_anything_is_written(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    for wnid in set(imagenet100.WNIDS) - {"n02085620"}:
+        (tmp_path / "source" / "train" / wnid).mkdir(parents=True)
+    monkeypatch.setenv("HARNESS_DATA", str(tmp_path / "data"))
+    assert main(["prepare", "imagenet100", "--source", str(tmp_path / "source")]) == 2
+    (sentence,) = capsys.readouterr().err.splitlines()
+    assert "n02085620" in sentence
+    assert not list(tmp_path.glob("data/**/*.beton*"))
 
 
 def test_a_missing_dataset(tmp_path: Path) -> None:
