@@ -79,7 +79,7 @@ def curves(*targets: Target, **options: Any) -> pd.DataFrame:
 
 @hide_working_folder()
 def load_encoder(encoder: str | os.PathLike[str], seed: int | None = None, profile: str = "laptop") -> nn.Module:
-    """Return an encoder as a torch module, in eval mode on the CPU.
+    """Return an encoder as a torch module with torch's own batch norms, in eval mode on the CPU.
 
     It maps images (N, 3, H, W) to features (N, features). Every encoder, also one from elsewhere, expects RGB values
     that are normalised with the mean and standard deviation of ImageNet.

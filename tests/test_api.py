@@ -17,6 +17,7 @@ import pytest
 import torch
 from PIL import Image
 from safetensors.torch import load_file
+from torch import nn
 
 import harness
 from harness.core.errors import ConfigError
@@ -118,7 +119,22 @@ def test_an_evaluation_stands_for_its_encoder_which_is_an_ordinary_module(home: 
     assert not any(module.training for module in encoder.modules())
     assert all(parameter.requires_grad for parameter in encoder.parameters())
     saved = load_file(RunsFolder(home / "runs").attempt_folder(ENCODER) / "encoder.safetensors")
-    torch.testing.assert_close(dict(encoder.state_dict()), saved, rtol=0, atol=0)
+    tensors = {name: tensor for name, tensor in encoder.state_dict().items() if "num_batches_tracked" not in name}
+    torch.testing.assert_close(tensors, saved, rtol=0, atol=0)
+
+
+def test_an_encoder_has_batch_norms_that_torch_can_freeze_and_convert(home: Path) -> None:
+    encoder, images = harness.load_encoder(ENCODER), torch.randn(4, 3, 16, 16)
+    expected = encoders.load_encoder(RunsFolder(home / "runs"), ENCODER).eval()(images)
+    assert torch.equal(encoder(images), expected)
+    encoder.train()
+    for layer in encoder.modules():
+        if isinstance(layer, nn.BatchNorm2d):
+            layer.eval()
+    assert torch.equal(encoder(images), expected)
+    converted = nn.SyncBatchNorm.convert_sync_batchnorm(encoder).eval()
+    assert {type(layer) for layer in converted.modules() if hasattr(layer, "running_mean")} == {nn.SyncBatchNorm}
+    assert torch.equal(converted(images), expected)
 
 
 @pytest.mark.parametrize(

@@ -8,6 +8,7 @@ from harness.core.errors import DataError
 from harness.interop.backbones import IMPORT_AGAIN, build_backbone
 from harness.interop.fingerprint import has_fingerprint
 from harness.models.encoder import Encoder
+from harness.models.foreign_norm import use_torch_batch_norms
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import load_tensors
 from harness.specs.backbone import find_backbone
@@ -34,6 +35,13 @@ def load_encoder(runs: RunsFolder, key: str) -> Encoder:
     if isinstance(spec, ImportedEncoderSpec) and spec.fingerprint and not has_fingerprint(encoder, spec.fingerprint):
         problem = f"the encoder {key} computes other features than when it was imported, perhaps by another package"
         raise DataError(problem, "name its Python file again, which gives another encoder")
+    return encoder
+
+
+def load_plain_encoder(runs: RunsFolder, key: str) -> Encoder:
+    """Return the encoder of a run for use outside the harness, with torch's batch norms."""
+    encoder = load_encoder(runs, key)
+    use_torch_batch_norms(encoder)
     return encoder
 
 

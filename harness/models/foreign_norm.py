@@ -1,7 +1,8 @@
-"""Replace the batch norms of torch and timm by ours, so that a foreign network is trained like our own.
+"""Replace the batch norms of torch and timm by ours, so that a foreign network is trained like our own, and back.
 
 torch's batch norm knows nothing of views or of other processes, and changes its running statistics in every forward
 pass. The replacement keeps the names of all tensors, so a trained network can be loaded into the original one.
+A network that leaves the harness gets torch's batch norms, because other code finds them by their class.
 """
 
 from __future__ import annotations
@@ -76,3 +77,21 @@ def _find_obstacle(layer: _BatchNorm) -> str | None:
     if forward not in _PLAIN_FORWARDS and not is_from_timm:
         return "has a forward method of its own"
     return "keeps no running statistics" if layer.running_mean is None else None
+
+
+def use_torch_batch_norms(network: nn.Module) -> None:
+    """Replace our batch norms inside `network`, which has adopted none, by those of torch with the same tensors.
+
+    Ours take inputs of any shape. One that follows a 2D convolution becomes a BatchNorm2d, any other a BatchNorm1d.
+    """
+    for parent in list(network.modules()):
+        follows_convolution = False
+        for name, layer in list(parent.named_children()):
+            if isinstance(layer, nn.Conv2d | nn.Linear):
+                follows_convolution = isinstance(layer, nn.Conv2d)
+            elif isinstance(layer, BatchNorm):
+                kind = nn.BatchNorm2d if follows_convolution else nn.BatchNorm1d
+                replacement = kind(len(layer.weight), layer.eps, layer.momentum)
+                for tensor in ("weight", "bias", "running_mean", "running_var"):
+                    setattr(replacement, tensor, getattr(layer, tensor))
+                setattr(parent, name, replacement.train(layer.training))

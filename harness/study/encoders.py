@@ -282,13 +282,13 @@ def _unknown_reference(reference: str) -> ConfigError:
 
 def load_named_encoder(reference: str, profile: str) -> Encoder:
     """Return the network that a reference names; an encoder that is no run of this home is imported first."""
-    from harness.execution.encoders import load_encoder  # noqa: PLC0415  # imports torch
+    from harness.execution.encoders import load_plain_encoder  # noqa: PLC0415  # imports torch
 
     runs = read_site().runs
     key = find_named_run(reference, profile) if names_run(reference) else resolve_encoder(reference, profile).key
     try:
         key = find_encoder_key(read_spec(runs, key)) or key
-        network = load_encoder(runs, key)
+        network = load_plain_encoder(runs, key)
     except FileNotFoundError:
         record = runs.read(key)
         if record is not None and record.state == "diverged":
