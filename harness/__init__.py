@@ -19,13 +19,14 @@ __all__ = [
     "evaluate",
     "experiment",
     "load_encoder",
+    "load_method",
     "results",
     "search",
     "sweep",
 ]
 
 if TYPE_CHECKING:
-    from harness.api import curves, evaluate, experiment, load_encoder, results, search, sweep
+    from harness.api import curves, evaluate, experiment, load_encoder, load_method, results, search, sweep
     from harness.config.experiment import Experiment
     from harness.core.errors import ConfigError
     from harness.study.study import RunsFailedError, Study

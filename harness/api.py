@@ -19,7 +19,7 @@ from harness.core.working_folder import hide_working_folder
 from harness.study.addresses import (
     address_with_seed,
 )
-from harness.study.encoders import load_named_encoder
+from harness.study.encoders import load_named_encoder, load_named_method
 from harness.study.inputs import Importer
 from harness.study.modifiers import Modifiers, Reference, modify_experiment, parse_modifiers, to_plain
 from harness.study.selection import Target, read_targets
@@ -29,6 +29,8 @@ __all__ = ["ConfigError", "Experiment", "RunsFailedError", "Study"]  # besides t
 
 if TYPE_CHECKING:
     from torch import nn
+
+    from harness.methods.base import Method
 
 
 @hide_working_folder()
@@ -94,3 +96,20 @@ def load_encoder(encoder: str | os.PathLike[str], seed: int | None = None, profi
     """
     reference = address_with_seed(to_plain(encoder, "encoder"), seed)
     return load_named_encoder(reference, profile).eval()
+
+
+@hide_working_folder()
+def load_method(run: str, seed: int | None = None, profile: str = "laptop") -> Method:
+    """Return the method of a finished pretraining with all its networks, in eval mode on the CPU.
+
+    BYOL has `online.encoder`, `online.projector`, `predictor` and `target`. A custom method is built by the run's copy
+    of its Python file. The batch norms are torch's own.
+
+    Args:
+        run: a cell such as `table5b:byol`, an experiment with one cell, or the first characters of a run key. The key
+            of an evaluation stands for the pretraining that it evaluates.
+        seed: the seed of the cell; by default, its first seed.
+        profile: the scale of the experiments.
+
+    """
+    return load_named_method(address_with_seed(to_plain(run, "run"), seed), profile).eval()

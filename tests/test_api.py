@@ -27,8 +27,11 @@ from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.feature_cache import FeatureCache
 from harness.execution import encoders
 from harness.launch.plan import Plan
+from harness.methods.catalogue import build_method
 from harness.specs.run_key import to_json_value
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.runs_folder import STATE_FILE, RunsFolder
+from harness.tracking.spec_file import read_spec
+from harness.training.checkpoint import LastState, save_last_state
 from harness.training.distributed import Ranks
 from tests.support import CHECKOUT
 from tests.support.checkout import checkout_with_golden_home
@@ -149,6 +152,9 @@ def test_an_encoder_has_batch_norms_that_torch_can_freeze_and_convert(home: Path
         (lambda: harness.load_encoder("5b:simclr"), "no encoder yet; `harness run 5b --cell simclr --profile laptop`"),
         (lambda: harness.load_encoder(INTERRUPTED), "no encoder yet; `harness status` shows its progress"),
         (lambda: harness.load_encoder(ENCODER, seed=0), "is not a cell, such as table5b:byol; leave out the seed"),
+        (lambda: harness.load_method("5b:simclr"), "no trained method yet; `harness run 5b --cell simclr --profile"),
+        (lambda: harness.load_method(EVALUATION), f"`harness clean --retire {ENCODER} "),
+        (lambda: harness.load_method("timm/resnet50.tv_in1k"), "is no cell and no run key"),
     ],
 )
 def test_errors_say_what_to_do(home: Path, call: Callable[[], object], said: str) -> None:
@@ -165,6 +171,8 @@ def test_a_diverged_pretraining_has_no_encoder(home: Path) -> None:
     runs.write(replace(record, state="diverged"))
     with pytest.raises(ConfigError, match="simclr:0 has no encoder, because its pretraining diverged"):
         harness.load_encoder("table5b:simclr", seed=0)
+    with pytest.raises(ConfigError, match="diverged"):
+        harness.load_method("table5b:simclr")
     assert harness.results("table5b").query("metric == @TOP1")["state"].value_counts()["diverged"] == 1
 
 
@@ -230,9 +238,12 @@ def test_a_failed_sweep_raises(home: Path, monkeypatch: pytest.MonkeyPatch) -> N
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("finishing")
-def test_the_examples_work(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_examples_work(home: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the examples in docs/python.md run as they are written."""
     monkeypatch.setenv("MPLBACKEND", "agg")
+    runs = RunsFolder(home / "runs")
+    state = LastState(build_method(read_spec(runs, ENCODER), 10).state_dict(), 20, 10)
+    save_last_state(runs.attempt_folder(ENCODER) / STATE_FILE, state)  # the earlier version kept none
     examples = read_examples()
     assert len(examples) >= 4
     for example in examples:

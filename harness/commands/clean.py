@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 from argparse import ArgumentParser
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
+from functools import partial
 
 from harness.commands.arguments import add_profile
 from harness.commands.output import confirm
@@ -13,7 +14,13 @@ from harness.core.notice import print_line, print_notice
 from harness.launch.site import Site, read_site
 from harness.study.addresses import resolve_cell, resolve_run_key
 from harness.study.sync import delete_rows, sync_home
-from harness.tracking.garbage_collection import Garbage, driver_is_running, find_garbage, measure_garbage
+from harness.tracking.garbage_collection import (
+    Garbage,
+    driver_is_running,
+    find_garbage,
+    find_last_states,
+    measure_garbage,
+)
 from harness.tracking.record import Record
 from harness.tracking.results import TrackingError
 from harness.tracking.retire import WRITE_REMEDY, restore_runs, retire_run
@@ -28,6 +35,11 @@ def add_arguments(parser: ArgumentParser) -> None:
         nargs="*",
         metavar="NAME",
         help="also delete these runs with their results: a key, a cell such as table5b:byol, or an experiment",
+    )
+    parser.add_argument(
+        "--states",
+        action="store_true",
+        help="delete only what harness.load_method reads, of the named runs or else of all; results and encoders stay",
     )
     parser.add_argument("--yes", action="store_true", help="delete without asking")
     parser.add_argument(
@@ -45,13 +57,20 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 
 def clean(
-    *, names: list[str], yes: bool, address: str | None, reason: str | None, restore: list[str] | None, profile: str
+    *,
+    names: list[str],
+    states: bool,
+    yes: bool,
+    address: str | None,
+    reason: str | None,
+    restore: list[str] | None,
+    profile: str,
 ) -> int:
     """Delete files, or retire or restore runs."""
     if bool(address) != bool(reason):
         raise ConfigError("--retire and --reason need each other")
-    if sum(map(bool, (names, address, restore))) > 1:
-        raise ConfigError("names to delete, --retire and --restore exclude each other")
+    if sum(map(bool, (names or states, address, restore))) > 1:
+        raise ConfigError("names or --states to delete, --retire and --restore exclude each other")
     site = read_site()
     if address and reason:
         return _announce("retired", retire_run(site.runs, resolve_run_key(address, profile, site.runs), reason), site)
@@ -61,7 +80,13 @@ def clean(
             raise ConfigError(f"{' '.join(restore)}: no finished run is retired, or its repetition has finished too")
         return _announce("restored", restored, site)
     keys = _spare_shared_runs(_find_named_runs(names, profile, site), names, profile, site)
-    return _delete_files(keys, site, yes)
+    if states:
+        _delete_files(partial(_list_states, keys if names else site.runs.keys(), site), (), site, yes)
+        return 0
+    _delete_files(partial(_list_files, keys, site), keys, site, yes)
+    if not names and (kept := _list_states(site.runs.keys(), site)):
+        print_line(f"kept: {_megabytes(kept)} of last states of pretrainings; `harness clean --states` deletes them")
+    return 0
 
 
 def _find_named_runs(names: Sequence[str], profile: str, site: Site) -> set[str]:
@@ -98,20 +123,20 @@ def _spare_shared_runs(keys: set[str], names: Sequence[str], profile: str, site:
     return remaining
 
 
-def _delete_files(keys: Collection[str], site: Site, yes: bool) -> int:
-    """List the caches and the runs with these keys, and delete them after confirmation."""
-    listed = _list_files(keys, site)
+def _delete_files(list_files: Callable[[], list[Garbage]], keys: Collection[str], site: Site, yes: bool) -> None:
+    """Print files, and delete them after confirmation; `keys` are the whole runs among them, which leave MLflow too."""
+    listed = list_files()
     for entry in listed:
         print_line(f"{entry.bytes / 1e6:9.1f} MB  {entry.path}  ({entry.why})")
     if not listed:
         print_line("nothing to delete")
-        return 0
+        return
     if not (yes or confirm(f"Delete everything listed, {_megabytes(listed)}? [y/N] ")):
-        print_line("nothing was deleted; --yes deletes without asking")
-        return 0
+        print_line(f"nothing was deleted; --yes deletes these {_megabytes(listed)} without asking")
+        return
     confirmed = {entry.path for entry in listed}
     deleted, failures = [], []
-    for entry in _list_files(keys, site):  # a sweep may have started while the user was answering
+    for entry in list_files():  # a sweep may have started while the user was answering
         if entry.path not in confirmed:
             continue
         try:
@@ -124,7 +149,10 @@ def _delete_files(keys: Collection[str], site: Site, yes: bool) -> int:
     if failures:
         problem = f"{len(failures)} of {len(failures) + len(deleted)} could not be deleted, such as {failures[0]}"
         raise ConfigError(problem, WRITE_REMEDY)
-    return 0
+
+
+def _list_states(keys: Collection[str], site: Site) -> list[Garbage]:
+    return list(find_last_states(site.runs, keys))
 
 
 def _list_files(keys: Collection[str], site: Site) -> list[Garbage]:

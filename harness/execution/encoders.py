@@ -1,12 +1,15 @@
-"""Build the encoder that a spec describes, and load its weights."""
+"""Build the encoder or the whole method that a spec describes, and load its weights."""
 
 from __future__ import annotations
 
 import torch
 
+from harness.config.method_file import METHOD_COPY_NAME
 from harness.core.errors import DataError
 from harness.interop.backbones import IMPORT_AGAIN, build_backbone
 from harness.interop.fingerprint import has_fingerprint
+from harness.methods.base import Method
+from harness.methods.catalogue import build_method
 from harness.models.encoder import Encoder
 from harness.models.foreign_norm import use_torch_batch_norms
 from harness.models.resnet import ResNet
@@ -14,8 +17,10 @@ from harness.models.tensor_files import load_tensors
 from harness.specs.backbone import find_backbone
 from harness.specs.base import ENCODER_FILE, EncoderSpec
 from harness.specs.imported import ImportedEncoderSpec
-from harness.tracking.runs_folder import RunsFolder
+from harness.specs.pretraining import PretrainSpec
+from harness.tracking.runs_folder import STATE_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec
+from harness.training.checkpoint import load_last_state
 
 
 def load_encoder(runs: RunsFolder, key: str) -> Encoder:
@@ -50,3 +55,22 @@ def build_encoder(runs: RunsFolder, key: str) -> Encoder:
     spec = read_spec(runs, key, EncoderSpec)
     backbone = find_backbone(spec)
     return ResNet(*spec.architecture) if backbone is None else build_backbone(backbone, runs)
+
+
+def load_plain_method(runs: RunsFolder, key: str) -> Method:
+    """Return the method of a pretraining in its last state, for use outside the harness, with torch's batch norms."""
+    spec = read_spec(runs, key, PretrainSpec)
+    remedy = f"run `harness clean --retire {key} --reason damaged`, and the next sweep trains it again"
+    state = load_last_state(runs.attempt_folder(key) / STATE_FILE, remedy)
+    backbone = spec.describe_backbone()
+    with torch.random.fork_rng(devices=[]):
+        # a custom method may draw constants that it does not save, so it is built from the seed of its training
+        torch.default_generator.manual_seed(spec.seed)
+        encoder = None if backbone is None else build_backbone(backbone, runs)
+        method = build_method(spec, state.classes, runs.run_folder(key) / METHOD_COPY_NAME, encoder)
+    method.load_state_dict(state.method)
+    method.views = len(spec.sized_views())
+    method.step = state.updates - 1
+    method.total = state.updates
+    use_torch_batch_norms(method)
+    return method

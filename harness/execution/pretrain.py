@@ -1,4 +1,4 @@
-"""Execute a pretraining: train an encoder with its method, and save it."""
+"""Execute a pretraining: train an encoder with its method, and save both."""
 
 from __future__ import annotations
 
@@ -15,11 +15,13 @@ from harness.models.tensor_files import tensors_sha256
 from harness.specs.base import ENCODER_FILE
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.record import Record
+from harness.tracking.runs_folder import STATE_FILE
+from harness.training.checkpoint import LastState, save_last_state
 from harness.training.pretraining import Pretraining
 
 
 def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
-    """Pretrain an encoder and save it; return the final record."""
+    """Pretrain an encoder, and save it and the last state of its method; return the final record."""
     online = OnlineEvaluation(run, spec)
     method_file = run.runs.run_folder(run.record.key) / METHOD_COPY_NAME
     if spec.objective.method is not None:
@@ -32,8 +34,11 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     if run.context.recomputes:
         enable_activation_checkpointing(task.state.networks)
     cost = run.train(task)
+    # The checkpoints stay until the record is written, so after a kill the next attempt writes these files again.
     if run.ranks.plan.rank == 0:
         task.save_encoder(run.folder / ENCODER_FILE)
+        if not run.context.rehearsal:  # nothing would read it
+            save_last_state(run.folder / STATE_FILE, LastState(method.state_dict(), task.total, run.dataset.classes))
     online.save_picture(method.encoder)
     output = tensors_sha256(method.encoder.state_dict())
     results, flags = task.results(), task.collapse_flags()

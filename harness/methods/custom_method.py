@@ -17,7 +17,6 @@ from harness.core.errors import CustomCodeError, UserError, classify_custom_erro
 from harness.methods.ablations import Ablation
 from harness.methods.base import Method, Outputs
 from harness.models.encoder import Encoder
-from harness.models.foreign_norm import adopt_batch_norms
 from harness.specs.custom_method import TERM_PREFIX, range_limits
 from harness.specs.pretraining import PretrainSpec
 
@@ -44,7 +43,6 @@ def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Met
         if repr(getattr(method, name)) != repr(getattr(Method(), name)):
             problem = f"{path}: {identity.name} sets `self.{name}`, which the training overwrites"
             raise CustomCodeError(problem, "choose another name")
-    adopt_batch_norms(method, identity.name)  # those in its heads, too, must share their statistics between processes
     method.name, method.declared_range = identity.name, range_limits(identity.loss_range)
     return method
 
@@ -130,8 +128,11 @@ class LossFunction(Ablation):
 
 def _split_result(result: object, device: torch.device, path: Path) -> tuple[Tensor, Outputs]:
     """Return the loss and the named tensors that a user's code returned; raise CustomCodeError for anything else."""
+    loss: Any
     loss, named = result if isinstance(result, tuple) and len(result) == 2 else (result, {})
-    if not (isinstance(loss, Tensor) and loss.ndim == 0 and loss.device == device and loss.requires_grad):
+    is_scalar = isinstance(loss, Tensor) and loss.ndim == 0 and loss.device == device
+    # a trained method may be studied under `torch.no_grad`
+    if not is_scalar or (torch.is_grad_enabled() and not loss.requires_grad):
         returned = type(loss).__name__
         if isinstance(loss, Tensor):
             gradient = "a" if loss.requires_grad else "no"

@@ -318,7 +318,9 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         images = self.schedule.epochs * self.images
         # a checkpoint contains the weights and momentum of the online network, and the weights of the target network
         checkpoint = self._values_per_parameter * online + target + self._extra_values
-        temporary, kept = PARAMETER_BYTES * 2 * checkpoint, PARAMETER_BYTES * encoder.parameters
+        last_state = online + target + self._extra_values
+        temporary = PARAMETER_BYTES * 2 * checkpoint
+        kept = PARAMETER_BYTES * (encoder.parameters + last_state)
         return Workload(shape, 2.0 * per_image * images, temporary, kept)
 
     def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:

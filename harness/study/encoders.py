@@ -38,9 +38,11 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.study.addresses import resolve_run_key, suggest_missing_run, warn_if_outdated
 from harness.tracking.git_commit import current_commit
+from harness.tracking.runs_folder import STATE_FILE
 from harness.tracking.spec_file import read_spec
 
 if TYPE_CHECKING:
+    from harness.methods.base import Method
     from harness.models.encoder import Encoder
 
 ENCODER_HELP = (
@@ -296,3 +298,28 @@ def load_named_encoder(reference: str, profile: str) -> Encoder:
         raise ConfigError(f"{reference} has no encoder yet", suggest_missing_run(reference, profile)) from None
     warn_if_outdated(key, runs)
     return network
+
+
+def load_named_method(reference: str, profile: str) -> Method:
+    """Return the trained method of the pretraining that a cell, a sweep of one cell, or a key names."""
+    from harness.execution.encoders import load_plain_method  # noqa: PLC0415  # imports torch
+
+    if not names_run(reference):
+        raise ConfigError(f"{reference} is no cell and no run key", "`harness.load_encoder` loads other encoders")
+    runs, key = read_site().runs, find_named_run(reference, profile)
+    if shared_path_exists(runs.run_folder(key) / "spec.json"):
+        key = find_encoder_key(read_spec(runs, key)) or key
+        if not isinstance(read_spec(runs, key), PretrainSpec):
+            raise ConfigError(f"{reference} has no pretraining here", "`harness.load_encoder` loads its encoder")
+    record = runs.read(key)
+    if record is not None and record.state == "diverged":
+        raise ConfigError(f"{reference} has no trained method, because its pretraining diverged")
+    if record is None or record.state != "done":
+        raise ConfigError(f"{reference} has no trained method yet", suggest_missing_run(reference, profile))
+    if not shared_path_exists(runs.attempt_folder(key) / STATE_FILE):
+        raise ConfigError(
+            f"{reference} has only its encoder, because its last state was cleaned or an earlier version trained it",
+            f"after `harness clean --retire {key} --reason 'no state'`, the next sweep trains it again",
+        )
+    warn_if_outdated(key, runs)
+    return load_plain_method(runs, key)

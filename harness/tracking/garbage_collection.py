@@ -1,9 +1,9 @@
-"""Find the files that can be deleted without losing a result: caches, and what killed processes have left."""
+"""Find the files that can be deleted without losing a result: caches, leftovers of killed processes, last states."""
 
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -13,7 +13,7 @@ from harness.core.lease import find_abandoned
 from harness.core.storage_failures import list_folder
 from harness.tracking.attempt import find_busy_attempts
 from harness.tracking.record import Record, RecordError
-from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RunsFolder
+from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, STATE_FILE, RunsFolder
 
 
 @dataclass(frozen=True)
@@ -44,6 +44,17 @@ def find_garbage(runs: RunsFolder, ray_folder: Path) -> Iterator[Garbage]:
         yield from _find_caches(runs, records)
     for folder in sorted(find_abandoned(ray_folder.glob("*"))):
         yield measure_garbage(folder, "left by a sweep that was killed")
+
+
+def find_last_states(runs: RunsFolder, keys: Iterable[str]) -> Iterator[Garbage]:
+    """Yield the last states of these runs, also those of earlier attempts, except one whose run is just ending."""
+    paths = []
+    for key in sorted(keys):
+        paths += sorted(runs.run_folder(key).glob(f"attempt-*/{STATE_FILE}"))
+    busy = find_busy_attempts(path.parent for path in paths)
+    for path in paths:
+        if path.parent not in busy:
+            yield measure_garbage(path, "a last state; results and encoder stay")
 
 
 def driver_is_running(ray_folder: Path) -> bool:

@@ -35,6 +35,8 @@ RECORD_FILE = "record.json"
 SPOOL_FILE = "spool.jsonl"
 # the file in a fine-tuning run's folder that contains the fine-tuned encoder and its classifier
 NETWORK_FILE = "network.safetensors"
+# the file in a pretraining's folder that contains its last state: all networks and buffers of its method
+STATE_FILE = "method.pt"
 # the file in a pretraining's folder that shows a few images with their views and their nearest neighbours
 PICTURE_FILE = "neighbours.jpg"
 # the folder in HARNESS_HOME for the results of checking that compiled code gives the numbers of plain torch

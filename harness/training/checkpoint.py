@@ -1,4 +1,4 @@
-"""Save checkpoints atomically, keep only the last two, and save the trained encoder for evaluations."""
+"""Save checkpoints atomically, keep only the last two, and save the trained encoder and the trained method."""
 
 from __future__ import annotations
 
@@ -8,11 +8,12 @@ import re
 import zipfile
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, NamedTuple
 
 import torch
 
 from harness.core.atomic_write import write_durably
+from harness.core.errors import DataError
 from harness.core.storage_failures import list_folder, read_file
 from harness.models.encoder import Encoder
 from harness.models.tensor_files import save_tensors
@@ -82,8 +83,7 @@ class Checkpoints:
         for path in reversed(self._paths()):
             content = read_file(path)  # zipfile and torch would report a failure of the storage as damage
             try:
-                _verify(content)
-                saved = torch.load(io.BytesIO(content), map_location="cpu", weights_only=True)
+                saved = _load(content)
                 if saved.get("format") != FORMAT:
                     self._warn(f"{path} was written by another version of the harness; the run starts again")
                     return None
@@ -96,6 +96,12 @@ class Checkpoints:
 
     def _paths(self) -> list[Path]:
         return [path for path in list_folder(self.folder) if _NAME.fullmatch(path.name)]
+
+
+def _load(content: bytes) -> Any:
+    """Return the tensors and plain values in the content of a file; nothing that the file names is executed."""
+    _verify(content)
+    return torch.load(io.BytesIO(content), map_location="cpu", weights_only=True)
 
 
 def _verify(content: bytes) -> None:
@@ -114,3 +120,37 @@ def _verify(content: bytes) -> None:
 def save_encoder(path: Path, encoder: Encoder) -> None:
     """Save an encoder's weights and running statistics under the names that torchvision gives them."""
     save_tensors(path, encoder.state_dict())
+
+
+class LastState(NamedTuple):
+    """The state in which a pretraining has ended.
+
+    The optimizer's state is no part of it: a finished run never continues, because its learning rate has run its
+    course, and the momentum would make BYOL's file half as large again.
+
+    Attributes:
+        method: the `state_dict` of the method.
+        updates: the number of updates of the training.
+        classes: the number of classes of the dataset, which is the size of a supervised classifier.
+
+    """
+
+    method: dict[str, Any]
+    updates: int
+    classes: int
+
+
+def save_last_state(path: Path, state: LastState) -> None:
+    """Save a state as checkpoints are saved; safetensors would refuse a custom method's tied weights or extra state."""
+    write_durably(path, lambda file: _write(state._asdict(), file))
+
+
+def load_last_state(path: Path, remedy: str) -> LastState:
+    """Load a state to the memory of the CPU; if its file is damaged, raise DataError with `remedy`."""
+    content = read_file(path)
+    try:
+        return LastState(**_load(content))
+    except _DAMAGE_ERRORS as error:
+        if "can't allocate memory" in str(error):
+            raise
+        raise DataError(f"{path} is damaged ({type(error).__name__})", remedy) from None

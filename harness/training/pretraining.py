@@ -16,6 +16,7 @@ from harness.interop.backbones import ImportFolders, build_initial_backbone
 from harness.methods.base import Outputs
 from harness.methods.catalogue import build_method
 from harness.models.encoder import Encoder
+from harness.models.foreign_norm import adopt_batch_norms
 from harness.specs.diagnosis import LAST_REPORTS, is_collapsed
 from harness.specs.pretraining import PretrainSpec, peak_learning_rate
 from harness.training import collapse_diagnostics, invariants
@@ -83,7 +84,9 @@ def build_pretraining_state(
     if encoder is not None and calibration is not None:  # before a method copies the encoder to a target network
         calibrate_norms(encoder.to(calibration), calibration)
         encoder.to("cpu", torch.get_default_dtype())  # where a method builds its other networks
-    method = build_method(spec, classes, method_file, encoder).to(ranks.device, parameter_dtype(spec.precision))
+    method = build_method(spec, classes, method_file, encoder)
+    adopt_batch_norms(method, method.name)  # those in custom heads, too, must share their statistics between processes
+    method.to(ranks.device, parameter_dtype(spec.precision))
     method.views = len(spec.sized_views())
     state = TrainingState(method, optimizer, learning_rate, total, spec.precision, ranks)
     state.peak_step = min(warmup, total - 1)

@@ -11,10 +11,12 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+import torch
 import torch.distributed as dist
 
 from harness.execution.active_run import assign_ranks
 from harness.execution.context import RunContext
+from harness.execution.encoders import load_plain_encoder, load_plain_method
 from harness.execution.run import execute_run
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
@@ -113,6 +115,8 @@ def test_one_worker_continues_the_run_of_two(tmp_path: Path, data: Path, tiny: t
         == f"checkpoint-{HALF:09d}.pt"
     )
     on_two(two, data, subject)
+    kept = load_plain_method(RunsFolder(two), key).encoder.state_dict()
+    torch.testing.assert_close(kept, load_plain_encoder(RunsFolder(two), key).state_dict(), rtol=0, atol=0)
     bring(changed, data, subject)
     shutil.copytree(changed, both)
     evaluated = on_two(both, data, evaluation)

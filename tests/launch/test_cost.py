@@ -118,7 +118,7 @@ def test_cost_of_a_supervised_pretraining() -> None:
     assert found.flops == pytest.approx(per_image * spec.schedule.epochs * IMAGES, rel=1e-12)
     weights = sum(parameter.numel() for parameter in state.trained_parameters())
     encoder = sum(parameter.numel() for parameter in state.method.network.encoder.parameters())
-    assert found.disk_bytes == pytest.approx(4 * (2 * 2 * weights + encoder), rel=0.1)
+    assert found.disk_bytes == pytest.approx(4 * (2 * 2 * weights + weights + encoder), rel=0.1)
 
 
 def test_cost_of_a_linear_evaluation() -> None:
@@ -209,7 +209,7 @@ def test_measured_speeds_replace_assumed_ones() -> None:
 
 
 def test_disk_space_of_a_pretraining() -> None:
-    """Check that a pretraining needs the disk space of two checkpoints, and then that of its encoder, within 10 %."""
+    """Check that a pretraining needs space for two checkpoints, and keeps its encoder and last state, within 10 %."""
     spec = pretraining("byol")
     state = initial_state(spec)
     online = sum(parameter.numel() for parameter in state.trained_parameters())
@@ -217,7 +217,7 @@ def test_disk_space_of_a_pretraining() -> None:
     encoder = sum(parameter.numel() for parameter in state.method.online.encoder.parameters())
     found = estimate_cost(spec, {}, SCALE)
     assert found.temporary_bytes == pytest.approx(4 * 2 * (2 * online + target), rel=0.1)
-    assert found.kept_bytes == pytest.approx(4 * encoder, rel=0.1)
+    assert found.kept_bytes == pytest.approx(4 * (encoder + online + target), rel=0.1)
 
 
 @pytest.mark.usefixtures("own_checkout")

@@ -20,12 +20,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import torch
 
 from harness.core import lease
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.execution import local_copies, run_observer
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
+from harness.models.tensor_files import tensors_sha256
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
@@ -96,7 +98,9 @@ def outcome(specs: Tiny, place: RunContext) -> list[object]:
         ]
         choice = {name: value for name, value in record.selection.items() if name != "recorded_unix_s"}
         found += [record.results, choice, record.flags, list(record.notes), curve]
-    return [*found, (runs.attempt_folder(run_key(specs[0])) / "encoder.safetensors").read_bytes()]
+    folder = runs.attempt_folder(run_key(specs[0]))
+    last_state = tensors_sha256(torch.load(folder / "method.pt")["method"])
+    return [*found, (folder / "encoder.safetensors").read_bytes(), last_state]
 
 
 def crashes(specs: Tiny, place: RunContext, crash: Crash) -> bool:
