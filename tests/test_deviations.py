@@ -96,7 +96,7 @@ FACTS: dict[str, Callable[[], tuple[object, ...]]] = {
     "RandAugment": lambda: (RANDAUGMENT_OPERATIONS, declared("views/randaugment", "first.magnitude")),
     "SimCLR at 1000 epochs": lambda: (
         declared("recipes/simclr_r50_1000ep", "optimizer.base_lr"),
-        f"{declared('recipes/simclr_r50_1000ep', 'optimizer.weight_decay'):.7f}",
+        f"{declared('recipes/simclr_r50_1000ep', 'optimizer.weight_decay'):.6f}",
     ),
     "detection: anchors": lambda: (
         min(declared("evaluations/detection_voc", "anchors")),

@@ -27,6 +27,10 @@ own:
     optimizer.base_lr: {factor: 1.5}
   simclr_r50_300ep:
     optimizer.base_lr: {factor: 1.5}
+  simclr_r50_1000ep:
+    optimizer.base_lr: {factor: 1.5}
+  simclr_r50_1000ep_places365:
+    optimizer.base_lr: {factor: 1.5}
   byol_r50_1000ep:
     objective.tau_base: {complement: 7.5}   # 0.996 becomes 0.97
   byol_r50_1000ep_places365:
