@@ -1,11 +1,10 @@
-# The setup of the RAFT paper (its appendix C) with BYOL's loss: ResNet-18, CIFAR-10 at 96 px, Adam, 300 epochs, one
-# GPU.
-# Expect 64.3 ± 0.9 top-1 (Table 1 of the RAFT paper; the text of the RAFT paper says 68.1).
-# The predictor has batch norm, as in Section 3 of the RAFT paper; the predictor in its appendix has none. Not stated in
-# the RAFT paper and chosen here: no weight decay, and a constant learning rate.
+# BYOL as in RAFT's Appendix C: CIFAR-10, Adam.
+# Expect 64.3 ± 0.9 top-1 (Table 1 of the RAFT paper). As in that appendix, the predictor has no batch norm. Section 3
+# reports 68.1, which is in no table, for a predictor that has one: `--set model.predictor_norm=true`.
+# Not stated in the RAFT paper and chosen here: no weight decay, and a constant learning rate.
 recipe_version: 1
 data: {dataset: cifar10, split: train+valid, image_size: 96, views: byol}
-model: {encoder: resnet18, width: 1, norm: batch, projector: [512, 128], predictor: [512, 128]}
+model: {encoder: resnet18, width: 1, norm: batch, projector: [512, 128], predictor: [512, 128], predictor_norm: false}
 objective:
   {name: bootstrap, predictor: true, target: ema, tau_base: 0.996, tau_schedule: constant, beta: 0.0, temperature: null}
 optimizer: {name: adam, base_lr: 3.0e-4, weight_decay: 0.0, momentum: 0.9, trust: null}

@@ -21,18 +21,28 @@ class MLP(nn.Module):
         inputs: Number of input features.
         widths: Output size of each layer.
         norm: The type of normalisation. With group norm, the weights of the linear layers are standardised.
+        hidden_norm: Whether a norm precedes each ReLU.
         output_norm: Whether a norm with a scale but no offset follows the last layer, as in SimCLR's code.
 
     """
 
     def __init__(
-        self, inputs: int, widths: tuple[int, ...], *, norm: Norm = "batch", output_norm: bool = False
+        self,
+        inputs: int,
+        widths: tuple[int, ...],
+        *,
+        norm: Norm = "batch",
+        hidden_norm: bool = True,
+        output_norm: bool = False,
     ) -> None:
         super().__init__()
         *hidden, outputs = widths
         layers: list[nn.Module] = []
         for width in hidden:
-            layers += [_linear(inputs, width, norm, bias=True), build_norm(width, norm), nn.ReLU(inplace=True)]
+            layers.append(_linear(inputs, width, norm, bias=True))
+            if hidden_norm:
+                layers.append(build_norm(width, norm))
+            layers.append(nn.ReLU(inplace=True))
             inputs = width
         layers.append(_linear(inputs, outputs, norm, bias=False))
         if output_norm:
@@ -99,7 +109,7 @@ def build_classifier(model: ModelSpec, encoder: Encoder, classes: int) -> Classi
 def build_predictor(model: ModelSpec) -> MLP:
     """Build the predictor q, which predicts target projections from online projections."""
     assert model.predictor is not None, "the model has no predictor"
-    head = MLP(model.projector[-1], model.predictor, norm=model.norm)
+    head = MLP(model.projector[-1], model.predictor, norm=model.norm, hidden_norm=model.predictor_norm)
     if model.predictor_start == "identity":
         # `identity` is allowed only for a predictor that is a single layer with as many outputs as inputs
         (layer,) = head.layers

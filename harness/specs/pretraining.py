@@ -71,6 +71,7 @@ class ModelSpec:
         norm: the type of all norm layers. With group norm, the layers of encoder, projector and predictor also
             standardise their weights, and the network uses no batch statistics.
         output_norm: whether the projector ends in batch norm that scales but adds no offset, as in the original SimCLR.
+        predictor_norm: whether a norm follows the hidden layers of the predictor; the RAFT paper's have none.
         predictor_start: how the predictor's weights are initialised; `identity` requires a predictor that is a single
             square layer.
         initial_scale: a factor on all initial weights of convolutions and linear layers.
@@ -99,6 +100,7 @@ class ModelSpec:
     projector: tuple[int, ...]
     predictor: tuple[int, ...] | None
     output_norm: bool = neutral(False)
+    predictor_norm: bool = neutral(True)
     predictor_start: Literal["random", "identity"] = neutral("random")
     initial_scale: float = neutral(1.0)
     residual_scale: float = neutral(1.0)
@@ -254,6 +256,8 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
             objective = replace(objective, temperature=None, scaled=True)
         if not objective.predictor or objective.predictor_fit == "least_squares":
             model = replace(model, predictor=None)
+        if model.predictor is None or len(model.predictor) == 1:
+            model = replace(model, predictor_norm=True)
         optimizer = replace(self.optimizer, no_decay=tuple(sorted(set(self.optimizer.no_decay))))
         data = replace(self.data, views=self.data.views.canonical())
         return replace(self, objective=objective, model=model, optimizer=optimizer, data=data)

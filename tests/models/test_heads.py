@@ -64,6 +64,13 @@ def test_with_group_norm_images_do_not_affect_each_other(norm: str) -> None:
     assert distance < 1e-12 if norm == "group" else distance > 1e-3
 
 
+def test_a_predictor_without_norm_equals_two_plain_layers() -> None:
+    head = build_predictor(replace(MODEL, predictor=(16, 8), predictor_norm=False))
+    first, bias, last = head.parameters()
+    projections = torch.randn(4, first.shape[1])
+    torch.testing.assert_close(head(projections), (projections @ first.T + bias).relu() @ last.T)
+
+
 def test_predictor_starts_as_the_identity() -> None:
     """Check that RAFT's predictor starts as the identity."""
     head = build_predictor(replace(MODEL, predictor=(8,), predictor_start="identity"))
