@@ -28,7 +28,8 @@ HARNESS = exec .venv/bin/harness
 ##@ Begin
 help: ## list these commands
 	@awk -F ':.*## ' '/^##@ / {printf "\n%s:\n", substr($$0, 5)} /^[a-z% -]+:.*## / {printf "  make %-27s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
-	@echo; echo "Variables: PROFILE SEEDS CELL SET ENCODER METHOD LABEL BASELINE DIFFERENCES PLUS_MINUS PRECISION HARNESS_SITE RAY_ADDRESS MLFLOW_TRACKING_URI HARNESS_DATA HARNESS_HOME HARNESS_WORKERS"
+	@echo; echo "What each table, figure and profile is: .venv/bin/harness list"
+	@echo "Variables: PROFILE SEEDS CELL SET ENCODER METHOD LABEL BASELINE DIFFERENCES PLUS_MINUS PRECISION HARNESS_SITE RAY_ADDRESS MLFLOW_TRACKING_URI HARNESS_DATA HARNESS_HOME HARNESS_WORKERS"
 	@echo "On SLURM: SUBMIT=1 ACCOUNT PARTITION NODES GPUS_PER_NODE GPUS TIME SBATCH"
 
 .venv/ready: requirements.lock pyproject.toml tools/setup.sh $(wildcard tools/torch/*.txt)

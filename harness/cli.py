@@ -56,8 +56,9 @@ VERB_GROUPS = {
         "export": Verb("write an encoder, or all results, for use elsewhere", "results --out results.json.gz"),
     },
     "Look up and maintain": {
+        "list": Verb("list the tables, figures, recipes, profiles and saved experiments", "tables"),
         "explain": Verb("show which runs produced a number, and their costs", "table5b:byol"),
-        "config": Verb("list a recipe's or this site's settings, or saved experiments", "settings byol_r50_300ep lr"),
+        "config": Verb("list a recipe's or this site's settings", "settings byol_r50_300ep lr"),
         "mlflow": Verb("open MLflow's web interface, or send it all runs", "ui --port 5001"),
         "clean": Verb("delete caches and named runs, after confirmation, or retire a run", "table5b:byol"),
     },

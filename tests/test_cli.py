@@ -260,6 +260,7 @@ def test_a_report_without_its_tracking_server(
 PLANS = """
 import sys
 from harness.cli import main
+assert main(["list"]) == 0
 assert main(["plan", "table5b", "--profile", "imagenet", "--runs"]) == 0
 print("heavy:", sorted(sys.modules.keys() & {"torch", "ray", "mlflow", "ffcv", "pandas", "numba"}))
 """

@@ -1,4 +1,4 @@
-# BYOL, ResNet-50, 1000 epochs: the encoder of the paper's main results and of all its transfer experiments.
+# BYOL of the main results and of all transfer.
 # Expect 74.3 top-1 under linear evaluation (91.6 top-5); the paper used 512 TPU v3 cores for 8 hours.
 recipe_version: 1
 data: {dataset: imagenet, split: train+valid, image_size: 224, views: byol}

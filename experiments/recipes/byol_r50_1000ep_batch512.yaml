@@ -1,4 +1,4 @@
-# BYOL, ResNet-50, 1000 epochs with updates of 512 images, for fewer devices.
+# BYOL with updates of 512 images.
 # Expect 73.7 top-1 under linear evaluation; the paper used 64 TPU cores for 4 days.
 recipe_version: 1
 data: {dataset: imagenet, split: train+valid, image_size: 224, views: byol}

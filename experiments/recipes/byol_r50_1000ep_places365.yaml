@@ -1,4 +1,4 @@
-# BYOL, ResNet-50, 1000 epochs on Places365-Standard, with the same settings as on ImageNet.
+# BYOL on Places365, with ImageNet's settings.
 # Expect 53.2 top-1 under linear evaluation on Places365, and 58.5 on ImageNet (Table 13).
 recipe_version: 1
 data: {dataset: places365, split: train+valid, image_size: 224, views: byol}

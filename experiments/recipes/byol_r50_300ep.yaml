@@ -1,4 +1,4 @@
-# BYOL, ResNet-50, 300 epochs: the baseline of every ablation of the paper.
+# BYOL, the baseline of every ablation.
 # Expect 72.5 top-1 under linear evaluation (90.8 top-5); the paper used 64 TPU v3 cores.
 recipe_version: 1
 data: {dataset: imagenet, split: train+valid, image_size: 224, views: byol}

@@ -1,4 +1,4 @@
-# SimCLR as in its own paper, trained like BYOL for 1000 epochs: the rows `SimCLR (repro)` of the transfer tables.
+# SimCLR of the main results and of all transfer.
 # Expect 90.5 top-1 on CIFAR-10 under linear evaluation (Table 3). The paper prints no ImageNet accuracy for this run.
 # The paper does not state its learning rate and weight decay, which are therefore those of the SimCLR paper.
 recipe_version: 1

@@ -1,4 +1,4 @@
-# SimCLR, 1000 epochs on Places365-Standard, with the same settings as on ImageNet: the last row of Table 13.
+# SimCLR on Places365, with ImageNet's settings.
 # Expect 53.0 top-1 under linear evaluation on Places365, and 56.5 on ImageNet.
 recipe_version: 1
 data: {dataset: places365, split: train+valid, image_size: 224, views: byol}

@@ -1,4 +1,4 @@
-# Supervised training of a ResNet-50 from scratch: the baseline that the paper's Table 9 calls "Supervised (ours)".
+# Training on labels, the baseline of Table 9.
 # Expect 76.4 top-1 (92.9 top-5) by its own classifier, on the test images, after the last update.
 # Table 9's rows with wider or deeper encoders set model.width and model.encoder. The paper has "up to 200 epochs", the
 # weight decay and label smoothing below, and RandAugment for "all large ResNets", which the rows of these networks set

@@ -1,6 +1,6 @@
 # Table 11: the same runs as in Table 4a, compared with more results from other papers.
 table: "11"
-question: How well does BYOL's encoder work for object detection and segmentation?
+question: How do more methods compare on Table 4a's tasks?
 recipe: byol_r50_1000ep
 seeds: [0, 1, 2, 3, 4]
 seeds_of: evaluation

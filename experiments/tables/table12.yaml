@@ -1,6 +1,6 @@
 # Table 12: the same runs as in Table 4b, compared with more results from other papers.
 table: "12"
-question: How well does BYOL's encoder work for depth estimation?
+question: How do more methods compare on Table 4b's depth?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: depth_nyu

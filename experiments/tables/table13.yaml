@@ -1,7 +1,7 @@
 # Table 13: pretraining on Places365 instead of ImageNet. The encoders are evaluated on both datasets by the linear
 # evaluation for ImageNet, and on eleven datasets of Table 3 by the linear evaluation for transfer.
 table: "13"
-question: Does BYOL also learn a good representation on Places365 instead of ImageNet?
+question: Does BYOL also learn on Places365?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: linear_imagenet

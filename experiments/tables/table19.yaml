@@ -2,7 +2,7 @@
 # stop-gradient alone.
 # The target is a moving average, the online network behind a stop-gradient, or the online network itself.
 table: "19"
-question: Which matters more in a target network, the moving average or the stop-gradient?
+question: Is it the target's moving average or its stop-gradient?
 recipe: byol_r50_300ep
 seeds: [0, 1, 2]
 evaluate: linear_imagenet

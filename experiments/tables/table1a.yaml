@@ -1,6 +1,6 @@
 # Table 1a: how good is an encoder that was trained without labels? ResNet-50, 1000 epochs.
 table: 1a
-question: How good is linear evaluation on BYOL's representation, compared with other methods at the same encoder size?
+question: How good is a linear probe on BYOL's ResNet-50?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: linear_imagenet

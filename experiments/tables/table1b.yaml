@@ -1,6 +1,6 @@
 # Table 1b: Table 1a with wider and deeper encoders.
 table: 1b
-question: How much does a larger encoder improve linear evaluation?
+question: How much do larger encoders improve a linear probe?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: linear_imagenet

@@ -2,7 +2,7 @@
 # The supervised rows start from random weights, because a supervised encoder has seen all labels. A training from
 # scratch needs more epochs than a fine-tuning, and weight decay; the values are chosen here.
 table: 2a
-question: How accurate is fine-tuning of BYOL's encoder with few labels?
+question: How accurate is fine-tuning with few labels?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: finetune_semi

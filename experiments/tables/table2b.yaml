@@ -1,6 +1,6 @@
 # Table 2b: Table 2a with wider and deeper encoders.
 table: 2b
-question: How much does a larger encoder help if there are few labels?
+question: How much do larger encoders help with few labels?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: finetune_semi

@@ -1,7 +1,7 @@
 # Table 3: transfer of a ResNet-50 to twelve datasets, by linear evaluation and by fine-tuning. For the row `Random
 # init`, a randomly initialised network is trained by the protocol of the SimCLR paper.
 table: "3"
-question: Does BYOL's encoder transfer better to other datasets than SimCLR's, a supervised one and a random one?
+question: Does BYOL transfer better than SimCLR and supervision?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: transfer_linear

@@ -1,7 +1,7 @@
 # Table 4a: transfer of a ResNet-50 to object detection and to semantic segmentation. The paper averages five seeds for
 # segmentation, and does not mention seeds for detection. Here, all evaluations use the same pretraining.
 table: 4a
-question: How well does BYOL's encoder work for object detection and segmentation?
+question: How well does BYOL detect and segment objects?
 recipe: byol_r50_1000ep
 seeds: [0, 1, 2, 3, 4]
 seeds_of: evaluation

@@ -1,6 +1,6 @@
 # Table 4b: transfer of a ResNet-50 to depth estimation. The paper does not mention seeds.
 table: 4b
-question: How well does BYOL's encoder work for depth estimation?
+question: How well does BYOL estimate depth?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: depth_nyu

@@ -4,7 +4,7 @@
 # 2. Logits are clipped to 20 * tanh(x / 20), and their mean square is penalised with weight 1e-2.
 # The encoders, and their evaluations without these changes, are shared with Tables 1a, 1b and 9.
 table: "7"
-question: How much do changes to the protocol of the linear evaluation improve its accuracy?
+question: How much do two changes improve the linear probe?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: linear_imagenet

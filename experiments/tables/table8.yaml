@@ -1,6 +1,6 @@
 # Table 8: fine-tuning a ResNet-50 on all of ImageNet's labels. The supervised row is the run of Table 9.
 table: "8"
-question: Does pretraining with BYOL improve the accuracy if all labels are used?
+question: Does pretraining help if all labels are used?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: finetune_imagenet

@@ -2,7 +2,7 @@
 # statistics, an optimal linear predictor that is computed for every batch (its target is the online network behind a
 # stop-gradient), no weight decay, and supervised training. The cells with 1000 epochs have one seed, like Table 1a.
 table: extras
-question: Does BYOL still work with other initial scales or without batch norm, and can an optimal predictor replace the moving average?
+question: Does BYOL work with other scales, norms and predictors?
 recipe: byol_r50_300ep
 seeds: [0, 1, 2]
 evaluate: linear_imagenet

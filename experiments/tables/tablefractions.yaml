@@ -3,7 +3,7 @@
 # says only "trained from scratch". At 1 and 10 %, ours is trained as in Table 2a. On all labels, it has the 200 epochs
 # and the weight decay of the paper's own supervised baselines (Table 9). The values between them are chosen here.
 table: fractions
-question: How does the accuracy of fine-tuning depend on the number of labels, with BYOL, with SimCLR and without pretraining?
+question: How does fine-tuning depend on the number of labels?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: finetune_imagenet

@@ -1,6 +1,6 @@
 # The runs of Figure 5: twelve ResNets that BYOL pretrained, fine-tuned on balanced subsets of ImageNet's labels.
 table: fractions_encoders
-question: Which encoder size is best for fine-tuning, depending on the number of labels?
+question: Which encoder size is best for each number of labels?
 recipe: byol_r50_1000ep
 seeds: [0]
 evaluate: finetune_imagenet

@@ -1,6 +1,6 @@
 # Table 3 of the RAFT paper: the weight of the cross-model loss, which is negative for RAFT and positive for BYOL'.
 table: raft3
-question: How does the result depend on the weight of the cross-model loss?
+question: How does the weight of RAFT's cross-model loss matter?
 recipe: raft_r18_300ep
 seeds: [0, 1, 2]
 evaluate: linear_raft

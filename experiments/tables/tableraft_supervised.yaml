@@ -1,7 +1,7 @@
 # The supervised network in Figure 3 of the RAFT paper, which does not say how it was trained. Chosen here: encoder,
 # optimizer and schedule of that paper's other runs, with crops and flips as the only augmentations.
 table: raft_supervised
-question: How good is the encoder of the RAFT paper's setup if it is trained on labels?
+question: How good is RAFT's encoder if it is trained on labels?
 recipe: raft_r18_300ep
 seeds: [0]
 evaluate: linear_raft

@@ -11,7 +11,9 @@ def read_default_profile() -> str:
 
 
 def add_profile(parser: ArgumentParser) -> None:
-    parser.add_argument("--profile", default=read_default_profile(), help="scale (default: %(default)s)")
+    parser.add_argument(
+        "--profile", default=read_default_profile(), help="scale; see `harness list profiles` (default: %(default)s)"
+    )
 
 
 def add_run_address(parser: ArgumentParser) -> None:

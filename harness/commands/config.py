@@ -1,4 +1,4 @@
-"""`harness config`: list the settings of a recipe or of this site, or the saved experiments; trust a folder."""
+"""`harness config`: list the settings of a recipe or of this site; trust a folder."""
 
 from __future__ import annotations
 
@@ -8,10 +8,9 @@ from argparse import ArgumentParser
 from operator import attrgetter
 
 from harness.commands.arguments import add_profile
-from harness.commands.output import print_table, text_table
 from harness.config.expand import expand_experiment
-from harness.config.experiment import EVALUATION_PREFIX, Experiment, find_experiment, saved_names
-from harness.config.experiment_files import PAPER_PROFILE, short_name
+from harness.config.experiment import EVALUATION_PREFIX, Experiment
+from harness.config.experiment_files import PAPER_PROFILE
 from harness.config.setting_names import find_settings
 from harness.config.site_settings import SITE_VARIABLES, read_site_settings
 from harness.core.errors import ConfigError
@@ -27,7 +26,6 @@ LINE_WIDTH = 100
 
 def add_arguments(verb: ArgumentParser) -> None:
     subjects = verb.add_subparsers(required=True)
-    subjects.add_parser("experiments", help="list the saved experiments").set_defaults(command=list_experiments)
     site = subjects.add_parser("site", help="show the settings of this site and where each is set")
     site.add_argument("key", nargs="?", metavar="KEY", help="print only this value: home, data, tracking_uri ...")
     site.set_defaults(command=show_site)
@@ -35,7 +33,7 @@ def add_arguments(verb: ArgumentParser) -> None:
     subjects.add_parser("trust", help=meaning).set_defaults(command=trust)
     parser = subjects.add_parser("settings", help="list the settings of a recipe, with their values and meanings")
     add_profile(parser)
-    parser.add_argument("recipe", metavar="RECIPE", help="a recipe such as byol_r50_300ep")
+    parser.add_argument("recipe", metavar="RECIPE", help="such as byol_r50_300ep; see `harness list recipes`")
     parser.add_argument("word", nargs="?", metavar="WORD", help="only the settings for this word, such as lr or views")
     parser.add_argument(
         "--evaluate", default=Experiment.evaluate, metavar="NAME", help="the evaluation (default: %(default)s)"
@@ -99,21 +97,4 @@ def trust() -> int:
     print_line(
         f"commands now use the runs and experiments in {trust_output_root()}, and execute the code that they name"
     )
-    return 0
-
-
-def list_experiments() -> int:
-    """Print the name, rows and varied settings of each saved experiment."""
-    table = text_table(["experiment", "rows", "varied"], ["seeds"])
-    for one in map(find_experiment, saved_names()):
-        rows = [
-            *([f"table{one.table}"] if one.table else (cell.id for cell in one.cells)),
-            *one.trained_methods,
-            *one.encoders,
-        ]
-        table.add_row(one.name, ", ".join(map(short_name, rows)), ", ".join(one.varied), str(len(one.seeds)))
-    if table.rows:
-        print_table(table)
-    else:
-        print_line("none is saved yet; `harness run byol_r50_300ep --grid objective.tau_base=0.9,0.99` makes one")
     return 0

@@ -18,7 +18,8 @@ from harness.study.study import Study
 
 TARGETS_HELP = (
     "tables (table5b or 5b; table14 for all its parts; `tables` for all; no-table9 to leave one out), figures "
-    "(figure3a; `figures`), `findings`, recipes (byol_r50_300ep), YAML files, or names of saved experiments"
+    "(figure3a; `figures`), `findings`, recipes (byol_r50_300ep), YAML files, or names of saved experiments; "
+    "`harness list` says what each is"
 )
 
 

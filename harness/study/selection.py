@@ -321,9 +321,8 @@ def _match_ids(name: str, known: Sequence[str], noun: str, custom: Sequence[str]
         return parts
     papers = [*(f"table{one}" for one in table_layout_ids()), *(f"figure{one}" for one in FIGURES)]
     others = ["tables", "figures", "findings", *papers, *experiment_file_names("recipes"), *custom]
-    raise ConfigError(
-        unknown_name_message(name, known, noun if noun == "figure" or name[:1].isdigit() else "target", also=others)
-    )
+    what = noun if noun == "figure" or name[:1].isdigit() else "target"
+    raise ConfigError(f"{unknown_name_message(name, known, what, also=others)} (`harness list` says what each is)")
 
 
 def _read_figures(

@@ -62,7 +62,7 @@ COMMANDS: dict[str, tuple[str, int, dict[str, str]]] = {
     "status": ("table5b", 0, {}),
     "explain": ("table5b:byol", 0, {}),
     "config settings": ("byol_r50_300ep", 0, {}),
-    "config experiments": ("", 0, {}),
+    "list": ("", 0, {}),
     "config site": ("", 0, {}),
     "mlflow sync": ("", 0, {}),
     "export results": ("--out results.json", 0, {}),

@@ -105,9 +105,9 @@ def test_a_sweep_from_a_file(capsys: pytest.CaptureFixture[str]) -> None:
     for target in (["mine.yaml"], ["mine"], ["byol_r50_300ep", *GRID, "--name", "mine"]):
         declare(["sweep", *target])
     capsys.readouterr()
-    assert main(["config", "experiments"]) == 0
-    _, line = capsys.readouterr().out.splitlines()
-    assert line.split() == ["mine", "byol_r50_300ep", "objective.tau_base,", "optimizer.base_lr", "1"]
+    assert main(["list", "experiments"]) == 0
+    (line,) = capsys.readouterr().out.splitlines()
+    assert line.split() == ["mine", "byol_r50_300ep;", "objective.tau_base,", "optimizer.base_lr;", "1", "seed"]
 
 
 def test_an_unwritable_folder(capsys: pytest.CaptureFixture[str]) -> None:

@@ -1,0 +1,102 @@
+"""`harness list`: say in a line what each table, figure, recipe, profile and saved experiment is."""
+
+from __future__ import annotations
+
+import shutil
+import sys
+import textwrap
+from argparse import ArgumentParser
+
+from harness.config.experiment import find_experiment, read_table, saved_names, table_ids
+from harness.config.experiment_files import experiment_file_names, folder_for_kind, profile_names, short_name
+from harness.config.profile import read_profile
+from harness.core.notice import print_line
+from harness.core.storage_failures import read_file
+from harness.core.wording import pluralize
+from harness.reporting.figures.papers import FIGURES
+from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
+
+
+def describe_tables() -> dict[str, str]:
+    """Return the question of each table, or the caption of one that has no runs."""
+    with_runs = table_ids()
+    lines = {}
+    for table in table_layout_ids():
+        if table in with_runs:
+            lines[f"table{table}"] = read_table(table).question
+        else:
+            lines[f"table{table}"] = read_table_layout(table, ()).caption
+    return lines
+
+
+def describe_figures() -> dict[str, str]:
+    return {f"figure{name}": figure.caption for name, figure in FIGURES.items()}
+
+
+def describe_recipes() -> dict[str, str]:
+    """Return the comment in the first line of each recipe."""
+    lines = {}
+    for name in experiment_file_names("recipes"):
+        text = read_file(folder_for_kind("recipes") / f"{name}.yaml").decode(errors="replace")
+        first_line = text.partition("\n")[0]
+        lines[name] = first_line.partition("#")[2].strip(" .")
+    return lines
+
+
+def describe_profiles() -> dict[str, str]:
+    return {name: read_profile(name)[0].description for name in profile_names()}
+
+
+def describe_experiments() -> dict[str, str]:
+    """Return the rows, the varied settings and the number of seeds of each saved experiment."""
+    lines = {}
+    for name in saved_names():
+        experiment = find_experiment(name)
+        rows = [f"table{experiment.table}"] if experiment.table else [cell.id for cell in experiment.cells]
+        rows += [*experiment.trained_methods, *experiment.encoders]
+        parts = [
+            ", ".join(map(short_name, rows)),
+            ", ".join(experiment.varied),
+            pluralize(len(experiment.seeds), "seed"),
+        ]
+        lines[name] = "; ".join(filter(None, parts))
+    return lines
+
+
+KINDS = {
+    "tables": describe_tables,
+    "figures": describe_figures,
+    "recipes": describe_recipes,
+    "profiles": describe_profiles,
+    "experiments": describe_experiments,
+}
+
+
+def add_arguments(parser: ArgumentParser) -> None:
+    parser.add_argument("kind", nargs="?", choices=KINDS, help="only this kind; experiments are those that you saved")
+    parser.set_defaults(command=print_list)
+
+
+def print_list(kind: str | None) -> int:
+    """Print the names of one kind, or of all kinds below their headings."""
+    if kind is not None:
+        print_names(KINDS[kind]())
+        return 0
+    for number, (heading, describe) in enumerate(KINDS.items()):
+        if number:
+            print_line("")
+        print_line(f"{heading}:")
+        print_names(describe())
+    return 0
+
+
+def print_names(descriptions: dict[str, str]) -> None:
+    """Print each name with its description, which is cut only at the edge of a terminal, so that grep finds all."""
+    if not descriptions:
+        print_line("none yet")
+        return
+    width = max(map(len, descriptions))
+    room = max(shutil.get_terminal_size().columns - width - 2, len("..."))
+    for name, description in descriptions.items():
+        shown = textwrap.shorten(description, room, placeholder="...") if sys.stdout.isatty() else description
+        print_line(f"{name:{width}}  {shown}")

@@ -1,0 +1,33 @@
+"""Test `harness list`."""
+
+from __future__ import annotations
+
+import sys
+
+import pytest
+
+from harness.cli import main
+from tests.support import CHECKOUT
+
+pytestmark = pytest.mark.usefixtures("own_checkout")
+
+
+@pytest.mark.parametrize(
+    ("kind", "files"),
+    [
+        ("tables", "tables/table*.yaml"),
+        ("recipes", "experiments/recipes/*.yaml"),
+        ("profiles", "experiments/profiles/*.yaml"),
+    ],
+)
+def test_every_file_has_a_line_that_describes_it(kind: str, files: str, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["list", kind]) == 0
+    lines = dict(line.split(maxsplit=1) for line in capsys.readouterr().out.splitlines())
+    assert lines.keys() == {path.stem for path in CHECKOUT.glob(files)}
+
+
+def test_lines_fit_a_narrow_terminal(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
+    monkeypatch.setenv("COLUMNS", "60")
+    monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
+    assert main(["list"]) == 0
+    assert max(map(len, capsys.readouterr().out.splitlines())) <= 60
