@@ -74,18 +74,15 @@ def with_feed(spec: PretrainSpec, device: torch.device, compiled: bool) -> dict[
             ),
             device,
         )
-        loss, began, updating_s = torch.zeros(()), 0.0, 0.0
+        loss, began = torch.zeros(()), 0.0
         for step, views in enumerate(batches):
             if step == FIRST:
                 float(loss)  # converting the loss to a number waits until the device has finished
                 batches.stalled_ms()
-                began, updating_s = time.perf_counter(), 0.0
-            before = time.perf_counter()
+                began = time.perf_counter()
             loss, _ = train_step(state, [views])
-            updating_s += time.perf_counter() - before
         float(loss)
         seconds = time.perf_counter() - began
     stalled_ms = batches.stalled_ms()
-    if stalled_ms is None:  # a CPU waits for images whenever it computes no update
-        stalled_ms = 1e3 * (seconds - updating_s) / UPDATES
+    assert stalled_ms is not None, "updates were timed"
     return {"images_per_s": UPDATES * batch / seconds, "stalled_ms": stalled_ms}

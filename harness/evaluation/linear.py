@@ -100,6 +100,12 @@ class LinearEvaluation:
     def stalled_ms(self) -> float | None:
         return self._feed.stalled_ms()
 
+    def measure_next_gradient(self) -> None:
+        """Measure nothing: each head has a gradient and a learning rate of its own."""
+
+    def brief_metrics(self) -> dict[str, float]:
+        return self.last_metrics()
+
     def last_metrics(self) -> dict[str, float]:
         """Return the lowest loss of all heads; raise Diverged if no head has a finite loss."""
         assert self._last is not None, "diagnostics follow an update"

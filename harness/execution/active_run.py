@@ -45,6 +45,9 @@ from harness.training.finetune_task import FinetuneTask
 from harness.training.loop import Diverged
 from harness.training.pretraining import Pretraining
 
+EARLY_UPDATES = 10  # a pretraining that diverges within so many updates probably has a mistake
+EARLY_ADVICE = "so early, this is probably a mistake: check optimizer.base_lr, and divisions or logarithms in the loss"
+
 
 @dataclass(frozen=True)
 class ActiveRun:
@@ -136,7 +139,10 @@ class ActiveRun:
         """Return the final record of a run whose loss is no longer finite."""
         diagnostics = {f"{self.spec.kind}.{name}": value for name, value in divergence.diagnostics.items()}
         finite = {name: value for name, value in diagnostics.items() if math.isfinite(value)}
-        return replace(self.record, state="diverged", error=str(divergence), results=finite)
+        error = str(divergence)
+        if self.spec.is_pretraining and divergence.step <= EARLY_UPDATES:  # evaluations try high rates on purpose
+            error += f"; {EARLY_ADVICE}"
+        return replace(self.record, state="diverged", error=error, results=finite)
 
     def end(self, record: Record) -> Record:
         """Write the final record, with the cost of the run and the digest of its output added, and return it."""
@@ -167,6 +173,8 @@ class ActiveRun:
         yield from caveats.describe_first_weights(self.spec, self.runs)
         yield from caveats.describe_chosen_candidate(self.spec, record, self.runs)
         yield from caveats.describe_skipped_updates(self.spec, self.observer.reports)
+        if record.state == "diverged" and self.spec.is_pretraining:
+            yield f"in a pretraining, {record.error}"
         if record.state == "done" and not self.spec.is_candidate and (encoder := find_encoder_key(self.spec)):
             yield from caveats.describe_seen_images(self.dataset, encoder, self.runs, Path(self.context.data))
 

@@ -42,7 +42,6 @@ class OnlineEvaluation:
         self._draws = is_by_default and run.ranks.plan.rank == 0
         self._initial_weights: dict[str, Tensor] = {}
         self.knn: OnlineKnn | None = None
-        self._measures_start = is_by_default
         labelled = run.dataset
         if is_by_default and not can_measure_knn(labelled):
             labelled = self._open_evaluated_dataset() or labelled
@@ -78,7 +77,7 @@ class OnlineEvaluation:
     def _report_initial_knn(self, encoder: Encoder) -> None:
         """Report the accuracy of the newly built encoder at update 0, unless the run has reported before."""
         observer = self._run.observer
-        if self.knn is None or not self._measures_start or broadcast_from_rank0(observer.has_reported):
+        if self.knn is None or broadcast_from_rank0(observer.has_reported):
             return
         metrics = self.knn.measure_metrics(encoder)
         if self._run.ranks.plan.rank == 0:

@@ -29,8 +29,7 @@ class RehearsalObserver(RunObserver):
     resumes in the same process. Those with several workers go on, because starting the workers again takes minutes.
 
     Attributes:
-        mean_durations: The seconds that a timed update took (`update_s`) and, on a GPU, waited for images
-            (`stalled_s`).
+        mean_durations: The seconds that a timed update took (`update_s`) and waited for images (`stalled_s`).
 
     """
 

@@ -80,7 +80,7 @@ class RunObserver:
     def resumed(self, step: int) -> None:
         self.guard()
         self._spool.drop_after(step)
-        self.reports = [point.metrics for point in self._spool.read()]
+        self.reports = [point.metrics for point in self._spool.read() if not point.is_brief]
         self._diagnoses.clear()
 
     def report(self, step: int, metrics: dict[str, float]) -> None:
@@ -88,6 +88,14 @@ class RunObserver:
         self._spool.append(step, metrics)
         self.reports.append(metrics)
         self._diagnoses.clear()
+        self._keep_loss(metrics)
+
+    def log(self, step: int, metrics: dict[str, float]) -> None:
+        self.guard()
+        self._spool.append(step, metrics, is_brief=True)
+        self._keep_loss(metrics)
+
+    def _keep_loss(self, metrics: dict[str, float]) -> None:
         self._loss = next((value for name, value in metrics.items() if name.endswith(".loss")), self._loss)
 
     def progress(self, progress: TrainingProgress) -> None:

@@ -24,6 +24,7 @@ from harness.launch.plan import ENDED_STATUSES, Plan, PlannedRun, read_status
 from harness.launch.queue import RunQueue
 from harness.specs.diagnosis import Diagnosis
 from harness.tracking.attempt import attempt_seems_over
+from harness.tracking.record import RecordError
 from harness.tracking.runs_folder import RunsFolder
 
 POLL_INTERVAL_S = 1.0
@@ -75,6 +76,7 @@ class RunSnapshot:
     run: PlannedRun
     status: str
     progress: RunProgress | None
+    divergence: str = ""  # at which update the run has diverged
 
     @property
     def fraction_done(self) -> float:
@@ -126,7 +128,22 @@ class RunSnapshot:
                 parts.append(format_time_left(self.eta_s))
         elif self.diagnosis and self.diagnosis.state == "collapsed":
             parts.append(self.diagnosis.describe())
+        elif self.divergence:
+            parts.append(self.divergence)
         return ", ".join(parts)
+
+
+def _read_divergence(runs: RunsFolder, key: str, status: str) -> str:
+    """Return what a run's record says about its divergence; empty if it has none, or only its pretraining has."""
+    if status != "diverged":
+        return ""
+    try:
+        record = runs.read(key)
+    except (OSError, RecordError):  # the command warns of these when it reads the results
+        return ""
+    if record is None or record.state != "diverged":
+        return ""
+    return escape_controls(record.error or "")
 
 
 def read_snapshots(plan: Plan, runs: RunsFolder) -> list[RunSnapshot]:
@@ -134,7 +151,8 @@ def read_snapshots(plan: Plan, runs: RunsFolder) -> list[RunSnapshot]:
     snapshots = []
     for run in plan.runs:
         status = read_status(runs, run.key, run.spec, rivals=run.rivals)
-        snapshots.append(RunSnapshot(run, status, read_progress(runs.attempt_folder(run.key))))
+        progress = read_progress(runs.attempt_folder(run.key))
+        snapshots.append(RunSnapshot(run, status, progress, _read_divergence(runs, run.key, status)))
     return snapshots
 
 
@@ -236,7 +254,8 @@ class Progress:
             folder = self._queue.runs.attempt_folder(run.key)
             if status != "running" or not attempt_seems_over(folder):  # or else its next attempt has not yet begun
                 progress = read_progress(folder)
-        self._snapshots[run.key] = RunSnapshot(run, status, progress)
+        divergence = _read_divergence(self._queue.runs, run.key, status)
+        self._snapshots[run.key] = RunSnapshot(run, status, progress, divergence)
         return self._snapshots[run.key]
 
     def _read_running(self) -> list[RunSnapshot]:
@@ -252,13 +271,14 @@ class Progress:
             run = self._snapshots[key].run
             snapshot = self._read(run, status)
             self._has_new_result |= not run.spec.is_candidate
-            if snapshot.progress is None and status != "failed":  # it was never executed
+            if snapshot.progress is None and status != "failed" and not snapshot.divergence:  # it was never executed
                 continue
             has_collapsed = snapshot.diagnosis and snapshot.diagnosis.state == "collapsed"
             word = "collapsed" if has_collapsed else status
             if word != "done" or not self._redraws:
                 spent = f" in {format_duration(snapshot.progress.spent_s)}" if snapshot.progress else ""
-                self._say(f"{word}: {run_title(run)}{spent}")
+                reason = f": {snapshot.divergence}" if snapshot.divergence else ""
+                self._say(f"{word}: {run_title(run)}{spent}{reason}")
 
     def _say_notes(self, running: list[RunSnapshot]) -> None:
         """Say each note of the runs once, however many have it."""

@@ -26,7 +26,7 @@ class Site:
     threads: the number of CPU threads of each worker; None to choose it by the number of cores for each GPU.
     gpu_share: the fraction of a GPU for each run with one worker; None for a whole GPU.
     online_classifier: whether to train a linear classifier during every pretraining and report its accuracy.
-    online_knn: whether to report the accuracy of nearest neighbours ten times during every pretraining.
+    online_knn: whether to report the accuracy of nearest neighbours before and ten times during every pretraining.
     compiles: True to compile networks without a check, False to compile nothing, and None to follow the check.
     scratch: the folder on each node's own disk to which datasets are copied; an empty text if none is set.
     experiments: the folder that contains custom experiments, which `harness sweep` has written.

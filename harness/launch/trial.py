@@ -34,7 +34,7 @@ from harness.launch.plan import describe_stop
 from harness.launch.train import Report, RunInterruptedError, train_with_workers
 from harness.tracking.attempt import RunBusyError, attempt_seems_over, end_idle_run
 from harness.tracking.git_commit import current_commit
-from harness.tracking.metric_log import MetricLog
+from harness.tracking.metric_log import MetricLog, MetricPoint
 from harness.tracking.record import RecordError
 from harness.tracking.runs_folder import SPOOL_FILE, RunsFolder
 from harness.training.loop import Stopped
@@ -86,25 +86,29 @@ def _report_while_working(work: Callable[[], Report], config: dict[str, Any], ru
     started = time.monotonic()
     outcome = start_daemon_call(work, "run")
     reported: int | None = None
+    offsets: dict[Path, int] = {}  # how far the spool of each attempt has been read
     while True:
         pause_s = min(max(MIN_POLL_S, (time.monotonic() - started) / 100), MAX_POLL_S)
         wait([outcome], pause_s)
         has_ended = outcome.done()
         with suppress(OSError, RecordError):  # the run itself fails if this lasts
             folder = runs.attempt_folder(config["key"])
+            spool = MetricLog(folder / SPOOL_FILE)
             if reported is None and not attempt_seems_over(folder):
                 tune.report({"state": "running"})
-                reported = max((point.step for point in MetricLog(folder / SPOOL_FILE).read()), default=-1)
+                points, offsets[folder] = spool.read_from(0)
+                reported = max((point.step for point in points), default=-1)
             if reported is not None:
-                reported = _report_new_metrics(folder, reported, config["updates"])
+                points, offsets[folder] = spool.read_from(offsets.get(folder, 0))
+                reported = _report_new_metrics(points, reported, config["updates"])
         if has_ended:
             return outcome.result()
 
 
-def _report_new_metrics(folder: Path, reported: int, updates: int) -> int:
-    """Report the metrics that were logged after update `reported`, and return the last update that has any."""
-    for point in MetricLog(folder / SPOOL_FILE).read():
-        if point.step > reported:
+def _report_new_metrics(points: list[MetricPoint], reported: int, updates: int) -> int:
+    """Pass on the reports after update `reported`, and return the last update that has one."""
+    for point in points:
+        if point.step > reported and not point.is_brief:
             tenths = 10 * point.step // updates if updates else 0
             tune.report({"state": "running", "update": point.step, "tenths": tenths, **point.metrics})
             reported = point.step

@@ -36,7 +36,7 @@ def summarize_learning(key: str, results: Results) -> LearningSummary | None:
     state = results.state(key)
     if state not in ("running", "done", "diverged"):
         return None
-    reports = [point.metrics for point in results.curve(key)]
+    reports = [point.metrics for point in results.curve(key) if not point.is_brief]
     if (diagnosis := diagnose_pretraining(reports, state)) is None:
         return None
     record, folder = results.record(key), results.folder(key)

@@ -93,7 +93,7 @@ def diagnose_pretraining(reports: Sequence[Mapping[str, float]], run_state: str)
         state = "diverged"
     elif not losses:
         return None
-    elif run_state != "done" and (len(losses) < LAST_REPORTS or _is_unfolding(spreads)):
+    elif run_state != "done" and (len(spreads or losses) < LAST_REPORTS or _is_unfolding(spreads)):
         state = "starting"
     else:
         state = "collapsed" if spreads and ranks and is_collapsed(spreads, ranks) else "learning"

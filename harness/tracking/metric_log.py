@@ -25,11 +25,12 @@ from harness.tracking.record import RecordError, permission_message
 
 @dataclass(frozen=True)
 class MetricPoint:
-    """The metrics that a run has reported after one of its updates."""
+    """The metrics of a run after one of its updates: a report, or the few (`is_brief`) between two reports."""
 
     time_unix_ms: int
     step: int
     metrics: dict[str, float]
+    is_brief: bool = False
 
 
 class MetricLog:
@@ -41,8 +42,9 @@ class MetricLog:
     def __init__(self, path: Path) -> None:
         self.path = path
 
-    def append(self, step: int, metrics: dict[str, float]) -> None:
-        self._append({"time_unix_ms": time.time_ns() // 1_000_000, "step": step, "metrics": metrics})
+    def append(self, step: int, metrics: dict[str, float], *, is_brief: bool = False) -> None:
+        raw = {"time_unix_ms": time.time_ns() // 1_000_000, "step": step, "metrics": metrics}
+        self._append(raw | {"brief": True} if is_brief else raw)
 
     def read(self) -> list[MetricPoint]:
         """Return all valid entries; entries marked as invalid and an incomplete last line are left out."""
@@ -56,6 +58,18 @@ class MetricLog:
             return [], 0
         except PermissionError:
             raise RecordError(permission_message(self.path)) from None
+        return self._parse(lines)
+
+    def read_from(self, offset: int) -> tuple[list[MetricPoint], int]:
+        """Return the valid entries from a byte on, and the offset for the next call, which then reads only new ones."""
+        if not shared_path_exists(self.path):
+            return [], offset
+        with self.path.open("rb") as file:
+            file.seek(offset)
+            *lines, torn = file.read().split(b"\n")
+            return self._parse(lines)[0], file.tell() - len(torn)
+
+    def _parse(self, lines: list[bytes]) -> tuple[list[MetricPoint], int]:
         points: list[MetricPoint] = []
         drop_count = 0
         for number, line in enumerate(lines, 1):
@@ -65,7 +79,8 @@ class MetricLog:
                     points = [point for point in points if point.step <= raw["dropped_after"]]
                     drop_count += 1
                 else:
-                    points.append(MetricPoint(int(raw["time_unix_ms"]), int(raw["step"]), dict(raw["metrics"])))
+                    metrics = dict(raw["metrics"])
+                    points.append(MetricPoint(int(raw["time_unix_ms"]), int(raw["step"]), metrics, "brief" in raw))
             except (KeyError, TypeError, ValueError):
                 raise RecordError(f"{self.path}:{number} is not a valid metric; delete this line to continue") from None
         return points, drop_count

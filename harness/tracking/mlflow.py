@@ -61,6 +61,7 @@ from harness.tracking.results import DEFINITION_FILE, Copy, Results, TrackingErr
 from harness.tracking.sqlite_file import ARTIFACTS_FOLDER, SQLITE_PREFIX, connection_uri, find_sqlite_file, take_turn
 
 ROW_TAG = "harness.row"  # identifies a row, which people may rename
+POINTS_TAG = "harness.points"  # how many points of its curves a row has received
 RECORDS_TAG = "harness.records"  # JSON, in numbered parts
 OUTDATED_TAG = "harness.outdated"  # the keys of those runs; only their home can compare them with the datasets
 FILES_ROW = "definition and tables"
@@ -206,19 +207,29 @@ def _unpack_records(run: Run) -> list[Record]:
     return [parse_record(record) for record in records]
 
 
-def _read_curves(row: Row) -> tuple[dict[str, str], list[Metric]]:
-    """Return the points of a row's curves, and parameters that change whenever earlier points become invalid.
+def _read_curves(row: Row) -> tuple[dict[str, str], dict[str, list[Metric]]]:
+    """Return the points of a row's curves by role, and parameters that change whenever earlier points become invalid.
 
     MLflow refuses to change a parameter, so a command with outdated points cannot add them to the present ones.
     """
-    versions, metrics = {}, []
+    versions = {}
+    metrics: dict[str, list[Metric]] = {role: [] for role in row.logs}
     for role, (record, log) in row.logs.items():
         points, drop_count = log.history()
         versions[f"{role}_attempt"] = f"{record.started_unix_s!r}/{drop_count}"
         for point in points:
             for name, value in point.metrics.items():
-                metrics.append(Metric(_name_metric(name), value, point.time_unix_ms, point.step))
+                metrics[role].append(Metric(_name_metric(name), value, point.time_unix_ms, point.step))
     return versions, metrics
+
+
+def _list_unsent(run: Run, curves: Mapping[str, list[Metric]]) -> list[Metric]:
+    """Return the points that a row may lack; to send all again would take ever longer in a long training."""
+    unsent = []
+    for role, metrics in curves.items():
+        sent = run.data.tags.get(f"{POINTS_TAG}.{role}", "")
+        unsent += metrics[int(sent) :] if sent.isdecimal() else metrics
+    return unsent
 
 
 def _is_complete(run: Run, row: Row) -> bool:
@@ -256,8 +267,10 @@ def _list_sent_runs(run: Run) -> set[str]:
     return {parameters.get(f"{role}_key", "") for role in ("encoder", "evaluation") if f"{role}_attempt" in parameters}
 
 
-def _can_be_completed(run: Run, row: Row, parameters: Mapping[str, str], curves: Collection[Metric]) -> bool:
-    scores = run.data.metrics.keys() - {metric.key for metric in curves}
+def _can_be_completed(run: Run, row: Row, parameters: Mapping[str, str], curves: Mapping[str, list[Metric]]) -> bool:
+    scores = set(run.data.metrics)
+    for metrics in curves.values():
+        scores -= {metric.key for metric in metrics}
     has_right_scores = all(_has_score(run, name, row) for name in scores)
     return has_right_scores and run.data.params.items() <= parameters.items()
 
@@ -409,12 +422,13 @@ class Mlflow:
                 return run_id
             client.log_batch(run_id, params=[Param(*item) for item in parameters.items() - run.data.params.items()])
             # MLflow ignores a point that it has already, with the same time, update and value
-            client.log_batch(run_id, metrics=[*curves, *row.scores.values()])
+            client.log_batch(run_id, metrics=[*_list_unsent(run, curves), *row.scores.values()])
             if row.status in ("RUNNING", "SCHEDULED"):
                 client.update_run(run_id, row.status)
             else:
                 client.set_terminated(run_id, row.status, row.ended_unix_ms)
-            tags = {"harness.sent": str(time.time_ns()), **row.tags}
+            counts = {f"{POINTS_TAG}.{role}": str(len(metrics)) for role, metrics in curves.items()}
+            tags = {"harness.sent": str(time.time_ns()), **counts, **row.tags}
             client.log_batch(run_id, tags=[RunTag(*item) for item in tags.items()])
             return run_id
 

@@ -119,8 +119,9 @@ def _export_definition(name: str, text: str) -> dict[str, str]:
 
 def _export_run(record: Record, results: Results) -> dict[str, Any]:
     parts = {"stored": {"state": results.state(record.key)}, "record": asdict(record)}
-    if points := results.curve(record.key):
-        parts["curve"] = _columns(points)
+    # the thousands of points between the reports of a long training would be nearly all of the file
+    if reports := [point for point in results.curve(record.key) if not point.is_brief]:
+        parts["curve"] = _columns(reports)
     return {part: _encode_non_finite(value) for part, value in parts.items()}
 
 

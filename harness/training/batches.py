@@ -61,7 +61,7 @@ class BatchFeed(ABC, Generic[T]):
         return iter(self._ahead)
 
     def stalled_ms(self) -> float | None:
-        """Return the mean time in milliseconds that recent updates have waited for their batch; None without a GPU."""
+        """Return the mean time in milliseconds that recent updates have waited for their batch, if any has."""
         return None if self._ahead is None else self._ahead.stalled_ms()
 
     def expected_images(self, step: int) -> np.ndarray:

@@ -58,12 +58,18 @@ class FinetuneTask(ABC, Generic[N]):
     def stalled_ms(self) -> float | None:
         return self._feed.stalled_ms()
 
-    def last_metrics(self) -> dict[str, float]:
+    def measure_next_gradient(self) -> None:
+        self.state.measures_next_gradient = True
+
+    def brief_metrics(self) -> dict[str, float]:
         assert self._last is not None, "metrics follow an update"
         self._first_updates.check()
-        loss, outputs = self._last
-        metrics = self.state.last_update_metrics(loss)
-        return metrics | self.output_metrics(outputs) if "loss" in metrics else metrics
+        return self.state.last_update_metrics(self._last[0])
+
+    def last_metrics(self) -> dict[str, float]:
+        assert self._last is not None, "metrics follow an update"
+        metrics = self.brief_metrics()
+        return metrics | self.output_metrics(self._last[1]) if "loss" in metrics else metrics
 
     def state_dict(self) -> dict[str, Any]:
         return self.state.state_dict()

@@ -9,14 +9,17 @@ from typing import Any, Protocol
 
 import torch
 
+from harness.core.devices import wait_for_gpu
 from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks
+
+BRIEF_METRICS = ("loss", "learning_rate", "gradient_norm")  # logged between the reports of a long training
 
 
 class Diverged(Exception):  # noqa: N818  # divergence is an outcome of a run, not an error
     """Raised if the loss is no longer finite. Divergence is a valid result of a run.
 
-    `step` is the number of finished updates, and `diagnostics` contains the last metrics.
+    `step` is the update at which this began, counted from 1, and `diagnostics` contains the last metrics.
     """
 
     def __init__(self, step: int, diagnostics: dict[str, float]) -> None:
@@ -62,12 +65,20 @@ class Task(Protocol):
         """Execute the update with the number `step`."""
         ...
 
+    def measure_next_gradient(self) -> None:
+        """Add the norm of its gradient to the metrics of the next update."""
+        ...
+
+    def brief_metrics(self) -> dict[str, float]:
+        """Return those metrics of the last update that cost little, without changing the task's results."""
+        ...
+
     def last_metrics(self) -> dict[str, float]:
-        """Return the metrics of the last update."""
+        """Return all metrics of the last update, for a report."""
         ...
 
     def stalled_ms(self) -> float | None:
-        """Return the mean milliseconds that updates have waited for images since the last call; None without a GPU."""
+        """Return the mean milliseconds that updates have waited for images since the last call, if any has."""
         ...
 
     def state_dict(self) -> dict[str, Any]: ...
@@ -81,9 +92,10 @@ class Task(Protocol):
 
 @dataclass(frozen=True)
 class Cadence:
-    """How often to report progress and to save checkpoints, which does not affect the result."""
+    """How often to report metrics and to save checkpoints, which does not affect the weights."""
 
-    reports: int = 50  # number of reports during the whole run
+    reports: int = 50  # number of reports during the whole run; the last ones decide whether it has collapsed
+    log_every: int = 100  # if reports are more updates apart than this, loss and speed are logged between them
     checkpoint_seconds: float = 5.0
     # largest fraction of a run's time that is spent on saving checkpoints, so large checkpoints are saved less often
     checkpoint_share: float = 0.01
@@ -103,11 +115,14 @@ class Observer(Protocol):
     """Receives the progress and metrics of a training, and can ask it to stop.
 
     `resumed` is called before the first update, with the number of updates that an earlier attempt has finished.
+    `log` gets the brief metrics of an update between two reports.
     """
 
     def resumed(self, step: int) -> None: ...
 
     def report(self, step: int, metrics: dict[str, float]) -> None: ...
+
+    def log(self, step: int, metrics: dict[str, float]) -> None: ...
 
     def progress(self, progress: TrainingProgress) -> None: ...
 
@@ -141,9 +156,9 @@ class Training:
         ranks.check_same_step(self.done)
         if self._writes:
             observer.resumed(self.done)
-        self._resumed_at = self._saved = self.done
+        self._resumed_at = self._saved = self._logged = self.done
         self._every = max(1, task.total // cadence.reports)
-        self._started = self._last_saved = time.monotonic()
+        self._started = self._last_saved = self._last_logged = time.monotonic()
         self._pause = cadence.checkpoint_seconds
 
     def update(self, batch: Any) -> None:
@@ -152,21 +167,43 @@ class Training:
         Raise Diverged if the loss is not finite, and DeviceFullError if GPU memory is full.
         """
         task = self.task
+        step = self.done + 1
+        is_reported = step % self._every == 0 or step == task.total
+        is_logged = is_reported or (self._every > self._cadence.log_every and step % self._cadence.log_every == 0)
+        if is_logged:
+            task.measure_next_gradient()
         try:
             task.update(self.done, batch)
         except torch.OutOfMemoryError as error:
             raise DeviceFullError(self.done, self._ranks) from error
-        self.done += 1
-        if self.done % self._every == 0 or self.done == task.total:
-            # all processes call `last_metrics`, because they may have to exchange data in it
-            diagnostics = task.last_metrics()
-            if (stalled_ms := task.stalled_ms()) is not None:
-                diagnostics = diagnostics | {"stalled_ms": stalled_ms}
-            if self._writes:
-                self._observer.report(self.done, {f"{task.name}.{name}": value for name, value in diagnostics.items()})
+        self.done = step
+        if is_logged:
+            self._log_metrics(is_reported)
         if self._writes:
             seconds = time.monotonic() - self._started
             self._observer.progress(TrainingProgress(self.done, task.total, seconds, self._resumed_at))
+
+    def _log_metrics(self, is_reported: bool) -> None:
+        """Pass the metrics of the last update to the observer; all processes compute them, and may exchange data."""
+        speed = self._measure_speed()
+        if is_reported:
+            metrics = self.task.last_metrics()
+        else:
+            metrics = {name: value for name, value in self.task.brief_metrics().items() if name in BRIEF_METRICS}
+        if self._writes:
+            write = self._observer.report if is_reported else self._observer.log
+            write(self.done, {f"{self.task.name}.{name}": value for name, value in (metrics | speed).items()})
+        self._logged = self.done
+        self._last_logged = time.monotonic()  # a report may take long, as for a kNN accuracy, which is no training
+
+    def _measure_speed(self) -> dict[str, float]:
+        """Return the speed of the updates since the last logged one: the only metrics that differ in a repetition."""
+        wait_for_gpu()
+        images = (self.done - self._logged) * self._ranks.plan.update_batch
+        speed = {"images_per_s": images / max(time.monotonic() - self._last_logged, 1e-9)}
+        if (stalled_ms := self.task.stalled_ms()) is not None:
+            speed["stalled_ms"] = stalled_ms
+        return speed
 
     @property
     def checkpoint_due(self) -> bool:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections import deque
 from collections.abc import Iterator
 from dataclasses import fields, is_dataclass
@@ -13,7 +14,7 @@ from torch import Tensor
 from harness.core.devices import has_streams
 
 T = TypeVar("T")
-TIMED_UPDATES = 1000  # older CUDA events are dropped, because a training may make millions of updates between reports
+TIMED_UPDATES = 1000  # older waits are dropped, so that CUDA events do not pile up if nobody asks for them
 
 
 class Prefetcher(Generic[T]):
@@ -25,21 +26,30 @@ class Prefetcher(Generic[T]):
     def __init__(self, batches: Iterator[T], device: torch.device) -> None:
         self._batches, self._device = batches, device
         self._waits: deque[tuple[torch.cuda.Event, torch.cuda.Event]] = deque(maxlen=TIMED_UPDATES)
+        self._cpu_waits_ms: deque[float] = deque(maxlen=TIMED_UPDATES)
 
     def __iter__(self) -> Iterator[T]:
-        return self._ahead() if has_streams(self._device) else self._batches
+        return self._ahead() if has_streams(self._device) else self._in_turn()
 
     def stalled_ms(self) -> float | None:
         """Return the mean time in milliseconds that updates have waited for a batch since the last call.
 
-        Only the last TIMED_UPDATES updates count. The result is None without a GPU.
+        Only the last TIMED_UPDATES updates count. The result is None if no batch was taken.
         """
-        done = list(self._waits)
+        waits_ms = list(self._cpu_waits_ms)
+        if self._waits:
+            self._waits[-1][1].synchronize()
+            waits_ms = [before.elapsed_time(after) for before, after in self._waits]
         self._waits.clear()
-        if not done:
-            return None
-        done[-1][1].synchronize()
-        return sum(before.elapsed_time(after) for before, after in done) / len(done)
+        self._cpu_waits_ms.clear()
+        return sum(waits_ms) / len(waits_ms) if waits_ms else None
+
+    def _in_turn(self) -> Iterator[T]:
+        asked = time.perf_counter()
+        for batch in self._batches:
+            self._cpu_waits_ms.append(1000 * (time.perf_counter() - asked))
+            yield batch
+            asked = time.perf_counter()
 
     def _ahead(self) -> Iterator[T]:
         side = torch.cuda.Stream(self._device)

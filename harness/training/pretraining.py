@@ -161,11 +161,18 @@ class Pretraining:
     def stalled_ms(self) -> float | None:
         return self._feed.stalled_ms()
 
-    def last_metrics(self) -> dict[str, float]:
+    def measure_next_gradient(self) -> None:
+        self.state.measures_next_gradient = True
+
+    def brief_metrics(self) -> dict[str, float]:
         assert self._last is not None, "metrics follow an update"
         self._first_updates.check()
-        state, (loss, outputs) = self.state, self._last
-        metrics = state.last_update_metrics(loss)
+        return self.state.last_update_metrics(self._last[0])
+
+    def last_metrics(self) -> dict[str, float]:
+        assert self._last is not None, "metrics follow an update"
+        state, (_, outputs) = self.state, self._last
+        metrics = self.brief_metrics()
         self.directions.count(state.step)
         reported = self.history[-1]["updates"] if self.history else 0
         knn = self._online_knn

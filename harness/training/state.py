@@ -51,6 +51,10 @@ class TrainingState:
         self.clip_norm = optimizer.clip_norm
         self.step = 0  # the number of finished updates
         self.peak_step = 0  # the update with the highest learning rate, which groups with a constant rate keep
+        # how many of the last losses in a row were not finite; it stays on the device, and dates a divergence
+        self.nonfinite_losses = torch.zeros((), dtype=torch.int64, device=ranks.device)
+        self.measures_next_gradient = False
+        self._gradient_norm: Tensor | None = None  # of the last update, if it was measured
         # a foreign network may leave parameters unused, and not the same ones in every process or update
         self.may_skip_layers = bool(find_foreign_encoders(method))
         self.loss_scaler = LossScaler(ranks.device) if precision == "float16" else None
@@ -98,6 +102,14 @@ class TrainingState:
         for parameter in self.trained_parameters() if self.may_skip_layers else ():
             parameter.grad = torch.zeros_like(parameter)
 
+    def measure_gradient(self) -> None:
+        """Keep the norm of the present gradient if it was asked for; clipping and torch's SGD will overwrite it."""
+        self._gradient_norm = None
+        if self.measures_next_gradient:
+            gradients = [parameter.grad for parameter in self.trained_parameters() if parameter.grad is not None]
+            self._gradient_norm = nn.utils.get_total_norm(gradients)
+            self.measures_next_gradient = False
+
     def join_views(self) -> None:
         """From now on, pass the views of one size through a network in one batch, each with its own statistics."""
         if self.method.views > 1:
@@ -121,7 +133,10 @@ class TrainingState:
         # a training may be too short for its scale to fall that far
         may_learn = metrics.get("skipped_updates") != self.total
         if not (is_finite or (is_undone and may_learn)) or metrics.get("loss_scale", 1.0) < MIN_SCALE:
-            raise Diverged(self.step, metrics)
+            in_a_row = int(self.ranks.gather_all(self.nonfinite_losses.reshape(1)).max())
+            raise Diverged(self.step + 1 - max(1, in_a_row), metrics)
+        if self._gradient_norm is not None and self._gradient_norm.isfinite():
+            metrics["gradient_norm"] = float(self._gradient_norm)
         return metrics if is_finite else {name: value for name, value in metrics.items() if math.isfinite(value)}
 
     def copy(self) -> TrainingState:
@@ -134,6 +149,7 @@ class TrainingState:
             "method": self.method.state_dict(),
             "optimizer": self.optimizer.state_dict(),
             "step": self.step,
+            "nonfinite_losses": int(self.nonfinite_losses),
             "rng": torch.get_rng_state(),
             **({"loss_scaler": self.loss_scaler.state_dict()} if self.loss_scaler else {}),
         }
@@ -142,6 +158,7 @@ class TrainingState:
         self.method.load_state_dict(state["method"])
         self.optimizer.load_state_dict(state["optimizer"])
         self.step = state["step"]
+        self.nonfinite_losses.fill_(state.get("nonfinite_losses", 0))  # checkpoints of earlier versions lack it
         if self.loss_scaler:
             self.loss_scaler.load_state_dict(state["loss_scaler"])
         torch.set_rng_state(state["rng"])

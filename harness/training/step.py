@@ -37,7 +37,8 @@ def train_step(state: TrainingState, microbatches: Sequence[tuple[Any, ...]]) ->
         rate = state.learning_rate(state.peak_step if "constant_rate" in part else state.step)
         part["lr"] = rate * part["multiplier"]
     with scaler.undo_on_overflow(optimizer, state.batch_norms) if scaler else nullcontext():
-        if state.clip_norm is not None:  # the gradient is now that of the whole update, without float16's scale
+        state.measure_gradient()  # it is now that of the whole update, without float16's scale
+        if state.clip_norm is not None:
             torch.nn.utils.clip_grad_norm_(state.trained_parameters(), state.clip_norm)
         optimizer.step()
 
@@ -48,4 +49,6 @@ def train_step(state: TrainingState, microbatches: Sequence[tuple[Any, ...]]) ->
     with scaler.keep_buffers_on_overflow(state.own_buffers) if scaler else nullcontext():
         method.after_update(state.step, state.total)
     state.step += 1
-    return torch.stack(losses).mean(), method.outputs
+    mean_loss = torch.stack(losses).mean()
+    state.nonfinite_losses = (state.nonfinite_losses + 1) * ~mean_loss.isfinite()
+    return mean_loss, method.outputs

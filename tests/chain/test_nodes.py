@@ -29,6 +29,7 @@ from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from tests.support import python_path
 from tests.support.checkout import Checkout
+from tests.support.curves import read_curve
 from tests.support.planted_faults import assert_rehearsal_finds
 from tests.support.processes import Child
 from tests.support.ranks import run_on_two_ranks
@@ -263,10 +264,7 @@ def _assert_as_undisturbed(runs: RunsFolder, done: dict[str, Record], data: Path
     undisturbed = RunsFolder(home / "runs")
     for key, record in finished_records(undisturbed).items():
         assert record.results == done[key].results
-        curves = [MetricLog(one.attempt_folder(key) / "spool.jsonl").read() for one in (undisturbed, runs)]
-        assert [(point.step, point.metrics) for point in curves[0]] == [
-            (point.step, point.metrics) for point in curves[1]
-        ]
+        assert read_curve(undisturbed.attempt_folder(key)) == read_curve(runs.attempt_folder(key))
 
 
 def rank_main(_rank: int, key: str, place: RunContext) -> None:

@@ -75,6 +75,13 @@ def test_only_custom_pretrainings_are_watched(
     assert failed.notes == ("the picture of nearest neighbours was not drawn: out of memory",)
 
 
+def test_a_requested_knn_accuracy_begins_before_the_training(place: RunContext, tmp_path: Path) -> None:
+    plain, _ = train(place, tmp_path / "plain")
+    watched, folder = train(replace(place, online_knn=True), tmp_path / "watched")
+    assert list_measured_steps(folder) == [0, 1, 2, 3, 4, 5]
+    assert (watched.output, watched.results) == (plain.output, plain.results)
+
+
 def test_each_part_of_the_picture_shows_what_it_says(
     digits: Dataset, accelerator: ModuleType, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -259,14 +259,15 @@ def test_a_killed_run_resumes(runs: RunsFolder, place: RunContext, tiny: Tiny, m
     assert record.results == getattr(other.read(key), "results", None)
 
 
+@pytest.mark.parametrize(("broken", "is_mistake"), [(5, True), (11, False)])
 def test_a_diverged_run_is_recorded(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
+    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch, broken: int, is_mistake: bool
 ) -> None:
     """Check that a diverged run raises no error, records its last update and metrics, and saves no encoder."""
     made = Pretraining.update
 
     def update(self: Pretraining, step: int, batch: Any) -> None:
-        if step == 4:
+        if step == broken - 1:
             self.state.method.online.encoder.conv1.weight.data.fill_(torch.nan)
         made(self, step, batch)
 
@@ -275,8 +276,10 @@ def test_a_diverged_run_is_recorded(
     record = execute_run(key, place)
     assert record == runs.read(key)
     assert record.state == "diverged"
-    assert "update 5" in str(record.error)
-    assert record.results["pretrain.updates"] == 5
+    assert f"update {broken}" in str(record.error)
+    assert ("optimizer.base_lr" in str(record.error)) == is_mistake
+    assert str(record.error) in record.caveats[-1]
+    assert record.results["pretrain.updates"] == broken
     assert "pretrain.loss" not in record.results
     assert record.cost["wall_s"] > 0
     assert not (runs.attempt_folder(key) / "encoder.safetensors").exists()

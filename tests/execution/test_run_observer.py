@@ -118,3 +118,17 @@ def test_reports_are_diagnosed_only_when_they_change(tmp_path: Path, monkeypatch
             watched.progress(TrainingProgress(done=done, total=40, seconds=1.0, resumed_at=0))
         assert json.loads((tmp_path / "progress.json").read_text())["diagnosis"]["spread"] == spread
         assert diagnose.call_count == reports
+
+
+def test_brief_points_show_the_loss_but_are_no_reports(tmp_path: Path) -> None:
+    watched = RunObserver(tmp_path, free)
+    watched.report(150, {"pretrain.loss": 3.0})
+    for step in (200, 400):
+        watched.log(step, {"pretrain.loss": 2.0})
+    again = RunObserver(tmp_path, free)
+    again.resumed(350)
+    again.log(400, {"pretrain.loss": 1.0})
+    again.progress(TrainingProgress(done=400, total=7500, seconds=1.0, resumed_at=350))
+    assert read_progress(tmp_path).loss == 1.0
+    assert again.reports == [{"pretrain.loss": 3.0}]
+    assert [point.step for point in MetricLog(tmp_path / "spool.jsonl").read()] == [150, 200, 400]

@@ -24,6 +24,7 @@ MOCO = [HEALTHY | {"pretrain.spread": spread} for spread in (0.103, 0.087, 0.094
         ([POINT] * 5, "running", "collapsed"),
         ([LINE] * 5, "running", "collapsed"),
         ([HEALTHY] * 5, "diverged", "diverged"),
+        ([*[{"pretrain.loss": 1.0}] * 60, POINT], "running", "starting"),
         ([], "diverged", "diverged"),
         ([{"pretrain.loss": 1.0}] * 5, "running", "learning"),
     ],

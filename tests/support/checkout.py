@@ -55,7 +55,7 @@ class Checkout:
             del profile["linear"]["learning_rates"]  # the paper's low rates, for the same two reasons
         if pause_s:
             pause = f"        time.sleep(0 if __import__('os').path.exists('{self.root}/hurry') else {pause_s})\n"
-            self.plant("training/loop.py", "        task = self.task\n        try:\n", pause)
+            self.plant("training/loop.py", "        task = self.task\n", pause)
 
     def hurry(self) -> None:
         """End the pauses before updates, also in the runs that have started."""

@@ -83,3 +83,15 @@ def test_a_damaged_line_is_named(spool: MetricLog, line: str) -> None:
         file.write(line + "\n")
     with pytest.raises(RecordError, match=r"spool.jsonl:2 is not a valid metric"):
         spool.read()
+
+
+def test_a_reader_continues_where_it_was_also_within_a_line(spool: MetricLog) -> None:
+    assert spool.read_from(0) == ([], 0)
+    for step in (1, 2, 3):
+        spool.append(step, {"loss": 1.0})
+    whole = spool.path.read_bytes()
+    spool.path.write_bytes(whole[:-5])
+    first, offset = spool.read_from(0)
+    spool.path.write_bytes(whole)
+    later, end = spool.read_from(offset)
+    assert (len(first), first + later, end) == (2, spool.read(), len(whole))

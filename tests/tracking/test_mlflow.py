@@ -76,6 +76,23 @@ def test_a_sweep_has_a_row_for_each_cell_and_seed_with_settings_validation_resul
     assert "optimizer.base_lr" in (folder / "experiment.yaml").read_text()
 
 
+def test_a_growing_curve_is_not_sent_again(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+    (replicate,) = write_sweep((0.1,), finished=False).replicates
+    write_run(site.runs, replicate.encoder, "running")
+    assert main(SYNC) == 0
+    site.runs.metric_log(replicate.encoder_key).append(100, {"pretrain.loss": 0.1}, is_brief=True)
+    sent, log_batch = [], MlflowClient.log_batch
+
+    def note_batch(client: MlflowClient, run_id: str, **batch: Any) -> None:
+        sent.extend(metric.step for metric in batch.get("metrics", ()))
+        log_batch(client, run_id, **batch)
+
+    monkeypatch.setattr(MlflowClient, "log_batch", note_batch)
+    assert main(SYNC) == 0
+    assert sent == [100]
+    assert_each_point_once(site)
+
+
 def test_only_a_finished_row_has_a_green_tick(site: Site) -> None:
     states = ("diverged", "failed", "stopped", "running", "done", "done")
     replicates = write_sweep((0.1, 0.2, 0.3, 0.4, 0.5, 0.6), finished=False).replicates

@@ -204,3 +204,10 @@ def test_any_curve_is_read_back(points: list[MetricPoint]) -> None:
 
 def _sorted(points: list[MetricPoint]) -> list[MetricPoint]:
     return [MetricPoint(point.time_unix_ms, point.step, dict(sorted(point.metrics.items()))) for point in points]
+
+
+def test_points_between_reports_are_not_exported(live: Results, runs: RunsFolder, tmp_path: Path) -> None:
+    runs.metric_log(A).append(3, {"loss": 3.0}, is_brief=True)
+    write_results_file(tmp_path / "results.json", live, [A], "")
+    assert [point.step for point in live.curve(A)] == [1, 2, 3]
+    assert [point.step for point in ResultsFile(tmp_path / "results.json").curve(A)] == [1, 2]

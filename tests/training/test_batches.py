@@ -6,6 +6,7 @@ import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
+from types import SimpleNamespace
 from typing import Any
 
 import numpy as np
@@ -157,8 +158,10 @@ def test_events_are_not_kept_for_ever(log: Log, monkeypatch: pytest.MonkeyPatch)
 def test_batches_are_prepared_one_by_one_on_a_cpu(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that batches are prepared one after another on a device without CUDA streams."""
     monkeypatch.setattr(prefetch, "has_streams", lambda _device: False)
+    monkeypatch.setattr(prefetch, "time", SimpleNamespace(perf_counter=lambda: len(log)))
     ahead = Prefetcher(made(2, log), CPU)
     for (number,) in ahead:
         log.append(f"update {int(number)}")
     assert log == ["make 0", "update 0", "make 1", "update 1"]
+    assert ahead.stalled_ms() == 1000, "two batches have taken a second each, and the updates do not count"
     assert ahead.stalled_ms() is None

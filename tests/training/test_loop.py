@@ -6,7 +6,9 @@ import functools
 import math
 import time
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -19,6 +21,7 @@ from harness.training.batch_plan import BatchPlan
 from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining
+from tests.support.curves import drop_speed
 from tests.support.runs.small_pretrainings import BYOL, SIMCLR, pretrain_spec, supervised_spec
 from tests.support.runs.task_checks import bitwise_equal
 
@@ -32,6 +35,7 @@ class Log:
     def __init__(self, stop_at: int | None = None) -> None:
         self.stop_at = stop_at
         self.reports: dict[int, dict[str, float]] = {}
+        self.logged: dict[int, dict[str, float]] = {}
         self.resumptions: list[int] = []
         self.seen: list[loop.TrainingProgress] = []
 
@@ -42,6 +46,9 @@ class Log:
     def report(self, step: int, metrics: dict[str, float]) -> None:
         assert step not in self.reports, "each step must be reported once"
         self.reports[step] = metrics
+
+    def log(self, step: int, metrics: dict[str, float]) -> None:
+        self.logged[step] = metrics
 
     def progress(self, progress: loop.TrainingProgress) -> None:
         self.seen.append(progress)
@@ -74,6 +81,12 @@ class Counting:
     def stalled_ms(self) -> float | None:
         return None
 
+    def measure_next_gradient(self) -> None:
+        """Do nothing."""
+
+    def brief_metrics(self) -> dict[str, float]:
+        return {"loss": float(self.sum)}
+
     def last_metrics(self) -> dict[str, float]:
         return {"sum": float(self.sum)}
 
@@ -84,14 +97,14 @@ class Counting:
         self.sum = state["sum"]
 
 
-def run(task: loop.Task, folder: Path, log: Log, *, reports: int = 50, every_seconds: float = 0.0) -> None:
+def run(task: loop.Task, folder: Path, log: Log, *, every_seconds: float = 0.0, **cadence: int) -> None:
     """Run the training loop in this process; with `every_seconds=0` there is a checkpoint after every update."""
     loop.train_to_end(
         loop.Training(
             task,
             checkpoints=Checkpoints(folder),
             observer=log,
-            cadence=loop.Cadence(reports=reports, checkpoint_seconds=every_seconds, checkpoint_share=math.inf),
+            cadence=loop.Cadence(checkpoint_seconds=every_seconds, checkpoint_share=math.inf, **cadence),
             ranks=Ranks.join(1, 1),
         )
     )
@@ -102,8 +115,34 @@ def test_reports_are_spread_evenly_over_the_run(tmp_path: Path) -> None:
     log = Log()
     run(Counting(25), tmp_path, log, reports=6)
     assert list(log.reports) == [4, 8, 12, 16, 20, 24, 25]
-    assert log.reports[25] == {"count.sum": float(sum(range(25)))}
+    assert drop_speed(log.reports[25]) == {"count.sum": float(sum(range(25)))}
     assert [one.done for one in log.seen] == list(range(1, 26))
+
+
+@pytest.mark.parametrize(("total", "logged"), [(5000, []), (7500, [100, 200, 400, 500])])
+def test_only_a_long_run_logs_between_its_50_reports(tmp_path: Path, total: int, logged: list[int]) -> None:
+    log = Log()
+    run(Counting(total), tmp_path, log, every_seconds=1e9)
+    assert len(log.reports) == 50
+    assert list(log.logged)[:4] == logged
+    assert {*log.reports, *log.logged} >= set(range(100, total + 1, 100))
+
+
+def test_the_speed_leaves_out_the_time_of_reports(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    class Timed(Counting):
+        now = 0.0
+
+        def update(self, _step: int, _batch: int) -> None:
+            self.now += 0.25
+
+        def last_metrics(self) -> dict[str, float]:
+            self.now += 60
+            return {}
+
+    task, log = Timed(6), Log()
+    monkeypatch.setattr(loop, "time", SimpleNamespace(monotonic=lambda: task.now))
+    run(task, tmp_path, log, reports=2)
+    assert log.reports == {3: {"count.images_per_s": 4.0}, 6: {"count.images_per_s": 4.0}}
 
 
 @pytest.mark.parametrize("every_seconds", [0.0, 1e9], ids=["checkpoints", "none before the end"])
@@ -358,6 +397,32 @@ def test_a_nan_loss_ends_the_run(digits: Dataset, tmp_path: Path) -> None:
     assert end.value.step == 3
     assert "learning_rate" in end.value.diagnostics
     assert list(log.reports) == [1, 2]
+
+
+def test_logging_between_reports_changes_no_result(digits: Dataset, tmp_path: Path) -> None:
+    ended = []
+    for log_every in (100, 1):
+        log = Log()
+        with closing(Pretraining(PLAIN, digits, Ranks.join(32, 16))) as task:
+            task.total = UPDATES
+            run(task, tmp_path / str(log_every), log, reports=2, log_every=log_every)
+        ended.append((task.state_dict(), task.results(), task.collapse_flags()))
+    assert bitwise_equal(*ended)
+    assert list(log.logged) == [1, 3]
+    names = ("loss", "learning_rate", "gradient_norm", "images_per_s", "stalled_ms")
+    assert log.logged[3].keys() == {f"pretrain.{name}" for name in names}
+
+
+def test_a_divergence_is_noticed_between_reports_and_dated_across_a_resumption(digits: Dataset, tmp_path: Path) -> None:
+    with closing(Pretraining(PLAIN, digits, Ranks.join(32, 16))) as task:
+        for step, batch in zip(range(4), task.feed(0), strict=False):
+            if step == 2:
+                task.state.method.online.encoder.conv1.weight.data.fill_(torch.nan)
+            task.update(step, batch)
+        Checkpoints(tmp_path).save(4, task.state_dict())
+    with closing(Pretraining(PLAIN, digits, Ranks.join(32, 16))) as resumed, pytest.raises(loop.Diverged) as end:
+        run(resumed, tmp_path, Log(), reports=1, log_every=6)
+    assert (end.value.step, resumed.state.step) == (3, 6)
 
 
 def test_a_schedule_without_an_update_is_refused(digits: Dataset) -> None:

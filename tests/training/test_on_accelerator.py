@@ -165,6 +165,7 @@ def test_whole_updates_do_not_wait(accelerator: ModuleType, name: str, digits: D
     task = task_named(name, digits, accelerator.DEVICE)
     batches = task.feed(0)
     task.update(0, next(batches))  # the first update also copies constants to the device
+    task.measure_next_gradient()
     with accelerator.count_host_waits() as waits:
         task.update(1, next(batches))
     assert not waits

@@ -24,11 +24,11 @@ from harness.specs.datasets import DATASETS
 from harness.specs.evaluation_data import RandomCropData
 from harness.specs.finetune import FinetuneSpec
 from harness.specs.untrained import UntrainedEncoderSpec
-from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec
 from harness.training.distributed import Ranks
+from tests.support.curves import read_curve
 from tests.support.ranks import run_on_two_ranks
 
 CPU = torch.device("cpu")
@@ -60,10 +60,7 @@ class Cell(NamedTuple):
 
     def curve(self) -> list[tuple[int, dict[str, float]]]:
         """Return the metrics that the retraining reported, by step."""
-        return [
-            (point.step, point.metrics)
-            for point in MetricLog(self.runs.attempt_folder(self.choice) / "spool.jsonl").read()
-        ]
+        return read_curve(self.runs.attempt_folder(self.choice))
 
 
 def candidates(dataset: str, subject: str) -> tuple[FinetuneSpec, ...]:

@@ -31,10 +31,10 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.attempt import begin_attempt
-from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
+from tests.support.curves import read_curve
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.task_checks import bitwise_equal
 
@@ -101,7 +101,7 @@ def told(record: Record) -> dict[str, Any]:
 
 
 def spooled(runs: RunsFolder, key: str) -> list[tuple[int, dict[str, float]]]:
-    return [(point.step, point.metrics) for point in MetricLog(runs.attempt_folder(key) / "spool.jsonl").read()]
+    return read_curve(runs.attempt_folder(key))
 
 
 def layers(runs: RunsFolder, key: str) -> Any:

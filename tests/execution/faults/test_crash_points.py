@@ -31,9 +31,9 @@ from harness.models.tensor_files import tensors_sha256
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
+from tests.support.curves import read_curve
 from tests.support.ranks import preloaded_process_context
 from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
 
@@ -93,9 +93,7 @@ def outcome(specs: Tiny, place: RunContext) -> list[object]:
     for spec in specs:
         record = execute_run(write_spec(runs, spec), place)
         assert record.state == "done"
-        curve = [
-            (point.step, point.metrics) for point in MetricLog(runs.attempt_folder(record.key) / "spool.jsonl").read()
-        ]
+        curve = read_curve(runs.attempt_folder(record.key))
         choice = {name: value for name, value in record.selection.items() if name != "recorded_unix_s"}
         found += [record.results, choice, record.flags, list(record.notes), curve]
     folder = runs.attempt_folder(run_key(specs[0]))

@@ -27,15 +27,12 @@ from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
 from tests.support.checkout import Checkout
+from tests.support.curves import read_curve
 from tests.support.processes import Child
 from tests.support.ranks import run_on_two_ranks
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 UPDATES, SEEN = 40, 5
-
-
-def curve(folder: Path) -> list[tuple[int, dict[str, float]]]:
-    return [(point.step, point.metrics) for point in MetricLog(folder / "spool.jsonl").read()]
 
 
 def checkpoints(folder: Path) -> list[str]:
@@ -53,7 +50,7 @@ def test_sigterm_saves_a_training_which_then_ends_as_if_undisturbed(
     command = checkout.command("run", "table5b", "--seeds", "1", "--debug", HARNESS_DATA=str(data))
 
     with Child(**command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
-        process.until(lambda: len(curve(runs.attempt_folder(key))) >= SEEN, every_s=0.02)
+        process.until(lambda: len(read_curve(runs.attempt_folder(key))) >= SEEN, every_s=0.02)
         process.send_signal(signal.SIGTERM)
         _, said = process.communicate(timeout=60)
     assert process.returncode == 143, said
@@ -67,7 +64,7 @@ def test_sigterm_saves_a_training_which_then_ends_as_if_undisturbed(
     record = execute_run(key, replace(place, runs=str(runs.path)))
     whole = execute_run(write_spec(undisturbed, spec), replace(place, runs=str(undisturbed.path)))
     assert (record.state, record.results, record.flags) == ("done", whole.results, whole.flags)
-    assert curve(runs.attempt_folder(key)) == curve(undisturbed.attempt_folder(key))
+    assert read_curve(runs.attempt_folder(key)) == read_curve(undisturbed.attempt_folder(key))
     encoders = [(home.attempt_folder(key) / "encoder.safetensors").read_bytes() for home in (runs, undisturbed)]
     assert encoders[0] == encoders[1]
     _, forgotten = MetricLog(runs.attempt_folder(key) / "spool.jsonl").history()
@@ -89,7 +86,7 @@ def test_a_stop_file_ends_a_run(runs: RunsFolder, place: RunContext, tiny: Tiny,
     other = RunsFolder(tmp_path / "undisturbed")
     whole = execute_run(write_spec(other, tiny[0]), replace(place, runs=str(other.path)))
     assert (record.state, record.results) == ("done", whole.results)
-    assert curve(runs.attempt_folder(key)) == curve(other.attempt_folder(key))
+    assert read_curve(runs.attempt_folder(key)) == read_curve(other.attempt_folder(key))
 
 
 def rank_main(_rank: int, place: RunContext, key: str) -> str:
@@ -154,4 +151,4 @@ def test_companions_stop_together(
         last = [torch.load(max((each.attempt_folder(key) / "checkpoints").iterdir())) for each in (runs, other)]
         for mine, theirs in zip(last[0]["state"]["heads"], last[1]["state"]["heads"], strict=True):
             assert all(torch.equal(mine[name], theirs[name]) for name in theirs)
-        assert curve(runs.attempt_folder(key)) == curve(other.attempt_folder(key))
+        assert read_curve(runs.attempt_folder(key)) == read_curve(other.attempt_folder(key))

@@ -8,6 +8,7 @@ from typing import Protocol
 from harness.training import loop
 from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks
+from tests.support.curves import drop_speed
 
 
 class TaskWithRanks(loop.Task, Protocol):
@@ -26,7 +27,10 @@ class RecordingObserver:
         """Do nothing."""
 
     def report(self, step: int, metrics: dict[str, float]) -> None:
-        self.reports[step] = metrics
+        self.reports[step] = drop_speed(metrics)
+
+    def log(self, step: int, metrics: dict[str, float]) -> None:
+        """Do nothing."""
 
     def progress(self, progress: loop.TrainingProgress) -> None:
         """Do nothing."""

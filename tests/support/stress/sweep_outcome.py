@@ -10,6 +10,7 @@ from typing import Any
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
 from tests.support.checkout import Checkout
+from tests.support.curves import read_curve
 from tests.support.stress.mlflow_points import compare_with_mlflow
 
 LINGER_SECONDS = 60.0  # how long Ray's processes may outlive a killed driver
@@ -61,7 +62,7 @@ def _outcome(checkout: Checkout) -> dict[str, Any]:
         record = runs.read(key)
         assert record is not None
         chosen = {name: value for name, value in record.selection.items() if name != "recorded_unix_s"}
-        curve = [(point.step, point.metrics) for point in MetricLog(runs.attempt_folder(key) / "spool.jsonl").read()]
+        curve = read_curve(runs.attempt_folder(key))
         told[key] = (record.kind, record.state, record.results, record.flags, chosen, curve)
     return told
 
