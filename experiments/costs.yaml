@@ -143,6 +143,7 @@ scenes:
     resnet50_x1: {parameters: 63563009, multiply_adds: {228x304: 17542841344}}
 photographs:   # ImageNet as stored by `harness prepare`, -Npx with `--longest-side N`; measured as in docs/notes/loader.md
   imagenet:       {image_bytes: 113100, images_s_a_core: 660}
+  imagenet100:    {image_bytes: 113100, images_s_a_core: 660}   # taken to be like all of ImageNet
   imagenet-500px: {image_bytes: 108600, images_s_a_core: 680}
   imagenet-400px: {image_bytes: 66400, images_s_a_core: 980}
   imagenet-256px: {image_bytes: 30100, images_s_a_core: 1700}
