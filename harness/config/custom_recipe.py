@@ -10,7 +10,7 @@ from typing import Any
 from harness.config.cells import Layer
 from harness.config.experiment_files import is_file_name
 from harness.config.layered_config import LayeredConfig
-from harness.config.profile import Rule, Rules, SettingConversion, convert_value
+from harness.config.profile import LENGTH_RULES, Rule, Rules, SettingConversion, convert_value
 
 _LENGTHS = ("schedule.epochs", "schedule.warmup_epochs")
 _OPTIMIZER = "optimizer.name"
@@ -19,8 +19,8 @@ _OPTIMIZER = "optimizer.name"
 def adapt_rules(rules: Rules, own: Layer, named: Layer, stated: LayeredConfig, base: LayeredConfig, name: str) -> Rules:
     """Return a profile's rules, which were written for our recipe `base`, for another recipe.
 
-    The rate and decay of another optimizer are not converted. Epochs and batches are at most those that `base` gets,
-    and are otherwise kept. A number that a table of the profile lacks is converted like the nearest one that it has.
+    Epochs and batches are at most those that `base` gets, and are otherwise kept. A number that a table of the profile
+    lacks is converted like the nearest one that it has.
 
     Args:
         rules: the rules for `base`.
@@ -33,10 +33,11 @@ def adapt_rules(rules: Rules, own: Layer, named: Layer, stated: LayeredConfig, b
     """
     adapted = dict(rules)
     is_custom = is_file_name(name)
-    usual_optimizer = base.get(_OPTIMIZER) if base.has(_OPTIMIZER) else "lars"
-    has_other_optimizer = _OPTIMIZER in own and named[_OPTIMIZER].value != usual_optimizer
-    if has_other_optimizer or (is_custom and usual_optimizer != "lars"):
-        adapted = {key: of_key for key, of_key in adapted.items() if not key.startswith("optimizer.")}
+    usual_optimizer = "lars" if is_custom else _read_optimizer(base)
+    optimizer = _read_optimizer(stated)
+    final_optimizer = named[_OPTIMIZER].value if _OPTIMIZER in named else optimizer
+    if usual_optimizer not in (optimizer, final_optimizer):
+        adapted = _adapt_to_optimizer(adapted, final_optimizer)
     for key, of_key in adapted.items():
         if (is_custom or key in _LENGTHS) and base.has(key) and stated.has(key):
             values = [base.get(key), stated.get(key)]
@@ -46,6 +47,19 @@ def adapt_rules(rules: Rules, own: Layer, named: Layer, stated: LayeredConfig, b
             Rule(_adapt_rule(conversion, key, own[key].value, base, where), f"{own[key].where}, converted by {where}")
             for conversion, where in adapted[key]
         ]
+    return adapted
+
+
+def _read_optimizer(settings: LayeredConfig) -> object:
+    return settings.get(_OPTIMIZER) if settings.has(_OPTIMIZER) else "lars"
+
+
+def _adapt_to_optimizer(rules: Rules, optimizer: object) -> Rules:
+    """Drop the rules that were written for another optimizer; without a trust, the rate gives the profile's travel."""
+    adapted = {key: of_key for key, of_key in rules.items() if not key.startswith("optimizer.")}
+    travels = [rule for rule in rules.get(LENGTH_RULES["travel"], []) if rule.conversion.travel]
+    if travels and optimizer != "lars":
+        adapted["optimizer.base_lr"] = travels
     return adapted
 
 

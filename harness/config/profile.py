@@ -40,8 +40,8 @@ class SettingConversion:
         floor: the smallest new value that `factor` can give. With `floor`, the new value is rounded to a whole number.
         complement: the new value is 1 - (this number) * (1 - the cell's value); used for the decay rate of the target
             network.
-        travel, horizon: what LARS's trust and the decay rate of the target network must give, whatever the number of
-            updates; see training_length.py.
+        travel, horizon: what LARS's trust (or the rate of another optimizer) and the decay rate of the target network
+            must give, whatever the number of updates; see training_length.py.
         when: the values that a cell must have at the paper's scale, so that this conversion applies. For other cells,
             the next conversion of the same setting applies; if there is none, they keep the paper's value.
 

@@ -1,9 +1,13 @@
-"""Carry LARS's trust and the decay rate τ of the target network over to a training of another length.
+"""Carry the optimizer's steps and the decay rate τ of the target network over to a training of another length.
 
 In each update, LARS moves a layer's weights by the fraction `learning rate × trust` of their length. Gradients are
 mostly noise, so K such steps add up like a random walk, and the weights get as far as
 
     travel = peak learning rate × trust × √K.
+
+SGD and Adam have no trust, so their learning rate follows instead:
+
+    peak learning rate = gain × the recipe's base learning rate × travel / √K.
 
 The target network averages over about H = -1 / ln τ ≈ 1 / (1 - τ) updates. It lags equally far behind in any training
 if H grows as the steps shrink:
@@ -26,36 +30,65 @@ from harness.config.search import round_to_three_digits
 from harness.specs.pretraining import PretrainSpec, peak_learning_rate
 
 LEAST_TAU = 0.001  # a run needs a τ above 0, also after rounding
-# what a cell's values are compared with if its recipe has none: those of the paper's ablations
-USUAL_TRUST, USUAL_TAU = 0.001, 0.99
+# A cell's values are compared with those of the paper's ablations if its recipe has none.
+USUAL_TRUST = 0.001
+USUAL_TAU = 0.99
+GAINS = {"sgd": 4000, "adam": 1000, "adamw": 1000}  # chosen on validation images at laptop (docs/notes/methods.md)
 
 
 def follow_training_length(
     spec: PretrainSpec, rules: Mapping[str, SettingConversion], recipe: LayeredConfig, base_lr: float
 ) -> PretrainSpec:
-    """Return a pretraining with the trust and τ that give it the travel and the horizon of a profile.
+    """Return a pretraining with the steps and the τ that give it the travel and the horizon of a profile.
 
     A cell keeps what it changes: with twice the recipe's learning rate, it travels twice as far, and with a τ whose H
     is ten times the recipe's, it has ten times the horizon.
 
     Args:
         spec: the pretraining at the profile's scale, but still with the paper's values of the settings in `rules`.
-        rules: the conversions of trust and τ, by their keys; a setting without one stays as it is.
+        rules: the conversions that follow the length, by their keys; a setting without one stays as it is.
         recipe: the recipe at the paper's scale, without the changes of the cell.
         base_lr: the base learning rate that the profile gives this recipe; if it is 0, no trust gives any travel.
 
     """
-    optimizer, objective, root = spec.optimizer, spec.objective, math.sqrt(spec.updates)
-    if not root:  # a split without images, which is refused later
+    if not spec.updates:  # a split without images, which is refused later
         return spec
-    trust_key, tau_key = LENGTH_RULES["travel"], LENGTH_RULES["horizon"]
-    if trust_key in rules and (travel := rules[trust_key].travel) and optimizer.trust and base_lr:
-        peak = peak_learning_rate(base_lr, spec.schedule.update_batch)
-        relative = optimizer.trust / (recipe.get(trust_key) or USUAL_TRUST)
-        optimizer = replace(optimizer, trust=float(round_to_three_digits(relative * travel / (peak * root))))
-    if tau_key in rules and (horizon := rules[tau_key].horizon) and (own := objective.tau_base) and own < 1:
-        usual = recipe.get(tau_key)
-        relative = math.log(usual if usual and usual < 1 else USUAL_TAU) / math.log(own)
-        tau = math.exp(-1 / (relative * horizon * root))
-        objective = replace(objective, tau_base=max(LEAST_TAU, round(1.0 - round_to_three_digits(1 - tau), 12)))
+    optimizer = spec.optimizer
+    objective = spec.objective
+    for key, rule in rules.items():
+        if rule.horizon:
+            tau = _find_tau(spec, rule.horizon, recipe.get(key))
+            objective = replace(objective, tau_base=tau)
+        elif rule.travel and key == LENGTH_RULES["travel"]:
+            trust = _find_trust(spec, rule.travel, recipe.get(key) or USUAL_TRUST, base_lr)
+            optimizer = replace(optimizer, trust=trust)
+        elif rule.travel:
+            optimizer = replace(optimizer, base_lr=_find_base_rate(spec, rule.travel))
     return replace(spec, optimizer=optimizer, objective=objective)
+
+
+def _find_trust(spec: PretrainSpec, travel: float, usual_trust: float, base_lr: float) -> float | None:
+    trust = spec.optimizer.trust
+    if not trust or not base_lr:
+        return trust
+    peak = peak_learning_rate(base_lr, spec.schedule.update_batch)
+    relative = trust / usual_trust
+    return float(round_to_three_digits(relative * travel / (peak * math.sqrt(spec.updates))))
+
+
+def _find_base_rate(spec: PretrainSpec, travel: float) -> float:
+    optimizer = spec.optimizer
+    peak = GAINS[optimizer.name] * optimizer.base_lr * travel / math.sqrt(spec.updates)
+    peak_of_one = peak_learning_rate(1.0, spec.schedule.update_batch, optimizer.name)
+    return float(round_to_three_digits(peak / peak_of_one))
+
+
+def _find_tau(spec: PretrainSpec, horizon: float, usual_tau: float | None) -> float | None:
+    tau = spec.objective.tau_base
+    if not tau or tau >= 1:
+        return tau
+    if not usual_tau or usual_tau >= 1:
+        usual_tau = USUAL_TAU
+    relative = math.log(usual_tau) / math.log(tau)
+    tau = math.exp(-1 / (relative * horizon * math.sqrt(spec.updates)))
+    return max(LEAST_TAU, round(1.0 - round_to_three_digits(1 - tau), 12))

@@ -47,12 +47,12 @@ def test_further_views_follow_the_profile(profile: str, large: int, small: int, 
     assert [(size, view.flip) for view, size in spec.sized_views()] == 2 * [(large, flip)] + 3 * [(small, flip)]
 
 
-def test_a_profile_keeps_the_rate_of_another_optimizer() -> None:
-    """Check that a rate which was tuned for LARS does not replace that of SGD, and that batch and heads are small."""
+def test_a_profile_gives_another_optimizer_its_batch_and_heads_but_not_the_decay_of_lars() -> None:
     (spec,) = pretrainings("moco", "laptop")
-    assert (spec.optimizer.base_lr, spec.optimizer.weight_decay) == (0.03, 1e-4)
+    assert spec.optimizer.weight_decay == 1e-4
     assert (spec.update_batch, spec.statistics_batch, spec.model.projector) == (128, 128, (128, 12))
-    assert pretrainings("moco", "cifar10")[0].update_batch == 256  # BYOL has 512
+    assert pretrainings("lejepa", "cifar10")[0].optimizer.weight_decay == 5e-4
+    assert pretrainings("moco", "gpu-day")[0].update_batch == 256  # BYOL has 512
 
 
 def test_a_profile_converts_the_rate_of_lars_and_unknown_widths() -> None:

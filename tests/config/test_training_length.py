@@ -17,8 +17,10 @@ from harness.config.layered_config import LayeredConfig
 from harness.config.profile import SettingConversion
 from harness.config.training_length import follow_training_length
 from harness.reporting.layouts.experiment_layout import build_layout
-from harness.specs.pretraining import PretrainSpec
+from harness.specs.pretraining import PretrainSpec, peak_learning_rate
+from harness.study.study import Study
 from tests.support.pretrainings_by_cell import pretrainings_by_cell
+from tests.support.runs.custom_methods import EXAMPLE_METHODS
 
 Write = Callable[[str], None]
 # images, epochs, batch, peak learning rate, τ, and the travel and horizon that docs/profiles.md lists; trust is 0.001
@@ -74,6 +76,33 @@ def test_four_times_as_many_updates_halve_the_step() -> None:
         assert measure_step(longer) == pytest.approx(measure_step(usual) / 2, rel=0.01)
         assert usual.objective.tau_base is not None
         assert longer.objective.tau_base == pytest.approx(math.sqrt(usual.objective.tau_base), abs=1e-4)
+
+
+def expand_example(method: str, profile: str, **changes: Any) -> PretrainSpec:
+    settings = {name.replace("__", "."): new for name, new in changes.items()}
+    study = Study(method=EXAMPLE_METHODS[method], profile=profile, seeds=1, set=settings)
+    return study.selection.expansions[0].replicates[0].pretraining
+
+
+@pytest.mark.parametrize(("method", "written"), [("simsiam", 0.05), ("lejepa", 5e-4)])
+def test_the_steps_of_sgd_and_adam_follow_the_profile_like_those_of_lars(method: str, written: float) -> None:
+    ratios = []
+    for profile, changes in [("laptop", {}), ("laptop", {"schedule__epochs": 160}), ("cifar10", {})]:
+        spec = expand_example(method, profile, **changes)
+        peak = peak_learning_rate(spec.optimizer.base_lr, spec.update_batch, spec.optimizer.name)
+        byol = expand_sweep(profile, **changes)
+        ratios.append(peak / measure_step(byol))
+    assert ratios == pytest.approx(3 * ratios[:1], rel=0.01)
+    assert expand_example(method, "laptop").optimizer.base_lr > 4 * written
+    assert expand_example(method, "imagenet").optimizer.base_lr == written
+    assert expand_example(method, "laptop", optimizer__base_lr=0.007).optimizer.base_lr == 0.007
+
+
+def test_cells_with_another_optimizer_keep_the_ratio_of_their_rates(table: Write) -> None:
+    table('  - {id: "rate_{base_lr}", set: {optimizer.name: sgd}, grid: {optimizer.base_lr: [0.05, 0.1]}}\n')
+    slow, fast = pretrainings_by_cell(expand_table("5b", "laptop", 1)).values()
+    assert slow.optimizer.base_lr == expand_example("simsiam", "laptop").optimizer.base_lr
+    assert fast.optimizer.base_lr == pytest.approx(2 * slow.optimizer.base_lr, rel=0.01)
 
 
 def test_typed_values_are_not_converted() -> None:

@@ -275,7 +275,7 @@ def _write_caption(expansion: ExpandedTable) -> str:
     )
     # the profile varies these together with the length of the trainings, which no column shows
     followers = []
-    for setting in LENGTH_RULES.values():
+    for setting in ("optimizer.base_lr", *LENGTH_RULES.values()):
         if any(f"{setting}.".startswith(f"{name}.") for name in experiment.varied):
             continue
         for row in expansion.group_cells_by_row():
