@@ -142,8 +142,11 @@ class Plan:
             return []
         pretraining = max((run.images_per_s for run in readers if run.spec.is_pretraining), default=0.0)
         evaluation = max((run.images_per_s for run in readers if not run.spec.is_pretraining), default=0.0)
+        sources = {run.dataset.partition("-")[0] for run in readers}  # imagenet-256px is another way to store imagenet
         footprints = []
         for name, stored in photographs.items():
+            if name.partition("-")[0] not in sources:
+                continue
             images = DATASETS[name].images("train+valid") + DATASETS[name].images("test")
             images_s_a_core = stored.images_s_a_core * self.speeds.loader_speed
             footprint = DatasetFootprint(
