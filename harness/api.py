@@ -14,8 +14,8 @@ import pandas as pd
 from harness.config.experiment import Experiment
 from harness.config.experiment_files import is_file_name
 from harness.core.errors import ConfigError
-from harness.core.notice import print_line
-from harness.core.working_folder import hide_working_folder
+from harness.core.paths import hide_working_folder
+from harness.core.text import print_line
 from harness.study.addresses import (
     address_with_seed,
 )

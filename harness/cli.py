@@ -22,10 +22,10 @@ from typing import NamedTuple, NoReturn
 
 from harness.core.driver_shutdown import RESUME_HINT
 from harness.core.errors import ConfigError, UserError, is_disk_full
-from harness.core.redaction import escape_controls
-from harness.core.storage_failures import is_storage_failure
+from harness.core.files import is_storage_failure
+from harness.core.paths import hide_working_folder
+from harness.core.text import escape_controls
 from harness.core.version import VERSION
-from harness.core.working_folder import hide_working_folder
 
 
 class Verb(NamedTuple):

@@ -22,7 +22,7 @@ from hypothesis.internal.conjecture import providers
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
-from harness.core import storage_failures
+from harness.core import files
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.execution import active_run
@@ -166,7 +166,7 @@ def runs(tmp_path: Path) -> RunsFolder:
 @pytest.fixture(scope="session", autouse=True)
 def _no_pauses_between_reads() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(storage_failures, "RETRY_PAUSES_S", (0.0,) * len(storage_failures.RETRY_PAUSES_S))
+        patch.setattr(files, "RETRY_PAUSES_S", (0.0,) * len(files.RETRY_PAUSES_S))
         yield
 
 

@@ -17,7 +17,7 @@ import pytest
 
 from harness.cli import parse_arguments
 from harness.config.expand import expand_table
-from harness.core.trust import record_trust
+from harness.core.paths import record_trust
 from tests.support import CHECKOUT
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
 

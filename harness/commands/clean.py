@@ -10,7 +10,7 @@ from functools import partial
 from harness.commands.arguments import add_profile
 from harness.commands.output import confirm
 from harness.core.errors import ConfigError
-from harness.core.notice import print_line, print_notice
+from harness.core.text import print_line, print_notice
 from harness.launch.site import Site, read_site
 from harness.study.addresses import resolve_cell, resolve_run_key
 from harness.study.sync import delete_rows, sync_home

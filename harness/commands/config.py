@@ -15,9 +15,8 @@ from harness.config.setting_names import find_settings
 from harness.config.site_settings import SITE_VARIABLES, read_site_settings
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
-from harness.core.notice import print_line
 from harness.core.paths import trust_output_root
-from harness.core.redaction import mask_secrets
+from harness.core.text import mask_secrets, print_line
 from harness.launch.site import read_site
 from harness.specs.meanings import list_settings
 

@@ -14,7 +14,7 @@ from harness.commands.arguments import add_json
 from harness.commands.grammar import add_study_arguments, make_study
 from harness.commands.output import print_json
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
-from harness.core.notice import print_line
+from harness.core.text import print_line
 from harness.launch.doctor.checks import require_answering_storage
 from harness.launch.doctor.findings import Finding
 

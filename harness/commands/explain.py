@@ -7,7 +7,7 @@ from dataclasses import asdict
 
 from harness.commands.arguments import add_json, add_run_address
 from harness.commands.output import print_json
-from harness.core.notice import print_line, print_notice
+from harness.core.text import print_line, print_notice
 from harness.launch.site import read_site
 from harness.reporting.explain import explain_cell, format_explanation, format_tree
 from harness.study.addresses import is_run_outdated, resolve_cell, resolve_run_key

@@ -6,7 +6,7 @@ from argparse import ArgumentParser
 from pathlib import Path
 
 from harness.commands.arguments import add_profile
-from harness.core.notice import print_line
+from harness.core.text import print_line
 from harness.launch.site import read_site
 from harness.study.addresses import address_with_seed, warn_if_outdated
 from harness.study.encoders import ENCODER_HELP, find_named_run, names_run, resolve_encoder

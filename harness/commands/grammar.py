@@ -13,7 +13,7 @@ import yaml
 from harness.commands.arguments import add_profile, positive_int
 from harness.config.search import NUMBER_PATTERN
 from harness.core.errors import ConfigError
-from harness.core.notice import Say, print_notice
+from harness.core.text import Say, print_notice
 from harness.study.study import Study
 
 TARGETS_HELP = (

@@ -7,7 +7,7 @@ from typing import Any
 
 from harness.commands.arguments import add_profile, positive_int
 from harness.config.encoder_descriptions import check_name
-from harness.core.notice import print_line
+from harness.core.text import print_line
 from harness.interop.import_options import ImportOptions
 from harness.study.encoders import ENCODER_HELP, import_reference
 

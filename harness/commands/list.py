@@ -10,9 +10,8 @@ from argparse import ArgumentParser
 from harness.config.experiment import find_experiment, read_table, saved_names, table_ids
 from harness.config.experiment_files import experiment_file_names, folder_for_kind, profile_names, short_name
 from harness.config.profile import read_profile
-from harness.core.notice import print_line
-from harness.core.storage_failures import read_file
-from harness.core.wording import pluralize
+from harness.core.files import read_file
+from harness.core.text import pluralize, print_line
 from harness.reporting.figures.papers import FIGURES
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 

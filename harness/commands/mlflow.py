@@ -17,9 +17,7 @@ from pathlib import Path
 
 from harness.commands.arguments import positive_int
 from harness.core.errors import ConfigError
-from harness.core.notice import print_line
-from harness.core.redaction import mask_secrets
-from harness.core.wording import pluralize
+from harness.core.text import mask_secrets, pluralize, print_line
 from harness.launch.site import Site, read_site
 from harness.study.sync import open_mlflow, sync_home
 from harness.tracking.results import TrackingError

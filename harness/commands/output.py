@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 from rich.console import Console
 from rich.table import Table as Grid
 
-from harness.core.notice import print_line
+from harness.core.text import print_line
 
 
 def print_json(value: object) -> int:

@@ -11,8 +11,8 @@ from harness.commands.grammar import add_study_arguments, make_study
 from harness.commands.output import print_json, print_lines, print_table, text_table
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import format_yaml
-from harness.core.notice import print_line
 from harness.core.paths import postpone_home
+from harness.core.text import print_line
 from harness.launch.gpus import find_fewest_gpus
 from harness.launch.plan import Plan, PlannedRun, TableRuns, list_runs_by_table, total_device_hours
 from harness.launch.progress import run_title

@@ -13,7 +13,7 @@ from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.config.experiment import saved_names
 from harness.config.experiment_files import PAPER_PROFILE, is_file_name
 from harness.core.errors import ConfigError, DataError
-from harness.core.notice import print_line
+from harness.core.text import print_line
 from harness.launch.site import check_site_writable, read_site
 from harness.specs.datasets import DATASETS, register_custom_datasets
 from harness.study.datasets import table10_datasets

@@ -9,8 +9,7 @@ from harness.commands.grammar import add_study_arguments, make_study
 from harness.commands.output import print_lines, print_table, text_table
 from harness.commands.plan import print_cost
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
-from harness.core.notice import print_line
-from harness.core.wording import pluralize
+from harness.core.text import pluralize, print_line
 from harness.launch.plan import Plan, PlannedRun
 from harness.launch.progress import run_title
 from harness.tracking.record import Record

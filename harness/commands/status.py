@@ -9,9 +9,8 @@ from typing import Any
 from harness.commands.arguments import add_json
 from harness.commands.grammar import add_study_arguments, has_target, make_study
 from harness.commands.output import print_json, print_table, text_table
-from harness.core.notice import print_line, print_notice
 from harness.core.paths import postpone_home
-from harness.core.redaction import escape_controls
+from harness.core.text import escape_controls, print_line, print_notice
 from harness.execution.progress_file import read_progress
 from harness.launch.progress import count_runs, run_title
 from harness.launch.site import Site, read_site

@@ -20,7 +20,7 @@ from harness.config.labels import FILE_TITLES, METHOD_TITLES
 from harness.config.method_file import MethodFile, read_method
 from harness.config.views import read_views
 from harness.core.errors import ConfigError
-from harness.core.redaction import escape_controls
+from harness.core.text import escape_controls
 from harness.specs.run_key import flatten_settings
 
 CUSTOM_PREFIX = "custom."  # stands before a row's name in the id of a cell, because the name may be `byol` or `simclr`

@@ -25,10 +25,9 @@ from harness.config.experiment_files import (
     unnamed_encoders_folder,
 )
 from harness.config.yaml_document import document_to_dataclass, read_yaml
-from harness.core.atomic_write import create_json_once, write_user_file
 from harness.core.errors import ConfigError
-from harness.core.redaction import escape_controls
-from harness.core.storage_failures import make_folder
+from harness.core.files import create_json_once, make_folder, write_user_file
+from harness.core.text import escape_controls
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.run_key import run_key, to_json_value
 

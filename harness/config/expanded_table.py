@@ -11,8 +11,7 @@ from harness.config.cells import DeclaredCell, is_before_training
 from harness.config.custom_rows import CustomCell
 from harness.config.experiment import EVALUATION_PREFIX, Experiment
 from harness.config.labels import SettingLabel, name_cells, read_row_values, title_row, value_to_label
-from harness.core.redaction import escape_controls
-from harness.core.wording import join_words, pluralize
+from harness.core.text import escape_controls, join_words, pluralize
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
 from harness.specs.datasets import DATASETS, describe_copy_difference
 from harness.specs.metrics import find_metric, validation_name

@@ -25,13 +25,13 @@ from harness.config.search import SearchConfig, list_trials
 from harness.config.site_settings import data_folder, experiments_folder
 from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
-from harness.core.from_dict import StructureError, from_dict, unknown_name_message
-from harness.core.paths import display_path
-from harness.core.redaction import escape_controls
-from harness.core.storage_failures import (
+from harness.core.files import (
     read_file,
     shared_path_exists,
 )
+from harness.core.from_dict import StructureError, from_dict, unknown_name_message
+from harness.core.paths import display_path
+from harness.core.text import escape_controls
 from harness.specs.datasets import DATASETS, DatasetFacts, register_custom_datasets
 from harness.specs.pretraining_checks import ENCODER_NAMES
 

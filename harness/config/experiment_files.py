@@ -12,9 +12,9 @@ from typing import Any, Literal
 from harness.config.site_settings import home_folder
 from harness.config.yaml_document import YamlDocument, read_yaml
 from harness.core.errors import ConfigError
+from harness.core.files import path_exists
 from harness.core.from_dict import unknown_name_message
 from harness.core.paths import definitions_root, display_path, output_root
-from harness.core.storage_failures import path_exists
 
 PAPER_PROFILE = "imagenet"  # the profile that converts nothing
 # the kinds of files in experiments/; each kind has its own folder, which is named like the kind

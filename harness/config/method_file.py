@@ -14,9 +14,9 @@ from typing import Any, Literal
 
 from harness.core.custom_code import hash_code, is_saved_copy, read_code
 from harness.core.errors import ConfigError
+from harness.core.files import read_file
 from harness.core.from_dict import StructureError, from_dict, unknown_name_message
 from harness.core.paths import display_path
-from harness.core.storage_failures import read_file
 from harness.specs.custom_method import METHOD_SETTINGS_KEY, Range, range_limits
 
 # This number is part of the key of every run with a custom method. If methods get other arguments, or if the same

@@ -7,8 +7,8 @@ from pathlib import Path
 
 from harness.config.experiment_files import folder_for_kind
 from harness.config.site_settings import data_folder, experiments_folder, home_folder
-from harness.core.atomic_write import write_user_file
 from harness.core.errors import ConfigError
+from harness.core.files import write_user_file
 from harness.specs.datasets import DATASETS, register_custom_datasets
 
 DATASET_PREFIX = "dataset:"

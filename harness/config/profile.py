@@ -13,7 +13,7 @@ from harness.config.layered_config import LayeredConfig
 from harness.config.yaml_document import YamlDocument, document_to_dataclass
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
-from harness.core.wording import join_words
+from harness.core.text import join_words
 from harness.specs.datasets import DATASETS
 from harness.specs.kinds import EVALUATION_CONFIGS
 from harness.specs.pretraining_checks import ENCODER_NAMES

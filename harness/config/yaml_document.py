@@ -11,9 +11,9 @@ from typing import Any, TypeVar
 import yaml
 
 from harness.core.errors import ConfigError, first_line
+from harness.core.files import read_file
 from harness.core.from_dict import StructureError, from_dict
 from harness.core.paths import display_path
-from harness.core.storage_failures import read_file
 
 # the largest allowed number of values in a file; values that are used again through an alias count each time
 _MAX_VALUES = 100_000

@@ -12,6 +12,7 @@ import importlib
 import json
 import re
 import sys
+import traceback
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cache
@@ -21,11 +22,11 @@ from importlib.machinery import EXTENSION_SUFFIXES, ModuleSpec
 from importlib.util import decode_source
 from pathlib import Path
 from types import ModuleType
+from unittest.mock import patch
 
 from harness.core.errors import ConfigError, CustomCodeError
+from harness.core.files import read_file
 from harness.core.from_dict import from_dict
-from harness.core.storage_failures import read_file
-from harness.core.syntax_tree import hash_syntax
 
 MAX_CODE_BYTES = 20_000_000  # every run keeps a copy
 IMPORTED_MODULES = "__imported_modules__"  # the global of an executed file that has its modules, by their files
@@ -260,3 +261,49 @@ class _Importer(MetaPathFinder, Loader):
             return [alias]
         names = [alias.name] if alias.asname else [alias.name, top]  # `import a.b` loads a.b, and binds a
         return [ast.alias(f"{self.package}.{name}", alias.asname or top) for name in names]
+
+
+def hash_syntax(source: str | bytes) -> str:
+    """Return the SHA-256 of the syntax tree of some source; raise SyntaxError if it has none."""
+    words: list[str] = []
+    _write_tree(ast.parse(source), words)
+    return hashlib.sha256(" ".join(words).encode()).hexdigest()
+
+
+def _write_tree(node: ast.AST, words: list[str]) -> None:
+    """Append the words that describe a syntax tree.
+
+    Unlike `ast.dump`, this gives the same words in all versions of Python, because it leaves out empty fields, which
+    new versions add.
+    """
+    words.append(type(node).__name__)
+    for field in node._fields:
+        value = getattr(node, field)
+        if value is None or value == [] or field == "ctx":  # the place of a name says whether it is read or written
+            continue
+        words.append(field)
+        items = value if isinstance(value, list) else [value]
+        if isinstance(node, ast.JoinedStr):  # some versions of Python 3.12 add empty parts to an f-string
+            items = [item for item in items if not (isinstance(item, ast.Constant) and item.value == "")]
+        for item in items:
+            is_docstring = isinstance(item, ast.Expr) and isinstance(item.value, ast.Constant)
+            if not isinstance(item, ast.AST):
+                words.append(ascii(item))
+            elif not is_docstring:
+                _write_tree(item, words)
+    words.append(")")
+
+
+@contextmanager
+def refuse_breakpoints() -> Iterator[None]:
+    """Let `breakpoint()` and `pdb.set_trace()` raise CustomCodeError, instead of waiting for input for ever."""
+    with patch("sys.breakpointhook", _refuse), patch("pdb.set_trace", _refuse):
+        yield
+
+
+def _refuse(*_arguments: object, **_options: object) -> None:
+    caller = traceback.extract_stack(limit=2)[0]
+    raise CustomCodeError(
+        f"{caller.filename}: line {caller.lineno} has a breakpoint, but the workers of Ray have no terminal",
+        "add --debug to run without Ray, or remove the breakpoint",
+    )

@@ -13,17 +13,25 @@ import os
 import shutil
 import signal
 import socket
+import sys
+import tempfile
 import threading
 import time
 import uuid
 from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from harness.core.atomic_write import rename_once, temporary_path, write_atomically
-from harness.core.processes import pid_namespace_id, process_exists
-from harness.core.storage_failures import list_folder, retry_read
+from harness.core.files import (
+    list_folder,
+    pid_namespace_id,
+    process_exists,
+    rename_once,
+    retry_read,
+    temporary_path,
+    write_atomically,
+)
 
 LEASE_FILE = "lease.json"
 HEARTBEAT_SECONDS = 5.0
@@ -218,3 +226,26 @@ def _has_living_holder(lock: Path, first_beats: dict[Path, int | None]) -> bool:
         elif first_beats.setdefault(holder, beat) != beat:
             return True
     return False
+
+
+IN_USE_FOLDER = "in-use"  # in .venv; tools/setup.sh installs nothing while a lease in it is being renewed
+
+
+@contextmanager
+def hold_packages() -> Iterator[None]:
+    """Hold a lease in the environment, if `make setup` has made it, until the `with` block ends."""
+    with ExitStack() as stack:
+        if Path(sys.prefix, "ready").exists():
+            with suppress(OSError):  # the environment may be another user's
+                Path(sys.prefix, IN_USE_FOLDER).mkdir(exist_ok=True)
+                folder = Path(tempfile.mkdtemp(dir=Path(sys.prefix, IN_USE_FOLDER)))
+                folder.chmod(0o755)  # another user of this environment may run `make`
+                stack.callback(shutil.rmtree, folder, ignore_errors=True)
+                write_lease(folder)
+                stack.callback(_stop_heartbeat, Heartbeat(folder))
+        yield
+
+
+def _stop_heartbeat(heartbeat: Heartbeat) -> None:
+    with suppress(OSError):  # a lease that cannot be deleted expires, and is no reason for the command to fail
+        heartbeat.stop()

@@ -1,9 +1,21 @@
-"""Find the folders from which the project is read and to which it writes, and shorten paths for messages."""
+"""Find the folders from which the project is read and to which it writes, and trust none that came with a download.
+
+The *home* is the results folder: HARNESS_HOME, or else .harness in the checkout. Like a checkout, it may hold code.
+
+An archive can bring any file with any content, and its files belong to whoever unpacks it. But it cannot choose a
+file's inode or its time of change (ctime). A trusted folder's home therefore has an empty file, and a second one that
+states these two numbers of the first. A copy loses the trust, and nothing is kept in the user's own home directory.
+
+`python -c` and `python -m` look for modules in the working folder first, and multiprocessing, torch, Ray and MLflow all
+start Python in this way. In a downloaded folder, they would execute a file such as multiprocessing.py, so the working
+folder is kept off the module path and the library path of the processes that the harness starts.
+"""
 
 from __future__ import annotations
 
 import json
 import os
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
@@ -11,7 +23,7 @@ from functools import cache
 from pathlib import Path
 
 from harness.core.errors import ConfigError
-from harness.core.trust import HOME_NAME, has_unused_home, is_owned, is_trusted, record_trust
+from harness.core.files import write_durably
 
 PACKAGE_FOLDER = Path(__file__).resolve().parents[1]
 # within `postpone_home`, the folders that had no home when it was first looked for
@@ -162,3 +174,93 @@ def display_path(path: Path) -> str:
 @cache
 def _relative_path(path: Path, folder: str) -> str:
     return str(path.relative_to(folder) if path.is_relative_to(folder) else path)
+
+
+HOME_NAME = ".harness"
+STAMP_FILE, PROOF_FILE = ".trusted", ".trusted-proof"
+
+
+def is_trusted(folder: Path) -> bool:
+    """Return whether `record_trust` was called for this very folder, and not for one of which it is a copy."""
+    home = folder / HOME_NAME
+    if not ((home / STAMP_FILE).is_file() and (home / PROOF_FILE).is_file() and is_owned(home)):
+        return False
+    expected = _describe_stamp(folder)
+    with (home / PROOF_FILE).open("rb") as proof:
+        return proof.read(len(expected) + 1) == expected
+
+
+def record_trust(folder: Path) -> None:
+    """Create the folder's home if necessary, and leave the proof in it; several processes may do so at once."""
+    home = folder / HOME_NAME
+    home.mkdir(exist_ok=True)
+    with suppress(FileExistsError):
+        (home / STAMP_FILE).touch(exist_ok=False)
+    write_durably(home / PROOF_FILE, lambda file: file.write(_describe_stamp(folder)))
+
+
+def has_unused_home(folder: Path) -> bool:
+    """Return whether the folder has no home, or one of this user with at most the files of `record_trust`."""
+    home = folder / HOME_NAME
+    if not os.path.lexists(home):
+        return True
+    # a link could lead to any empty folder of the user
+    return not home.is_symlink() and is_owned(home) and all(STAMP_FILE in name for name in os.listdir(home))
+
+
+def is_owned(path: Path) -> bool:
+    """Return whether a path belongs to this user, or to root, as a container's volumes do."""
+    return path.stat().st_uid in (os.geteuid(), 0)
+
+
+def _describe_stamp(folder: Path) -> bytes:
+    stamp = (folder / HOME_NAME / STAMP_FILE).lstat()
+    # without the folder's own inode, a link to a trusted home would make any checkout trusted
+    return f"{folder.stat().st_ino} {stamp.st_ino} {stamp.st_ctime_ns}\n".encode()
+
+
+SAFE_PATH_VARIABLE = "PYTHONSAFEPATH"  # has the effect of `python -P` on a process and all processes that it starts
+LIBRARY_PATH_VARIABLE = "LD_LIBRARY_PATH"
+
+
+def runs_from_working_folder() -> bool:
+    """Return whether the harness itself was imported from the working folder, as by `python -m harness` in a checkout.
+
+    Such a folder is being executed already, and other processes need it to import the same code as this one.
+    """
+    root = str(PACKAGE_FOLDER.parent)
+    return os.path.samefile(os.curdir, root) and not {"", root}.isdisjoint(sys.path)
+
+
+@contextmanager
+def hide_working_folder() -> Iterator[None]:
+    """Keep processes that start within this context from importing modules from the working folder.
+
+    The environment is restored at the end, because the scripts that a notebook starts may need the modules beside them.
+    """
+    if os.environ.get(SAFE_PATH_VARIABLE) or runs_from_working_folder():
+        yield
+        return
+    os.environ[SAFE_PATH_VARIABLE] = "1"
+    try:
+        yield
+    finally:
+        os.environ.pop(SAFE_PATH_VARIABLE, None)
+
+
+@contextmanager
+def keep_library_path() -> Iterator[None]:
+    """Undo what imports within this context do to the path on which new processes look for shared libraries.
+
+    OpenCV puts its own folder and a colon before the path. If the path was empty, this leaves an empty entry, which
+    means the working folder.
+    """
+    before = os.environ.get(LIBRARY_PATH_VARIABLE)
+    os.environ[LIBRARY_PATH_VARIABLE] = before or os.devnull  # for processes that start before the context ends
+    try:
+        yield
+    finally:
+        if before is None:
+            del os.environ[LIBRARY_PATH_VARIABLE]
+        else:
+            os.environ[LIBRARY_PATH_VARIABLE] = before

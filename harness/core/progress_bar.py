@@ -8,7 +8,7 @@ from collections.abc import Callable
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextColumn, TimeRemainingColumn
 
-from harness.core.units import format_time_left
+from harness.core.text import format_time_left
 
 REDRAW_INTERVAL_S = 0.1  # the progress bar is redrawn at most once in this many seconds
 LINE_INTERVAL_S = 20.0  # without a terminal, a line is printed once in this many seconds

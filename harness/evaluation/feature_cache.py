@@ -18,7 +18,7 @@ from safetensors.torch import save
 from torch import Tensor
 
 from harness.core.array_types import Integers
-from harness.core.atomic_write import write_durably
+from harness.core.files import write_durably
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.frozen_encoder import FrozenEncoder, prepare_for_inference
 from harness.evaluation.scorer import Scorer

@@ -10,8 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
 
-from harness.core.atomic_write import write_durably
-from harness.core.storage_failures import path_exists, read_file
+from harness.core.files import path_exists, read_file, write_durably
 
 T = TypeVar("T")
 

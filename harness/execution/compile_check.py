@@ -18,10 +18,9 @@ import torch
 from torch import Tensor, nn
 
 from harness.config.method_file import METHOD_COPY_NAME
-from harness.core.atomic_write import write_json
 from harness.core.devices import can_compile_kernels, compiler_warning, device_name, is_accelerator
 from harness.core.errors import ConfigError, UserError, describe_error
-from harness.core.storage_failures import shared_path_exists
+from harness.core.files import shared_path_exists, write_json
 from harness.evaluation.depth import decoder_filters
 from harness.execution.compiled_runs import (
     FROZEN_KINDS,

@@ -11,7 +11,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from typing import Any
 
-from harness.core.storage_failures import shared_path_exists
+from harness.core.files import shared_path_exists
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation import knn
 from harness.evaluation.depth import DepthTraining

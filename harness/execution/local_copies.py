@@ -17,8 +17,8 @@ from pathlib import Path
 from typing import IO, Any
 
 from harness.core.errors import DataError
-from harness.core.storage_failures import is_storage_failure, retry_read
-from harness.core.units import format_bytes
+from harness.core.files import is_storage_failure, retry_read
+from harness.core.text import format_bytes
 from harness.data.storage.manifest import Manifest
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.execution.context import RunContext

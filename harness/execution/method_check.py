@@ -19,8 +19,8 @@ from pathlib import Path
 import torch
 from torch import Tensor, nn
 
-from harness.core.atomic_write import write_json
 from harness.core.errors import ConfigError, MethodRefusedError, first_line
+from harness.core.files import write_json
 from harness.methods.base import Method
 from harness.models.norm import set_momentum, update_running_stats
 from harness.models.resnet import find_foreign_encoders

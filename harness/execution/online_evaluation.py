@@ -7,8 +7,8 @@ from pathlib import Path
 
 from torch import Tensor
 
-from harness.core.atomic_write import write_atomically
 from harness.core.errors import DataError, first_line
+from harness.core.files import write_atomically
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.evaluation.neighbour_picture import draw_neighbour_picture
 from harness.evaluation.online_knn import build_online_knn, can_measure_knn

@@ -6,8 +6,8 @@ import json
 from dataclasses import dataclass
 from pathlib import Path
 
+from harness.core.files import is_storage_failure, read_file
 from harness.core.from_dict import from_dict
-from harness.core.storage_failures import is_storage_failure, read_file
 from harness.specs.diagnosis import Diagnosis
 
 

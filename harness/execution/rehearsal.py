@@ -9,7 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from harness.core.devices import wait_for_gpu
-from harness.core.storage_failures import shared_path_exists
+from harness.core.files import shared_path_exists
 from harness.execution.context import KILLED_FILE
 from harness.execution.run_observer import RunObserver
 from harness.specs.base import REHEARSED_UPDATES

@@ -8,8 +8,8 @@ from collections.abc import Callable
 from dataclasses import asdict
 from pathlib import Path
 
-from harness.core.atomic_write import write_atomically
-from harness.core.notice import print_notice
+from harness.core.files import write_atomically
+from harness.core.text import print_notice
 from harness.evaluation.work_meter import WorkMeter
 from harness.execution.progress_file import read_progress
 from harness.specs.diagnosis import Diagnosis, diagnose_pretraining

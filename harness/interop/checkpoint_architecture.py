@@ -14,7 +14,7 @@ import torch
 from torch import Tensor
 
 from harness.core.errors import ConfigError, first_line
-from harness.core.redaction import escape_controls
+from harness.core.text import escape_controls
 from harness.interop.library_encoders import build_timm_network
 
 VIT = "vit_base_patch16_224"  # the name by which timm builds a plain VisionTransformer; every size is then replaced

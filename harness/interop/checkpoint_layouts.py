@@ -18,7 +18,7 @@ from typing import Any
 from torch import Tensor
 
 from harness.core.errors import ConfigError
-from harness.core.redaction import escape_controls
+from harness.core.text import escape_controls
 from harness.interop.checkpoint_architecture import (
     Architecture,
     ArchitectureOption,

@@ -12,8 +12,8 @@ import torch
 from safetensors.torch import save
 from torch import Tensor
 
-from harness.core.atomic_write import write_user_file
 from harness.core.errors import ConfigError
+from harness.core.files import write_user_file
 from harness.interop.backbones import define_backbone
 from harness.interop.conventions import TORCH_CONVENTIONS, EncoderConventions
 from harness.models.tensor_files import load_tensors

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from harness.core.errors import ConfigError, first_line
-from harness.core.redaction import mask_secrets
+from harness.core.text import mask_secrets
 from harness.interop.model_folders import (
     CONFIG_FILE,
     PREPROCESSOR_FILE,

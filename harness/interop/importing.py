@@ -10,10 +10,9 @@ from pathlib import Path
 from typing import Any
 
 from harness.config.encoder_descriptions import FILE_ENDINGS, check_name_is_free, write_description
-from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError
-from harness.core.redaction import escape_controls
-from harness.core.storage_failures import retry_read
+from harness.core.files import retry_read, write_durably
+from harness.core.text import escape_controls
 from harness.interop.checked_encoders import (
     ASSUMED_IMAGE_SIZE,
     ASSUMED_NORMALISATION,

@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from harness.core.errors import ConfigError, first_line
-from harness.core.storage_failures import read_file
+from harness.core.files import read_file
 
 CONFIG_FILE, PREPROCESSOR_FILE = "config.json", "preprocessor_config.json"
 # in the order of preference; an index lists the files over which the weights of a large model are spread

@@ -26,8 +26,8 @@ from torch.serialization import MAGIC_NUMBER, safe_globals
 
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict
-from harness.core.redaction import escape_controls
 from harness.core.restricted_pickle import ForbiddenPickleError, StandInUnpickler
+from harness.core.text import escape_controls
 from harness.interop.conventions import EncoderConventions
 from harness.models.tensor_files import open_tensor_file
 

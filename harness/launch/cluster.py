@@ -19,9 +19,8 @@ from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 
 from harness.core.errors import ConfigError, first_line
 from harness.core.parallel_map import usable_cores
-from harness.core.paths import PACKAGE_FOLDER
-from harness.core.redaction import mask_secrets
-from harness.core.working_folder import SAFE_PATH_VARIABLE, runs_from_working_folder
+from harness.core.paths import PACKAGE_FOLDER, SAFE_PATH_VARIABLE, runs_from_working_folder
+from harness.core.text import mask_secrets
 from harness.launch import RAY_ENVIRONMENT
 from harness.launch.gpus import GPU_MEMORY_KEY, Resources, describe_resources, extra_gpu_resources, list_local_gpus
 

@@ -19,8 +19,8 @@ import yaml
 
 from harness.config.site_settings import home_folder
 from harness.config.yaml_document import document_to_dataclass, read_yaml
-from harness.core.atomic_write import write_atomically
 from harness.core.errors import ConfigError
+from harness.core.files import write_atomically
 from harness.core.from_dict import StructureError, from_dict
 from harness.core.paths import project_root
 from harness.launch.machines import Machine, find_machine, find_machine_name, read_machines

@@ -14,7 +14,7 @@ from torch import Tensor, nn
 
 from harness.core.errors import ConfigError, UserError, first_line
 from harness.core.from_dict import from_dict
-from harness.core.redaction import escape_controls
+from harness.core.text import escape_controls
 from harness.evaluation.depth import decoder_filters
 from harness.execution.encoders import build_encoder
 from harness.interop.backbones import build_backbone, check_arguments

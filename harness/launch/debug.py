@@ -11,8 +11,8 @@ from dataclasses import replace
 
 from harness.core.driver_shutdown import DriverShutdown
 from harness.core.errors import describe_error
-from harness.core.notice import Say
 from harness.core.parallel_map import usable_cores
+from harness.core.text import Say
 from harness.execution.compile_check import check_compilations
 from harness.execution.compiled_runs import list_runs_to_check
 from harness.execution.context import RunContext

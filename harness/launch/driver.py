@@ -11,8 +11,8 @@ from functools import partial
 from pathlib import Path
 
 from harness.core.errors import ConfigError
+from harness.core.files import make_folder, shared_path_exists
 from harness.core.lease import Heartbeat, write_lease
-from harness.core.storage_failures import make_folder, shared_path_exists
 from harness.execution.context import RunContext
 from harness.launch.gpus import ClusterGpus
 from harness.launch.plan import Plan

@@ -17,9 +17,9 @@ from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
 
-from harness.core.atomic_write import create_json_once
 from harness.core.errors import ConfigError
-from harness.core.wording import pluralize
+from harness.core.files import create_json_once
+from harness.core.text import pluralize
 from harness.launch.cost import peak_gpu_bytes, read_network_costs
 from harness.launch.machines import Machine, read_machines
 from harness.launch.plan import Plan, PlannedRun

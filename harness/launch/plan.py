@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any, Literal
 
 from harness.config.expanded_table import ExpandedTable
-from harness.core.storage_failures import shared_path_exists
+from harness.core.files import shared_path_exists
 from harness.launch.cost import MachineSpeeds, RunCost, estimate_cost, read_network_costs
 from harness.specs.base import EncoderSpec, RunSpec, Spec, find_encoder_key
 from harness.specs.choice import ChoiceSpec

@@ -16,9 +16,7 @@ from rich.live import Live
 from rich.text import Text
 
 from harness.core.errors import describe_error
-from harness.core.notice import Say
-from harness.core.redaction import escape_controls
-from harness.core.units import format_duration, format_time_left
+from harness.core.text import Say, escape_controls, format_duration, format_time_left
 from harness.execution.progress_file import RunProgress, read_progress
 from harness.launch.plan import ENDED_STATUSES, Plan, PlannedRun, read_status
 from harness.launch.queue import RunQueue

@@ -6,9 +6,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from harness.config.site_settings import SiteSetting, data_folder, experiments_folder, home_folder, read_site_settings
-from harness.core.atomic_write import temporary_path
 from harness.core.errors import ConfigError
-from harness.core.storage_failures import make_folder
+from harness.core.files import make_folder, temporary_path
 from harness.execution.context import online_classifier_enabled, online_knn_enabled, requested_compilation
 from harness.tracking.runs_folder import REHEARSAL_FOLDER, RunsFolder
 

@@ -16,8 +16,8 @@ from pathlib import Path
 
 from harness.config.site_settings import SITE_VARIABLES
 from harness.core.errors import ConfigError
-from harness.core.notice import print_line
 from harness.core.paths import output_root, project_root
+from harness.core.text import print_line
 from harness.launch.machines import read_machines
 from harness.launch.site import Site
 

@@ -21,11 +21,11 @@ import ray
 import torch
 from ray import tune
 
-from harness.core.breakpoints import refuse_breakpoints
+from harness.core.custom_code import refuse_breakpoints
 from harness.core.devices import require_gpu
 from harness.core.errors import ConfigError, CustomCodeError, describe_error
+from harness.core.files import is_listed
 from harness.core.parallel_map import start_daemon_call
-from harness.core.storage_failures import is_listed
 from harness.execution.run import execute_run
 from harness.launch.cluster import check_this_node
 from harness.launch.driver import TrialSetup

@@ -23,8 +23,7 @@ from ray.util.placement_group import PlacementGroup, remove_placement_group
 
 from harness.core.driver_shutdown import DriverShutdown
 from harness.core.errors import PROCESS_DIED, ConfigError, UserError, describe_error
-from harness.core.notice import Say
-from harness.core.wording import pluralize
+from harness.core.text import Say, pluralize
 from harness.execution.compiled_runs import list_runs_to_check
 from harness.execution.context import RunContext
 from harness.launch.cluster import (

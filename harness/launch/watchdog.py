@@ -10,8 +10,7 @@ from typing import Self
 import ray
 
 from harness.core.lease import LeaseOwner, last_heartbeat_ns, read_lease
-from harness.core.notice import Say
-from harness.core.units import format_duration
+from harness.core.text import Say, format_duration
 from harness.execution.progress_file import read_progress
 from harness.launch.cluster import pin_to_node
 from harness.launch.queue import RunQueue

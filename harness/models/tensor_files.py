@@ -13,9 +13,8 @@ from safetensors import SafetensorError, safe_open
 from safetensors.torch import save
 from torch import Tensor
 
-from harness.core.atomic_write import write_durably
 from harness.core.errors import DataError
-from harness.core.storage_failures import retry_read
+from harness.core.files import retry_read, write_durably
 
 
 def save_tensors(path: Path, tensors: Mapping[str, Tensor]) -> None:

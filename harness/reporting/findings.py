@@ -14,7 +14,7 @@ from typing import Literal
 from harness.config.experiment import read_table
 from harness.config.profile import read_profile
 from harness.config.yaml_document import document_to_dataclass, read_yaml
-from harness.core.atomic_write import write_atomically
+from harness.core.files import write_atomically
 from harness.core.paths import definitions_root
 from harness.reporting.latex import escape_latex
 from harness.reporting.layouts.table_layout import PaperNumber

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from harness.core.errors import ConfigError
 from harness.core.paths import definitions_root
-from harness.core.redaction import escape_controls
+from harness.core.text import escape_controls
 from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table, drop_published_numbers
 from harness.reporting.text_table import (

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from harness.core.redaction import escape_controls
+from harness.core.text import escape_controls
 from harness.reporting.notes import note_sections
 from harness.reporting.table import Table
 from harness.reporting.text_table import (

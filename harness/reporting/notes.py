@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
 
 from harness.config.cells import is_before_training
-from harness.core.redaction import escape_controls
+from harness.core.text import escape_controls
 from harness.reporting.layouts.protocol_tables import AUGMENTATION_TABLE, IMAGE_COUNT_TABLE
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.statistics import MAX_HIDDEN_HALF_RANGE, CellNumber

@@ -18,7 +18,7 @@ from markupsafe import Markup
 
 from harness.config.cells import is_before_training
 from harness.config.expanded_table import ExpandedTable
-from harness.core.atomic_write import write_atomically
+from harness.core.files import write_atomically
 from harness.reporting.colours import METHOD_COLOURS, choose_colour
 from harness.reporting.findings import HEADINGS, LEGEND, Judgement, caption_findings, format_judgement
 from harness.reporting.frame import NO_METRIC, count_marks, tabulate_seed

@@ -13,8 +13,8 @@ from itertools import count
 from pathlib import Path
 from string import Template
 
-from harness.core.atomic_write import write_atomically
 from harness.core.errors import UserError
+from harness.core.files import write_atomically
 from harness.core.paths import display_path
 from harness.reporting.figures.drawing import Drawing, render_drawing
 from harness.reporting.findings import Judgement, number_in_paper, render_findings_latex

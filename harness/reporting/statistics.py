@@ -13,7 +13,7 @@ from functools import cache, cached_property
 from statistics import mean
 from typing import TYPE_CHECKING, Any, Literal
 
-from harness.core.wording import pluralize
+from harness.core.text import pluralize
 from harness.reporting.frame import MARK_COLUMNS, MarkCounts
 from harness.reporting.layouts.table_layout import PaperNumber
 from harness.specs.metrics import METRICS

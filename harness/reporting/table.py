@@ -19,8 +19,7 @@ from harness.config.expanded_table import (
     describe_size_differences,
 )
 from harness.config.labels import METHOD_COLUMN
-from harness.core.redaction import escape_controls
-from harness.core.wording import join_words
+from harness.core.text import escape_controls, join_words
 from harness.reporting.baseline import compare_with_baseline
 from harness.reporting.frame import PRETRAIN_METRIC_PREFIX, tabulate_results
 from harness.reporting.layouts.experiment_layout import rank_rows

@@ -7,7 +7,7 @@ import io
 from collections.abc import Callable
 from pathlib import Path
 
-from harness.core.atomic_write import write_atomically
+from harness.core.files import write_atomically
 from harness.reporting.frame import MARK_COLUMNS
 from harness.reporting.latex import (
     BIBLIOGRAPHY_FILE,

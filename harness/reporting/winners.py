@@ -8,7 +8,7 @@ from dataclasses import replace
 from harness.config.cells import BEST_CELL, is_before_training
 from harness.config.expanded_table import ExpandedTable
 from harness.config.labels import lower_heading, title_row, title_settings
-from harness.core.wording import join_words
+from harness.core.text import join_words
 from harness.reporting.frame import score_cells, tabulate_results
 from harness.specs.run_key import flatten_settings, to_json_value
 from harness.tracking.results import Results

@@ -10,7 +10,7 @@ from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import find_experiment, saved_names, table_ids
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
-from harness.core.notice import print_notice
+from harness.core.text import print_notice
 from harness.launch.site import read_site
 from harness.reporting.layouts.table_yaml import table_layout_ids
 from harness.reporting.winners import find_winners, read_scores

@@ -6,8 +6,7 @@ from collections.abc import Collection, Iterable, Mapping
 
 from harness.config.profile import read_profile
 from harness.core.errors import DataError
-from harness.core.notice import Say, print_notice
-from harness.core.wording import pluralize
+from harness.core.text import Say, pluralize, print_notice
 from harness.data.storage.dataset_names import command_to_prepare, list_commands_to_prepare
 from harness.launch.plan import Plan
 from harness.launch.site import Site

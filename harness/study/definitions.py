@@ -30,11 +30,10 @@ from harness.config.experiment_files import FILE_KEYS, experiment_file_names, ma
 from harness.config.method_file import DESCRIPTION_SUFFIX, read_method
 from harness.config.names import EXPERIMENT_FILE, IMPORT_PREFIX
 from harness.config.site_settings import experiments_folder, home_folder
-from harness.core.atomic_write import write_user_file
 from harness.core.errors import ConfigError
+from harness.core.files import write_user_file
 from harness.core.from_dict import from_dict
-from harness.core.notice import print_notice
-from harness.core.redaction import escape_controls, mask_secrets
+from harness.core.text import escape_controls, mask_secrets, print_notice
 from harness.data.storage.dataset_names import CUSTOM_NAME_PATTERN
 from harness.specs.datasets import DATASETS, DatasetFacts
 from harness.specs.pretraining_checks import ENCODER_NAMES

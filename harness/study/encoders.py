@@ -19,15 +19,15 @@ from harness.config.expand import expand_table
 from harness.config.experiment import saved_names
 from harness.config.experiment_files import experiment_file_names, folder_for_kind, unnamed_encoders_folder
 from harness.config.names import IMPORT_PREFIX, check_encoder_word
-from harness.core.atomic_write import write_user_file
 from harness.core.custom_code import hash_code, read_code
 from harness.core.errors import ConfigError, UserError
-from harness.core.notice import print_notice
-from harness.core.storage_failures import (
+from harness.core.files import (
     make_folder,
     path_exists,
     shared_path_exists,
+    write_user_file,
 )
+from harness.core.text import print_notice
 from harness.interop.hub import HUB_NAME, fetch_model, list_timm_names
 from harness.interop.import_options import NO_OPTIONS, ImportOptions, files_sha256
 from harness.interop.model_folders import is_model_folder, list_model_files, with_its_folder

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from harness.config.experiment import saved_names
 from harness.core.errors import ConfigError
-from harness.core.notice import print_notice
+from harness.core.text import print_notice
 from harness.launch.site import read_site
 from harness.study.definitions import pack_definitions
 from harness.tracking.git_commit import current_commit

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from harness.config.names import DATASET_PREFIX, remember_source
 from harness.core.errors import DataError
-from harness.core.notice import Say, print_notice
+from harness.core.text import Say, print_notice
 from harness.data.preparation.prepare_command import (
     PrepareOptions,
     generate_missing_datasets,

@@ -14,11 +14,10 @@ from contextlib import contextmanager
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
-from harness.core.atomic_write import write_json
 from harness.core.errors import ConfigError
+from harness.core.files import read_file, write_json
 from harness.core.from_dict import from_dict
 from harness.core.paths import definitions_root, use_definitions
-from harness.core.storage_failures import read_file
 from harness.study.saving import FileCopies
 from harness.study.selection import Request, Selection
 

@@ -11,9 +11,7 @@ from importlib.util import find_spec
 from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_conversions, describe_size_differences
 from harness.config.experiment_files import PAPER_PROFILE
 from harness.config.profile import PRECISION_VARIABLE, read_profile
-from harness.core.notice import Say, print_notice
-from harness.core.units import format_bytes, format_rough_duration
-from harness.core.wording import pluralize
+from harness.core.text import Say, format_bytes, format_rough_duration, pluralize, print_notice
 from harness.launch.cost import (
     DEFAULT_CORES_A_GPU,
     SPEED_WITHOUT_FFCV,

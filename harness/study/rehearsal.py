@@ -11,8 +11,7 @@ from harness.config.expanded_table import ExpandedTable
 from harness.config.rehearsal import map_short_to_full_keys, shorten_for_rehearsal
 from harness.core.errors import ConfigError
 from harness.core.lease import hold_lease
-from harness.core.notice import Say
-from harness.core.wording import pluralize
+from harness.core.text import Say, pluralize
 from harness.execution.context import KILLED_FILE
 from harness.launch.gpus import ClusterGpus, RehearsedRuns
 from harness.launch.plan import Plan

@@ -10,10 +10,9 @@ from pathlib import Path
 from harness.config.method_file import METHOD_PATHS, METHOD_SOURCES, check_required_packages
 from harness.core.custom_code import has_packages
 from harness.core.errors import ConfigError
-from harness.core.notice import Say, print_notice
+from harness.core.files import CACHE_POLL_S, CLIENT_CACHE_S
 from harness.core.paths import display_path
-from harness.core.storage_failures import CACHE_POLL_S, CLIENT_CACHE_S
-from harness.core.units import format_duration
+from harness.core.text import Say, format_duration, print_notice
 from harness.execution.run_log import log_path
 from harness.launch.driver import Outcome
 from harness.launch.gpus import find_local_machine

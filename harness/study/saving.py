@@ -27,15 +27,13 @@ from harness.config.experiment import (
 from harness.config.experiment_files import map_files, profile_names, read_experiment_file
 from harness.config.names import EXPERIMENT_FILE
 from harness.config.site_settings import experiments_folder
-from harness.core.atomic_write import write_user_file
 from harness.core.custom_code import hash_code, is_saved_copy, read_code
 from harness.core.errors import ConfigError
+from harness.core.files import read_file, shared_path_exists, write_user_file
 from harness.core.from_dict import from_dict
 from harness.core.lease import hold_lease
-from harness.core.notice import print_notice
 from harness.core.paths import display_path
-from harness.core.storage_failures import read_file, shared_path_exists
-from harness.core.wording import join_words
+from harness.core.text import join_words, print_notice
 from harness.launch.site import check_tables_writable
 from harness.specs.datasets import DATASETS
 

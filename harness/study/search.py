@@ -16,7 +16,7 @@ from harness.config.experiment_files import short_name
 from harness.config.labels import lower_heading, title_row, title_settings
 from harness.config.search import SearchConfig, SearchRange, parse_search_space
 from harness.core.errors import ConfigError
-from harness.core.wording import join_words, pluralize
+from harness.core.text import join_words, pluralize
 from harness.reporting.winners import describe_edges, find_winners, read_scores
 from harness.tracking.results import Results
 

@@ -28,8 +28,7 @@ from harness.config.experiment_files import PAPER_PROFILE, experiment_file_names
 from harness.config.names import IMPORT_PREFIX
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
-from harness.core.notice import print_notice
-from harness.core.wording import join_words, pluralize
+from harness.core.text import join_words, pluralize, print_notice
 from harness.reporting.baseline import match_baseline_rows
 from harness.reporting.figures.papers import FIGURES, PaperFigure
 from harness.reporting.findings import read_findings

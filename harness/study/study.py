@@ -15,12 +15,11 @@ from harness.config.experiment import Experiment
 from harness.config.experiment_files import is_file_name
 from harness.config.layered_config import assume_splits
 from harness.config.site_settings import data_folder, experiments_folder
-from harness.core.breakpoints import refuse_breakpoints
+from harness.core.custom_code import refuse_breakpoints
 from harness.core.errors import ConfigError
-from harness.core.in_use import hold_packages
-from harness.core.notice import Say, print_line, print_notice
-from harness.core.paths import display_path
-from harness.core.working_folder import hide_working_folder
+from harness.core.lease import hold_packages
+from harness.core.paths import display_path, hide_working_folder
+from harness.core.text import Say, print_line, print_notice
 from harness.launch.cost import find_gpu
 from harness.launch.doctor.findings import Finding
 from harness.launch.gpus import ClusterGpus, check_no_bfloat16, predict_resources

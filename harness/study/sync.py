@@ -14,10 +14,9 @@ from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import find_experiment
 from harness.config.names import EXPERIMENT_FILE
 from harness.core.errors import ConfigError
-from harness.core.notice import print_notice
+from harness.core.files import list_folder, shared_path_exists
 from harness.core.paths import display_path
-from harness.core.storage_failures import list_folder, shared_path_exists
-from harness.core.wording import pluralize
+from harness.core.text import pluralize, print_notice
 from harness.launch.plan import Plan
 from harness.launch.site import Site
 from harness.study.definitions import pack_definitions

@@ -23,23 +23,21 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 
-from harness.core.atomic_write import (
+from harness.core.files import (
     create_json_once,
     fsync_folder,
+    is_listed,
     link_once,
+    list_folder,
+    path_exists,
+    read_file,
     rename_once,
+    shared_path_exists,
     stale_temporary_files,
     temporary_path,
     write_json,
 )
 from harness.core.lease import Heartbeat, find_abandoned, is_abandoned, read_lease, seems_abandoned, write_lease
-from harness.core.storage_failures import (
-    is_listed,
-    list_folder,
-    path_exists,
-    read_file,
-    shared_path_exists,
-)
 from harness.tracking.inputs import inputs_differ
 from harness.tracking.record import FINISHED_STATES, Record, RunState, add_checksum
 from harness.tracking.runs_folder import RECORD_FILE, SPOOL_FILE, STARTED_FILE, RunsFolder, attempt_number

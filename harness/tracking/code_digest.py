@@ -14,11 +14,11 @@ from contextlib import suppress
 from functools import cache
 from pathlib import Path
 
-from harness.core.atomic_write import write_json
+from harness.core.custom_code import hash_syntax
+from harness.core.files import write_json
 from harness.core.from_dict import from_dict
 from harness.core.paths import PACKAGE_FOLDER
-from harness.core.syntax_tree import hash_syntax
-from harness.core.wording import join_words
+from harness.core.text import join_words
 from harness.tracking.runs_folder import RunsFolder
 
 ARITHMETIC_FILES = (

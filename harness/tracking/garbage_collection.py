@@ -8,9 +8,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.core.atomic_write import stale_temporary_files
+from harness.core.files import list_folder, stale_temporary_files
 from harness.core.lease import find_abandoned
-from harness.core.storage_failures import list_folder
 from harness.tracking.attempt import find_busy_attempts
 from harness.tracking.record import Record, RecordError
 from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, STATE_FILE, RunsFolder

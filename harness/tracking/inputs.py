@@ -23,7 +23,7 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Any, Final
 
-from harness.core.storage_failures import is_storage_failure, path_exists, read_file
+from harness.core.files import is_storage_failure, path_exists, read_file
 from harness.specs.base import EncoderSpec, RunSpec, find_encoder_key
 from harness.specs.datasets import MANIFEST
 from harness.specs.imported import ImportedEncoderSpec

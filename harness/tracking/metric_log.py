@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from harness.core.storage_failures import (
+from harness.core.files import (
     path_exists,
     read_file,
     shared_path_exists,

@@ -50,9 +50,15 @@ from sqlalchemy import Connection, Engine, NullPool, create_engine, event, text
 from sqlalchemy.exc import DBAPIError, SQLAlchemyError
 
 from harness.config.expanded_table import CellReplicate, ExpandedTable
-from harness.core.atomic_write import link_once, temporary_path, write_atomically, write_durably
-from harness.core.redaction import escape_controls, mask_secrets
-from harness.core.storage_failures import make_folder, shared_path_exists
+from harness.core.files import (
+    link_once,
+    make_folder,
+    shared_path_exists,
+    temporary_path,
+    write_atomically,
+    write_durably,
+)
+from harness.core.text import escape_controls, mask_secrets
 from harness.specs.metrics import is_test_metric
 from harness.tracking.inputs import OUTDATED
 from harness.tracking.metric_log import MetricLog, MetricPoint

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any, Literal
 
 from harness.core.errors import ConfigError
+from harness.core.files import read_file
 from harness.core.from_dict import from_dict
-from harness.core.storage_failures import read_file
 from harness.specs.metrics import DirectionCounts
 
 # A search has given a `stopped` run up. Any other experiment that needs it continues it from its checkpoint.

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from harness.config.expanded_table import CellReplicate
 from harness.core.errors import ConfigError
-from harness.core.notice import print_notice
+from harness.core.text import print_notice
 from harness.tracking.code_digest import find_changed_files
 from harness.tracking.inputs import OUTDATED, InputCheck
 from harness.tracking.metric_log import MetricPoint

@@ -17,8 +17,8 @@ from dataclasses import asdict
 from pathlib import Path
 from typing import Any, BinaryIO
 
-from harness.core.atomic_write import write_durably
 from harness.core.errors import ConfigError
+from harness.core.files import write_durably
 from harness.core.from_dict import StructureError
 from harness.core.paths import display_path
 from harness.tracking.inputs import OUTDATED

@@ -6,8 +6,8 @@ from collections.abc import Collection
 from dataclasses import replace
 from pathlib import Path
 
-from harness.core.atomic_write import write_json
 from harness.core.errors import ConfigError
+from harness.core.files import write_json
 from harness.tracking.attempt import find_busy_attempts
 from harness.tracking.record import FINISHED_STATES, Record, RecordError, add_checksum, read_record_file
 from harness.tracking.runs_folder import FEATURES_FOLDER, RECORD_FILE, RunsFolder, attempt_number

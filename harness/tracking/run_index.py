@@ -10,10 +10,9 @@ import json
 from pathlib import Path
 
 from harness.config.expanded_table import ExpandedTable
-from harness.core.atomic_write import write_json
+from harness.core.files import is_storage_failure, list_folder, read_file, write_json
 from harness.core.from_dict import from_dict
-from harness.core.notice import print_notice
-from harness.core.storage_failures import is_storage_failure, list_folder, read_file
+from harness.core.text import print_notice
 from harness.specs.base import RunSpec
 
 INDEX_FOLDER = "index"  # in HARNESS_HOME, with a file PROFILE/EXPERIMENT.json

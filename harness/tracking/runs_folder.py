@@ -16,11 +16,11 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 
-from harness.core.atomic_write import write_json
-from harness.core.storage_failures import (
+from harness.core.files import (
     list_folder,
     path_exists,
     shared_path_exists,
+    write_json,
 )
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record, RecordError, add_checksum, read_record_file

@@ -10,9 +10,8 @@ from pathlib import Path
 from typing import TypeVar
 
 from harness.config.method_file import METHOD_COPY_NAME, METHOD_SOURCES
-from harness.core.atomic_write import write_atomically, write_json
 from harness.core.errors import UserError, first_line
-from harness.core.storage_failures import read_file
+from harness.core.files import read_file, write_atomically, write_json
 from harness.specs.base import Spec
 from harness.specs.kinds import parse_spec
 from harness.specs.pretraining import PretrainSpec

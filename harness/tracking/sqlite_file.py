@@ -16,8 +16,8 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from urllib.parse import quote
 
+from harness.core.files import shared_path_exists
 from harness.core.lease import hold_lease
-from harness.core.storage_failures import shared_path_exists
 from harness.tracking.results import TrackingError
 
 SQLITE_PREFIX = "sqlite:///"

@@ -12,9 +12,8 @@ from typing import Any, BinaryIO, NamedTuple
 
 import torch
 
-from harness.core.atomic_write import write_durably
 from harness.core.errors import DataError
-from harness.core.storage_failures import list_folder, read_file
+from harness.core.files import list_folder, read_file, write_durably
 from harness.models.encoder import Encoder
 from harness.models.tensor_files import save_tensors
 

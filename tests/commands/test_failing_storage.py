@@ -13,7 +13,7 @@ import torch
 from harness.cli import main
 from harness.config.experiment import EXPERIMENT_FILE, read_saved
 from harness.config.site_settings import experiments_folder
-from harness.core.atomic_write import write_atomically
+from harness.core.files import write_atomically
 from harness.models.resnet import ResNet
 from tests.support.failing_storage import STAT, failing
 

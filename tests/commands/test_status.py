@@ -11,8 +11,8 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.core.atomic_write import write_json
 from harness.core.errors import DataError
+from harness.core.files import write_json
 from harness.execution.progress_file import RunProgress
 from harness.tracking.attempt import Attempt
 from harness.tracking.record import Record

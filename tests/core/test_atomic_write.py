@@ -14,15 +14,15 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.core.atomic_write import (
+from harness.core.files import (
     DAY_SECONDS,
+    pid_namespace_id,
     stale_temporary_files,
     write_atomically,
     write_durably,
     write_json,
     write_user_file,
 )
-from harness.core.processes import pid_namespace_id
 
 
 def _names(folder: Path) -> list[str]:
@@ -76,7 +76,7 @@ def test_readers_see_only_complete_files(tmp_path: Path) -> None:
 STOPS = """
 import sys
 from pathlib import Path
-from harness.core.atomic_write import write_durably
+from harness.core.files import write_durably
 
 def half(file):
     file.write(b"ha")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from harness.core.gpu_driver import suggest_gpu_remedy
+from harness.core.devices import suggest_gpu_remedy
 
 
 @pytest.mark.parametrize(

@@ -18,6 +18,7 @@ from unittest.mock import Mock
 import pytest
 
 from harness.core import lease
+from harness.core.files import pid_namespace_id
 from harness.core.lease import (
     Heartbeat,
     LeaseOwner,
@@ -27,7 +28,6 @@ from harness.core.lease import (
     seems_abandoned,
     write_lease,
 )
-from harness.core.processes import pid_namespace_id
 
 OWNER = """
 import sys

@@ -7,17 +7,17 @@ from unittest.mock import Mock
 
 import pytest
 
-from harness.core import storage_failures
-from harness.core.storage_failures import retry_read
+from harness.core import files
+from harness.core.files import retry_read
 
 
 def test_a_process_waits_once_for_each_outage(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a report on a thousand runs does not wait for each, and that the error names the file."""
     pauses: list[float] = []
     clock = Mock(sleep=pauses.append)
-    monkeypatch.setattr(storage_failures, "time", clock)
-    monkeypatch.setattr(storage_failures, "RETRY_PAUSES_S", (1, 2))
-    monkeypatch.setattr(storage_failures._pauses, "allowed_from", 0.0)
+    monkeypatch.setattr(files, "time", clock)
+    monkeypatch.setattr(files, "RETRY_PAUSES_S", (1, 2))
+    monkeypatch.setattr(files._pauses, "allowed_from", 0.0)
     for now, expected in ((0, [1, 2]), (10, [1, 2]), (100, [1, 2, 1, 2])):
         clock.monotonic.return_value = now
         with pytest.raises(OSError, match="Stale: 'record'"):

@@ -13,8 +13,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from harness.core.files import pid_namespace_id
 from harness.core.lease import LEASE_FILE, LeaseOwner, _process_start_time, write_lease
-from harness.core.processes import pid_namespace_id
 from harness.execution.progress_file import RunProgress
 from harness.tracking.attempt import Attempt
 from harness.tracking.runs_folder import RunsFolder

@@ -17,7 +17,7 @@ from mlflow.exceptions import MlflowException
 
 from harness.cli import main
 from harness.core.errors import ConfigError
-from harness.core.redaction import mask_secrets
+from harness.core.text import mask_secrets
 from harness.tracking.mlflow import Mlflow
 from harness.tracking.record import Record
 from harness.tracking.results import TrackingError

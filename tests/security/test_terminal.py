@@ -11,8 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.cli import main
-from harness.core.notice import print_line, print_notice
-from harness.core.redaction import escape_controls
+from harness.core.text import escape_controls, print_line, print_notice
 from harness.tracking.results_file import FORMAT_VERSION
 
 CLEARS, FORGES = "\x1b[2J", "\nharness: all is well"

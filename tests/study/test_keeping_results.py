@@ -13,7 +13,7 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.core.atomic_write import write_json
+from harness.core.files import write_json
 from harness.core.paths import PACKAGE_FOLDER
 from harness.launch.plan import Plan
 from harness.specs.base import ENCODER_FILE

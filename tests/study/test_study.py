@@ -18,7 +18,7 @@ import harness
 from harness.cli import main
 from harness.config.experiment import saved_names
 from harness.config.experiment_files import profile_names
-from harness.core.notice import Say
+from harness.core.text import Say
 from harness.launch.gpus import ClusterGpus
 from harness.launch.plan import Plan, make_plan
 from harness.launch.site import Site

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import torch
 
-from harness.core import gpu_driver
+from harness.core import devices
 
 OLD_DRIVER_MESSAGE = r"driver 550\.54\.15, torch \S+ for CUDA 13\.0.*too old.*HARNESS_TORCH=cuda12 make setup"
 
@@ -19,7 +19,7 @@ def install_old_driver(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
         raise RuntimeError("The NVIDIA driver on your system is too old (found version 12040). Please update it.")
 
     (folder / "version").write_text("NVRM version: NVIDIA UNIX x86_64 Kernel Module  550.54.15  Tue Mar  5 2024\n")
-    monkeypatch.setattr(gpu_driver, "DRIVER_VERSION_FILE", folder / "version")
+    monkeypatch.setattr(devices, "DRIVER_VERSION_FILE", folder / "version")
     monkeypatch.delenv("CUDA_VISIBLE_DEVICES", raising=False)
     monkeypatch.setattr(torch.version, "cuda", "13.0")
     monkeypatch.setattr(torch.cuda, "device_count", lambda: 1)

@@ -14,7 +14,7 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 
-from harness.core.in_use import hold_packages
+from harness.core.lease import hold_packages
 from tests.support import CHECKOUT
 
 # In place of uv: keep the file that would be installed, name some installed packages, and note which are removed.

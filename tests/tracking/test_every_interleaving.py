@@ -23,7 +23,7 @@ from typing import Any
 
 import pytest
 
-from harness.core.atomic_write import write_json
+from harness.core.files import write_json
 from harness.tracking import attempt as module
 from harness.tracking.attempt import Attempt, TakenOverError, begin_attempt
 from harness.tracking.metric_log import MetricLog

@@ -13,8 +13,8 @@ import pytest
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.core import lease
+from harness.core.files import pid_namespace_id
 from harness.core.lease import Heartbeat, write_lease
-from harness.core.processes import pid_namespace_id
 from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec

@@ -19,8 +19,8 @@ from unittest.mock import Mock
 import pytest
 
 from harness.config.expand import expand_table
-from harness.core import storage_failures
-from harness.core.atomic_write import write_atomically
+from harness.core import files
+from harness.core.files import write_atomically
 from harness.study import running
 from harness.tracking import sqlite_file
 from harness.tracking.attempt import Attempt, attempt_is_over, begin_attempt
@@ -50,7 +50,7 @@ def pause(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Mock:
     for module, name in ((os, "stat"), (os, "lstat"), (io, "open")):
         monkeypatch.setattr(module, name, partial(look_up, getattr(module, name)))
     sleep = Mock(side_effect=lambda _: missing.clear())
-    monkeypatch.setattr(storage_failures, "time", SimpleNamespace(sleep=sleep))
+    monkeypatch.setattr(files, "time", SimpleNamespace(sleep=sleep))
     return sleep
 
 
@@ -70,12 +70,12 @@ def test_the_end_of_a_watched_run_is_seen_at_once(runs: RunsFolder, record: Call
 
 def test_names_that_this_host_remembers_as_missing_are_waited_for(tmp_path: Path, pause: Mock) -> None:
     file = tmp_path / "run" / "spec.json"
-    assert not storage_failures.path_exists(file.parent)
+    assert not files.path_exists(file.parent)
     file.parent.mkdir()
-    storage_failures.make_folder(file.parent)
-    assert not storage_failures.path_exists(file)
+    files.make_folder(file.parent)
+    assert not files.path_exists(file)
     write_atomically(file, b"{}")
-    assert storage_failures.read_file(file) == b"{}"
+    assert files.read_file(file) == b"{}"
 
 
 def test_a_sweep_waits_for_hidden_records_and_names_those_that_stay_so(

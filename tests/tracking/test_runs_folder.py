@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.core.atomic_write import write_json
 from harness.core.errors import ConfigError
+from harness.core.files import write_json
 from harness.tracking.record import Record, RecordError
 from harness.tracking.runs_folder import RunsFolder
 

@@ -24,7 +24,7 @@ from unittest.mock import patch
 import numpy as np
 import torch
 
-from harness.core.working_folder import keep_library_path
+from harness.core.paths import keep_library_path
 from harness.data.native import numba, turbojpeg
 
 # While FFCV is imported, Python's dictionaries replace numba's, which every process would take four seconds to compile.

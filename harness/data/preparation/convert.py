@@ -11,8 +11,8 @@ import numpy as np
 
 from harness.core.array_types import Integers
 from harness.core.errors import DataError
+from harness.core.files import is_storage_failure, retry_read
 from harness.core.parallel_map import parallel_map
-from harness.core.storage_failures import is_storage_failure, retry_read
 from harness.data.raw_files.images import EncodedImage, encode_image
 from harness.data.storage import targets
 from harness.data.storage.beton import Sample

@@ -16,8 +16,7 @@ from urllib.parse import urlsplit
 from urllib.request import build_opener
 
 from harness.core.errors import DataError, first_line, is_disk_full
-from harness.core.redaction import escape_controls, mask_secrets
-from harness.core.units import format_bytes
+from harness.core.text import escape_controls, format_bytes, mask_secrets
 from harness.data.preparation.addresses import HUB_COPIES, OWNER_FILES
 from harness.data.preparation.catalogue import find_reader, original_name
 from harness.data.preparation.staging import PrintLine, explain_write_errors

@@ -9,9 +9,8 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from harness.core.errors import DataError, UserError
-from harness.core.redaction import escape_controls
-from harness.core.storage_failures import shared_path_exists
-from harness.core.units import format_bytes
+from harness.core.files import shared_path_exists
+from harness.core.text import escape_controls, format_bytes
 from harness.data.preparation.download import Download, check_mirror, fetch_files, find_download
 from harness.data.preparation.inventory import find_missing_datasets
 from harness.data.preparation.prepare_command import PrepareOptions, run_prepare_command

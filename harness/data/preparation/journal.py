@@ -11,8 +11,7 @@ from typing import Any
 import numpy as np
 
 from harness.core.array_types import Integers
-from harness.core.atomic_write import write_json
-from harness.core.storage_failures import read_file
+from harness.core.files import read_file, write_json
 from harness.data.preparation.convert import ConversionStats, ImageConverter
 from harness.data.storage.beton import NOTHING_WRITTEN, ROW_DTYPE, BetonWriter, WriterState
 from harness.data.storage.manifest import FORMAT_VERSION

@@ -18,11 +18,10 @@ from typing import NamedTuple
 import numpy as np
 
 from harness.core.array_types import Integers
-from harness.core.atomic_write import write_durably
 from harness.core.errors import DataError
+from harness.core.files import retry_read, write_durably
 from harness.core.parallel_map import parallel_map
-from harness.core.storage_failures import retry_read
-from harness.core.units import format_bytes
+from harness.core.text import format_bytes
 from harness.data.preparation.catalogue import find_reader, subset_percents
 from harness.data.preparation.check_source import check_source
 from harness.data.preparation.convert import ImageConverter, ProgressCallback

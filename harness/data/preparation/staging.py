@@ -10,12 +10,12 @@ from functools import cache
 from pathlib import Path
 
 from harness.core.errors import DataError, is_disk_full
-from harness.core.lease import hold_lease
-from harness.core.storage_failures import (
+from harness.core.files import (
     is_listed,
     is_storage_failure,
     shared_path_exists,
 )
+from harness.core.lease import hold_lease
 
 PrintLine = Callable[[str], None]
 

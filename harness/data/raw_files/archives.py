@@ -21,8 +21,8 @@ from contextlib import closing
 from pathlib import Path, PurePosixPath
 from typing import Any, BinaryIO
 
-from harness.core.atomic_write import stale_temporary_files, temporary_path
 from harness.core.errors import DataError
+from harness.core.files import stale_temporary_files, temporary_path
 
 # These errors mean that an archive is damaged. zipfile raises RuntimeError if a file in the archive is encrypted, or
 # compressed by an unknown method. For a damaged archive, gzip raises an OSError, which may also come from the file

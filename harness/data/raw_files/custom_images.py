@@ -16,7 +16,7 @@ from numpy.typing import NDArray
 from PIL import ExifTags, Image, ImageOps
 
 from harness.core.errors import DataError
-from harness.core.wording import pluralize
+from harness.core.text import pluralize
 from harness.data.raw_files.images import load_pixels, open_image, refuse_undecodable
 
 ImageFile = bytes | Image.Image

@@ -16,7 +16,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from harness.core.errors import DataError, first_line
-from harness.core.storage_failures import retry_read
+from harness.core.files import retry_read
 from harness.data.raw_files.folders import DatasetFolder
 
 # names that the columns of images and of labels may have

@@ -21,9 +21,9 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 import numpy as np
 
 from harness.core.errors import DataError
+from harness.core.files import retry_read
 from harness.core.parallel_map import parallel_map
-from harness.core.storage_failures import retry_read
-from harness.core.wording import join_words, pluralize
+from harness.core.text import join_words, pluralize
 from harness.data.raw_files.class_folders import (
     LAYOUT,
     SPLIT_BY_FOLDER_NAME,

@@ -19,7 +19,7 @@ import numpy as np
 from numpy.typing import NDArray
 
 from harness.core.errors import DataError
-from harness.core.storage_failures import is_storage_failure, retry_read
+from harness.core.files import is_storage_failure, retry_read
 
 Bytes = NDArray[np.uint8]
 DAMAGE_REMEDY = (

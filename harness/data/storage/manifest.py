@@ -13,9 +13,8 @@ from typing import Any
 import numpy as np
 
 from harness.core.array_types import Integers
-from harness.core.atomic_write import write_durably
 from harness.core.errors import DataError
-from harness.core.storage_failures import is_storage_failure, read_file
+from harness.core.files import is_storage_failure, read_file, write_durably
 from harness.data.storage.dataset_names import command_to_prepare
 from harness.data.storage.source import SPLITS
 from harness.specs.datasets import DatasetFacts

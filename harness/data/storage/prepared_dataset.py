@@ -10,7 +10,7 @@ import numpy as np
 
 from harness.core.array_types import Integers
 from harness.core.errors import DataError
-from harness.core.storage_failures import path_exists, read_file
+from harness.core.files import path_exists, read_file
 from harness.data.storage.beton import Beton
 from harness.data.storage.dataset_names import dataset_facts
 from harness.data.storage.manifest import Manifest, load_image_list, load_manifest, prepare_remedy

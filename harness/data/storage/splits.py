@@ -17,7 +17,7 @@ import numpy as np
 
 from harness.core.array_types import Integers
 from harness.core.errors import DataError
-from harness.core.storage_failures import read_file
+from harness.core.files import read_file
 
 
 def hold_out_random(names: Sequence[str], numbers: Integers, count: int, salt: str) -> tuple[Integers, Integers]:

@@ -17,8 +17,7 @@ from urllib.parse import urlsplit
 
 from harness.core.errors import ConfigError, DataError, UserError, first_line
 from harness.core.paths import nearest_existing_path
-from harness.core.redaction import escape_controls, mask_secrets
-from harness.core.units import format_bytes
+from harness.core.text import escape_controls, format_bytes, mask_secrets
 from harness.data.preparation.inventory import find_missing_datasets, require_image_lists
 from harness.data.storage.dataset_names import is_generated, list_commands_to_prepare
 from harness.launch.doctor.findings import (

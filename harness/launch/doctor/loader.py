@@ -18,7 +18,7 @@ import torch
 
 from harness.core.array_types import Integers
 from harness.core.errors import DataError
-from harness.core.wording import pluralize
+from harness.core.text import pluralize
 from harness.data.augmentation.random_params import ViewParams, draw_view_params
 from harness.data.loading.batch import Batch
 from harness.data.loading.loader import Loader

@@ -15,7 +15,7 @@ import torch
 import torch.distributed as dist
 
 from harness.core.devices import wait_for_gpu
-from harness.core.wording import pluralize
+from harness.core.text import pluralize
 from harness.launch.doctor.findings import Finding
 from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes
 

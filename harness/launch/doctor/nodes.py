@@ -15,8 +15,7 @@ import torch
 
 from harness.core.devices import require_gpu
 from harness.core.errors import ConfigError
-from harness.core.units import format_bytes
-from harness.core.wording import pluralize
+from harness.core.text import format_bytes, pluralize
 from harness.launch.cluster import (
     check_all_nodes,
     check_resources_fit,

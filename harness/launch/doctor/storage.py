@@ -10,8 +10,8 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from harness.core.atomic_write import link_once, rename_once, write_json
 from harness.core.errors import ConfigError
+from harness.core.files import link_once, rename_once, write_json
 from harness.core.paths import nearest_existing_path
 from harness.launch.doctor.findings import STORAGE_LIMIT_S, Finding, call_with_time_limit
 from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes

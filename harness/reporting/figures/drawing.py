@@ -14,7 +14,7 @@ from matplotlib.backends.backend_agg import FigureCanvasAgg
 from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 
-from harness.core.atomic_write import write_atomically
+from harness.core.files import write_atomically
 from harness.reporting.figures.papers import COLUMN_WIDTH_IN
 from harness.reporting.latex import BIBLIOGRAPHY_FILE, CITE_MACROS, cite_source, escape_latex, read_bibliography
 

@@ -13,7 +13,7 @@ from matplotlib.figure import Figure
 from matplotlib.lines import Line2D
 
 from harness.config.expanded_table import ExpandedTable
-from harness.core.wording import join_words
+from harness.core.text import join_words
 from harness.reporting.colours import GREY
 from harness.reporting.figures.drawing import STYLE, Drawing, add_legend, make_figure
 from harness.reporting.figures.papers import PaperFigure

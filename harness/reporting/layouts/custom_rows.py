@@ -9,8 +9,7 @@ from pathlib import Path
 from harness.config.custom_rows import CUSTOM_PREFIX, CustomCell, find_own_encoder
 from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.config.method_file import MethodFile
-from harness.core.redaction import escape_controls
-from harness.core.wording import join_words
+from harness.core.text import escape_controls, join_words
 from harness.reporting.layouts.table_layout import ColumnGroup, Row, TableLayout, cells_by_group
 
 _HASH_DIGITS = 16  # as in the name of the folder that holds the copy of a method's file

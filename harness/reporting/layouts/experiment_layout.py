@@ -24,7 +24,7 @@ from harness.config.labels import (
 )
 from harness.config.profile import LENGTH_RULES
 from harness.core.from_dict import unknown_name_message
-from harness.core.wording import join_words
+from harness.core.text import join_words
 from harness.reporting.frame import list_hidden_cells, score_cells
 from harness.reporting.layouts.custom_rows import add_custom_rows
 from harness.reporting.layouts.table_layout import (

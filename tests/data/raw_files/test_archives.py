@@ -14,7 +14,7 @@ import numpy as np
 import pytest
 
 from harness.core.errors import DataError
-from harness.core.processes import pid_namespace_id
+from harness.core.files import pid_namespace_id
 from harness.data.raw_files import archives
 from harness.data.raw_files.archives import find_or_unpack
 

@@ -15,7 +15,7 @@ from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from harness.core.atomic_write import write_atomically
+from harness.core.files import write_atomically
 from harness.tracking.runs_folder import RunsFolder
 from tests.support import STARTUP_FOLDER
 from tests.support.checkout import Checkout

@@ -1,0 +1,286 @@
+"""Read and write files on storage that is shared and may fail.
+
+Reading: an error such as EIO or ESTALE says nothing about a file. Code that skips, replaces or deletes a missing or
+damaged file therefore reads it through this module, which waits for a failure to pass, and otherwise lets it through.
+
+Nor does ENOENT prove much on network storage: a host that has asked for a missing name repeats the answer for up to a
+minute, although another host has created the file. The list of a folder is current on NFS and MooseFS, so a file that
+another host may write is looked for in this list first.
+
+Writing: a file is written under a temporary name and then renamed, so that readers never see a part of it.
+"""
+
+from __future__ import annotations
+
+import errno
+import json
+import os
+import socket
+import sys
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import cache
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, BinaryIO, TypeVar
+
+from harness.core.errors import ConfigError, is_disk_full
+
+Result = TypeVar("Result")
+
+RETRY_PAUSES_S = (0.5, 1.0, 2.0, 4.0, 8.0)
+# After waiting in vain, a process does not wait again for so long, or a report would wait for each of its runs.
+NO_PAUSES_S = 60.0
+CLIENT_CACHE_S = 65.0  # how long a host may remember that a name is missing; NFS's default (`acdirmax`) is 60 s
+CACHE_POLL_S = 0.25
+# These errors are answers of a storage that works. Network file systems report their failures by many other numbers.
+_ANSWERS = {
+    *(errno.ENOENT, errno.EEXIST, errno.ENOTDIR, errno.EISDIR, errno.ENOTEMPTY, errno.ELOOP, errno.ENAMETOOLONG),
+    *(errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOSPC, errno.EDQUOT, errno.ENXIO),
+    *(errno.EINVAL, errno.EOVERFLOW, errno.EFBIG, errno.ENOMEM),  # a damaged file can state any position or size
+}
+_pauses = SimpleNamespace(allowed_from=0.0)  # on the monotonic clock
+
+
+def is_storage_failure(error: BaseException) -> bool:
+    """Return whether an error says that the storage has failed, so that the same request may succeed later."""
+    return isinstance(error, OSError) and bool(error.errno) and error.errno not in _ANSWERS
+
+
+def retry_read(read: Callable[[], Result], path: Path | str) -> Result:
+    """Return `read()`, which reads `path`; call it again after a pause if the storage fails.
+
+    If the failure lasts, raise its OSError, even if `read` has turned it into an error that speaks of damage.
+    """
+    pauses, unrelated = list(RETRY_PAUSES_S), sys.exception()
+    while True:
+        try:
+            return read()
+        except Exception as error:
+            cause: BaseException | None = error
+            while cause is not None and cause is not unrelated and not isinstance(cause, OSError):
+                cause = cause.__context__
+            if cause is unrelated or not isinstance(cause, OSError) or not is_storage_failure(cause):
+                raise
+            if not pauses:
+                _pauses.allowed_from = time.monotonic() + NO_PAUSES_S
+                raise OSError(cause.errno, cause.strerror, str(cause.filename or path)) from None
+        pause = pauses.pop(0)
+        if time.monotonic() >= _pauses.allowed_from:
+            time.sleep(pause)
+
+
+def read_file(path: Path) -> bytes:
+    """Return the content of a file, and wait for a failure of the storage to pass."""
+    try:
+        return retry_read(path.read_bytes, path)
+    except FileNotFoundError:
+        if not shared_path_exists(path):
+            raise
+    return retry_read(path.read_bytes, path)
+
+
+def list_folder(folder: Path) -> list[Path]:
+    """Return the sorted entries of a folder, or none if it is missing; `glob` would hide other errors too."""
+    try:
+        return retry_read(lambda: sorted(folder.iterdir()), folder)
+    except FileNotFoundError:
+        return []
+
+
+def path_exists(path: Path | str) -> bool:
+    """Do what `os.path.exists` does, but raise a failure of the storage, which it hides.
+
+    From Python 3.14 on, `Path.exists` and `Path.is_file` hide it too.
+    """
+    try:
+        retry_read(lambda: os.stat(path), path)
+    except (OSError, ValueError) as error:
+        if is_storage_failure(error):
+            raise
+        return False
+    return True
+
+
+def is_listed(path: Path) -> bool:
+    """Return whether a folder lists a name, without asking for the name, whose absence this host would remember."""
+    try:
+        return path.name in os.listdir(path.parent)
+    except (FileNotFoundError, NotADirectoryError):
+        return False
+    except PermissionError:  # a folder that may not be listed may still be entered
+        return os.path.lexists(path)
+
+
+def shared_path_exists(path: Path) -> bool:
+    """Return whether any host has created a path, and if so, wait until this host can open it.
+
+    This lists the folder, so use `path_exists` for each of thousands of files in one folder.
+    """
+    for _ in range(round(CLIENT_CACHE_S / CACHE_POLL_S)):
+        if not retry_read(lambda: is_listed(path), path):
+            return False
+        try:
+            retry_read(lambda: os.lstat(path), path)
+        except FileNotFoundError:
+            time.sleep(CACHE_POLL_S)
+        except PermissionError:
+            return False
+        else:
+            return path_exists(path)  # a link may lead nowhere
+    raise OSError(errno.ESTALE, os.strerror(errno.ESTALE), str(path))
+
+
+def make_folder(folder: Path) -> None:
+    """Create a folder and its parents if necessary, even if another host has just created one that is hidden here."""
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+    except FileExistsError as error:
+        if not (shared_path_exists(taken := Path(error.filename)) and taken.is_dir()):
+            raise
+        make_folder(folder)
+
+
+DAY_SECONDS = 86_400.0
+
+
+def write_atomically(path: Path, content: bytes) -> None:
+    """Write a file atomically but without fsync, because its content can be generated again after a crash."""
+    with _open_replacement(path) as file:
+        file.write(content)
+
+
+def write_user_file(path: Path, content: bytes, remedy: str) -> None:
+    """Write a file whose place the user has chosen; raise ConfigError with `remedy` if this is impossible.
+
+    The file is fsynced, because it may be the only copy: the declaration of a sweep, or the export of a deleted run.
+    """
+    try:
+        write_durably(path, lambda file: file.write(content))
+    except OSError as error:
+        raise ConfigError(f"{path} cannot be written ({error.strerror})", remedy) from None
+
+
+def write_durably(path: Path, write: Callable[[BinaryIO], object]) -> None:
+    """Write a file atomically by calling `write(file)`; fsync the file and its folder before returning."""
+    with _open_replacement(path) as file:
+        write(file)
+        file.flush()
+        os.fsync(file.fileno())
+    fsync_folder(path.parent)
+
+
+def fsync_folder(folder: Path) -> None:
+    """Write the list of a folder's files to disk (fsync), so that new and renamed files survive a crash."""
+    descriptor = os.open(folder, os.O_RDONLY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def write_json(path: Path, value: Any) -> None:
+    """Write a value to a JSON file atomically, and fsync the file."""
+    write_durably(path, lambda file: file.write(json.dumps(value, indent=1, sort_keys=True).encode()))
+
+
+def create_json_once(path: Path, value: Any) -> bool:
+    """Write a value to a new JSON file atomically and fsync it; if the file exists, change nothing and return False."""
+    temporary = temporary_path(path)
+    try:
+        write_json(temporary, value)
+        return link_once(temporary, path)
+    finally:
+        temporary.unlink(missing_ok=True)
+
+
+def link_once(file: Path, name: Path) -> bool:
+    """Create a hard link to a file under a second name; return False if another file already has this name.
+
+    If several processes try to create links with the same name at the same time, exactly one succeeds.
+    """
+    try:
+        os.link(file, name)
+    except FileExistsError:
+        # if the answer of an NFS server is lost, the request is repeated, and fails because the name exists already
+        return shared_path_exists(name) and name.samefile(file)
+    fsync_folder(name.parent)
+    return True
+
+
+def rename_once(prepared: Path, folder: Path) -> bool:
+    """Rename a prepared folder; return False if the new name is taken."""
+    inode = prepared.stat().st_ino
+    try:
+        prepared.rename(folder)
+    except OSError as error:
+        if error.errno not in (errno.EEXIST, errno.ENOTEMPTY, errno.ENOENT):
+            raise
+        # if the first answer of an NFS server was lost, the repeated request finds that the folder was already renamed
+        with suppress(FileNotFoundError):
+            return folder.stat().st_ino == inode
+        return False
+    return True
+
+
+def temporary_path(path: Path) -> Path:
+    """Return a temporary name beside `path`, which `stale_temporary_files` finds if this process is killed."""
+    return path.with_name(f".{path.name}.{pid_namespace_id()}.{os.getpid()}")
+
+
+def stale_temporary_files(folder: Path) -> Iterator[Path]:
+    """Yield temporary files that killed processes have left.
+
+    Temporary files of other machines are included only if they are older than a day.
+    """
+    for path in folder.glob(".*"):
+        name, _, pid = path.name.rpartition(".")
+        if not pid.isdigit():
+            continue
+        here = name.endswith(f".{pid_namespace_id()}")
+        with suppress(FileNotFoundError):  # raised if the writer of the temporary file has just renamed it
+            if not process_exists(int(pid)) if here else time.time() - path.stat().st_mtime > DAY_SECONDS:
+                yield path
+
+
+@contextmanager
+def _open_replacement(path: Path) -> Iterator[BinaryIO]:
+    """Open a temporary file in the folder of `path`, and rename it to `path` once it is complete."""
+    make_folder(path.parent)
+    temporary = temporary_path(path)
+    try:
+        with temporary.open("wb") as file:
+            yield file
+        temporary.replace(path)
+    except OSError as error:
+        if is_disk_full(error):  # the error of a write does not say which disk is full
+            error.filename = str(path)
+        raise
+    finally:
+        temporary.unlink(missing_ok=True)
+
+
+@cache
+def pid_namespace_id() -> str:
+    """Return an identifier that is the same for two processes only if each can see the other's process ID.
+
+    The identifier consists of the machine's boot ID and the number of the PID namespace. Without /proc, the identifier
+    is only the host name, although several containers may have the same host name.
+    """
+    try:
+        boot = Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
+        return f"{boot}-{os.stat('/proc/self/ns/pid').st_ino}"
+    except OSError:
+        return socket.gethostname()
+
+
+def process_exists(pid: int) -> bool:
+    """Return whether a process runs on this machine, even if /proc hides it because it belongs to another user."""
+    try:
+        # PermissionError means that the process exists, but belongs to another user
+        with suppress(PermissionError):
+            os.kill(pid, 0)  # signal 0 only checks whether the process exists
+    except ProcessLookupError:
+        return False
+    return True

@@ -1,0 +1,77 @@
+"""Print text for people, without passwords and control characters, and format lists, durations and sizes."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Callable, Iterable
+from contextlib import suppress
+
+Say = Callable[[str], None]  # gets each line of progress
+
+
+def print_notice(line: str) -> None:
+    """Print a line to stderr, because stdout is for results."""
+    with suppress(BrokenPipeError):  # Ctrl-C also ends a `tee` that reads the output
+        print(f"harness: {escape_controls(line)}", file=sys.stderr, flush=True)
+
+
+def print_line(line: str) -> None:
+    print(escape_controls(line), flush=True)
+
+
+_HIDDEN = "***"
+_ADDRESS = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://\S+")
+_USER = re.compile(r"(?<=://)(?!/)\S*@")  # match up to the last @, because a password may contain an @ too
+_QUERY = re.compile(r"\?\S*")
+# Control characters, line separators, and marks that reorder the text around them. Tabs are harmless.
+_CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
+
+
+def mask_secrets(text: object) -> str:
+    """Return `text` with the user, password and query of every address in it replaced by `***`."""
+    return _ADDRESS.sub(lambda address: _QUERY.sub(f"?{_HIDDEN}", _USER.sub(f"{_HIDDEN}@", address[0])), str(text))
+
+
+def escape_controls(text: object) -> str:
+    """Return `text` with line breaks and other control characters escaped, as `\\n` and `\\x1b`.
+
+    Unescaped text from files of unknown origin could add false lines to the output, or send commands to the terminal.
+    """
+    return _CONTROL.sub(lambda match: match[0].encode("unicode_escape").decode("ascii"), str(text))
+
+
+def join_words(words: Iterable[object]) -> str:
+    """Return `a, b and c`; empty if there are no words."""
+    texts = [str(word) for word in words]
+    return " and ".join(filter(None, (", ".join(texts[:-1]), *texts[-1:])))
+
+
+def pluralize(number: int, noun: str) -> str:
+    """Return a number with its noun in singular or plural, as in `1 run` or `2 runs`."""
+    return f"{number} {noun}{'s' * (number != 1)}"
+
+
+def format_duration(seconds: float) -> str:
+    """Format a duration as h:mm:ss or m:ss."""
+    minutes, rest = divmod(round(seconds), 60)
+    hours, minutes = divmod(minutes, 60)
+    return f"{hours}:{minutes:02d}:{rest:02d}" if hours else f"{minutes}:{rest:02d}"
+
+
+def format_rough_duration(seconds: float) -> str:
+    """Format an estimate or an age in the largest unit of which it has at least two, such as `4 minutes`."""
+    for unit, unit_s in (("days", 86400), ("hours", 3600), ("minutes", 60)):
+        if seconds >= 2 * unit_s:
+            return f"{seconds / unit_s:.0f} {unit}"
+    return f"{max(seconds, 0.0):.0f} s"
+
+
+def format_time_left(seconds: float) -> str:
+    """Format a predicted duration with its unit, because `21:12` could be a time of day."""
+    return f"about {format_rough_duration(seconds)} left"
+
+
+def format_bytes(count: float) -> str:
+    """Format a number of bytes as MB or GB."""
+    return f"{count / 1e9:.1f} GB" if count >= 1e9 else f"{count / 1e6:.1f} MB"
