@@ -25,7 +25,7 @@ from harness.evaluation.frozen_encoder import prepare_for_inference
 from harness.interop.library_encoders import find_transformers_class, wrap_network
 from harness.models.encoder import Encoder
 from harness.models.resnet import ResNet
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import ImportedEncoderSpec
 
 Forward = Callable[[Tensor], Tensor]
 DINOV2_SMALL = {

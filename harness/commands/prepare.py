@@ -81,21 +81,23 @@ def _title_and_file(text: str) -> tuple[str, Path]:
 
 def prepare(targets: Sequence[str], profile: str, download: str | None, **options: Any) -> int:
     """Prepare datasets, add image lists to one, or check them; if no name is given, list all datasets."""
-    from harness.data.preparation import download_command, prepare_command  # noqa: PLC0415  # imports the readers
+    from harness.data.preparation import prepare_command  # noqa: PLC0415  # imports the readers
+    from harness.data.preparation.download import DownloadCommand  # noqa: PLC0415
 
     chosen, directory = prepare_command.PrepareOptions(**options), read_site().data
     datasets = _list_datasets(targets, profile, download, chosen)
     if download is None or chosen.check:
         return max(prepare_command.run_prepare_command(one, chosen, directory, print_line) for one in datasets)
     names = [prepare_command.name_dataset(one, chosen) for one in datasets]
-    return download_command.DownloadCommand(names, download, directory, print_line).prepare(chosen)
+    return DownloadCommand(names, download, directory, print_line).prepare(chosen)
 
 
 def check_job(
     _gpus: object, words: list[str], /, targets: Sequence[str], profile: str, download: str | None, **options: Any
 ) -> JobCommand | None:
     """Check the command, and download its files here, because the nodes of a cluster often have no network."""
-    from harness.data.preparation import download_command, prepare_command  # noqa: PLC0415  # imports the readers
+    from harness.data.preparation import prepare_command  # noqa: PLC0415  # imports the readers
+    from harness.data.preparation.download import DownloadCommand  # noqa: PLC0415
 
     check_site_writable(site := read_site())
     chosen = prepare_command.PrepareOptions(**options)
@@ -103,7 +105,7 @@ def check_job(
         prepare_command.name_dataset(one, chosen) for one in _list_datasets(targets, profile, download, chosen)
     ]
     if download is not None and not chosen.check:
-        at_hand = download_command.DownloadCommand(names, download, site.data, print_line).fetch()
+        at_hand = DownloadCommand(names, download, site.data, print_line).fetch()
     to_do = [
         one
         for one in at_hand

@@ -12,8 +12,7 @@ from harness.config.experiment_files import experiment_file_names, short_name
 from harness.config.layered_config import LayeredConfig
 from harness.config.names import IMPORT_PREFIX
 from harness.core.errors import ConfigError
-from harness.specs.backbone import TIMM_PREFIX
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import TIMM_PREFIX, ImportedEncoderSpec
 from harness.specs.pretraining_checks import BACKBONE_INITIALISATION, ENCODER_NAMES
 from harness.specs.run_key import to_json_value
 

@@ -22,9 +22,9 @@ from harness.config.resolve import (
     resolve_pretraining,
 )
 from harness.specs.base import EncoderSpec, EvaluationConfig
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import flatten_settings, to_json_value
-from harness.specs.untrained import UntrainedEncoderSpec
 
 RECIPE_FOR_IMPORTED = "byol_r50_1000ep"  # its image size is that of the protocol, if a table names no recipe
 Differences = tuple[ReplacedSetting, ...]

@@ -28,7 +28,7 @@ from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.errors import ConfigError
 from harness.core.files import create_json_once, make_folder, write_user_file
 from harness.core.text import escape_controls
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.run_key import run_key, to_json_value
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.+-]*")

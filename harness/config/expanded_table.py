@@ -14,10 +14,10 @@ from harness.config.labels import SettingLabel, name_cells, read_row_values, tit
 from harness.core.text import escape_controls, join_words, pluralize
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
 from harness.specs.datasets import DATASETS, describe_copy_difference
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.metrics import find_metric, validation_name
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import flatten_settings, to_json_value
-from harness.specs.untrained import UntrainedEncoderSpec
 
 # by kind of evaluation; that of other kinds depends on the dataset
 _MAIN_SCORES = {"knn": "top1", "segmentation": "miou", "detection": "ap50", "depth": "pct_1.25"}

@@ -8,8 +8,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from harness.data.loading.dense_loader import DenseLoader
-from harness.data.loading.depth_frames import DepthBatch, DepthTestTransform, DepthTrainTransform
+from harness.data.loading.dense import DenseLoader, DepthBatch, DepthTestTransform, DepthTrainTransform
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.metrics.depth_errors import DepthTally
 from harness.evaluation.seal import Seal

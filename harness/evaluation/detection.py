@@ -10,7 +10,7 @@ import torch
 from torch import Tensor
 
 from harness.core.devices import copy_arrays_to_device
-from harness.data.loading.dense_loader import DenseLoader, draw_uniforms
+from harness.data.loading.dense import DenseLoader, draw_uniforms
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import decode_boxes
 from harness.evaluation.metrics.detection_ap import DetectionTally

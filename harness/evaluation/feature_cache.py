@@ -25,8 +25,7 @@ from harness.evaluation.scorer import Scorer
 from harness.evaluation.work_meter import WorkMeter
 from harness.models.encoder import Encoder
 from harness.models.tensor_files import open_tensor_file, tensors_sha256
-from harness.specs.base import Precision
-from harness.specs.evaluation_data import Crop
+from harness.specs.base import Crop, Precision
 from harness.training.distributed import Ranks, broadcast_from_rank0, world_and_rank
 from harness.training.loop import Diverged, Stopped
 from harness.training.precision import HALF_DTYPES

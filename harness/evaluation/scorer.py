@@ -18,7 +18,7 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.frozen_encoder import images_per_batch
 from harness.evaluation.metrics import classification
 from harness.evaluation.work_meter import WorkMeter
-from harness.specs.evaluation_data import Crop
+from harness.specs.base import Crop
 from harness.training.distributed import Ranks
 from harness.training.prefetch import Prefetcher
 

@@ -9,8 +9,7 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from harness.data.loading.dense_loader import DenseLoader
-from harness.data.loading.segmentation_crops import MaskBatch, SegmentationTestTransform, SegmentationTrainTransform
+from harness.data.loading.dense import DenseLoader, MaskBatch, SegmentationTestTransform, SegmentationTrainTransform
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import VOID
 from harness.evaluation.metrics.mean_iou import IouTally

@@ -7,10 +7,9 @@ from dataclasses import dataclass
 from typing import Protocol, TypeVar
 
 from harness.evaluation.seal import Seal, Selection
-from harness.specs.candidate import CandidateSpec
-from harness.specs.choice import ChoiceSpec
+from harness.specs.base import EvaluationData
+from harness.specs.choice import CandidateSpec, ChoiceSpec
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import EvaluationData
 from harness.training.distributed import Ranks
 from harness.training.loop import Task
 

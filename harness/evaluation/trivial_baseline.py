@@ -14,9 +14,7 @@ import numpy as np
 import torch
 from torch import Tensor
 
-from harness.data.loading.dense_loader import DenseLoader, ExampleT, Transform
-from harness.data.loading.depth_frames import DepthTestTransform
-from harness.data.loading.segmentation_crops import SegmentationTestTransform
+from harness.data.loading.dense import DenseLoader, DepthTestTransform, ExampleT, SegmentationTestTransform, Transform
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import VOID, decode_boxes
 from harness.evaluation.labels import present_classes, read_flags

@@ -38,9 +38,9 @@ from harness.models.foreign_norm import adopt_batch_norms
 from harness.models.heads import Classifier
 from harness.models.pixel_networks import FCN, DepthNetwork
 from harness.models.resnet import ResNet
-from harness.specs.backbone import find_backbone
 from harness.specs.base import EncoderSpec, EvaluationSpec, RunSpec
 from harness.specs.datasets import register_custom_datasets
+from harness.specs.encoders import find_backbone
 from harness.specs.pretraining import ObjectiveSpec, OptimizerSpec, PretrainSpec
 from harness.tracking.runs_folder import COMPILE_CHECKS_FOLDER, RunsFolder
 from harness.tracking.spec_file import read_spec

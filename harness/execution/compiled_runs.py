@@ -10,10 +10,10 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Mapping
 
-from harness.specs.backbone import find_backbone
 from harness.specs.base import EncoderSpec, EvaluationSpec, RunSpec, Spec
 from harness.specs.datasets import DATASETS
 from harness.specs.depth import DepthSpec
+from harness.specs.encoders import find_backbone
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.segmentation import SegmentationSpec
 

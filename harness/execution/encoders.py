@@ -14,9 +14,8 @@ from harness.models.encoder import Encoder
 from harness.models.foreign_norm import use_torch_batch_norms
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import load_tensors
-from harness.specs.backbone import find_backbone
 from harness.specs.base import ENCODER_FILE, EncoderSpec
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import ImportedEncoderSpec, find_backbone
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.runs_folder import STATE_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec

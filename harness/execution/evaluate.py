@@ -37,12 +37,10 @@ from harness.execution.encoders import build_encoder, load_encoder
 from harness.execution.packages import list_package_versions
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import tensors_sha256
-from harness.specs.base import Precision
-from harness.specs.candidate import as_candidate
-from harness.specs.choice import ChoiceSpec
+from harness.specs.base import Crop, Precision
+from harness.specs.choice import ChoiceSpec, as_candidate
 from harness.specs.depth import DepthSpec
 from harness.specs.detection import DetectionSpec
-from harness.specs.evaluation_data import Crop
 from harness.specs.finetune import FinetuneSpec
 from harness.specs.knn import KnnSpec
 from harness.specs.linear import LinearSpec

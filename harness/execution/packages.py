@@ -6,8 +6,8 @@ from harness.config.method_file import METHOD_COPY_NAME, read_method_copy
 from harness.core.custom_code import find_versions, list_packages
 from harness.core.errors import UserError
 from harness.interop.backbones import define_backbone
-from harness.specs.backbone import find_backbone
 from harness.specs.base import EncoderSpec, Spec, find_encoder_key
+from harness.specs.encoders import find_backbone
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.runs_folder import RunsFolder

@@ -19,9 +19,8 @@ from harness.interop.library_models import complete_timm_settings
 from harness.models.encoder import Encoder
 from harness.models.foreign_norm import adopt_batch_norms
 from harness.models.tensor_files import load_tensors
-from harness.specs.backbone import TIMM_PREFIX, Backbone
 from harness.specs.base import ENCODER_FILE
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import TIMM_PREFIX, Backbone, ImportedEncoderSpec
 from harness.specs.run_key import run_key
 
 IMPORT_AGAIN = "import it again with `harness import`"

@@ -21,10 +21,9 @@ from harness.interop.infer_architecture import ArchitectureMismatchError, build_
 from harness.interop.library_encoders import build_library_encoder, errors_of_network, wrap_network
 from harness.interop.library_models import LibraryModel, with_torchvision_names
 from harness.models.tensor_files import tensors_sha256
-from harness.specs.backbone import find_backbone
 from harness.specs.base import EncoderSpec
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import ImportedEncoderSpec, find_backbone
 from harness.tracking.runs_folder import RunsFolder
 
 ASSUMED_IMAGE_SIZE, MAX_IMAGE_SIZE = 224, 4096

@@ -16,7 +16,7 @@ from torch.nn import functional as F
 
 from harness.models.resnet import ResNet
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import ImportedEncoderSpec
 
 
 def use_same_padding(encoder: nn.Module) -> None:

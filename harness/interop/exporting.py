@@ -17,9 +17,9 @@ from harness.core.files import write_user_file
 from harness.interop.backbones import define_backbone
 from harness.interop.conventions import TORCH_CONVENTIONS, EncoderConventions
 from harness.models.tensor_files import load_tensors
-from harness.specs.backbone import find_backbone
 from harness.specs.base import ENCODER_FILE, EncoderSpec, Spec, find_encoder_key
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
+from harness.specs.encoders import find_backbone
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
 from harness.tracking.runs_folder import RunsFolder

@@ -24,7 +24,7 @@ from harness.core.errors import ConfigError, UserError, classify_custom_error, f
 from harness.interop.conventions import Renormalisation
 from harness.interop.model_folders import require_transformers
 from harness.models.encoder import Encoder
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import ImportedEncoderSpec
 
 
 class LibraryEncoder(Encoder):

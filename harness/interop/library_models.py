@@ -35,7 +35,7 @@ from harness.interop.model_folders import (
     read_json_object,
 )
 from harness.interop.torch_files import read_safetensors, read_state_dict
-from harness.specs.imported import Library
+from harness.specs.encoders import Library
 
 PLAIN_VIT = "vit"  # the name of a ViT whose sizes come from the tensors of a checkpoint
 # arguments with which timm would read or fetch other files

@@ -25,8 +25,8 @@ from harness.models.faster_rcnn import ROI_POOL_SIDE, FasterRCNN
 from harness.models.foreign_norm import find_training_obstacle
 from harness.models.pixel_networks import FCN, DepthNetwork
 from harness.models.resnet import ResNet
-from harness.specs.backbone import Backbone
 from harness.specs.costs import DenseNetworkCost, EncoderCost
+from harness.specs.encoders import Backbone
 from harness.specs.run_key import to_json_value
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec

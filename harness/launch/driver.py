@@ -17,9 +17,9 @@ from harness.execution.context import RunContext
 from harness.launch.gpus import ClusterGpus
 from harness.launch.plan import Plan
 from harness.launch.site import Site
-from harness.specs.backbone import find_import_key
 from harness.specs.base import ENCODER_FILE, find_encoder_key
 from harness.specs.datasets import DATASETS
+from harness.specs.encoders import find_import_key
 from harness.tracking.git_commit import current_commit
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec

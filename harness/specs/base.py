@@ -1,4 +1,4 @@
-"""Define the base classes of specs.
+"""Define the base classes of specs, and the `data` section of evaluations.
 
 A spec is a frozen dataclass. Its values identify a run (see run_key.py), and its methods describe the run: what it
 needs, what it costs, and how a rehearsal shortens it. A spec executes nothing; harness/execution does that.
@@ -7,7 +7,7 @@ needs, what it costs, and how a rehearsal shortens it. A spec executes nothing; 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import Field, field, replace
+from dataclasses import Field, dataclass, field, replace
 from typing import Any, ClassVar, Literal, NamedTuple, Self, TypeVar
 
 from harness.specs.costs import (
@@ -21,7 +21,6 @@ from harness.specs.costs import (
     undo_bytes,
 )
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import EvaluationData
 
 S = TypeVar("S")
 NormType = Literal["batch", "group"]
@@ -325,3 +324,67 @@ def find_encoder_key(spec: Spec) -> str | None:
 def replace_settings(spec: S, **values: Any) -> S:
     """Return a copy of a spec in which the given settings have new values."""
     return replace(spec, **values)  # type: ignore[type-var]  # every spec is a dataclass
+
+
+# the central square of an image that is evaluated: its side is 224/256 of the image's shorter side, or all of it
+Crop = Literal["224/256", "largest"]
+
+
+@dataclass(frozen=True, kw_only=True)
+class EvaluationData:
+    """The dataset of an evaluation, and its splits for training, for selecting hyperparameters, and for the test.
+
+    Attributes:
+        dataset: the name of the dataset.
+        train: the images on which the evaluation trains.
+        select: the validation images on which candidates are compared.
+        test: the images on which the chosen candidate is scored.
+
+    """
+
+    dataset: str
+    train: str
+    select: Literal["valid"]
+    test: Literal["test"]
+    version: int
+    split_id: str
+    store: str
+    stand_in: bool
+
+
+@dataclass(frozen=True, kw_only=True)
+class DenseData(EvaluationData):
+    """The splits of a dataset whose labels are masks, boxes or depths."""
+
+    train: Literal["train", "train+valid"]
+
+
+@dataclass(frozen=True, kw_only=True)
+class RandomCropData(EvaluationData):
+    """The splits of a dataset, and how random crops for training are cut from its images.
+
+    `train` can also name a list with a part of the images, such as `simclr-1`, SimCLR's list with 1 %.
+
+    Attributes:
+        image_size: the height and width of the images that the encoder gets, in pixels.
+        crop_area: the range of the fraction of an image's area that a random crop covers.
+        flip: the probability that a training image is flipped from left to right.
+
+    """
+
+    image_size: int
+    crop_area: tuple[float, float]
+    flip: float
+
+
+@dataclass(frozen=True, kw_only=True)
+class CentreCropData(EvaluationData):
+    """The splits of a dataset; the features of each image are computed only once, from its centre.
+
+    Attributes:
+        image_size: the height and width of the images that the encoder gets, in pixels.
+
+    """
+
+    train: Literal["train"]
+    image_size: int

@@ -1,16 +1,54 @@
-"""Define the run that selects the best of several trained networks by their validation scores, and tests it."""
+"""Define candidates, which compete on the validation split, and the run that chooses and tests the best of them.
+
+A file in experiments/evaluations that lists several values for a setting expands into both.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from dataclasses import dataclass
-from typing import Literal
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, fields
+from typing import Any, ClassVar, Literal, Self
 
-from harness.specs.base import EvaluationSpec, Spec, neutral, replace_settings
-from harness.specs.candidate import as_candidate
+from harness.specs.base import (
+    DenseData,
+    EndToEndSpec,
+    EvaluationConfig,
+    EvaluationSpec,
+    RandomCropData,
+    Spec,
+    neutral,
+    replace_settings,
+)
 from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import DenseData, RandomCropData
+from harness.specs.run_key import run_key
+
+
+class CandidateSpec(EndToEndSpec):
+    """Trains one of several candidate networks, and scores it on validation images, but not on test images.
+
+    A run of the kind `choice` then selects the best of these networks, and tests it.
+    """
+
+    is_candidate: ClassVar[bool] = True
+
+    @property
+    def scored_split(self) -> str:
+        return self.data.select
+
+    @property
+    def length_label(self) -> str:
+        """Return the length of the training as text, which becomes a part of the candidate's name."""
+        return f"steps={self.steps}"
+
+    def with_training_images(self, images: str) -> Self:
+        """Return a copy of these settings with another split or list of training images."""
+        return replace_settings(self, data=replace_settings(self.data, train=images))
+
+
+def as_candidate(spec: Spec) -> CandidateSpec:
+    assert isinstance(spec, CandidateSpec), "a run of the kind `choice` can compare only runs that are candidates"
+    return spec
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -64,3 +102,44 @@ class ChoiceSpec(EvaluationSpec):
         shape, parameters, forward = longest.network_cost(costs, others)
         flops = 2.0 * (tested + 3 * longest.trained_images(images)) * forward
         return Workload(shape._replace(kind=self.kind), flops, PARAMETER_BYTES * 4 * parameters)
+
+
+class CandidateGrid(EvaluationConfig):
+    """The content of a file in experiments/evaluations that gives several values to try for some settings.
+
+    Each combination of the listed values is a candidate. If several candidates are equally good, the first is chosen.
+
+    Attributes:
+        retrain: the images on which the best candidate is trained again before the test; None if it is tested as it is.
+
+    """
+
+    kind: str
+    evaluation: str
+    evaluation_version: int
+    data: RandomCropData | DenseData
+    retrain: Literal["train+valid"] | None
+    candidate_class: ClassVar[type[CandidateSpec]]
+
+    def varied_settings(self) -> Iterator[dict[str, Any]]:
+        """Yield one dictionary for each candidate, with the settings in which the candidates differ."""
+        raise NotImplementedError
+
+    def candidates(self, subject: str, seed: int) -> tuple[CandidateSpec, ...]:
+        """Return the runs to compare for one encoder; they differ only in the settings being tried."""
+        cls = self.candidate_class
+        common = {field.name: getattr(self, field.name) for field in fields(cls) if hasattr(self, field.name)}
+        return tuple(cls(**common | own | {"subject": subject, "seed": seed}) for own in self.varied_settings())
+
+    def runs_for(self, subject: str, seed: int) -> tuple[ChoiceSpec, tuple[CandidateSpec, ...]]:
+        candidates = self.candidates(subject, seed)
+        choice = ChoiceSpec(
+            kind="choice",
+            evaluation=self.evaluation,
+            evaluation_version=self.evaluation_version,
+            subject=subject,
+            data=self.data,
+            candidates=tuple(run_key(candidate) for candidate in candidates),
+            retrain=self.retrain,
+        )
+        return choice, candidates

@@ -9,9 +9,8 @@ from typing import ClassVar, Literal
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import EndToEndSpec, EvaluationConfig, Float32Precision, Spec, neutral
+from harness.specs.base import DenseData, EndToEndSpec, EvaluationConfig, Float32Precision, Spec, neutral
 from harness.specs.costs import CostTable, NetworkCost
-from harness.specs.evaluation_data import DenseData
 
 
 @dataclass(frozen=True, kw_only=True)

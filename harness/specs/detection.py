@@ -8,10 +8,17 @@ from typing import ClassVar, Literal, Self
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import EndToEndSpec, EvaluationConfig, Float32Precision, Spec, neutral, replace_settings
+from harness.specs.base import (
+    DenseData,
+    EndToEndSpec,
+    EvaluationConfig,
+    Float32Precision,
+    Spec,
+    neutral,
+    replace_settings,
+)
 from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import DenseData
 
 TEST_REGIONS = 1000  # number of regions in each test image that the network classifies
 

@@ -10,12 +10,10 @@ from typing import Any, ClassVar, Literal, Self
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import Precision, Spec, neutral
-from harness.specs.candidate import CandidateSpec
+from harness.specs.base import Precision, RandomCropData, Spec, neutral
+from harness.specs.choice import CandidateGrid, CandidateSpec
 from harness.specs.costs import CostTable, NetworkCost, Workload
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import RandomCropData
-from harness.specs.grid import CandidateGrid
 
 # the name of a list of training images; it ends in the percentage of the images that the list contains
 _LIST_NAME = re.compile(r"[a-z0-9][a-z0-9.-]*-(\d+(\.\d+)?)")

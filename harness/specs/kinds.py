@@ -10,14 +10,13 @@ from harness.specs.base import EvaluationConfig, Spec
 from harness.specs.choice import ChoiceSpec
 from harness.specs.depth import DepthSpec
 from harness.specs.detection import DetectionSpec
+from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec
 from harness.specs.finetune import FinetuneGrid, FinetuneSpec
-from harness.specs.imported import ImportedEncoderSpec
 from harness.specs.knn import KnnSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.logistic import LogisticSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.segmentation import SegmentationGrid, SegmentationSpec
-from harness.specs.untrained import UntrainedEncoderSpec
 
 S = TypeVar("S")
 

@@ -8,10 +8,9 @@ from typing import ClassVar, Literal
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import EvaluationConfig, EvaluationSpec, Precision, Spec, neutral
+from harness.specs.base import CentreCropData, Crop, EvaluationConfig, EvaluationSpec, Precision, Spec, neutral
 from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import CentreCropData, Crop
 
 
 @dataclass(frozen=True, kw_only=True)

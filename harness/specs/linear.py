@@ -9,10 +9,17 @@ from typing import ClassVar, Literal, Self
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import EvaluationConfig, EvaluationSpec, Precision, SharedFeatures, Spec, neutral
+from harness.specs.base import (
+    EvaluationConfig,
+    EvaluationSpec,
+    Precision,
+    RandomCropData,
+    SharedFeatures,
+    Spec,
+    neutral,
+)
 from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import RandomCropData
 from harness.specs.views import ViewSpec
 
 

@@ -8,10 +8,9 @@ from typing import Literal, Self
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import EvaluationConfig, EvaluationSpec, Spec, neutral
+from harness.specs.base import CentreCropData, EvaluationConfig, EvaluationSpec, Spec, neutral
 from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import CentreCropData
 
 # assumed number of times that each fit reads all features; a rough number is enough, because computing the features
 # takes most of the time

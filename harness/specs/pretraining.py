@@ -12,7 +12,6 @@ from dataclasses import dataclass, field, replace
 from itertools import pairwise
 from typing import Any, ClassVar, Literal, Self
 
-from harness.specs.backbone import TIMM_PREFIX, Arguments, Backbone, TrainableEncoderSpec
 from harness.specs.base import NormType, Precision, RunSpec, Spec, neutral
 from harness.specs.costs import (
     ACTIVATION_FRACTIONS,
@@ -26,7 +25,7 @@ from harness.specs.costs import (
 )
 from harness.specs.custom_method import MethodSource
 from harness.specs.datasets import DATASETS
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import TIMM_PREFIX, Arguments, Backbone, ImportedEncoderSpec, TrainableEncoderSpec
 from harness.specs.views import ViewPair, ViewSpec
 
 # a rehearsal trains on a few images for two epochs, so that it also tests the shuffling for a second epoch

@@ -7,10 +7,10 @@ import math
 from typing import Any
 
 from harness.core.from_dict import StructureError, unknown_name_message
-from harness.specs.backbone import TIMM_PREFIX
 from harness.specs.checks import check_view, check_within
 from harness.specs.custom_method import METHOD_SETTINGS_KEY, range_limits
 from harness.specs.datasets import DATASETS
+from harness.specs.encoders import TIMM_PREFIX
 from harness.specs.pretraining import USUAL_EXCLUSIONS, ObjectiveSpec, OptimizerSpec, PretrainSpec, ScheduleSpec
 
 MAX_WIDTH = 4  # the largest width in Table 9; wider encoders are not implemented

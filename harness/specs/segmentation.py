@@ -8,11 +8,9 @@ from typing import Any, ClassVar, Literal
 
 from harness.core.from_dict import StructureError
 from harness.specs import checks
-from harness.specs.base import Float32Precision, Spec, neutral
-from harness.specs.candidate import CandidateSpec
+from harness.specs.base import DenseData, Float32Precision, Spec, neutral
+from harness.specs.choice import CandidateGrid, CandidateSpec
 from harness.specs.costs import CostTable, NetworkCost
-from harness.specs.evaluation_data import DenseData
-from harness.specs.grid import CandidateGrid
 
 
 @dataclass(frozen=True, kw_only=True)

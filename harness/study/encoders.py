@@ -33,7 +33,7 @@ from harness.interop.import_options import NO_OPTIONS, ImportOptions, files_sha2
 from harness.interop.model_folders import is_model_folder, list_model_files, with_its_folder
 from harness.launch.site import read_site
 from harness.specs.base import ENCODER_FILE, EncoderSpec, find_encoder_key
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.study.addresses import resolve_run_key, suggest_missing_run, warn_if_outdated

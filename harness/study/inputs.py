@@ -18,7 +18,7 @@ from harness.config.experiment_files import is_file_name, map_values, short_name
 from harness.config.names import DATASET_PREFIX, IMPORT_PREFIX, check_images_word
 from harness.config.site_settings import data_folder
 from harness.core.text import Say, print_notice
-from harness.specs.backbone import TIMM_PREFIX
+from harness.specs.encoders import TIMM_PREFIX
 from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.study.encoders import has_form_of_hub_name, names_run, recall_python_encoder, resolve_encoder
 

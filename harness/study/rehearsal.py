@@ -19,7 +19,7 @@ from harness.launch.progress import describe_notes, run_title
 from harness.launch.site import Site, check_site_writable, check_tables_writable
 from harness.reporting.table import build_table
 from harness.reporting.table_files import write_table
-from harness.specs.backbone import find_import_key
+from harness.specs.encoders import find_import_key
 from harness.study.datasets import ensure_datasets
 from harness.study.plans import plan_runs
 from harness.study.report import report_folder

@@ -26,7 +26,7 @@ from typing import Any, Final
 from harness.core.files import is_storage_failure, path_exists, read_file
 from harness.specs.base import EncoderSpec, RunSpec, find_encoder_key
 from harness.specs.datasets import MANIFEST
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.record import FINISHED_STATES, Record
 from harness.tracking.runs_folder import RunsFolder

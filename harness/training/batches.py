@@ -20,7 +20,7 @@ from harness.core.array_types import Integers
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import ViewParams, draw_view_params
 from harness.data.loading.batch import Batch, classifier_labels
-from harness.data.loading.dense_loader import DenseLoader
+from harness.data.loading.dense import DenseLoader
 from harness.data.loading.loader import Loader
 from harness.data.loading.sampler import ShuffledEpochs
 from harness.data.storage.prepared_dataset import Dataset

@@ -13,10 +13,10 @@ from harness.config.cells import UNTRAINED_CELL
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.experiment import table_ids
 from harness.core.errors import ConfigError
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.logistic import LogisticSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.specs.untrained import UntrainedEncoderSpec
 from tests.support.pretrainings_by_cell import pretrainings_by_cell
 
 Edit = Callable[[str, str, str], None]

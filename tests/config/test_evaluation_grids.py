@@ -13,8 +13,8 @@ from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.core.errors import ConfigError
 from harness.specs.choice import ChoiceSpec
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.run_key import run_key
-from harness.specs.untrained import UntrainedEncoderSpec
 
 
 def keys_of(expansion: ExpandedTable) -> list[tuple[str, ...]]:

@@ -12,8 +12,8 @@ from harness.config.expanded_table import CellReplicate
 from harness.config.experiment import table_ids
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.specs.untrained import UntrainedEncoderSpec
 from tests.support import CHECKOUT
 
 

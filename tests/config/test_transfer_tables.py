@@ -10,9 +10,9 @@ from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import DATASETS
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.logistic import LogisticSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.specs.untrained import UntrainedEncoderSpec
 
 
 def _layout(table: str) -> TableLayout:

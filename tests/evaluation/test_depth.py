@@ -17,8 +17,7 @@ from torch.optim.lr_scheduler import CosineAnnealingLR
 
 from harness.config.expand import expand_table
 from harness.config.experiment_files import profile_names
-from harness.data.loading.dense_loader import DenseLoader
-from harness.data.loading.depth_frames import DepthBatch, DepthTestTransform
+from harness.data.loading.dense import DenseLoader, DepthBatch, DepthTestTransform
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
@@ -28,9 +27,9 @@ from harness.evaluation.seal import Seal
 from harness.models.norm import update_running_stats
 from harness.models.pixel_networks import UP_PROJECTION_FILTERS
 from harness.models.resnet import ResNet
+from harness.specs.base import DenseData
 from harness.specs.datasets import DATASETS
 from harness.specs.depth import DepthSpec
-from harness.specs.evaluation_data import DenseData
 from harness.training import loop
 from harness.training.distributed import Ranks
 from tests.support.runs.recorded_run import run_and_record

@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 from torch import Tensor
 
 from harness.config.expand import expand_table
-from harness.data.loading.torch_reader import decode_image
+from harness.data.loading.loader import decode_image
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
@@ -29,9 +29,9 @@ from harness.models.faster_rcnn import Detections
 from harness.models.initialisation import scale_weights
 from harness.models.norm import set_momentum, update_running_stats
 from harness.models.resnet import ResNet
+from harness.specs.base import DenseData
 from harness.specs.datasets import DATASETS
 from harness.specs.detection import DetectionSpec
-from harness.specs.evaluation_data import DenseData
 from harness.training import loop
 from harness.training.distributed import Ranks
 from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_on_two_ranks, results_after_two_updates

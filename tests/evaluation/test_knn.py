@@ -17,8 +17,8 @@ from harness.evaluation.knn import FeatureBank
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult
 from harness.models.resnet import ResNet
+from harness.specs.base import CentreCropData
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import CentreCropData
 from harness.specs.knn import KnnSpec
 from harness.training.distributed import Ranks
 from harness.training.loop import Diverged

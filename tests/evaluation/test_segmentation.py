@@ -14,9 +14,8 @@ import torch
 import torch.nn.functional as F
 from sklearn.metrics import jaccard_score
 
-from harness.data.loading.dense_loader import DenseLoader
-from harness.data.loading.segmentation_crops import MaskBatch, SegmentationTestTransform
-from harness.data.loading.torch_reader import decode_image
+from harness.data.loading.dense import DenseLoader, MaskBatch, SegmentationTestTransform
+from harness.data.loading.loader import decode_image
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
@@ -24,8 +23,8 @@ from harness.data.storage.targets import VOID, decode_mask
 from harness.evaluation.segmentation import SegmentationTraining
 from harness.models.norm import update_running_stats
 from harness.models.resnet import ResNet
+from harness.specs.base import DenseData
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import DenseData
 from harness.specs.segmentation import SegmentationSpec
 from harness.training import invariants, loop
 from harness.training.distributed import Ranks

@@ -20,9 +20,9 @@ from harness.evaluation.selection import (
     compare_candidates,
     selection_metric,
 )
+from harness.specs.base import DenseData
 from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import DenseData
 from harness.specs.finetune import FinetuneSpec
 from harness.specs.segmentation import SegmentationSpec
 from harness.training.distributed import Ranks

@@ -12,9 +12,7 @@ from sklearn.dummy import DummyClassifier
 from sklearn.metrics import balanced_accuracy_score, jaccard_score
 
 from harness.config.expand import expand_table
-from harness.data.loading.dense_loader import DenseLoader
-from harness.data.loading.depth_frames import DepthTestTransform
-from harness.data.loading.segmentation_crops import SegmentationTestTransform
+from harness.data.loading.dense import DenseLoader, DepthTestTransform, SegmentationTestTransform
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
@@ -25,10 +23,10 @@ from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.specs.base import RunSpec
 from harness.specs.depth import DepthSpec
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.run_key import run_key
 from harness.specs.segmentation import SegmentationSpec
-from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 from harness.training.distributed import Ranks

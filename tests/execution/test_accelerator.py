@@ -21,11 +21,11 @@ from harness.launch.site import Site
 from harness.models.resnet import ResNet
 from harness.specs.base import Spec
 from harness.specs.choice import ChoiceSpec
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.logistic import LogisticSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec

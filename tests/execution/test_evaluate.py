@@ -6,7 +6,7 @@ from typing import get_type_hints
 
 from harness.execution.evaluate import CANDIDATE_TRAININGS, RUNNERS
 from harness.specs.base import EvaluationSpec
-from harness.specs.candidate import CandidateSpec
+from harness.specs.choice import CandidateSpec
 from harness.specs.kinds import KINDS
 
 

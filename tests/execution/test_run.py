@@ -28,11 +28,11 @@ from harness.execution.run import execute_run
 from harness.execution.run_log import log_path
 from harness.models.heads import build_classifier, build_resnet
 from harness.specs.choice import ChoiceSpec
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.finetune import FinetuneSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.code_digest import code_digest
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder

@@ -14,7 +14,7 @@ from harness.interop.exporting import export_encoder
 from harness.interop.import_options import ImportOptions
 from harness.interop.importing import import_encoder
 from harness.launch.site import Site
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.run_key import run_key
 from harness.tracking.runs_folder import RunsFolder
 

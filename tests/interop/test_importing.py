@@ -30,11 +30,10 @@ from harness.launch.site import Site
 from harness.models.resnet import ResNet
 from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.table import build_table
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.garbage_collection import find_garbage
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec

@@ -34,13 +34,12 @@ from harness.specs.costs import CostTable, WorkloadShape
 from harness.specs.datasets import DATASETS
 from harness.specs.depth import DepthSpec
 from harness.specs.detection import TEST_REGIONS, DetectionSpec
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.logistic import PASSES_PER_FIT
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
 from harness.specs.segmentation import SegmentationSpec
-from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import REHEARSAL_FOLDER, RunsFolder
 from harness.tracking.spec_file import write_spec

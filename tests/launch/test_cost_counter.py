@@ -24,7 +24,7 @@ from harness.launch.cost import (
 )
 from harness.models.encoder import Encoder
 from harness.specs.costs import WorkloadShape
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import ImportedEncoderSpec
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec
 

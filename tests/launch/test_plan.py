@@ -25,9 +25,8 @@ from harness.launch.machines import find_machine
 from harness.launch.plan import Plan, list_runs_by_table, make_plan, total_device_hours
 from harness.launch.simulation import kept_disk_bytes
 from harness.specs.base import EncoderSpec, Spec
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec
 from harness.specs.run_key import run_key, to_json_value
-from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.attempt import Attempt
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder

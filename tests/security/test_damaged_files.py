@@ -39,12 +39,12 @@ from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import read_experiment
 from harness.core.errors import UserError
 from harness.data.preparation.catalogue import READERS, find_reader
-from harness.data.preparation.check_source import check_source
 from harness.data.preparation.convert import ImageConverter
 from harness.data.preparation.prepare import prepare_custom_dataset
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.images import ALLOWED_FORMATS, encode_image
 from harness.data.storage.dataset_names import dataset_facts
+from harness.data.storage.source import check_source
 from harness.data.storage.splits import read_image_list
 from harness.specs.datasets import STAND_IN_SUFFIX
 from harness.study.study import Study

@@ -19,7 +19,7 @@ import torchvision
 
 from harness.cli import main
 from harness.data.preparation import download
-from harness.data.preparation.addresses import HUB_COPIES, OWNER_FILES
+from harness.data.preparation.catalogue import HUB_COPIES, OWNER_FILES
 from harness.data.readers import pets
 from harness.data.storage.dataset_names import is_downloadable
 from harness.specs.datasets import DATASETS, REAL_DATASETS

@@ -16,7 +16,7 @@ from harness.config.experiment import Experiment
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.site import read_site
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import ImportedEncoderSpec
 from harness.study import encoders
 from harness.study.modifiers import modify_experiment
 from harness.study.report import Report

@@ -13,9 +13,9 @@ from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.reporting.page import Page
 from harness.reporting.table import Table, build_table
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.metrics import METRICS
 from harness.specs.run_key import to_json_value
-from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.metric_log import MetricPoint
 from harness.tracking.record import Record, RunState
 from harness.tracking.results import Copy, Results

@@ -15,7 +15,7 @@ from harness.config.expanded_table import ExpandedTable
 from harness.core import lease
 from harness.core.files import pid_namespace_id
 from harness.core.lease import Heartbeat, write_lease
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key

@@ -16,7 +16,7 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.launch.plan import read_status
 from harness.reporting.frame import tabulate_curves
-from harness.specs.imported import ImportedEncoderSpec
+from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.run_key import run_key
 from harness.tracking.code_digest import code_digest
 from harness.tracking.garbage_collection import find_garbage

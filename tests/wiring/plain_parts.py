@@ -18,8 +18,8 @@ from torch import Tensor, nn
 from harness.data.augmentation.augment import make_views_torch
 from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.random_params import crop_only_params, draw_view_params
+from harness.data.loading.loader import decode_image
 from harness.data.loading.sampler import epoch_permutation
-from harness.data.loading.torch_reader import decode_image
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.views import ViewSpec

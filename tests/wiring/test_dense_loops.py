@@ -15,9 +15,14 @@ from sklearn.metrics import jaccard_score
 from torch import Tensor
 from torch.nn import functional as F
 
-from harness.data.loading.dense_loader import draw_uniforms
-from harness.data.loading.depth_frames import jitter_colours, resize_and_crop
-from harness.data.loading.segmentation_crops import MaskCrop, SegmentationTestTransform, SegmentationTrainTransform
+from harness.data.loading.dense import (
+    MaskCrop,
+    SegmentationTestTransform,
+    SegmentationTrainTransform,
+    draw_uniforms,
+    jitter_colours,
+    resize_and_crop,
+)
 from harness.data.storage.targets import VOID, decode_boxes, decode_depth
 from harness.evaluation.metrics.detection_ap import DetectionTally
 from harness.models.faster_rcnn import MAX_DETECTIONS, FasterRCNN

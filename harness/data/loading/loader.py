@@ -9,21 +9,37 @@ threads that torch uses; this module restores the number.
 from __future__ import annotations
 
 import functools
+import io
 from collections.abc import Generator, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from dataclasses import fields
 from pathlib import Path
 from types import TracebackType
 from typing import Protocol, Self
 
 import numpy as np
 import torch
+from PIL import Image
+from torch import Tensor
 
 from harness.core.array_types import Integers
+from harness.core.devices import copy_arrays_to_device
 from harness.core.errors import DataError
-from harness.core.parallel_map import usable_cores
-from harness.data.loading.batch import Batch, CropSize, DrawViewParams
-from harness.data.loading.memory_reader import MemoryReader
-from harness.data.loading.torch_reader import TorchReader
+from harness.core.parallel_map import map_in_order, usable_cores
+from harness.data.augmentation.crop import crop_and_resize
+from harness.data.augmentation.random_params import ViewParams
+from harness.data.loading.batch import (
+    Batch,
+    BatchRequest,
+    CropSize,
+    DrawViewParams,
+    allocate_crops,
+    assemble_batch,
+    batch_requests,
+    fetch_batches,
+    split_crops,
+)
 from harness.data.storage.beton import Beton
 
 MAX_IN_MEMORY_BYTES = 1 << 30  # datasets of uncompressed images up to this size are kept in the device's memory
@@ -115,3 +131,91 @@ def preserve_torch_threads() -> Iterator[None]:
         yield
     finally:
         torch.set_num_threads(threads)
+
+
+class MemoryReader:
+    """Keeps all images of a .beton file in memory as one tensor."""
+
+    def __init__(self, beton: Beton, device: torch.device) -> None:
+        self.beton = beton
+        self.pixels = torch.from_numpy(beton.pixels(np.arange(len(beton)))).to(device)
+
+    def batches(
+        self, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams
+    ) -> Generator[Batch, None, None]:
+        """Yield the crops of the images at the positions in `order` in batches.
+
+        Each batch is computed when it is needed.
+        """
+        for request in batch_requests(self.beton, order, batch, size, draw_params):
+            yield assemble_batch(self.beton, request, self._crops(request))
+
+    def close(self) -> None:
+        """Do nothing, because this reader has no threads."""
+
+    def _crops(self, request: BatchRequest) -> Tensor:
+        positions = copy_arrays_to_device({"positions": request.positions}, self.pixels.device)["positions"]
+        images = self.pixels.index_select(0, positions)
+        views = zip(request.view_params, request.sizes, strict=True)
+        return torch.cat([crop_and_resize(images, params, size).flatten(1) for params, size in views], dim=1)
+
+
+PREFETCH_BATCHES = 2  # number of batches that are prepared in advance
+
+
+class TorchReader:
+    """Reads batches with Pillow. Crops and augmentations match those of FFCV, but pixel values may differ by 1."""
+
+    def __init__(self, beton: Beton, threads: int) -> None:
+        self.beton = beton
+        self.pool = ThreadPoolExecutor(threads, thread_name_prefix="crops")
+
+    def batches(
+        self, order: Integers, batch: int, size: CropSize, draw_params: DrawViewParams
+    ) -> Generator[Batch, None, None]:
+        """Yield the crops of the images at the positions in `order` in batches, preparing a few batches in advance."""
+
+        def images() -> Iterator[tuple[BatchRequest, int, Tensor]]:
+            for request in fetch_batches(self.beton, order, batch, size, draw_params):
+                pixels = allocate_crops(request)
+                yield from ((request, row, pixels) for row in range(len(request.positions)))
+
+        for request, row, pixels in map_in_order(self.pool, self._crop, images(), PREFETCH_BATCHES * batch):
+            if row == len(request.positions) - 1:
+                yield assemble_batch(self.beton, request, pixels)
+
+    def close(self) -> None:
+        """Stop the threads that decode images."""
+        self.pool.shutdown(cancel_futures=True)
+
+    def _crop(self, image: tuple[BatchRequest, int, Tensor]) -> tuple[BatchRequest, int, Tensor]:
+        """Decode one image of a batch, and write the crops for all its views into the pixels of the batch."""
+        request, row, pixels = image
+        whole = decode_image(self.beton, int(request.positions[row]))[None]
+        for view, params in zip(split_crops(pixels[row], request.sizes), request.view_params, strict=True):
+            image_params = ViewParams(
+                **{field.name: getattr(params, field.name)[row : row + 1] for field in fields(ViewParams)}
+            )
+            view.copy_(crop_and_resize(whole, image_params, view.shape[1])[0])
+        return image
+
+
+def decode_image(beton: Beton, position: int) -> Tensor:
+    """Return the pixels of an image as uint8 (H, W, 3).
+
+    As with FFCV, JPEG files are decoded with the slow, exact DCT, and are not turned by their EXIF orientation.
+    """
+    data = beton.image_bytes(position)
+    if beton.encoding == "rgb":
+        return torch.from_numpy(data.copy()).view(int(beton.heights[position]), int(beton.widths[position]), 3)
+    try:
+        picture: Image.Image = Image.open(io.BytesIO(data.data), formats=["JPEG"])
+        if picture.mode != "RGB":
+            picture = picture.convert("RGB")
+        picture.load()
+    except (OSError, Image.DecompressionBombError) as error:
+        raise DataError(
+            f"{beton.path}: image {beton.indices[position]} cannot be decoded ({error}); "
+            f"run `harness prepare {beton.path.parent.name} --check`"
+        ) from error
+    return torch.from_numpy(np.array(picture))

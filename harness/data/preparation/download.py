@@ -1,4 +1,7 @@
-"""Find a server that has the files of a dataset, and download them with torchvision or huggingface_hub."""
+"""Download and prepare datasets for `harness prepare --download`; one that fails does not stop the others.
+
+The files come from their owner through torchvision, or else from a copy on Hugging Face through huggingface_hub.
+"""
 
 from __future__ import annotations
 
@@ -7,20 +10,106 @@ import re
 import resource
 import shutil
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 from urllib.request import build_opener
 
-from harness.core.errors import DataError, first_line, is_disk_full
+from harness.core.errors import DataError, UserError, first_line, is_disk_full
+from harness.core.files import shared_path_exists
 from harness.core.text import escape_controls, format_bytes, mask_secrets
-from harness.data.preparation.addresses import HUB_COPIES, OWNER_FILES
-from harness.data.preparation.catalogue import find_reader, original_name
-from harness.data.preparation.staging import PrintLine, explain_write_errors
+from harness.data.preparation.catalogue import HUB_COPIES, OWNER_FILES, find_reader, original_name
+from harness.data.preparation.inventory import find_missing_datasets
+from harness.data.preparation.prepare import PrintLine, explain_write_errors, lock_dataset
+from harness.data.preparation.prepare_command import PrepareOptions, run_prepare_command
 from harness.data.storage.manifest import size_and_sha256
+from harness.specs.datasets import DATASETS, register_custom_datasets
+
+DOWNLOADS_FOLDER = ".downloads"  # among the prepared datasets, where there is space and the nodes of a cluster see it
+
+
+@dataclass(frozen=True)
+class DownloadCommand:
+    """The datasets of one command, and why each has failed so far; `mirror` is empty for the owners' addresses."""
+
+    names: Sequence[str]
+    mirror: str
+    directory: Path
+    say: PrintLine
+    failures: dict[str, UserError] = field(default_factory=dict)
+
+    def prepare(self, options: PrepareOptions) -> int:
+        """Download and prepare one dataset after the other, deleting its files afterwards; return 1 if any is left."""
+        for name, download in self._announce_downloads().items():
+            with self._note_failure(name), self._hold_files(name, download) as source:
+                run_prepare_command(name, replace(options, source=source), self.directory, self.say)
+                if source:
+                    shutil.rmtree(source.parent, ignore_errors=True)  # network storage may keep a file for a while
+        self._report("prepared")
+        return 1 if self.failures else 0
+
+    def fetch(self) -> list[str]:
+        """Only download, so that `prepare` needs no network later; return the datasets that have not failed."""
+        for name, download in self._announce_downloads().items():
+            with self._note_failure(name), self._hold_files(name, download) as source:
+                if source:
+                    self.say(f"{name}: its files wait in {source}")
+        self._report("downloaded or prepared")
+        return [name for name in self.names if name not in self.failures]
+
+    def _announce_downloads(self) -> dict[str, Download | None]:
+        """Say the size of each download; return them for the datasets that can be had, with None if none is needed."""
+        check_mirror(self.mirror)
+        downloads: dict[str, Download | None] = dict.fromkeys(self.names)
+        for name in filter(self._needs_files, self.names):
+            if not shared_path_exists(self._folder(name)):
+                with self._note_failure(name):
+                    downloads[name] = found = find_download(name, self.mirror, self.say)
+                    self.say(f"{name}: {format_bytes(found.size_bytes)} from {found.server}")
+        if total := sum(download.size_bytes for download in downloads.values() if download):
+            self.say(f"downloading {format_bytes(total)} in all to {self.directory / DOWNLOADS_FOLDER}")
+        return {name: download for name, download in downloads.items() if name not in self.failures}
+
+    @contextmanager
+    def _hold_files(self, name: str, download: Download | None) -> Iterator[Path | None]:
+        """Yield the folder with a dataset's files, which no other process touches meanwhile; None if it needs none."""
+        if self._needs_files(name):
+            with lock_dataset(name, self.directory / DOWNLOADS_FOLDER, self.say):
+                if self._needs_files(name):  # the last holder of the lock may have prepared it
+                    if download and not shared_path_exists(self._folder(name)):
+                        self.say(f"{name}: downloading")
+                        fetch_files(name, download, self._folder(name))
+                    yield self._folder(name)
+                    return
+        yield None
+
+    def _needs_files(self, name: str) -> bool:
+        register_custom_datasets(self.directory)
+        return not DATASETS[name].is_custom and bool(find_missing_datasets([name], self.directory))
+
+    def _folder(self, name: str) -> Path:
+        return self.directory / DOWNLOADS_FOLDER / name / "download"  # the manifest records this name as the source
+
+    @contextmanager
+    def _note_failure(self, name: str) -> Iterator[None]:
+        try:
+            yield
+        except UserError as error:
+            self.failures[name] = DataError(f"{name}: {error.problem.removeprefix(f'{name}: ')}", error.remedy)
+            if len(self.names) == 1:
+                raise self.failures[name] from None
+
+    def _report(self, state: str) -> None:
+        if len(self.names) > 1:
+            done = f"{len(self.names) - len(self.failures)} of {len(self.names)} datasets are {state}"
+            self.say(done + "; left to do:" * bool(self.failures))
+        for error in self.failures.values():
+            self.say(f"  {escape_controls(error)}")
+
 
 SILENT_SERVER_S = 30.0  # a download fails if the server sends nothing for this number of seconds
 SPARE_BYTES = 100_000_000  # by which a file may exceed its announced size; the limit also applies to this process's log

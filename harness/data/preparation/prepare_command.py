@@ -11,12 +11,12 @@ from harness.core.progress_bar import ProgressBar
 from harness.data.preparation.catalogue import READERS, original_name
 from harness.data.preparation.prepare import (
     ImageChoices,
+    PrintLine,
     add_image_list,
     prepare_custom_dataset,
     prepare_dataset,
     require_source_folder,
 )
-from harness.data.preparation.staging import PrintLine
 from harness.data.preparation.verify import verify_dataset
 from harness.data.readers import digits
 from harness.data.readers.custom import find_matching_files

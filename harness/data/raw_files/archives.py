@@ -1,4 +1,4 @@
-"""Unpack the archives in which datasets are distributed.
+"""Unpack the archives in which datasets are distributed, or read single files from a tar archive.
 
 Archives are not trusted. An archive may contain only folders and regular files, and only inside the target folder. The
 size of the unpacked data is limited, because a small archive could otherwise fill the disk. Links are rejected, because
@@ -19,7 +19,7 @@ import zlib
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from pathlib import Path, PurePosixPath
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, NamedTuple
 
 from harness.core.errors import DataError
 from harness.core.files import stale_temporary_files, temporary_path
@@ -184,3 +184,49 @@ def _failure_message(archive: Path, error: Exception) -> str:
         remedy = f"make {archive.parent} writable, with enough space, or unpack the archive yourself"
         return f"{archive} cannot be unpacked in its folder ({error}); {remedy}"
     return f"{archive} is damaged or incomplete ({type(error).__name__}: {error}); fetch it again"
+
+
+class TarMember(NamedTuple):
+    """A file in an archive: its name without folders, and the position and number of its bytes in the archive."""
+
+    name: str
+    start: int
+    size: int
+
+
+def list_members(archive: Path, start: int = 0) -> list[TarMember]:
+    """List the files of an archive, or of an archive inside it that begins at byte `start`."""
+    try:
+        with archive.open("rb") as file:
+            file.seek(start)
+            with tarfile.TarFile(fileobj=file) as tar:
+                members = [
+                    TarMember(PurePosixPath(info.name).name, info.offset_data, info.size)
+                    for info in tar
+                    if info.isreg()
+                ]
+                # tarfile takes a broken header for the end of the archive, but at the real end there are only zeros
+                file.seek(tar.offset)
+                whole = file.read(tarfile.BLOCKSIZE) == bytes(tarfile.BLOCKSIZE)
+    except (tarfile.TarError, OSError) as error:
+        raise DataError(f"{archive} cannot be read ({error}); fetch it again") from error
+    if not whole:
+        raise DataError(
+            f"{archive} is damaged or incomplete: there is no file header at byte {tar.offset}; fetch it again"
+        )
+    return members
+
+
+class TarReader:
+    """An archive that several threads can read at the same time."""
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+        self._file = path.open("rb")
+
+    def read(self, member: TarMember) -> bytes:
+        """Return the bytes of a file in the archive."""
+        content = os.pread(self._file.fileno(), member.size, member.start)
+        if len(content) != member.size:
+            raise DataError(f"{self.path} ends within {member.name}; fetch it again")
+        return content

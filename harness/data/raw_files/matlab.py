@@ -1,4 +1,7 @@
-"""Read arrays from MATLAB files before version 7.3, after checking them for damage that would crash SciPy."""
+"""Read arrays from MATLAB files that are not trusted.
+
+Files before version 7.3 are checked for damage that would crash SciPy. Later ones are HDF5 files.
+"""
 
 from __future__ import annotations
 
@@ -68,3 +71,22 @@ def _check_array(array: memoryview, order: str) -> None:
     required = (5 if described & 0xFF == SPARSE_CLASS else 3) + bool(described & COMPLEX_FLAG)
     if len(parts) != required or any(kind not in NUMERIC_TYPES for kind, _ in parts) or len(parts[0][1]) < 4:
         raise ValueError("an array is damaged")
+
+
+def open_array(file: Any, field: str) -> Any:
+    """Return the array with this name in an open HDF5 file.
+
+    Raises KeyError if the array does not exist. Raises ValueError if the array is a link, or refers to data in another
+    file or array.
+    """
+    import h5py  # noqa: PLC0415 - slow to import, and only preparation needs it
+
+    link = file.get(field, getlink=True)
+    if link is None:
+        raise KeyError(f"it has no {field}")
+    if not isinstance(link, h5py.HardLink):
+        raise ValueError(f"{field} is a link")
+    array = file[field]
+    if not isinstance(array, h5py.Dataset) or array.external or array.is_virtual:
+        raise ValueError(f"{field} is not an array stored in the file")
+    return array

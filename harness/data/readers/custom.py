@@ -24,14 +24,18 @@ from harness.core.errors import DataError
 from harness.core.files import retry_read
 from harness.core.parallel_map import parallel_map
 from harness.core.text import join_words, pluralize
-from harness.data.raw_files.class_folders import (
+from harness.data.raw_files.custom_images import (
     LAYOUT,
     SPLIT_BY_FOLDER_NAME,
+    ImageSurvey,
     has_subfolders,
+    hash_pixels,
     list_class_folders,
     list_image_names,
+    refuse_blank_images,
+    show_image,
+    survey_image,
 )
-from harness.data.raw_files.custom_images import ImageSurvey, hash_pixels, refuse_blank_images, show_image, survey_image
 from harness.data.raw_files.folders import read_image_file
 from harness.data.raw_files.images import decode_image
 from harness.data.storage.source import SPLITS, SourceDataset

@@ -19,10 +19,9 @@ import numpy as np
 from harness.core.array_types import Integers
 from harness.core.errors import DataError
 from harness.core.parallel_map import parallel_map
-from harness.data.raw_files.archives import find_or_unpack
+from harness.data.raw_files.archives import TarReader, find_or_unpack, list_members
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
-from harness.data.raw_files.tar_members import TarReader, list_members
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_last_by_md5
 from harness.specs.datasets import DATASETS, DatasetFacts

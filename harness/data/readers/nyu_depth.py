@@ -19,7 +19,7 @@ from numpy.typing import NDArray
 from harness.core.errors import DataError
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
-from harness.data.raw_files.hdf5 import open_array
+from harness.data.raw_files.matlab import open_array
 from harness.data.raw_files.synthetic import generate_picture, stand_in_samples
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_random

@@ -18,7 +18,7 @@ from numpy.typing import NDArray
 
 from harness.core.array_types import Integers
 from harness.data.raw_files.folders import DatasetFolder
-from harness.data.raw_files.hdf5 import open_array
+from harness.data.raw_files.matlab import open_array
 from harness.data.raw_files.synthetic import generate_picture, stand_in_samples
 from harness.data.storage.source import SPLITS, SourceDataset
 from harness.data.storage.splits import hold_out_random

@@ -10,8 +10,15 @@ import numpy as np
 from numpy.typing import NDArray
 
 from harness.data.raw_files.folders import DatasetFolder
-from harness.data.raw_files.voc import CLASSES, OFFICIAL_SPLITS, VOC2007_FOLDER, VOC_WHERE, open_voc2007, read_image_ids
-from harness.data.raw_files.voc_synthetic import write_voc2007
+from harness.data.raw_files.voc import (
+    CLASSES,
+    OFFICIAL_SPLITS,
+    VOC2007_FOLDER,
+    VOC_WHERE,
+    open_voc2007,
+    read_image_ids,
+    write_voc2007,
+)
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.targets import (
     ABSENT,

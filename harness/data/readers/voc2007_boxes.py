@@ -12,8 +12,7 @@ import numpy as np
 
 from harness.core.errors import DataError
 from harness.core.files import read_file
-from harness.data.raw_files.voc import CLASSES, OFFICIAL_SPLITS, VOC2007_FOLDER, VOC_WHERE, open_voc2007
-from harness.data.raw_files.voc_synthetic import write_voc2007
+from harness.data.raw_files.voc import CLASSES, OFFICIAL_SPLITS, VOC2007_FOLDER, VOC_WHERE, open_voc2007, write_voc2007
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.targets import encode_boxes
 from harness.specs.datasets import DatasetFacts

@@ -16,8 +16,15 @@ from numpy.typing import NDArray
 from harness.core.errors import DataError
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, concatenate_splits
-from harness.data.raw_files.voc import CLASSES, SBD_FOLDER, VOC2012_FOLDER, VOC_WHERE, read_image_ids, unlabelled_rows
-from harness.data.raw_files.voc_synthetic import write_voc2012
+from harness.data.raw_files.voc import (
+    CLASSES,
+    SBD_FOLDER,
+    VOC2012_FOLDER,
+    VOC_WHERE,
+    read_image_ids,
+    unlabelled_rows,
+    write_voc2012,
+)
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_random
 from harness.data.storage.targets import (

@@ -14,7 +14,7 @@ from PIL import Image
 from torch import Tensor
 
 from harness.core.errors import DataError
-from harness.data.loading.dense_loader import DenseLoader, draw_uniforms
+from harness.data.loading.dense import DenseLoader, draw_uniforms
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset

@@ -12,12 +12,12 @@ import torch
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.data.loading.depth_frames import (
+from harness.data.loading.dense import (
     DepthBatch,
+    DepthDraw,
     DepthFrame,
     DepthTestTransform,
     DepthTrainTransform,
-    DrawIndex,
     jitter_colours,
     resize_and_crop,
 )
@@ -124,7 +124,7 @@ def test_draws_depend_only_on_the_image_and_the_epoch() -> None:
     assert len(np.unique(found[:, 2])) == 40
     other = drawn(DepthTrainTransform((4, 8), (4, 8), 0.5, 0.9, 0.1255, (0.2, 3.0), 0.2, seed=3), range(2), range(20))
     assert np.array_equal(found[:, [0, 2, 4]], other[:, [0, 2, 4]])
-    assert [slot.name for slot in DrawIndex] == ["FLIP", "GRAYSCALE", "BRIGHTNESS", "SATURATION", "HUE"]
+    assert [slot.name for slot in DepthDraw] == ["FLIP", "GRAYSCALE", "BRIGHTNESS", "SATURATION", "HUE"]
 
 
 def by_hand(rgb: np.ndarray, grey: bool, brightness: float, factor: float, turn: float) -> list[float]:

@@ -25,10 +25,8 @@ from hypothesis import strategies as st
 from harness.core.errors import DataError
 from harness.data.augmentation.random_params import ViewParams, centre_crop_params, draw_view_params
 from harness.data.loading.batch import Batch, DrawViewParams
-from harness.data.loading.loader import Loader
-from harness.data.loading.memory_reader import MemoryReader
+from harness.data.loading.loader import Loader, MemoryReader, TorchReader
 from harness.data.loading.sampler import ShuffledEpochs
-from harness.data.loading.torch_reader import TorchReader
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture
 from harness.data.storage.beton import Beton, DamagedDatasetError, Sample, write_beton
 from harness.data.storage.prepared_dataset import Dataset

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from numpy.typing import NDArray
 from torch import Tensor
 
-from harness.data.loading.segmentation_crops import (
+from harness.data.loading.dense import (
     MaskBatch,
     MaskCrop,
     SegmentationTestTransform,

@@ -13,7 +13,7 @@ import pytest
 from PIL import ExifTags, Image
 
 from harness.core.errors import DataError
-from harness.data.loading.torch_reader import decode_image
+from harness.data.loading.loader import decode_image
 from harness.data.storage.beton import Beton, Sample, write_beton
 
 turbojpeg = pytest.importorskip("harness.data.native.turbojpeg", exc_type=ImportError)

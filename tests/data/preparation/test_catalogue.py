@@ -8,9 +8,8 @@ import pytest
 
 from harness.core.errors import DataError
 from harness.data.preparation.catalogue import READERS, find_reader, original_name
-from harness.data.preparation.check_source import check_source
 from harness.data.storage.dataset_names import dataset_facts
-from harness.data.storage.source import SPLITS
+from harness.data.storage.source import SPLITS, check_source
 from harness.specs.datasets import DATASETS, LONGEST_SIDES_PX, REAL_DATASETS, STAND_IN_PER_CLASS, STAND_IN_SUFFIX
 
 

@@ -19,9 +19,9 @@ import numpy as np
 import pytest
 
 from harness.core.errors import DataError
-from harness.data.preparation import journal, prepare
+from harness.data.preparation import convert, prepare
 from harness.data.preparation.catalogue import READERS
-from harness.data.preparation.journal import JournaledWriter
+from harness.data.preparation.convert import JournaledWriter
 from harness.data.preparation.prepare import add_image_list, prepare_dataset
 from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture
 from harness.data.storage.beton import Beton
@@ -275,8 +275,8 @@ KILLED = """
     import os, signal, sys
     from itertools import count
     from pathlib import Path
-    from harness.data.preparation import journal, prepare
-    source, asked, journal.IMAGES_PER_SAVE = prepare.read_digits(), count(), int(sys.argv[3])
+    from harness.data.preparation import convert, prepare
+    source, asked, convert.IMAGES_PER_SAVE = prepare.read_digits(), count(), int(sys.argv[3])
     def image(number):
         if next(asked) == int(sys.argv[2]):
             os.kill(os.getpid(), signal.SIGKILL)
@@ -321,7 +321,7 @@ def test_a_preparation_is_not_resumed_with_other_images(
     owner: Owner, folder: Path, made: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a preparation is not resumed if the images have changed: the part saved earlier is deleted."""
-    monkeypatch.setattr(journal, "IMAGES_PER_SAVE", 2)
+    monkeypatch.setattr(convert, "IMAGES_PER_SAVE", 2)
     monkeypatch.setattr(prepare, "_check_space", lambda *_: None)  # skip a check that would read the damaged image
     owner.images[9] = b""
     with pytest.raises(DataError, match=r"images/9\.jpg"):

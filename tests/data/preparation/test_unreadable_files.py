@@ -12,7 +12,7 @@ import pytest
 from PIL import Image
 
 from harness.core.errors import DataError
-from harness.data.preparation import journal
+from harness.data.preparation import convert
 from harness.data.preparation.prepare import prepare_custom_dataset, prepare_dataset
 from harness.specs.datasets import register_custom_datasets
 from tests.support.failing_storage import failing
@@ -49,7 +49,7 @@ def test_a_custom_dataset_does_not_seem_missing(images: Path, tmp_path: Path) ->
 
 def test_an_interrupted_preparation_is_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the written images stay if their journal cannot be read."""
-    monkeypatch.setattr(journal, "IMAGES_PER_SAVE", 2)
+    monkeypatch.setattr(convert, "IMAGES_PER_SAVE", 2)
     with pytest.raises(KeyboardInterrupt):
         prepare_dataset("digits", tmp_path, print, progress=Mock(side_effect=[*range(5), KeyboardInterrupt]))
     with failing("*/state.json"), pytest.raises(OSError, match="Input/output error"):

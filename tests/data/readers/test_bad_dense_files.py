@@ -16,7 +16,7 @@ from PIL import Image
 from scipy.io import loadmat, savemat
 
 from harness.cli import main
-from harness.data.loading.dense_loader import DenseLoader
+from harness.data.loading.dense import DenseLoader
 from harness.data.readers import nyu_depth, nyu_depth_labelled, voc2007_boxes, voc2012
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.data.storage.targets import decode_depth, encode_mask

@@ -14,8 +14,7 @@ from scipy.io import loadmat
 from torchvision.datasets import SBDataset, VOCDetection, VOCSegmentation
 
 from harness.core.errors import DataError
-from harness.data.raw_files.voc import CLASSES
-from harness.data.raw_files.voc_synthetic import generate_scene
+from harness.data.raw_files.voc import CLASSES, generate_scene
 from harness.data.readers import voc2007, voc2007_boxes, voc2012
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.targets import check_target, decode_boxes, decode_labels, decode_mask, encode_mask

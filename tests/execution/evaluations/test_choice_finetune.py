@@ -19,11 +19,11 @@ from harness.evaluation.scorer import Scorer
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
 from harness.execution.run import execute_run
+from harness.specs.base import RandomCropData
 from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import RandomCropData
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.finetune import FinetuneSpec
-from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec

@@ -15,11 +15,11 @@ from harness.evaluation.segmentation import SegmentationTraining
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
 from harness.execution.run import execute_run
+from harness.specs.base import DenseData
 from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import DenseData
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.segmentation import SegmentationSpec
-from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
 from harness.tracking.spec_file import read_spec, write_spec

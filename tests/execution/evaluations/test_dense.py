@@ -17,12 +17,12 @@ from harness.launch.machines import find_machine
 from harness.launch.plan import make_plan, read_status
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
-from harness.specs.candidate import CandidateSpec
+from harness.specs.choice import CandidateSpec
 from harness.specs.depth import DepthSpec
 from harness.specs.detection import DetectionSpec
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.run_key import run_key
 from harness.specs.segmentation import SegmentationSpec
-from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec

@@ -26,10 +26,10 @@ from harness.execution.run_log import log_path
 from harness.launch.cost import device_seconds
 from harness.launch.machines import find_machine
 from harness.models.resnet import ResNet
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.attempt import begin_attempt
 from harness.tracking.record import Record
 from harness.tracking.runs_folder import RunsFolder

@@ -20,12 +20,12 @@ from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DATASETS
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.knn import KnnSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.logistic import LogisticSpec, RegularisationRange
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.attempt import find_busy_attempts
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.record import Record

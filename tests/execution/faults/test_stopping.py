@@ -18,10 +18,10 @@ from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.execution.run_log import log_path
 from harness.launch.plan import read_status
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.specs.untrained import UntrainedEncoderSpec
 from harness.tracking.metric_log import MetricLog
 from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.spec_file import write_spec

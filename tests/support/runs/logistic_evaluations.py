@@ -15,8 +15,8 @@ from harness.evaluation.feature_cache import FeatureCache
 from harness.evaluation.logistic import LogisticEvaluation, Solver
 from harness.evaluation.logistic_regression.solver import LogisticFit
 from harness.models.resnet import ResNet
+from harness.specs.base import CentreCropData
 from harness.specs.datasets import DatasetFacts
-from harness.specs.evaluation_data import CentreCropData
 from harness.specs.logistic import LogisticSpec, RegularisationRange
 from harness.training import loop
 from harness.training.distributed import Ranks, world_and_rank

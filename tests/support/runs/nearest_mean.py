@@ -13,10 +13,9 @@ from harness.evaluation.seal import Seal
 from harness.evaluation.selection import score_only_candidate
 from harness.execution.active_run import ActiveRun
 from harness.execution.encoders import load_encoder
-from harness.specs.base import EvaluationConfig, EvaluationSpec, Spec
+from harness.specs.base import CentreCropData, EvaluationConfig, EvaluationSpec, Spec
 from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
 from harness.specs.datasets import DATASETS
-from harness.specs.evaluation_data import CentreCropData
 from harness.tracking.record import Record
 
 

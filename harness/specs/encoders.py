@@ -1,0 +1,167 @@
+"""Define the encoders that are not simply a pretrained ResNet of ours: imported ones, backbones and untrained ones.
+
+A backbone is an encoder that is trained here, but whose architecture or first weights come from elsewhere.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from dataclasses import dataclass, field
+from typing import ClassVar, Literal, Self
+
+from harness.specs.base import EncoderSpec, NormType, neutral
+from harness.specs.run_key import run_key
+
+Library = Literal["harness", "timm", "transformers", "python"]
+
+
+@dataclass(frozen=True, kw_only=True)
+class ImportedEncoderSpec(EncoderSpec):
+    """An imported encoder, which was trained by another project.
+
+    Attributes:
+        encoder: the name of one of our encoders, a text that describes the layers of another ResNet, or the name
+            of the architecture in its library.
+        padding, inputs: how convolutions pad images, and how pixels are scaled; see
+            harness.interop.conventions.
+        library: what builds the network: this project (a ResNet), timm, transformers, or a user's Python file.
+        definition_sha256: the hash of the file from which the library builds the network: a configuration, or the
+            Python file with the source that it imports. The folder of the run has a copy.
+        mean, std: by which the encoder normalises red, green and blue from 0 to 1; None if `inputs` says so.
+        features: the length of the vectors of a network that another library builds.
+        fingerprint: for a Python file, an image size followed by a few numbers that its features of noise give. Its
+            code and weights do not tell all, because the packages that it imports may change.
+        norm: the normalisation layers of a ResNet that this project builds.
+
+    """
+
+    kind: Literal["imported"]
+    encoder: str
+    width: int
+    padding: Literal["torch", "same", "same_pool", "wide_stem"]
+    tensors_sha256: str
+    inputs: Literal["normalised", "unit"] = neutral("normalised")
+    library: Library = neutral("harness")
+    definition_sha256: str = neutral("")
+    mean: tuple[float, ...] | None = neutral(None)
+    std: tuple[float, ...] | None = neutral(None)
+    features: int = neutral(0)
+    norm: NormType = neutral("batch")
+    fingerprint: tuple[float, ...] = neutral(())
+
+    is_imported: ClassVar[bool] = True
+
+    @property
+    def architecture(self) -> tuple[str, int, NormType]:
+        return self.encoder, self.width, self.norm
+
+    @property
+    def cost_name(self) -> str:
+        """Return the name and width of a ResNet; another library's network can only be built from its run's folder."""
+        if self.library == "harness":
+            return super().cost_name
+        return f"{re.sub(r'[^A-Za-z0-9_.-]', '_', self.encoder)}@{run_key(self)}"
+
+    @property
+    def has_feature_maps(self) -> bool:
+        return self.library == "harness"
+
+    @property
+    def definition_file(self) -> str:
+        """Return the name that the file from which a library builds the network has in the folder of the run."""
+        return "network.py" if self.library == "python" else "network.json"
+
+    def with_seed(self, seed: int) -> Self:
+        return self
+
+
+TIMM_PREFIX = "timm/"
+# the keyword arguments with which timm builds a model
+Arguments = dict[str, bool | int | float | str | tuple[int, ...] | tuple[float, ...] | None]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Backbone:
+    """All that is needed to build a backbone.
+
+    Attributes:
+        imported: the import that has its architecture; None for a model of timm, which is built from its name.
+        continues: whether it starts with the weights of `imported`.
+        timm_name: the name of the model of timm.
+        image_size: the side in pixels of the images for which the model of timm is built.
+        arguments: replace those with which timm builds the model.
+
+    """
+
+    imported: ImportedEncoderSpec | None = None
+    continues: bool = False
+    timm_name: str = ""
+    image_size: int = 0
+    arguments: Arguments = field(default_factory=dict, hash=False)
+
+    @property
+    def cost_name(self) -> str:
+        """Return the name of the import or model; if this does not suffice to build it, JSON with the rest follows."""
+        if self.imported is None:
+            rest = {"timm_name": self.timm_name, "image_size": self.image_size, "arguments": self.arguments}
+            return f"{TIMM_PREFIX}{self.timm_name} {json.dumps(rest, sort_keys=True)}"
+        rest = {"imported": run_key(self.imported), "continues": self.continues, "arguments": self.arguments}
+        return self.imported.cost_name + (f" {json.dumps(rest, sort_keys=True)}" if self.arguments else "")
+
+
+class TrainableEncoderSpec(EncoderSpec):
+    """An encoder before or after a pretraining, which is one of our ResNets or a backbone."""
+
+    def describe_backbone(self) -> Backbone | None:
+        """Return the backbone; None for one of our ResNets that starts with random weights."""
+        raise NotImplementedError
+
+    @property
+    def cost_name(self) -> str:
+        backbone = self.describe_backbone()
+        return super().cost_name if backbone is None else backbone.cost_name
+
+    @property
+    def has_feature_maps(self) -> bool:
+        backbone = self.describe_backbone()
+        return backbone is None or (backbone.imported is not None and backbone.imported.has_feature_maps)
+
+
+def find_backbone(spec: EncoderSpec) -> Backbone | None:
+    """Return what builds any encoder that is not simply one of our ResNets; an import is its own backbone."""
+    if isinstance(spec, ImportedEncoderSpec):
+        return Backbone(imported=spec, continues=True)
+    return spec.describe_backbone() if isinstance(spec, TrainableEncoderSpec) else None
+
+
+def find_import_key(spec: EncoderSpec) -> str | None:
+    """Return the key of the import whose files an encoder needs; None if it needs none."""
+    backbone = find_backbone(spec)
+    return run_key(backbone.imported) if backbone and backbone.imported else None
+
+
+@dataclass(frozen=True, kw_only=True)
+class UntrainedEncoderSpec(TrainableEncoderSpec):
+    """An encoder with random initial weights, which is not trained.
+
+    Tables show the result of an untrained encoder for comparison.
+    """
+
+    kind: Literal["random"]
+    encoder: str
+    width: int
+    norm: NormType
+    seed: int
+    backbone: Backbone | None = neutral(None)
+
+    def describe_backbone(self) -> Backbone | None:
+        return self.backbone
+
+    @property
+    def architecture(self) -> tuple[str, int, NormType]:
+        return self.encoder, self.width, self.norm
+
+    @property
+    def initial_seed(self) -> int:
+        return self.seed
