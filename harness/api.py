@@ -12,16 +12,17 @@ from typing import TYPE_CHECKING, Any, Unpack
 import pandas as pd
 
 from harness.config.experiment import Experiment
-from harness.config.experiment_files import is_file_name
+from harness.config.modifiers import Modifiers, Reference, modify_experiment, parse_modifiers, to_plain
+from harness.config.names import is_file_name
 from harness.core.errors import ConfigError
 from harness.core.paths import hide_working_folder
 from harness.core.text import print_line
-from harness.study.addresses import (
-    address_with_seed,
-)
-from harness.study.encoders import load_named_encoder, load_named_method
 from harness.study.inputs import Importer
-from harness.study.modifiers import Modifiers, Reference, modify_experiment, parse_modifiers, to_plain
+from harness.study.references import (
+    address_with_seed,
+    load_named_encoder,
+    load_named_method,
+)
 from harness.study.selection import Target, read_targets
 from harness.study.study import RunsFailedError, Study
 

@@ -11,7 +11,7 @@ import pytest
 from torch import nn
 
 from harness.config.expand import expand_table
-from harness.config.experiment_files import experiment_file_names, profile_names
+from harness.config.names import experiment_file_names, profile_names
 from harness.config.yaml_document import read_yaml
 from harness.data.augmentation.random_params import RANDAUGMENT_OPERATIONS, centre_crop_params
 from harness.models.resnet import Bottleneck, ResNet

@@ -12,7 +12,7 @@ from harness.commands.output import confirm
 from harness.core.errors import ConfigError
 from harness.core.text import print_line, print_notice
 from harness.launch.site import Site, read_site
-from harness.study.addresses import resolve_cell, resolve_run_key
+from harness.study.references import resolve_cell, resolve_run_key
 from harness.study.sync import delete_rows, sync_home
 from harness.tracking.garbage_collection import (
     Garbage,

@@ -10,8 +10,8 @@ from operator import attrgetter
 from harness.commands.arguments import add_profile
 from harness.config.expand import expand_experiment
 from harness.config.experiment import EVALUATION_PREFIX, Experiment
-from harness.config.experiment_files import PAPER_PROFILE
-from harness.config.setting_names import find_settings
+from harness.config.layered_config import find_settings
+from harness.config.names import PAPER_PROFILE
 from harness.config.site_settings import SITE_VARIABLES, read_site_settings
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message

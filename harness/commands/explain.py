@@ -10,7 +10,7 @@ from harness.commands.output import print_json
 from harness.core.text import print_line, print_notice
 from harness.launch.site import read_site
 from harness.reporting.explain import explain_cell, format_explanation, format_tree
-from harness.study.addresses import is_run_outdated, resolve_cell, resolve_run_key
+from harness.study.references import is_run_outdated, resolve_cell, resolve_run_key
 from harness.tracking.inputs import OUTDATED
 from harness.tracking.results import read_results
 

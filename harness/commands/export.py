@@ -8,9 +8,15 @@ from pathlib import Path
 from harness.commands.arguments import add_profile
 from harness.core.text import print_line
 from harness.launch.site import read_site
-from harness.study.addresses import address_with_seed, warn_if_outdated
-from harness.study.encoders import ENCODER_HELP, find_named_run, names_run, resolve_encoder
-from harness.study.export import export_results
+from harness.study.references import (
+    ENCODER_HELP,
+    address_with_seed,
+    find_named_run,
+    names_run,
+    resolve_encoder,
+    warn_if_outdated,
+)
+from harness.study.sharing import export_results
 
 
 def add_arguments(parser: ArgumentParser) -> None:

@@ -6,10 +6,10 @@ from argparse import ArgumentParser
 from typing import Any
 
 from harness.commands.arguments import add_profile, positive_int
-from harness.config.encoder_descriptions import check_name
+from harness.config.encoders import check_name
 from harness.core.text import print_line
 from harness.interop.import_options import ImportOptions
-from harness.study.encoders import ENCODER_HELP, import_reference
+from harness.study.references import ENCODER_HELP, import_reference
 
 
 def add_arguments(parser: ArgumentParser) -> None:

@@ -8,7 +8,7 @@ import textwrap
 from argparse import ArgumentParser
 
 from harness.config.experiment import find_experiment, read_table, saved_names, table_ids
-from harness.config.experiment_files import experiment_file_names, folder_for_kind, profile_names, short_name
+from harness.config.names import experiment_file_names, folder_for_kind, profile_names, short_name
 from harness.config.profile import read_profile
 from harness.core.files import read_file
 from harness.core.text import pluralize, print_line

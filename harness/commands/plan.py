@@ -13,11 +13,11 @@ from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import format_yaml
 from harness.core.paths import postpone_home
 from harness.core.text import print_line
+from harness.launch.estimate import Estimate, advise_on_stand_ins, count_finished, expected_speeds, format_hours
 from harness.launch.gpus import find_fewest_gpus
 from harness.launch.plan import Plan, PlannedRun, TableRuns, list_runs_by_table, total_device_hours
 from harness.launch.progress import run_title
 from harness.launch.simulation import kept_disk_bytes
-from harness.study.plans import Estimate, advise_on_stand_ins, count_finished, expected_speeds, format_hours
 
 
 def add_arguments(parser: ArgumentParser) -> None:

@@ -13,11 +13,11 @@ from pathlib import Path
 from typing import Any
 
 from harness.config.cells import DeclaredCell, Stated
-from harness.config.encoder_descriptions import read_description
+from harness.config.encoders import read_description
 from harness.config.experiment import BUILT_IN_METHODS, EVALUATION_PREFIX, Experiment, find_recipe, is_method_file
-from harness.config.experiment_files import short_name
 from harness.config.labels import FILE_TITLES, METHOD_TITLES
 from harness.config.method_file import MethodFile, read_method
+from harness.config.names import short_name
 from harness.config.views import read_views
 from harness.core.errors import ConfigError
 from harness.core.text import escape_controls

@@ -12,7 +12,10 @@ from typing import Any, Literal
 
 import yaml
 
-from harness.config.experiment_files import (
+from harness.config.names import (
+    EXPERIMENT_FILE,
+    check_encoder_word,
+    check_images_word,
     experiment_file_names,
     folder_for_kind,
     is_file_name,
@@ -20,7 +23,6 @@ from harness.config.experiment_files import (
     read_experiment_file,
     short_name,
 )
-from harness.config.names import EXPERIMENT_FILE, check_encoder_word, check_images_word
 from harness.config.search import SearchConfig, list_trials
 from harness.config.site_settings import data_folder, experiments_folder
 from harness.config.yaml_document import YamlDocument

@@ -7,11 +7,10 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any
 
-from harness.config.backbone_settings import DEFINITION, ENCODER, WEIGHTS
 from harness.config.cells import DeclaredCell, is_before_training
-from harness.config.encoder_descriptions import read_description
+from harness.config.encoders import DEFINITION, ENCODER, WEIGHTS, read_description
 from harness.config.experiment import EVALUATION_PREFIX, Experiment
-from harness.config.experiment_files import is_file_name, short_name
+from harness.config.names import is_file_name, short_name
 
 SettingLabel = bool | int | float | str | None
 METHOD_COLUMN = "method"  # the column that names recipes, custom methods and imported encoders

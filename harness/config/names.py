@@ -1,20 +1,140 @@
-"""Refuse a word that could mean two things, and give a spelling for each."""
+"""Find the files in experiments/ by their kind and name, and a user's files by their paths.
+
+A word that could mean two things, such as a folder and a dataset, is refused with a spelling for each.
+"""
 
 from __future__ import annotations
 
 import os
+import re
+from collections.abc import Callable, Collection
+from dataclasses import replace
 from pathlib import Path
+from typing import Any, Literal
 
-from harness.config.experiment_files import folder_for_kind
 from harness.config.site_settings import data_folder, experiments_folder, home_folder
+from harness.config.yaml_document import YamlDocument, read_yaml
 from harness.core.errors import ConfigError
-from harness.core.files import write_user_file
+from harness.core.files import path_exists, write_user_file
+from harness.core.from_dict import unknown_name_message
+from harness.core.paths import definitions_root, display_path, output_root
 from harness.specs.datasets import DATASETS, register_custom_datasets
 
+PAPER_PROFILE = "imagenet"  # the profile that converts nothing
+# the kinds of files in experiments/; each kind has its own folder, which is named like the kind
+FileKind = Literal["recipes", "evaluations", "profiles", "tables", "views", "imported"]
+
+_SINGULAR: dict[FileKind, str] = {
+    "recipes": "recipe",
+    "evaluations": "evaluation",
+    "profiles": "profile",
+    "tables": "table",
+    "views": "file of views",
+    "imported": "imported encoder",
+}
+# the path of a YAML or Python file; `views.yaml.first` names a part of one
+_FILE = re.compile(r"(.+\.(?:ya?ml|py))(\.first|\.second|)")
+_VERSION = re.compile(r"@[0-9a-f]{8}$")  # follows the name of an import from a file that has given another before
+# the last parts of the keys whose values may name such a file
+FILE_KEYS = ("extends", "recipe", "evaluate", "evaluation", "method", "methods", "views", "view")
 DATASET_PREFIX = "dataset:"
 IMPORT_PREFIX = "imported/"
 EXPERIMENT_FILE = "experiment.yaml"  # in the folder of a saved experiment
 SOURCES_FOLDER = "sources"  # in HARNESS_HOME; for each dataset that `--data` has made, a file with its folder's path
+
+
+def is_file_name(reference: object) -> bool:
+    return isinstance(reference, str) and bool(_FILE.fullmatch(reference))
+
+
+def short_name(reference: object) -> str:
+    """Return a name or a value as a part of a cell's id; of a file, only its stem."""
+    file = _FILE.fullmatch(str(reference))
+    text = Path(file[1]).stem + file[2] if file else str(reference)
+    text = _VERSION.sub("", text)
+    return re.sub(r"[^A-Za-z0-9_.+-]+", "_", text).strip("_") or "none"
+
+
+def map_values(data: Any, keys: Collection[str], convert: Callable[[str, str], str], key: str = "") -> Any:
+    """Return nested data with `convert(key, text)` in place of each text whose dotted key ends in one of `keys`."""
+    if isinstance(data, dict) and key != "labels":
+        return {name: map_values(value, keys, convert, str(name)) for name, value in data.items()}
+    if isinstance(data, list | tuple):
+        return [map_values(value, keys, convert, key) for value in data]
+    return convert(key, data) if isinstance(data, str) and key.rpartition(".")[2] in keys else data
+
+
+def map_files(data: Any, convert: Callable[[Path], object]) -> Any:
+    """Return the content of a YAML file with `convert(path)` in place of each file that it names."""
+
+    def convert_file(_key: str, text: str) -> str:
+        return f"{convert(Path(file[1]))}{file[2]}" if (file := _FILE.fullmatch(text)) else text
+
+    return map_values(data, FILE_KEYS, convert_file)
+
+
+def locate_files(data: Any, folder: Path) -> Any:
+    """Return the content of a YAML file with absolute paths in place of those that are relative to `folder`."""
+    return map_files(data, lambda path: os.path.abspath(folder / os.path.expanduser(path)))
+
+
+def folder_for_kind(kind: FileKind) -> Path:
+    """Return experiments/<kind>; for imported encoders, it is below the folder to which results are written."""
+    return (output_root() if kind == "imported" else definitions_root()) / "experiments" / kind
+
+
+def unnamed_encoders_folder() -> Path:
+    """Return the folder in the home that describes the encoders which were imported without `harness import --as`."""
+    return home_folder() / "encoders"
+
+
+def _folders_to_search(kind: FileKind) -> list[Path]:
+    return [folder_for_kind(kind), *([unnamed_encoders_folder()] if kind == "imported" else [])]
+
+
+def read_experiment_file(kind: FileKind, name: str, where: str | None = None) -> YamlDocument:
+    """Read experiments/<kind>/<name>.yaml, or the file with the path `name`; an error suggests an existing name.
+
+    `where` is the file and line that contain the name, or None if the user typed the name.
+    """
+    if is_file_name(name):
+        path = Path(os.path.abspath(name))
+        if not os.path.isfile(path) or path.name.endswith(".py"):
+            problem = "is no YAML file" if os.path.exists(path) else "does not exist"
+            raise ConfigError(f"{f'{where}: ' if where else ''}{display_path(path)} {problem}")
+        document = read_yaml(path)
+        return replace(document, data=locate_files(document.data, path.parent))
+    for folder in _folders_to_search(kind):
+        path = folder / f"{name}.yaml"
+        if path.parent == folder and path_exists(path):  # a name such as `../other` leads to another folder
+            return read_yaml(path)
+    problem = unknown_name_message(name, experiment_file_names(kind), _SINGULAR[kind])
+    raise ConfigError(f"{where or display_path(folder_for_kind(kind))}: {problem}")
+
+
+def read_with_bases(kind: FileKind, name: str, where: str | None = None) -> tuple[YamlDocument, ...]:
+    """Read a file of experiments/, followed by the file that it `extends`, by the one that this one extends, and so on.
+
+    `where` is the file and line that contain the name, or None if the user typed the name.
+    """
+    document = read_experiment_file(kind, name, where)
+    chain = {name: document}
+    while (base := document.data.get("extends")) is not None:
+        if not isinstance(base, str):
+            raise document.error("extends", f"must be the name of one file in experiments/{kind}, not {base!r}")
+        if base in chain:
+            raise document.error("extends", f"the {_SINGULAR[kind]} '{base}' would extend itself")
+        document = chain[base] = read_experiment_file(kind, base, document.where("extends"))
+    return tuple(chain.values())
+
+
+def profile_names() -> list[str]:
+    return experiment_file_names("profiles")
+
+
+def experiment_file_names(kind: FileKind) -> list[str]:
+    """Return the names of all files of one kind in experiments/, such as all recipes."""
+    return sorted({path.stem for folder in _folders_to_search(kind) for path in folder.glob("*.yaml")})
 
 
 def check_images_word(word: str, folder: Path, where: str) -> None:

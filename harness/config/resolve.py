@@ -10,13 +10,20 @@ from collections.abc import Mapping
 from dataclasses import dataclass, fields, replace
 from typing import Any, NamedTuple
 
-from harness.config.backbone_settings import calibrate_by_default, resolve_backbone
 from harness.config.cells import DeclaredCell, Layer, Stated
-from harness.config.custom_recipe import adapt_probe_rules, adapt_rules
+from harness.config.encoders import calibrate_by_default, resolve_backbone
 from harness.config.experiment import EVALUATION_PREFIX
-from harness.config.experiment_files import FileKind, read_with_bases
 from harness.config.layered_config import LayeredConfig, with_defaults, with_derived_settings
-from harness.config.profile import Profile, Rule, apply_chosen_precision, choose_rules, convert_settings
+from harness.config.names import FileKind, read_with_bases
+from harness.config.profile import (
+    Profile,
+    Rule,
+    adapt_probe_rules,
+    adapt_rules,
+    apply_chosen_precision,
+    choose_rules,
+    convert_settings,
+)
 from harness.config.training_length import follow_training_length
 from harness.config.views import resolve_evaluation_view, resolve_pretraining_views
 from harness.core.errors import ConfigError

@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Any
 
-from harness.config.experiment_files import is_file_name, read_with_bases
 from harness.config.layered_config import LayeredConfig
+from harness.config.names import is_file_name, read_with_bases
 from harness.config.yaml_document import YamlDocument
 from harness.core.errors import ConfigError
 from harness.specs.run_key import flatten_settings

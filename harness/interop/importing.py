@@ -9,7 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from harness.config.encoder_descriptions import FILE_ENDINGS, check_name_is_free, write_description
+from harness.config.encoders import FILE_ENDINGS, check_name_is_free, write_description
 from harness.core.errors import ConfigError
 from harness.core.files import retry_read, write_durably
 from harness.core.text import escape_controls

@@ -6,21 +6,37 @@ Run keys depend on their content, so even a plan has to read them. A later chang
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from harness.config.backbone_settings import ENCODER, WEIGHTS
-from harness.config.encoder_descriptions import FILE_ENDINGS
+from harness.config.encoders import ENCODER, FILE_ENDINGS, WEIGHTS
 from harness.config.experiment import ENCODER_KEYS, NO_EVALUATION
-from harness.config.experiment_files import is_file_name, map_values, short_name
-from harness.config.names import DATASET_PREFIX, IMPORT_PREFIX, check_images_word
+from harness.config.names import (
+    DATASET_PREFIX,
+    IMPORT_PREFIX,
+    check_images_word,
+    is_file_name,
+    map_values,
+    remember_source,
+    short_name,
+)
 from harness.config.site_settings import data_folder
+from harness.core.errors import DataError
 from harness.core.text import Say, print_notice
+from harness.specs.datasets import DATASETS, STAND_IN_SUFFIX, register_custom_datasets
 from harness.specs.encoders import TIMM_PREFIX
 from harness.specs.pretraining_checks import ENCODER_NAMES
-from harness.study.encoders import has_form_of_hub_name, names_run, recall_python_encoder, resolve_encoder
+from harness.study.references import has_form_of_hub_name, names_run, recall_python_encoder, resolve_encoder
+
+if TYPE_CHECKING:
+    from harness.data.storage.prepared_dataset import Dataset
+
+# For views of 224 pixels, images are stored about as large as those of ImageNet. Decoding a photograph of a camera
+# for every view would keep the GPU waiting.
+STORED_SIDE = 500
 
 
 @dataclass
@@ -81,7 +97,6 @@ class Importer:
             check_images_word(word, Path(), f"--{key.replace('_', '-')}")
         if not any(os.path.isdir(word) or "/" in word or word.endswith(".parquet") for word in words.values()):
             return {key: word.removeprefix(DATASET_PREFIX) for key, word in words.items()}
-        from harness.study.images import prepare_images  # noqa: PLC0415  # imports the readers
 
         images = words.get("data") or words["evaluate_on"]
         labelled = words.get("evaluate_on")
@@ -115,3 +130,66 @@ def _needs_import(reference: str) -> bool:
     if reference in ENCODER_NAMES or (reference.startswith((TIMM_PREFIX, IMPORT_PREFIX)) and not is_path):
         return False
     return is_path or "/" in reference or bool(FILE_ENDINGS.search(reference)) or names_run(reference)
+
+
+class PreparedImages(NamedTuple):
+    """The datasets for pretraining and for evaluation."""
+
+    dataset: str
+    labelled: str | None
+
+
+def prepare_images(images: str, labelled: str | None, directory: Path, say: Say) -> PreparedImages:
+    """Prepare both sets of images; if they are the same, the test images are left out of the pretraining."""
+    register_custom_datasets(directory)
+    for source in filter(None, (images, labelled)):
+        if not (
+            os.path.isdir(source) or source.endswith(".parquet") or source.removeprefix(DATASET_PREFIX) in DATASETS
+        ):
+            remedy = "name a folder of images, parquet files, or a dataset that `harness prepare` lists"
+            raise DataError(f"there is no folder and no dataset {source}", remedy)
+    tested = _open_images(labelled, directory, say, no_labels=False) if labelled else None
+    if tested and not tested.classes:
+        raise DataError(
+            f"{labelled}: these images have no labels to evaluate on",
+            "put them in a folder for each class, name others with --evaluate-on, or evaluate nothing",
+        )
+    if tested and labelled and os.path.realpath(labelled) == os.path.realpath(images):
+        trained = tested
+    else:
+        trained = _open_images(images, directory, say, no_labels=True)
+    if tested and tested is not trained and (seen := tested.count_test_images_in(trained, "train+valid")):
+        problem = f"{seen} test images of {labelled} are also in {images}, so the encoder sees them, without labels"
+        print_notice(f"{problem}; name the same folder twice to leave them out")
+    return PreparedImages(trained.manifest.dataset, tested.manifest.dataset if tested else None)
+
+
+def _open_images(source: str, directory: Path, say: Say, no_labels: bool) -> Dataset:
+    """Open the dataset that a folder, a pattern of parquet files or a name stands for, after preparing it."""
+    from harness.data.preparation import prepare_command  # noqa: PLC0415  # imports the readers
+    from harness.data.storage.prepared_dataset import open_dataset  # noqa: PLC0415  # imports numpy
+
+    is_folder = os.path.isdir(source)
+    if not is_folder and (name := source.removeprefix(DATASET_PREFIX)) in DATASETS:
+        prepare_command.generate_missing_datasets([name], directory, say)
+        return open_dataset(name, directory)
+    options = prepare_command.PrepareOptions(
+        imagefolder=Path(source) if is_folder else None,
+        parquet=None if is_folder else [source],
+        longest_side=STORED_SIDE,
+        skip_broken=True,
+        no_labels=no_labels,
+    )
+    name = prepare_command.prepare_with_progress(_name_dataset(source), options, directory, say, may_rename=True)
+    if is_folder and name == _name_dataset(source):
+        remember_source(name, Path(source))
+    return open_dataset(name, directory)
+
+
+def _name_dataset(source: str) -> str:
+    """Return a name for the images of a folder or a pattern that no public dataset has."""
+    path = Path(os.path.abspath(source))
+    stem = path.name.removesuffix(".parquet") if os.path.exists(source) else path.parent.name
+    name = re.sub(r"[^A-Za-z0-9_.-]+", "-", stem).strip("_.-")[:60] or "images"
+    is_public = name.endswith(STAND_IN_SUFFIX) or (name in DATASETS and not DATASETS[name].is_custom)
+    return f"{name}-own" if is_public else name

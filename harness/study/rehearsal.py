@@ -13,6 +13,7 @@ from harness.core.errors import ConfigError
 from harness.core.lease import hold_lease
 from harness.core.text import Say, pluralize
 from harness.execution.context import KILLED_FILE
+from harness.launch.estimate import plan_runs
 from harness.launch.gpus import ClusterGpus, RehearsedRuns
 from harness.launch.plan import Plan
 from harness.launch.progress import describe_notes, run_title
@@ -21,7 +22,6 @@ from harness.reporting.table import build_table
 from harness.reporting.table_files import write_table
 from harness.specs.encoders import find_import_key
 from harness.study.datasets import ensure_datasets
-from harness.study.plans import plan_runs
 from harness.study.report import report_folder
 from harness.study.running import check_custom_methods, describe_failures
 from harness.study.selection import Selection

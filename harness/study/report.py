@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from harness.config.expanded_table import ExpandedTable
+from harness.config.saving import experiment_folder, is_superseded
 from harness.config.site_settings import home_folder
 from harness.core.errors import UserError
 from harness.core.paths import output_root
@@ -25,7 +26,6 @@ from harness.reporting.table_files import NOTES_SUFFIX, write_table
 from harness.reporting.text_table import format_our_number, format_paper_number
 from harness.reporting.winners import resolve_best_baseline
 from harness.study.datasets import join_commands
-from harness.study.saving import experiment_folder, is_superseded
 from harness.study.selection import Selection, list_requested_cells
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import Results

@@ -15,6 +15,16 @@ from harness.core.paths import display_path
 from harness.core.text import Say, format_duration, print_notice
 from harness.execution.run_log import log_path
 from harness.launch.driver import Outcome
+from harness.launch.estimate import (
+    advise_on_stand_ins,
+    announce_work,
+    count_finished,
+    format_hours,
+    plan_runs,
+    price_on_machine,
+    suggest_bfloat16,
+    warn_of_outdated_runs,
+)
 from harness.launch.gpus import find_local_machine
 from harness.launch.machines import Machine
 from harness.launch.plan import Plan, PlannedRun, read_status, retire_lost_candidates, total_device_hours
@@ -25,16 +35,6 @@ from harness.reporting.markdown import render_markdown
 from harness.reporting.table_files import write_table
 from harness.specs.pretraining import PretrainSpec
 from harness.study.datasets import ensure_datasets, table10_datasets
-from harness.study.plans import (
-    advise_on_stand_ins,
-    announce_work,
-    count_finished,
-    format_hours,
-    plan_runs,
-    price_on_machine,
-    suggest_bfloat16,
-    warn_of_outdated_runs,
-)
 from harness.study.report import build_tables, find_folders
 from harness.study.selection import Selection
 from harness.study.sync import BackgroundSync

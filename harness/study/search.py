@@ -12,8 +12,8 @@ from typing import Any
 
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import Experiment, name_best
-from harness.config.experiment_files import short_name
 from harness.config.labels import lower_heading, title_row, title_settings
+from harness.config.names import short_name
 from harness.config.search import SearchConfig, SearchRange, parse_search_space
 from harness.core.errors import ConfigError
 from harness.core.text import join_words, pluralize

@@ -1,16 +1,26 @@
-"""Find the experiments and figures that targets and modifiers stand for. No name is looked up after this."""
+"""Find the experiments and figures that targets and modifiers stand for. No name is looked up after this.
+
+A queued job gets a copy of the request, so that it runs the same whenever it starts or is requeued.
+"""
 
 from __future__ import annotations
 
 import fnmatch
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, replace
+import json
+import os
+import shutil
+import time
+import uuid
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass, replace
 from functools import cached_property
+from pathlib import Path
 from typing import Any
 
 from harness.config.cells import BEST_CELL, UNTRAINED_CELL, is_before_training
 from harness.config.custom_rows import list_cells_of
-from harness.config.encoder_descriptions import read_description
+from harness.config.encoders import read_description
 from harness.config.expand import declared_cell_ids, expand_experiment
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import (
@@ -20,14 +30,33 @@ from harness.config.experiment import (
     find_base,
     find_experiment,
     find_recipe,
+    is_method_file,
+    read_experiment,
     read_table,
     saved_names,
     table_ids,
 )
-from harness.config.experiment_files import PAPER_PROFILE, experiment_file_names, is_file_name, map_values, short_name
-from harness.config.names import IMPORT_PREFIX
+from harness.config.modifiers import (
+    Reference,
+    choose_probe,
+    modify_experiment,
+    parse_modifiers,
+    to_plain,
+)
+from harness.config.names import (
+    IMPORT_PREFIX,
+    PAPER_PROFILE,
+    experiment_file_names,
+    is_file_name,
+    map_values,
+    read_experiment_file,
+    short_name,
+)
+from harness.config.saving import FileCopies, warn_of_changed_files
 from harness.core.errors import ConfigError
-from harness.core.from_dict import unknown_name_message
+from harness.core.files import read_file, write_json
+from harness.core.from_dict import from_dict, unknown_name_message
+from harness.core.paths import definitions_root, use_definitions
 from harness.core.text import join_words, pluralize, print_notice
 from harness.reporting.baseline import match_baseline_rows
 from harness.reporting.figures.papers import FIGURES, PaperFigure
@@ -37,19 +66,14 @@ from harness.reporting.layouts.table_layout import TableLayout
 from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining_checks import ENCODER_NAMES
-from harness.study.definitions import Source
-from harness.study.encoders import warn_if_source_changed
 from harness.study.inputs import Importer
-from harness.study.modifiers import (
-    Reference,
-    modify_experiment,
-    parse_modifiers,
-    read_target_file,
-    to_plain,
-)
-from harness.study.saving import warn_of_changed_files
+from harness.study.references import warn_if_source_changed
+from harness.study.sharing import Source
 
 Target = Reference | Experiment
+
+JOBS_FOLDER = "jobs"  # in HARNESS_HOME
+JOB_FILE = "job.json"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -293,7 +317,7 @@ def read_targets(
         elif name := next((name for name in (target, f"table{target}") if name in custom), None):
             found.append(source.unpack(name) if source and name in source.definitions else find_experiment(name))
         elif is_file_name(target):
-            found.append(read_target_file(target, importer))
+            found.append(_read_target_file(target, importer))
         elif target in experiment_file_names("recipes"):
             found.append(Experiment(recipe=target))
         elif target.startswith("figure"):
@@ -308,6 +332,26 @@ def read_targets(
         figures = [one for one in figures if FIGURES[one].cells.keys().isdisjoint(left_out)]
     distinct = [one for number, one in enumerate(found) if one not in found[:number]]
     return distinct, list(dict.fromkeys(figures)), "tables" in named and not exclusions
+
+
+def _read_target_file(path: str, importer: Importer) -> Experiment:
+    """Return the experiment in a YAML file, or one that trains the recipe in this file."""
+    if is_method_file(path):
+        raise ConfigError(f"{path} is no target", "name it with --method or --encoder")
+    *_, root = documents = [read_experiment_file("recipes", path)]
+    while is_file_name(base := root.data.get("extends")) and all(str(one.path) != base for one in documents):
+        documents.append(root := read_experiment_file("recipes", str(base), root.where("extends")))
+    if root.data.keys() & {"recipe_version", "objective"} or base in experiment_file_names("recipes"):
+        return Experiment(recipe=os.path.abspath(path))
+    if not root.data.keys() & {"extends", "recipe", "methods", "encoders", "cells"}:
+        raise root.error(
+            "", "is no experiment and no recipe; it needs `recipe`, `methods`, `encoders`, `cells` or `extends`"
+        )
+    experiment = read_experiment(Path(path))
+    if not experiment.files:  # an earlier definition of a saved experiment, whose inputs were imported then
+        return experiment
+    imported = importer.import_inputs(asdict(replace(experiment, origins={})))
+    return choose_probe(replace(from_dict(Experiment, imported), origins=experiment.origins))
 
 
 def _read_papers_table(table: str) -> Experiment:
@@ -454,3 +498,41 @@ def _refuse_equal_cells(expansion: ExpandedTable) -> None:
                 place = "grid" if experiment.grid else "paired"
             problem = f"{first} and {cell.name} are the same run at the profile {expansion.profile}"
             raise experiment.error(place, f"{problem}; leave one out, or list the combinations with --paired")
+
+
+@dataclass(frozen=True)
+class Job:
+    """The arguments of the `Study` that a job runs."""
+
+    request: Request
+    profile: str
+    cells: tuple[str, ...]
+
+
+def write_job(selection: Selection, home: Path) -> Path:
+    """Write the folder of a new job, and return it."""
+    folder = home / JOBS_FOLDER / f"{time.strftime('%Y%m%d-%H%M%S')}-{uuid.uuid4().hex[:4]}"
+    copies = FileCopies()
+    experiments = tuple(copies.refer_to_copies(one, folder) for one in selection.request.experiments)
+    job = Job(replace(selection.request, experiments=experiments), selection.profile, selection.patterns)
+    copies.write(folder)
+    for name in ("experiments", "tables"):
+        shutil.copytree(
+            definitions_root() / name,
+            folder / name,
+            ignore=shutil.ignore_patterns("built"),
+            copy_function=shutil.copyfile,
+        )
+    write_json(folder / JOB_FILE, asdict(job))
+    return folder
+
+
+@contextmanager
+def open_job(folder: Path) -> Iterator[Job]:
+    """Yield the job in a folder; until the `with` block ends, its recipes, profiles and tables are used."""
+    try:
+        job = from_dict(Job, json.loads(read_file(folder / JOB_FILE)))
+    except (FileNotFoundError, NotADirectoryError, ValueError) as error:
+        raise ConfigError(f"--job: {folder} holds no job ({error})", "submit the command again") from None
+    with use_definitions(folder):
+        yield job

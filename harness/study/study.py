@@ -7,13 +7,23 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import cached_property, partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Unpack
 
 from harness.config.cells import BEST_CELL
 from harness.config.expanded_table import ExpandedTable, describe_size_differences
 from harness.config.experiment import Experiment
-from harness.config.experiment_files import is_file_name
 from harness.config.layered_config import assume_splits
+from harness.config.modifiers import Modifiers, Reference
+from harness.config.names import is_file_name
+from harness.config.saving import (
+    FileCopies,
+    describe_saving,
+    experiment_folder,
+    is_superseded,
+    list_changes,
+    save_experiment,
+)
 from harness.config.site_settings import data_folder, experiments_folder
 from harness.core.custom_code import refuse_breakpoints
 from harness.core.errors import ConfigError
@@ -22,6 +32,15 @@ from harness.core.paths import display_path, hide_working_folder
 from harness.core.text import Say, print_line, print_notice
 from harness.launch.cost import find_gpu
 from harness.launch.doctor.findings import Finding
+from harness.launch.estimate import (
+    Estimate,
+    advise_on_stand_ins,
+    plan_runs,
+    price_on_machine,
+    warn_of_changed_code,
+    warn_of_other_results,
+    warn_of_outdated_runs,
+)
 from harness.launch.gpus import ClusterGpus, check_no_bfloat16, predict_resources
 from harness.launch.plan import Plan
 from harness.launch.progress import RunSnapshot, read_snapshots
@@ -31,21 +50,9 @@ from harness.reporting.frame import tabulate_curves, tabulate_with_settings
 from harness.reporting.layouts.protocol_tables import IMAGE_COUNT_TABLE
 from harness.reporting.winners import resolve_best_baseline
 from harness.specs.datasets import register_custom_datasets
-from harness.study.addresses import find_best_cell
 from harness.study.datasets import find_absent_datasets, inspect_datasets, warn_of_missing_datasets
-from harness.study.definitions import Source
-from harness.study.encoders import NotImportedError
 from harness.study.inputs import Importer
-from harness.study.modifiers import Modifiers, Reference
-from harness.study.plans import (
-    Estimate,
-    advise_on_stand_ins,
-    plan_runs,
-    price_on_machine,
-    warn_of_changed_code,
-    warn_of_other_results,
-    warn_of_outdated_runs,
-)
+from harness.study.references import NotImportedError, find_best_cell
 from harness.study.rehearsal import Rehearsal, rehearse_runs
 from harness.study.report import (
     Report,
@@ -56,9 +63,9 @@ from harness.study.report import (
     write_report,
 )
 from harness.study.running import check_custom_methods, execute_missing, plan_execution, retire_changed_runs
-from harness.study.saving import FileCopies, describe_saving, is_superseded, list_changes, save_experiment
 from harness.study.search import declare_best, describe_later_runs, describe_winners
 from harness.study.selection import Request, Selection, Target, select_experiments, select_request
+from harness.study.sharing import Source
 from harness.study.sync import fetch_results, send_files, sync_results
 from harness.tracking.results import Results, read_results
 from harness.tracking.run_index import add_to_index
@@ -368,7 +375,7 @@ class Study:
             if experiment.is_packaged or (only_named and not is_named):
                 continue
             line = describe_saving(experiment)
-            if earlier := save_experiment(experiment, expansion):
+            if earlier := _save(experiment, expansion):
                 runs = [run for run in plan.runs if expansion.table in run.tables]
                 new = sum(run.status == "missing" for run in runs)
                 line += f": {new} of {len(runs)} runs are new; the earlier definition is {display_path(earlier)}"
@@ -388,9 +395,16 @@ class Study:
             self._selection = self.selection.with_experiment(best)
             (expansion,) = (one for one in self.selection.expansions if one.table == best.id)
             if list_changes(search) is not None and not is_superseded(search):  # another command may have its name
-                save_experiment(best, expansion)
+                _save(best, expansion)
             self._say(describe_winners(expansion))
         return bool(searches)
+
+
+def _save(experiment: Experiment, expansion: ExpandedTable) -> Path | None:
+    """Save an experiment, check the folder of its tables, and return the file of its earlier definition."""
+    earlier = save_experiment(experiment, expansion)
+    check_tables_writable(experiment_folder(experiment, expansion.profile))
+    return earlier
 
 
 def _running_progress(plan: Plan, site: Site) -> dict[str, float]:

@@ -13,14 +13,14 @@ from harness.config.expand import expand_experiment
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import find_experiment
 from harness.config.names import EXPERIMENT_FILE
+from harness.config.saving import experiment_folder, is_superseded
 from harness.core.errors import ConfigError
 from harness.core.files import list_folder, shared_path_exists
 from harness.core.paths import display_path
 from harness.core.text import pluralize, print_notice
 from harness.launch.plan import Plan
 from harness.launch.site import Site
-from harness.study.definitions import pack_definitions
-from harness.study.saving import experiment_folder, is_superseded
+from harness.study.sharing import pack_definitions
 from harness.tracking.record import FINISHED_STATES
 from harness.tracking.results import DEFINITION_FILE, Copy, Results, TrackingError, read_results
 from harness.tracking.run_index import list_keys, list_seeds, read_all_indexes

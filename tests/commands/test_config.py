@@ -8,7 +8,7 @@ import pytest
 import yaml
 
 from harness.cli import main
-from harness.config.experiment_files import experiment_file_names
+from harness.config.names import experiment_file_names
 from harness.specs.run_key import flatten_settings
 
 RECIPE = "byol_r50_300ep"

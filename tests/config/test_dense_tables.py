@@ -10,7 +10,7 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment_files import profile_names
+from harness.config.names import profile_names
 from harness.core.errors import ConfigError
 from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import DATASETS

@@ -11,11 +11,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from harness.config.cells import DeclaredCell, list_rows
+from harness.config.cells import DeclaredCell, list_rows, vary_rows
 from harness.config.experiment import Experiment, format_yaml, read_experiment
-from harness.config.grid import vary_rows
+from harness.config.modifiers import modify_experiment, parse_modifiers
 from harness.core.errors import ConfigError
-from harness.study.modifiers import modify_experiment, parse_modifiers
 
 VALUES = st.one_of(
     st.lists(st.floats(1e-6, 1e6), min_size=1, max_size=4, unique=True),

@@ -9,7 +9,7 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.config.experiment_files import experiment_file_names
+from harness.config.names import experiment_file_names
 from harness.specs.pretraining import PretrainSpec
 from harness.study.study import Study
 from tests.support import CHECKOUT

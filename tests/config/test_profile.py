@@ -8,7 +8,7 @@ import pytest
 
 from harness.config.cells import UNTRAINED_CELL
 from harness.config.expand import expand_table
-from harness.config.experiment_files import profile_names
+from harness.config.names import profile_names
 from harness.config.profile import read_profile
 from harness.core.errors import ConfigError
 from tests.support import CHECKOUT

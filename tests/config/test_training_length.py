@@ -12,8 +12,8 @@ import yaml
 
 from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import Experiment
-from harness.config.experiment_files import read_experiment_file
 from harness.config.layered_config import LayeredConfig
+from harness.config.names import read_experiment_file
 from harness.config.profile import SettingConversion
 from harness.config.training_length import follow_training_length
 from harness.reporting.layouts.experiment_layout import build_layout

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from harness.config.expand import declared_cell_ids, expand_table
-from harness.config.experiment_files import profile_names
+from harness.config.names import profile_names
 from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
 from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.choice import ChoiceSpec

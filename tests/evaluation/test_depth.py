@@ -16,7 +16,7 @@ from torch import Tensor
 from torch.optim.lr_scheduler import CosineAnnealingLR
 
 from harness.config.expand import expand_table
-from harness.config.experiment_files import profile_names
+from harness.config.names import profile_names
 from harness.data.loading.dense import DenseLoader, DepthBatch, DepthTestTransform
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton

@@ -11,7 +11,7 @@ import torch.distributed as dist
 
 from harness.config.expand import expand_table
 from harness.config.experiment import table_ids
-from harness.config.experiment_files import profile_names
+from harness.config.names import profile_names
 from harness.config.profile import read_profile
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.online_knn import build_online_knn, max_online_images

@@ -16,7 +16,7 @@ import torchvision
 from safetensors.torch import save_file
 
 from harness.config.expand import expand_table
-from harness.config.experiment_files import read_experiment_file
+from harness.config.names import read_experiment_file
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder

@@ -17,8 +17,8 @@ from safetensors.torch import load_file, save_file
 from torch import Tensor
 from torchvision.transforms.functional import normalize
 
-from harness.config.encoder_descriptions import read_description
-from harness.config.experiment_files import experiment_file_names
+from harness.config.encoders import read_description
+from harness.config.names import experiment_file_names
 from harness.core.errors import ConfigError, DataError
 from harness.execution.encoders import build_encoder, load_encoder
 from harness.interop.exporting import export_encoder

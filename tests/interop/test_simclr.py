@@ -18,7 +18,7 @@ from torch import Tensor
 from torchvision.transforms.v2 import functional as F
 
 from harness.cli import main
-from harness.config.encoder_descriptions import read_description
+from harness.config.encoders import read_description
 from harness.core.errors import ConfigError
 from harness.execution.encoders import load_encoder
 from harness.interop.conventions import EncoderConventions, Padding

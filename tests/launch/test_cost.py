@@ -17,7 +17,7 @@ from torch.utils.flop_counter import FlopCounterMode
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
-from harness.config.experiment_files import profile_names
+from harness.config.names import profile_names
 from harness.core.from_dict import from_dict
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.config.experiment_files import profile_names
+from harness.config.names import profile_names
 from harness.config.profile import read_profile
 from harness.core.errors import ConfigError
 from harness.core.paths import project_root

@@ -310,7 +310,7 @@ def test_a_plan_without_ffcv_needs_more_cores_and_says_why(
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
     cores = []
     for installed in ({"ffcv": True}, {}):
-        monkeypatch.setattr("harness.study.plans.find_spec", installed.get)
+        monkeypatch.setattr("harness.launch.estimate.find_spec", installed.get)
         assert main(["plan", "5b", "--profile", "imagenet", "--seeds", "1", "--gpu", "h100", "--details"]) == 0
         printed = capsys.readouterr().out
         assert ("FFCV" in printed) == (not installed)

@@ -8,11 +8,11 @@ import pytest
 
 from harness.config.expand import expand_table
 from harness.config.rehearsal import shorten_for_rehearsal
+from harness.launch.estimate import plan_runs
 from harness.launch.gpus import Resources
 from harness.launch.plan import PlannedRun
 from harness.launch.rehearse import assign_images, describe_duration
 from harness.launch.site import Site
-from harness.study.plans import plan_runs
 
 
 @pytest.fixture

@@ -16,7 +16,7 @@ from harness.config.experiment import EXPERIMENT_FILE, CellEntry, Experiment, fo
 from harness.config.method_file import read_method
 from harness.core.errors import ConfigError
 from harness.specs.datasets import DATASETS
-from harness.study.definitions import Source
+from harness.study.sharing import Source
 from harness.study.study import Study
 from harness.tracking.results_file import FORMAT_VERSION, _export_definition
 

@@ -18,7 +18,7 @@ from harness.config.site_settings import SITE_VARIABLES, home_folder
 from harness.core import paths
 from harness.core.errors import ConfigError
 from harness.data.raw_files.synthetic import write_file
-from harness.study.encoders import resolve_encoder
+from harness.study.references import resolve_encoder
 from tests.support import copy_declarations
 from tests.support.foreign_encoders import PYTHON_ENCODER, write_python_encoder
 from tests.support.yaml_files import edit_yaml

@@ -15,7 +15,7 @@ from hypothesis import strategies as st
 
 from harness.config.expand import expand_table
 from harness.config.experiment import table_ids
-from harness.config.experiment_files import profile_names
+from harness.config.names import profile_names
 from harness.core.from_dict import from_dict
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import ObjectiveSpec, PretrainSpec

@@ -13,8 +13,8 @@ from harness.cli import main
 from harness.data.raw_files.synthetic import write_file
 from harness.launch.site import read_site
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
-from harness.study.definitions import Source
 from harness.study.report import build_tables
+from harness.study.sharing import Source
 from harness.study.study import Study
 from harness.tracking.results import Results
 from harness.tracking.results_file import ResultsFile, write_results_file

@@ -13,12 +13,12 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.experiment import Experiment
+from harness.config.modifiers import modify_experiment
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.site import read_site
 from harness.specs.encoders import ImportedEncoderSpec
-from harness.study import encoders
-from harness.study.modifiers import modify_experiment
+from harness.study import references
 from harness.study.report import Report
 from harness.study.study import Study
 from harness.tracking.record import Record
@@ -125,7 +125,7 @@ def test_a_missing_file_is_reported_before_any_download(
     own_checkout: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Check that nobody waits for a model of the hub only to hear of a typing mistake in the next word."""
-    monkeypatch.setattr(encoders, "fetch_model", lambda *_: pytest.fail("a model was fetched"))
+    monkeypatch.setattr(references, "fetch_model", lambda *_: pytest.fail("a model was fetched"))
     assert main(["evaluate", "timm/resnet50.tv_in1k", "runs/mine.ckpt"]) == 2
     assert "there is no file and no encoder 'runs/mine.ckpt'" in capsys.readouterr().err
 

@@ -16,6 +16,7 @@ import harness
 from harness.cli import main, parse_arguments
 from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import saved_names
+from harness.config.saving import save_experiment
 from harness.data.preparation import inventory
 from harness.launch.plan import Plan
 from harness.launch.site import read_site
@@ -23,7 +24,6 @@ from harness.reporting import paper
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.study import running
 from harness.study.report import report_folder
-from harness.study.saving import save_experiment
 from harness.study.study import Study
 from harness.tracking.record import Record
 from tests.support import CHECKOUT, GOLDEN_FOLDER

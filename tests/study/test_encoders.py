@@ -19,11 +19,11 @@ from torchvision.transforms.functional import normalize
 
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.config.experiment_files import experiment_file_names
+from harness.config.names import experiment_file_names
 from harness.execution.encoders import load_encoder
 from harness.launch.site import read_site
 from harness.models.resnet import ResNet
-from harness.study.encoders import resolve_encoder
+from harness.study.references import resolve_encoder
 from harness.tracking.spec_file import write_spec
 from harness.training.checkpoint import save_encoder
 from tests.support.foreign_encoders import IMAGENET, write_timm_folder
@@ -71,7 +71,7 @@ def test_a_model_of_the_hub_is_fetched_once(fetched: list[str], own_checkout: Pa
     assert all(path.is_relative_to(read_site().home) for path in set(own_checkout.rglob("*")) - before)
     assert [path.parent.name for path in read_site().home.rglob("*.safetensors")] == [first.key]
     again = (
-        "import sys; from harness.study.encoders import resolve_encoder as r;"
+        "import sys; from harness.study.references import resolve_encoder as r;"
         "print(r('timm/tiny', 'laptop').key, *{'torch', 'huggingface_hub'} & set(sys.modules))"
     )
     assert subprocess.check_output([sys.executable, "-c", again], text=True).strip() == first.key

@@ -23,8 +23,8 @@ from harness.launch.site import read_site
 from harness.methods.catalogue import build_method
 from harness.specs.datasets import DATASETS
 from harness.specs.logistic import RegularisationRange
-from harness.study.definitions import pack_definitions
-from harness.study.encoders import resolve_encoder
+from harness.study.references import resolve_encoder
+from harness.study.sharing import pack_definitions
 from harness.study.study import Study
 from harness.tracking.results import read_results
 from harness.tracking.results_file import write_results_file

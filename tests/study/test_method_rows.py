@@ -17,6 +17,7 @@ import harness
 from harness.cli import main, parse_arguments
 from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import saved_names
+from harness.config.saving import save_experiment
 from harness.core.custom_code import hash_code
 from harness.core.errors import ConfigError
 from harness.launch.site import read_site
@@ -24,10 +25,9 @@ from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.markdown import render_markdown
 from harness.reporting.table import build_table
 from harness.specs.pretraining import PretrainSpec
-from harness.study.definitions import unpack_definition
 from harness.study.report import report_folder
-from harness.study.saving import save_experiment
 from harness.study.selection import Selection
+from harness.study.sharing import unpack_definition
 from harness.study.study import Study
 from harness.tracking.record import Record
 from harness.tracking.results import Results

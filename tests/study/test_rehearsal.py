@@ -11,7 +11,7 @@ from harness.config.rehearsal import shorten_for_rehearsal
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.site import read_site
-from harness.study import encoders, rehearsal
+from harness.study import references, rehearsal
 from harness.study.study import Study
 from harness.tracking.spec_file import write_spec
 from tests.support.foreign_encoders import IMAGE_SIZE, write_timm_folder, write_transformers_folder
@@ -35,7 +35,7 @@ def test_classification_takes_a_foreign_encoder(
 ) -> None:
     """Check the way from a library's folder to test results, in the home of a rehearsal and at the encoder's size."""
     write_folder(own_checkout / "theirs", family)
-    name, real = encoders.resolve_encoder(str(own_checkout / "theirs"), "laptop").name, read_site()
+    name, real = references.resolve_encoder(str(own_checkout / "theirs"), "laptop").name, read_site()
     context = RunContext(runs=str(real.rehearsal.runs.path), data=str(data), commit="test")
     for evaluation in evaluations:
         study = Study(encoder=name, evaluate=evaluation, set={"evaluate.data.dataset": "digits"})

@@ -17,7 +17,7 @@ from PIL import Image
 import harness
 from harness.cli import main
 from harness.config.experiment import saved_names
-from harness.config.experiment_files import profile_names
+from harness.config.names import profile_names
 from harness.core.text import Say
 from harness.launch.gpus import ClusterGpus
 from harness.launch.plan import Plan, make_plan
@@ -27,7 +27,7 @@ from harness.reporting.table_files import render_csv
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.study.export import export_results
+from harness.study.sharing import export_results
 from harness.study.study import Study
 from harness.tracking.record import Record
 from tests.support import CHECKOUT, GOLDEN_FOLDER
@@ -78,7 +78,7 @@ def test_every_verb_takes_every_target(verb: str, target: str, monkeypatch: pyte
     outcome = SimpleNamespace(statuses={}, errors={}, gpus=ClusterGpus(0))
     monkeypatch.setattr("harness.launch.tune.execute_plan", execute := Mock(return_value=outcome))
     monkeypatch.setattr("harness.launch.doctor.checks.check_nodes", lambda *_: [])
-    monkeypatch.setattr("harness.study.plans.make_plan", planned := Mock(wraps=make_plan))
+    monkeypatch.setattr("harness.launch.estimate.make_plan", planned := Mock(wraps=make_plan))
 
     assert main([verb, target, "--set", "schedule.epochs=7", "--seeds", "1"]) == 0
     (expansion,) = planned.call_args.args[0]

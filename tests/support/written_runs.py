@@ -6,9 +6,9 @@ from collections.abc import Iterable, Sequence
 from typing import Any
 
 from harness.config.expanded_table import ExpandedTable
+from harness.config.saving import save_experiment
 from harness.specs.base import Spec
 from harness.specs.run_key import run_key, to_json_value
-from harness.study.saving import save_experiment
 from harness.study.study import Study
 from harness.tracking.record import Record, RunState
 from harness.tracking.run_index import add_to_index

@@ -21,8 +21,8 @@ from mlflow.entities import Run
 import harness
 from harness.cli import main
 from harness.config.expand import expand_experiment
+from harness.config.saving import save_experiment
 from harness.launch.site import Site, read_site
-from harness.study.saving import save_experiment
 from harness.study.sync import BackgroundSync
 from harness.tracking.mlflow import Mlflow
 from harness.tracking.record import RunState

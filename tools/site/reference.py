@@ -15,13 +15,13 @@ import harness.methods
 from harness.cli import VERB_GROUPS, add_verb_arguments
 from harness.commands.config import read_settings
 from harness.config.experiment import EVALUATION_PREFIX, Experiment
-from harness.config.experiment_files import PAPER_PROFILE
+from harness.config.names import PAPER_PROFILE
 from harness.core.paths import project_root
 
 EXAMPLE_RECIPE = "byol_r50_300ep"
 # the classes that public functions return, and those of their members that are meant for users
 RETURNED_CLASSES = {
-    "harness.study.plans.Estimate": "device_hours, wall_hours, first_table_hours, notes",
+    "harness.launch.estimate.Estimate": "device_hours, wall_hours, first_table_hours, notes",
 }
 
 

@@ -9,11 +9,10 @@ from dataclasses import replace
 from typing import TYPE_CHECKING
 
 from harness.config.cells import UNTRAINED_CELL, is_before_training
-from harness.config.encoder_descriptions import read_description
+from harness.config.encoders import read_description
 from harness.config.expand import declared_cell_ids
 from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_training
 from harness.config.experiment import EVALUATION_PREFIX, Experiment, find_base, read_table
-from harness.config.experiment_files import short_name
 from harness.config.labels import (
     METHOD_COLUMN,
     describe_values,
@@ -22,6 +21,7 @@ from harness.config.labels import (
     title_settings,
     value_to_label,
 )
+from harness.config.names import short_name
 from harness.config.profile import LENGTH_RULES
 from harness.core.from_dict import unknown_name_message
 from harness.core.text import join_words

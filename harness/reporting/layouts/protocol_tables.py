@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field, fields
 
 from harness.config.expand import expand_table
-from harness.config.experiment_files import PAPER_PROFILE
+from harness.config.names import PAPER_PROFILE
 from harness.specs.views import ViewSpec
 
 ProtocolNumbers = dict[tuple[str, str], float]  # our numbers, by cell and metric

@@ -18,7 +18,7 @@ from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.site import Site, read_site
 from harness.specs.datasets import DATASETS, ORIGINALS, REAL_DATASETS
-from harness.study.definitions import pack_definitions
+from harness.study.sharing import pack_definitions
 from harness.study.study import Study
 from harness.tracking.results import read_results
 from harness.tracking.results_file import write_results_file

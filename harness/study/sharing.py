@@ -1,4 +1,4 @@
-"""Pack saved experiments for results files and MLflow, and read them from there.
+"""Export results with the definitions of their experiments, and read both from a results file or from MLflow.
 
 What leaves the machine holds settings and hashes, but never code: a description takes the place of a method's file.
 """
@@ -12,11 +12,11 @@ import shutil
 import tempfile
 import weakref
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
-from harness.config.backbone_settings import ENCODER
-from harness.config.encoder_descriptions import read_description
+from harness.config.encoders import ENCODER, read_description
 from harness.config.experiment import (
     ENCODER_KEYS,
     Experiment,
@@ -25,27 +25,54 @@ from harness.config.experiment import (
     read_experiment,
     read_saved,
     read_saved_datasets,
+    saved_names,
 )
-from harness.config.experiment_files import FILE_KEYS, experiment_file_names, map_values, read_experiment_file
 from harness.config.method_file import DESCRIPTION_SUFFIX, read_method
-from harness.config.names import EXPERIMENT_FILE, IMPORT_PREFIX
+from harness.config.names import (
+    EXPERIMENT_FILE,
+    FILE_KEYS,
+    IMPORT_PREFIX,
+    experiment_file_names,
+    map_values,
+    read_experiment_file,
+)
+from harness.config.saving import FileCopies
 from harness.config.site_settings import experiments_folder, home_folder
 from harness.core.errors import ConfigError
 from harness.core.files import write_user_file
 from harness.core.from_dict import from_dict
 from harness.core.text import escape_controls, mask_secrets, print_notice
 from harness.data.storage.dataset_names import CUSTOM_NAME_PATTERN
+from harness.launch.site import read_site
 from harness.specs.datasets import DATASETS, DatasetFacts
 from harness.specs.pretraining_checks import ENCODER_NAMES
-from harness.study.saving import FileCopies
+from harness.tracking.git_commit import current_commit
 from harness.tracking.inputs import find_usual_splits
-from harness.tracking.results import Results
-from harness.tracking.results_file import ResultsFile
+from harness.tracking.record import RecordError
+from harness.tracking.results import Results, read_results
+from harness.tracking.results_file import ResultsFile, write_results_file
 from harness.tracking.sqlite_file import SQLITE_PREFIX
 
 _OWNER = re.compile(r"#([^#/:]+)$")  # at the end of MLflow's address
 _COPY = re.compile(r"files/[0-9a-f]{16}/[^/\0]{1,200}\.(json|ya?ml)")
 _NAMED_FILE = re.compile(r"(.+\.(?:ya?ml|py))(\.[^.]*)?")  # the name of any part may follow that of a file of views
+
+
+def export_results(file: Path) -> int:
+    """Write all runs of the home to one file, with the definitions of custom experiments; return their number."""
+    site = read_site()
+    if not (keys := site.runs.keys()):
+        raise ConfigError(f"{site.home} has no runs to export", "set HARNESS_HOME to the home that has them")
+    definitions = pack_definitions(saved_names())
+    results = read_results(site.runs, keys, warn=print_notice)
+    for key in (key for key in keys if results.record(key) is None):
+        with suppress(RecordError):  # damage has been warned of, and would never pass
+            if site.runs.read(key):
+                raise ConfigError(f"the record of {key} could not be read, so nothing was exported", "try again")
+    try:
+        return write_results_file(file, results, keys, current_commit(), definitions)
+    except OSError as error:
+        raise ConfigError(f"{file} cannot be written ({error.strerror})", "name another file") from None
 
 
 @dataclass(frozen=True)

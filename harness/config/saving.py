@@ -24,8 +24,7 @@ from harness.config.experiment import (
     name_best,
     read_experiment,
 )
-from harness.config.experiment_files import map_files, profile_names, read_experiment_file
-from harness.config.names import EXPERIMENT_FILE
+from harness.config.names import EXPERIMENT_FILE, map_files, profile_names, read_experiment_file
 from harness.config.site_settings import experiments_folder
 from harness.core.custom_code import hash_code, is_saved_copy, read_code
 from harness.core.errors import ConfigError
@@ -34,7 +33,6 @@ from harness.core.from_dict import from_dict
 from harness.core.lease import hold_lease
 from harness.core.paths import display_path
 from harness.core.text import join_words, print_notice
-from harness.launch.site import check_tables_writable
 from harness.specs.datasets import DATASETS
 
 REPORT_FOLDER = "report"  # takes the place of the profile if the runs are the same at every profile
@@ -159,7 +157,6 @@ def save_experiment(experiment: Experiment, expansion: ExpandedTable) -> Path | 
         copies.write(folder)
         _write_datasets(folder, expansion)
         _write_if_changed(folder / EXPERIMENT_FILE, definition)
-    check_tables_writable(experiment_folder(experiment, expansion.profile))
     return earlier
 
 

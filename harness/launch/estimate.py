@@ -9,7 +9,7 @@ from functools import cached_property
 from importlib.util import find_spec
 
 from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_conversions, describe_size_differences
-from harness.config.experiment_files import PAPER_PROFILE
+from harness.config.names import PAPER_PROFILE
 from harness.config.profile import PRECISION_VARIABLE, read_profile
 from harness.core.text import Say, format_bytes, format_rough_duration, pluralize, print_notice
 from harness.launch.cost import (

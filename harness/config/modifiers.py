@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import asdict, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, Literal, TypedDict
 
@@ -18,22 +18,18 @@ from harness.config.experiment import (
     check_experiment,
     check_experiment_name,
     find_recipe,
-    is_method_file,
-    read_experiment,
 )
-from harness.config.experiment_files import (
+from harness.config.names import (
     experiment_file_names,
     is_file_name,
     locate_files,
-    read_experiment_file,
     short_name,
 )
 from harness.config.search import parse_search_space
 from harness.config.site_settings import data_folder
 from harness.core.errors import ConfigError
-from harness.core.from_dict import from_dict, unknown_name_message
+from harness.core.from_dict import unknown_name_message
 from harness.specs.datasets import DATASETS, register_custom_datasets
-from harness.study.inputs import Importer
 
 _SEARCH_KEYS = ("over", "trials", "stop_early")
 _NAMES_LENGTH = 40  # if the names of several rows are longer, the name of their experiment only counts them
@@ -105,26 +101,6 @@ def parse_modifiers(modifiers: Mapping[str, Any]) -> dict[str, Any]:
     return dict(locate_files(changes, Path()))
 
 
-def read_target_file(path: str, importer: Importer) -> Experiment:
-    """Return the experiment in a YAML file, or one that trains the recipe in this file."""
-    if is_method_file(path):
-        raise ConfigError(f"{path} is no target", "name it with --method or --encoder")
-    *_, root = documents = [read_experiment_file("recipes", path)]
-    while is_file_name(base := root.data.get("extends")) and all(str(one.path) != base for one in documents):
-        documents.append(root := read_experiment_file("recipes", str(base), root.where("extends")))
-    if root.data.keys() & {"recipe_version", "objective"} or base in experiment_file_names("recipes"):
-        return Experiment(recipe=os.path.abspath(path))
-    if not root.data.keys() & {"extends", "recipe", "methods", "encoders", "cells"}:
-        raise root.error(
-            "", "is no experiment and no recipe; it needs `recipe`, `methods`, `encoders`, `cells` or `extends`"
-        )
-    experiment = read_experiment(Path(path))
-    if not experiment.files:  # an earlier definition of a saved experiment, whose inputs were imported then
-        return experiment
-    imported = importer.import_inputs(asdict(replace(experiment, origins={})))
-    return _choose_probe(replace(from_dict(Experiment, imported), origins=experiment.origins))
-
-
 def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experiment:
     """Return a target with the result of `parse_modifiers`, under its name if it is saved, and else a new one."""
     changes = dict(changes)
@@ -158,10 +134,10 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
         name = target.name if target.was_saved else _name_experiment(target, experiment)
         experiment = replace(experiment, name=changes.get("name") or name)
         check_experiment_name(experiment)
-    return _choose_probe(experiment) if changes.keys() & {"data", "evaluate_on"} else experiment
+    return choose_probe(experiment) if changes.keys() & {"data", "evaluate_on"} else experiment
 
 
-def _choose_probe(experiment: Experiment) -> Experiment:
+def choose_probe(experiment: Experiment) -> Experiment:
     """Give custom data the logistic probe, unless an evaluation is named; the paper's probe is tuned for ImageNet."""
     register_custom_datasets(data_folder())
     facts = DATASETS.get(experiment.evaluate_on or experiment.data or "")
