@@ -37,10 +37,9 @@ from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
 from harness.study import running, sync
-from harness.tracking.attempt import Attempt, begin_attempt
-from harness.tracking.record import Record
+from harness.tracking.attempts import Attempt, begin_attempt
+from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import read_results
-from harness.tracking.runs_folder import RunsFolder
 from harness.tracking.sqlite_file import find_sqlite_file
 from tests.support import CHECKOUT, copy_declarations, python_path
 from tests.support.checkout import Checkout, checkout_with_golden_home

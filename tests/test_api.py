@@ -29,8 +29,7 @@ from harness.execution import encoders
 from harness.launch.plan import Plan
 from harness.methods.catalogue import build_method
 from harness.specs.run_key import to_json_value
-from harness.tracking.runs_folder import STATE_FILE, RunsFolder
-from harness.tracking.spec_file import read_spec
+from harness.tracking.records import STATE_FILE, RunsFolder, read_spec
 from harness.training.checkpoint import LastState, save_last_state
 from harness.training.distributed import Ranks
 from tests.support import CHECKOUT

@@ -17,8 +17,7 @@ from harness.cli import VERBS, main, parse_arguments
 from harness.config.expand import expand_table
 from harness.config.experiment import table_ids
 from harness.specs.run_key import to_json_value
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import Record, RunsFolder
 from tests.support import CHECKOUT, copy_declarations, python_path
 
 

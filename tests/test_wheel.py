@@ -19,8 +19,8 @@ from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
 from harness.core.version import VERSION
-from harness.tracking import git_commit
-from harness.tracking.git_commit import current_commit
+from harness.tracking import code_version
+from harness.tracking.code_version import current_commit
 from tests.support import CHECKOUT, copy_declarations, python_path
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
 
@@ -76,7 +76,7 @@ def test_the_wheel_contains_the_current_files(source: Path, installed: Path, mon
     examples = {"examples" / file for file in files(source / "examples", "*.py")}
     assert files(package, "*.py") == files(source / "harness", "*.py") | examples
     head = subprocess.run([*GIT, "rev-parse", "HEAD"], cwd=source, capture_output=True, text=True, check=True).stdout
-    monkeypatch.setattr(git_commit, "PACKAGE_FOLDER", package)
+    monkeypatch.setattr(code_version, "PACKAGE_FOLDER", package)
     assert current_commit() == head.strip()
 
 

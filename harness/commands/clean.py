@@ -14,16 +14,18 @@ from harness.core.text import print_line, print_notice
 from harness.launch.site import Site, read_site
 from harness.study.references import resolve_cell, resolve_run_key
 from harness.study.sync import delete_rows, sync_home
-from harness.tracking.garbage_collection import (
+from harness.tracking.cleanup import (
+    WRITE_REMEDY,
     Garbage,
     driver_is_running,
     find_garbage,
     find_last_states,
     measure_garbage,
+    restore_runs,
+    retire_run,
 )
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 from harness.tracking.results import TrackingError
-from harness.tracking.retire import WRITE_REMEDY, restore_runs, retire_run
 from harness.tracking.run_index import list_keys, read_all_indexes
 
 KEY_START = re.compile("[0-9a-f]{6,}")  # a shorter word, such as `5b`, is more likely meant as a table

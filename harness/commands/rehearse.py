@@ -12,7 +12,7 @@ from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.core.text import pluralize, print_line
 from harness.launch.plan import Plan, PlannedRun
 from harness.launch.progress import run_title
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 
 
 def add_arguments(parser: ArgumentParser) -> None:

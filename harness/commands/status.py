@@ -14,7 +14,7 @@ from harness.core.text import escape_controls, print_line, print_notice
 from harness.execution.progress_file import read_progress
 from harness.launch.progress import count_runs, run_title
 from harness.launch.site import Site, read_site
-from harness.tracking.attempt import attempt_seems_over
+from harness.tracking.attempts import attempt_seems_over
 from harness.tracking.run_index import read_all_indexes
 
 

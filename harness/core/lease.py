@@ -1,7 +1,7 @@
 """Find out whether the process that works in a folder is still alive, from a lease file that this process renews.
 
 Because the clocks of machines differ, other processes watch whether the lease is renewed, instead of comparing its time
-with their own clock. A frozen process can be mistaken for a dead one; `harness.tracking.attempt` makes sure that such a
+with their own clock. A frozen process can be mistaken for a dead one; tracking/attempts.py makes sure that such a
 mistake costs time, but never a result.
 """
 

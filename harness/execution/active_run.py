@@ -14,7 +14,10 @@ from pathlib import Path
 
 import torch
 
+from harness.config.method_file import METHOD_COPY_NAME, read_method_copy
+from harness.core.custom_code import find_versions, list_packages
 from harness.core.devices import device_name, is_accelerator, peak_memory_bytes, reset_peak_memory
+from harness.core.errors import UserError
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.grid_edge import flag_grid_edge
 from harness.evaluation.seal import Seal
@@ -24,19 +27,17 @@ from harness.execution import caveats
 from harness.execution.compile_check import decide_compilation
 from harness.execution.compiled_runs import is_compiled
 from harness.execution.context import RunContext
-from harness.execution.dataset_check import check_dataset_unchanged, check_opened_dataset
-from harness.execution.local_copies import open_run_dataset
-from harness.execution.packages import list_package_versions
-from harness.execution.rehearsal import RehearsalObserver
-from harness.execution.run_observer import RunObserver, skip_takeover_check
-from harness.specs.base import RunSpec, find_encoder_key
-from harness.specs.run_key import to_json_value
-from harness.tracking.attempt import Attempt, begin_attempt
-from harness.tracking.code_digest import code_digest, remember_code
+from harness.execution.run_dataset import check_dataset_unchanged, check_opened_dataset, open_run_dataset
+from harness.execution.run_observer import RehearsalObserver, RunObserver, skip_takeover_check
+from harness.interop.backbones import define_backbone
+from harness.specs.base import EncoderSpec, RunSpec, Spec, find_encoder_key
+from harness.specs.encoders import find_backbone
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key, to_json_value
+from harness.tracking.attempts import Attempt, begin_attempt
+from harness.tracking.code_version import code_digest, remember_code
 from harness.tracking.inputs import output_digest, read_inputs
-from harness.tracking.record import CodeVersion, Record
-from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
-from harness.tracking.spec_file import read_spec
+from harness.tracking.records import NETWORK_FILE, CodeVersion, Record, RunsFolder, read_spec
 from harness.training import loop
 from harness.training.checkpoint import Checkpoints
 from harness.training.compilation import compile_networks
@@ -293,3 +294,23 @@ def assign_ranks(spec: RunSpec, context: RunContext) -> Ranks:
     if spec.statistics_batch is None:
         return Ranks.split(spec.update_batch, device, threads)
     return Ranks.join(spec.update_batch, spec.statistics_batch, device, threads, context.silent_rank_s)
+
+
+def list_package_versions(runs: RunsFolder, spec: Spec) -> list[str]:
+    """Return texts such as `einops==0.8.0`; none for a built-in method with one of our ResNets."""
+    try:
+        modules = _list_modules(runs, spec)
+    except (FileNotFoundError, UserError):  # the run needs the same files, and records why it fails
+        return []
+    return [f"{name}=={version}" for name, version in find_versions(frozenset(modules)).items()]
+
+
+def _list_modules(runs: RunsFolder, spec: Spec) -> set[str]:
+    modules = set[str]()
+    if isinstance(spec, PretrainSpec) and (method := spec.objective.method):
+        modules = list_packages(read_method_copy(runs.run_folder(run_key(spec)) / METHOD_COPY_NAME, method.sha256))
+    encoder = read_spec(runs, encoder_key) if (encoder_key := find_encoder_key(spec)) else spec
+    if isinstance(encoder, EncoderSpec) and (backbone := find_backbone(encoder)):
+        library = backbone.imported.library if backbone.imported else "timm"
+        modules |= list_packages(define_backbone(backbone, runs)[1]) if library == "python" else {library}
+    return modules - {"harness"}

@@ -8,15 +8,13 @@ from pathlib import Path
 
 from harness.core.errors import DataError
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
-from harness.execution.dataset_check import check_opened_dataset
+from harness.execution.run_dataset import check_opened_dataset
 from harness.specs.base import EncoderSpec, RunSpec
 from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import describe_copy_difference, find_copy
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import read_spec
+from harness.tracking.records import Record, RunsFolder, read_spec
 
 
 def describe_copy(spec: RunSpec) -> Iterator[str]:

@@ -42,8 +42,7 @@ from harness.specs.base import EncoderSpec, EvaluationSpec, RunSpec
 from harness.specs.datasets import register_custom_datasets
 from harness.specs.encoders import find_backbone
 from harness.specs.pretraining import ObjectiveSpec, OptimizerSpec, PretrainSpec
-from harness.tracking.runs_folder import COMPILE_CHECKS_FOLDER, RunsFolder
-from harness.tracking.spec_file import read_spec
+from harness.tracking.records import COMPILE_CHECKS_FOLDER, RunsFolder, read_spec
 from harness.training import compile_comparison as comparison
 from harness.training.batch_plan import BatchPlan
 from harness.training.compilation import SWITCH_REMEDY, explain_compiler_failure, forget_other_code

@@ -17,8 +17,7 @@ from harness.models.tensor_files import load_tensors
 from harness.specs.base import ENCODER_FILE, EncoderSpec
 from harness.specs.encoders import ImportedEncoderSpec, find_backbone
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.runs_folder import STATE_FILE, RunsFolder
-from harness.tracking.spec_file import read_spec
+from harness.tracking.records import STATE_FILE, RunsFolder, read_spec
 from harness.training.checkpoint import load_last_state
 
 

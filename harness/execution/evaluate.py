@@ -32,9 +32,8 @@ from harness.evaluation.selection import (
     selection_metric,
 )
 from harness.evaluation.work_meter import WorkMeter
-from harness.execution.active_run import ActiveRun
+from harness.execution.active_run import ActiveRun, list_package_versions
 from harness.execution.encoders import build_encoder, load_encoder
-from harness.execution.packages import list_package_versions
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import tensors_sha256
 from harness.specs.base import Crop, Precision
@@ -46,10 +45,8 @@ from harness.specs.knn import KnnSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.logistic import LogisticSpec
 from harness.specs.segmentation import SegmentationSpec
-from harness.tracking.code_digest import code_digest
-from harness.tracking.record import FINISHED_STATES, Record
-from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RunsFolder
-from harness.tracking.spec_file import read_spec
+from harness.tracking.code_version import code_digest
+from harness.tracking.records import FEATURES_FOLDER, FINISHED_STATES, NETWORK_FILE, Record, RunsFolder, read_spec
 from harness.training import loop
 from harness.training.loop import Diverged
 

@@ -27,7 +27,7 @@ from harness.models.resnet import find_foreign_encoders
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
-from harness.tracking.runs_folder import METHOD_CHECKS_FOLDER, RunsFolder
+from harness.tracking.records import METHOD_CHECKS_FOLDER, RunsFolder
 from harness.training.batch_plan import BatchPlan
 from harness.training.batches import draw_noise_views
 from harness.training.distributed import CPU, Ranks, broadcast_from_rank0

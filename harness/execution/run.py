@@ -1,14 +1,20 @@
-"""Execute one run in the current process, for a worker of Ray or for `--debug`."""
+"""Execute one run in the current process, for a worker of Ray or for `--debug`.
+
+Linear evaluations with the same encoder and the same batches are trained together, so that the features of each batch
+are computed only once. The others are the *companions* of the first; this does not change any result.
+"""
 
 from __future__ import annotations
 
 import socket
+import sys
 import time
 import traceback
 from bdb import BdbQuit
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, redirect_stderr, redirect_stdout, suppress
 from pathlib import Path
+from typing import Any, TextIO
 
 import torch
 
@@ -16,22 +22,22 @@ from harness.core.devices import is_accelerator
 from harness.core.errors import CustomCodeError, UserError, classify_custom_error, describe_error, is_disk_full
 from harness.data.storage.beton import DamagedDatasetError, reset_checksum_cache
 from harness.execution.active_run import ActiveRun, start_run
-from harness.execution.companions import start_companion
 from harness.execution.context import RunContext
 from harness.execution.evaluate import RUNNERS, run_linear_group
-from harness.execution.local_copies import copy_on_every_node, discard_copy
 from harness.execution.pretrain import pretrain
 from harness.execution.progress_file import read_progress
-from harness.execution.run_log import RunLog, log_path
+from harness.execution.run_dataset import copy_on_every_node, discard_copy
 from harness.execution.run_observer import never_stop
+from harness.specs.base import RunSpec
 from harness.specs.datasets import register_custom_datasets
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.attempt import Attempt, RunBusyError, TakenOverError
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.attempts import Attempt, RunBusyError, TakenOverError, must_start_again
+from harness.tracking.inputs import read_inputs
+from harness.tracking.records import FINISHED_STATES, Record, RecordError, RunsFolder, read_spec
 from harness.training import loop
+from harness.training.checkpoint import Checkpoints
 from harness.training.compilation import explain_compiler_failure
-from harness.training.distributed import world_and_rank
+from harness.training.distributed import broadcast_from_rank0, world_and_rank
 from harness.training.loop import Diverged, Stopped
 from harness.training.precision import prepare_device, run_precision
 
@@ -52,7 +58,7 @@ def execute_run(
     Raises RunBusyError if another process works on the run. Raises Stopped once `stop_requested` returns True,
     which is asked after every update. A stop does not change the run's record, and the run can be resumed.
     """
-    log = RunLog(log_path(RunsFolder(Path(context.runs)), key), world_and_rank()[1])
+    log = RunLog(RunsFolder(Path(context.runs)).log_file(key), world_and_rank()[1])
     with log.copy_output():
         try:
             return _start_and_execute(key, context, companions, stop_requested, log)
@@ -82,7 +88,7 @@ def _start_and_execute(
             started = start_companion(first, companion, stop_requested)
             if started is not None:
                 group.append(started)
-                log.paths.append(log_path(runs, companion))
+                log.paths.append(runs.log_file(companion))
         log.write(f"--- attempt begun at {time.strftime('%Y-%m-%d %H:%M:%S %Z')} on {socket.gethostname()}\n")
         return _execute_group(group, context)
     except DamagedDatasetError as error:
@@ -171,3 +177,79 @@ def _disk_full_error(runs: RunsFolder) -> DiskFullError:
 def _record_failure(attempt: Attempt, error: Exception) -> None:
     with suppress(OSError):  # if the disk is full, the record cannot be written, but the caller still gets the error
         attempt.end(attempt.record.with_end("failed", time.time(), error=f"{type(error).__name__}: {error}"))
+
+
+def start_companion(leader: ActiveRun, key: str, stop_requested: Callable[[], bool]) -> ActiveRun | None:
+    """If the run `key` can be trained together with `leader`, begin the run and return it; otherwise return None.
+
+    A run can be trained together with `leader` if it uses the same features, has not ended, and no other process works
+    on it. Two runs can be trained together only if their last checkpoints are from the same update, because the
+    features of earlier updates are not computed again.
+    """
+    if not broadcast_from_rank0(lambda: _can_accompany(leader, key)):
+        return None
+    started = start_run(key, leader.context, stop_requested)
+    return started if isinstance(started, ActiveRun) else None
+
+
+def _can_accompany(leader: ActiveRun, key: str) -> bool:
+    runs = leader.runs
+    try:
+        record, spec = runs.read(key), read_spec(runs, key, RunSpec)
+        record = None if record is None or must_start_again(record, read_inputs(runs, spec)) else record
+    except RecordError:  # the user has to look at the damaged record first
+        return False
+    if record is not None and record.state in FINISHED_STATES:
+        return False
+    step = 0 if record is None else _resume_step(runs.attempt_folder(key))
+    return step == _resume_step(leader.folder) and spec.shared_features == leader.spec.shared_features
+
+
+def _resume_step(folder: Path) -> int:
+    """Return the number of the update from which a run would continue."""
+    saved = Checkpoints(folder / "checkpoints", warn=_ignore_warning).latest()
+    return 0 if saved is None else saved[0]
+
+
+def _ignore_warning(_line: str) -> None:
+    """Ignore the warning about a damaged checkpoint, because it is given again when the run continues."""
+
+
+class RunLog:
+    """Appends whole lines to the logs of runs that are trained together; ranks after the first name themselves."""
+
+    def __init__(self, path: Path, rank: int) -> None:
+        self.paths, self._prefix, self._unfinished = [path], f"[rank {rank}] " if rank else "", ""
+
+    def write(self, text: str) -> None:
+        *lines, self._unfinished = (self._unfinished + text).split("\n")
+        for path in self.paths if lines else ():
+            # The file is opened every time, because only then does NFS see what other nodes have appended.
+            # No run fails because of its log.
+            with suppress(OSError), path.open("a", encoding="utf-8", errors="backslashreplace") as file:
+                file.write("".join(f"{self._prefix}{line}\n" for line in lines))
+
+    @contextmanager
+    def copy_output(self) -> Iterator[None]:
+        """Copy Python's stdout and stderr to the log; the file descriptors stay, so that pdb keeps its terminal."""
+        try:
+            with redirect_stdout(_Tee(sys.stdout, self)), redirect_stderr(_Tee(sys.stderr, self)):
+                yield
+        finally:
+            if self._unfinished:
+                self.write("\n")
+            self.paths = []  # a logging handler may keep the stream while this process executes other runs
+
+
+class _Tee:
+    """A stream that also writes to a log."""
+
+    def __init__(self, stream: TextIO, log: RunLog) -> None:
+        self._stream, self._log = stream, log
+
+    def write(self, text: str) -> int:
+        self._log.write(text)
+        return self._stream.write(text)
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._stream, name)

@@ -24,7 +24,7 @@ from harness.models.tensor_files import tensors_sha256
 from harness.specs.base import EncoderSpec
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.encoders import ImportedEncoderSpec, find_backbone
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import RunsFolder
 
 ASSUMED_IMAGE_SIZE, MAX_IMAGE_SIZE = 224, 4096
 _SMALL_IMAGE_SIZE = 32  # enough to try a ResNet, which takes any size

@@ -22,8 +22,7 @@ from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.encoders import find_backbone
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import read_spec
+from harness.tracking.records import RunsFolder, read_spec
 
 OUT_REMEDY = "name another file with --out"
 _TORCHVISION = ("resnet18", "resnet34", "resnet50", "resnet101", "resnet152")

@@ -43,9 +43,7 @@ from harness.interop.torch_files import (
 from harness.models.tensor_files import save_tensors
 from harness.specs.base import ENCODER_FILE
 from harness.specs.run_key import to_json_value
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import Record, RunsFolder, write_spec
 
 DEEPMIND_IMAGE_SIZE = 224  # the released code of BYOL has no setting for the size of its images
 

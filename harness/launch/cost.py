@@ -27,9 +27,7 @@ from harness.launch.machines import Machine, find_machine, find_machine_name, re
 from harness.specs.base import EndToEndSpec, RunSpec, Spec, find_encoder_key
 from harness.specs.costs import CostTable, DenseNetworkCost, EncoderCost, Workload, WorkloadShape
 from harness.specs.kinds import parse_spec
-from harness.tracking.record import Record, RecordError
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import read_spec
+from harness.tracking.records import Record, RecordError, RunsFolder, read_spec
 
 DEFAULT_CORES_A_GPU = 12  # ASSUMED if the site does not say how many CPU cores each GPU has
 # MEASURED by `python -m bench.step_host` on one idle core of a Xeon with 2.0 GHz: seconds of Python in an update of

@@ -28,8 +28,7 @@ from harness.models.resnet import ResNet
 from harness.specs.costs import DenseNetworkCost, EncoderCost
 from harness.specs.encoders import Backbone
 from harness.specs.run_key import to_json_value
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import read_spec
+from harness.tracking.records import RunsFolder, read_spec
 
 VOC_CLASSES = 20  # without the background; other numbers of classes hardly change the cost
 SETTINGS_START = ' {"'  # in the name of a backbone that is followed by its settings in JSON

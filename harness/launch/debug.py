@@ -23,7 +23,7 @@ from harness.launch.plan import Plan, PlannedRun
 from harness.launch.progress import Progress, run_title
 from harness.launch.queue import POLL_INTERVAL_S, RunQueue
 from harness.launch.site import Site
-from harness.tracking.attempt import RunBusyError
+from harness.tracking.attempts import RunBusyError
 from harness.training.loop import Stopped
 
 

@@ -20,9 +20,8 @@ from harness.launch.site import Site
 from harness.specs.base import ENCODER_FILE, find_encoder_key
 from harness.specs.datasets import DATASETS
 from harness.specs.encoders import find_import_key
-from harness.tracking.git_commit import current_commit
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.code_version import current_commit
+from harness.tracking.records import RunsFolder, write_spec
 
 SPEC_WRITER_THREADS = 16  # how many specs are written at the same time
 

@@ -31,10 +31,9 @@ from harness.launch.site import Site
 from harness.specs.base import Spec
 from harness.specs.costs import WorkloadShape
 from harness.specs.run_key import flatten_settings, to_json_value
-from harness.tracking.code_digest import name_files
-from harness.tracking.record import FINISHED_STATES, Record, RecordError
+from harness.tracking.code_version import name_files
+from harness.tracking.records import FINISHED_STATES, Record, RecordError, RunsFolder
 from harness.tracking.run_index import read_index
-from harness.tracking.runs_folder import RunsFolder
 
 NOTABLE_DISK_BYTES = 1e9  # a sweep that needs less does not mention the disk
 

@@ -16,11 +16,10 @@ from harness.launch.cost import MachineSpeeds, RunCost, estimate_cost, read_netw
 from harness.specs.base import EncoderSpec, RunSpec, Spec, find_encoder_key
 from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import DATASETS
-from harness.tracking.attempt import attempt_seems_over
-from harness.tracking.code_digest import find_changed_files
+from harness.tracking.attempts import attempt_seems_over
+from harness.tracking.code_version import find_changed_files
 from harness.tracking.inputs import OUTDATED, InputCheck
-from harness.tracking.record import FINISHED_STATES, Record, RecordError
-from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
+from harness.tracking.records import FINISHED_STATES, NETWORK_FILE, Record, RecordError, RunsFolder
 
 RunStatus = Literal[
     "done", "diverged", "stopped", "failed", "running", "interrupted", "outdated", "missing", "unreadable"

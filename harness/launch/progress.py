@@ -21,9 +21,8 @@ from harness.execution.progress_file import RunProgress, read_progress
 from harness.launch.plan import ENDED_STATUSES, Plan, PlannedRun, read_status
 from harness.launch.queue import RunQueue
 from harness.specs.diagnosis import Diagnosis
-from harness.tracking.attempt import attempt_seems_over
-from harness.tracking.record import RecordError
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.attempts import attempt_seems_over
+from harness.tracking.records import RecordError, RunsFolder
 
 POLL_INTERVAL_S = 1.0
 RUNS_PER_SECOND = 8  # the most that are read, because storage that many machines share is easily overloaded

@@ -11,9 +11,8 @@ from harness.core.errors import describe_error
 from harness.core.files import is_storage_failure
 from harness.launch.plan import ENDED_STATUSES, Plan, PlannedRun, read_status
 from harness.specs.base import find_encoder_key
-from harness.tracking.attempt import end_dead_attempt, end_idle_run
-from harness.tracking.record import RecordError
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.attempts import end_dead_attempt, end_idle_run
+from harness.tracking.records import RecordError, RunsFolder
 
 POLL_INTERVAL_S = 2.0  # between two looks at a run on which another process works
 RUNS_PER_POLL = 20  # more such runs are looked at less often, to spare the shared storage

@@ -9,7 +9,7 @@ from harness.config.site_settings import SiteSetting, data_folder, experiments_f
 from harness.core.errors import ConfigError
 from harness.core.files import make_folder, temporary_path
 from harness.execution.context import online_classifier_enabled, online_knn_enabled, requested_compilation
-from harness.tracking.runs_folder import REHEARSAL_FOLDER, RunsFolder
+from harness.tracking.records import REHEARSAL_FOLDER, RunsFolder
 
 MIN_GPU_SHARE = 0.01  # the smallest fraction of a GPU that a run may use
 

@@ -32,11 +32,9 @@ from harness.launch.driver import TrialSetup
 from harness.launch.gpus import Resources
 from harness.launch.plan import describe_stop
 from harness.launch.train import Report, RunInterruptedError, train_with_workers
-from harness.tracking.attempt import RunBusyError, attempt_seems_over, end_idle_run
-from harness.tracking.git_commit import current_commit
-from harness.tracking.metric_log import MetricLog, MetricPoint
-from harness.tracking.record import RecordError
-from harness.tracking.runs_folder import SPOOL_FILE, RunsFolder
+from harness.tracking.attempts import RunBusyError, attempt_seems_over, end_idle_run
+from harness.tracking.code_version import current_commit
+from harness.tracking.records import SPOOL_FILE, MetricLog, MetricPoint, RecordError, RunsFolder
 from harness.training.loop import Stopped
 
 STOP_FILE_INTERVAL_S = 1.0

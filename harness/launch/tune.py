@@ -63,7 +63,7 @@ from harness.launch.rehearse import adapt_context, describe_duration
 from harness.launch.site import Site
 from harness.launch.slurm import is_job_short_of_nodes, request_requeue
 from harness.launch.watchdog import Watchdog
-from harness.tracking.record import FINISHED_STATES
+from harness.tracking.records import FINISHED_STATES
 
 RETRIES = 2  # of a run that raises an error or loses a process; each new checkpoint earns as many again
 REHEARSAL_RETRIES = 1  # a rehearsal kills one of its runs on purpose

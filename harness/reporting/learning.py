@@ -10,8 +10,8 @@ from pathlib import Path
 from harness.config.expanded_table import ExpandedTable
 from harness.reporting.table import Table
 from harness.specs.diagnosis import Diagnosis, diagnose_pretraining, list_values
+from harness.tracking.records import PICTURE_FILE
 from harness.tracking.results import Results
-from harness.tracking.runs_folder import PICTURE_FILE
 
 # the metrics beside a diagnosis, with their headings and the formats of their values
 SHOWN_METRICS = {

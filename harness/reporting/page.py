@@ -45,8 +45,7 @@ from harness.specs.datasets import DATASETS
 from harness.specs.metrics import METRICS
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.inputs import OUTDATED
-from harness.tracking.metric_log import MetricPoint
-from harness.tracking.record import FINISHED_STATES
+from harness.tracking.records import FINISHED_STATES, MetricPoint
 from harness.tracking.results import Results
 
 if TYPE_CHECKING:  # matplotlib is slow to import

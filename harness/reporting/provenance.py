@@ -11,7 +11,7 @@ from urllib.parse import quote, urlsplit
 from harness.config.expanded_table import ExpandedTable
 from harness.reporting.table import Table
 from harness.specs.run_key import to_json_value
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 from harness.tracking.results import Results
 
 HOST_PATTERN = re.compile(r"[A-Za-z0-9.:_-]+")

@@ -49,7 +49,7 @@ from harness.specs.datasets import DATASETS
 from harness.specs.logistic import FOLDS, LogisticSpec
 from harness.specs.metrics import METRICS
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.code_digest import name_files
+from harness.tracking.code_version import name_files
 from harness.tracking.results import Results
 
 MAX_CONCLUSIONS = 4  # more comparisons than these are better read in a column

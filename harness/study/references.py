@@ -49,11 +49,10 @@ from harness.specs.base import ENCODER_FILE, EncoderSpec, find_encoder_key
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.git_commit import current_commit
+from harness.tracking.code_version import current_commit
 from harness.tracking.inputs import InputCheck
+from harness.tracking.records import STATE_FILE, RunsFolder, read_spec
 from harness.tracking.results import Results, read_results
-from harness.tracking.runs_folder import STATE_FILE, RunsFolder
-from harness.tracking.spec_file import read_spec
 
 if TYPE_CHECKING:
     from harness.methods.base import Method

@@ -26,8 +26,7 @@ from harness.study.report import report_folder
 from harness.study.running import check_custom_methods, describe_failures
 from harness.study.selection import Selection
 from harness.study.sync import sync_results
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import FEATURES_FOLDER, RECORD_FILE, RunsFolder
+from harness.tracking.records import FEATURES_FOLDER, RECORD_FILE, Record, RunsFolder
 
 
 @dataclass(frozen=True)

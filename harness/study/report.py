@@ -27,7 +27,7 @@ from harness.reporting.text_table import format_our_number, format_paper_number
 from harness.reporting.winners import resolve_best_baseline
 from harness.study.datasets import join_commands
 from harness.study.selection import Selection, list_requested_cells
-from harness.tracking.record import FINISHED_STATES
+from harness.tracking.records import FINISHED_STATES
 from harness.tracking.results import Results
 
 if TYPE_CHECKING:  # matplotlib is slow to import

@@ -13,7 +13,6 @@ from harness.core.errors import ConfigError
 from harness.core.files import CACHE_POLL_S, CLIENT_CACHE_S
 from harness.core.paths import display_path
 from harness.core.text import Say, format_duration, print_notice
-from harness.execution.run_log import log_path
 from harness.launch.driver import Outcome
 from harness.launch.estimate import (
     advise_on_stand_ins,
@@ -38,9 +37,9 @@ from harness.study.datasets import ensure_datasets, table10_datasets
 from harness.study.report import build_tables, find_folders
 from harness.study.selection import Selection
 from harness.study.sync import BackgroundSync
-from harness.tracking.record import Record, RecordError
+from harness.tracking.cleanup import retire_run
+from harness.tracking.records import Record, RecordError
 from harness.tracking.results import read_results
-from harness.tracking.retire import retire_run
 
 
 def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, debug: bool) -> list[str]:
@@ -183,7 +182,7 @@ def describe_failures(plan: Plan, outcome: Outcome, records: Mapping[str, Record
             reason = outcome.errors.get(run.key)
             if reason is None and run.key in records:  # it has failed in another command
                 reason = records[run.key].error
-            log = display_path(log_path(site.runs, run.key))
+            log = display_path(site.runs.log_file(run.key))
             failed.append(f"{run_title(run)} failed: {reason or 'unknown error'} (log: {log})")
     return failed + skipped
 

@@ -46,9 +46,9 @@ from harness.data.storage.dataset_names import CUSTOM_NAME_PATTERN
 from harness.launch.site import read_site
 from harness.specs.datasets import DATASETS, DatasetFacts
 from harness.specs.pretraining_checks import ENCODER_NAMES
-from harness.tracking.git_commit import current_commit
+from harness.tracking.code_version import current_commit
 from harness.tracking.inputs import find_usual_splits
-from harness.tracking.record import RecordError
+from harness.tracking.records import RecordError
 from harness.tracking.results import Results, read_results
 from harness.tracking.results_file import ResultsFile, write_results_file
 from harness.tracking.sqlite_file import SQLITE_PREFIX

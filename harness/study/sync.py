@@ -21,7 +21,7 @@ from harness.core.text import pluralize, print_notice
 from harness.launch.plan import Plan
 from harness.launch.site import Site
 from harness.study.sharing import pack_definitions
-from harness.tracking.record import FINISHED_STATES
+from harness.tracking.records import FINISHED_STATES
 from harness.tracking.results import DEFINITION_FILE, Copy, Results, TrackingError, read_results
 from harness.tracking.run_index import list_keys, list_seeds, read_all_indexes
 from harness.tracking.sqlite_file import find_sqlite_file

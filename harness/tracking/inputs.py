@@ -28,9 +28,7 @@ from harness.specs.base import EncoderSpec, RunSpec, find_encoder_key
 from harness.specs.datasets import MANIFEST
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.record import FINISHED_STATES, Record
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import read_spec
+from harness.tracking.records import FINISHED_STATES, Record, RunsFolder, read_spec
 
 # the state in which a finished run is shown if its inputs have changed; no record has this state
 OUTDATED: Final = "outdated"

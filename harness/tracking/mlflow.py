@@ -1,8 +1,7 @@
 """Show experiments in MLflow, and read their results from there.
 
-An experiment at a profile is one MLflow experiment. Each cell and seed is one MLflow run, here called a row, which
-joins a pretraining and its evaluation: their settings are its parameters, their curves and scores its metrics, and
-their records its tags. One more MLflow run has the definition and the tables as artifacts.
+An experiment at a profile is one MLflow experiment. Each cell and seed is one MLflow run, here called a row
+(mlflow_rows.py). One more MLflow run has the definition and the tables as artifacts.
 
 Records are the log from which MLflow is filled. Sending compares each row with its records, and adds what is missing,
 so it can be interrupted, repeated, and done by several commands at once. MLflow cannot take back a metric or a
@@ -12,20 +11,17 @@ parameter; a row with a wrong one is deleted and sent anew.
 from __future__ import annotations
 
 import getpass
-import hashlib
-import json
 import logging
 import math
 import os
 import re
-import sys
 import tempfile
 import textwrap
 import time
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
-from dataclasses import asdict, dataclass, replace
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -42,7 +38,7 @@ os.environ.setdefault("GIT_PYTHON_REFRESH", "quiet")
 
 # MLflow must be imported after its environment variables are set
 from mlflow import MlflowClient
-from mlflow.entities import Experiment, Metric, Param, Run, RunTag
+from mlflow.entities import Experiment, Param, Run, RunTag
 from mlflow.exceptions import MlflowException
 from mlflow.store.artifact.mlflow_artifacts_repo import MlflowArtifactsRepository
 from mlflow.store.entities import PagedList
@@ -59,37 +55,35 @@ from harness.core.files import (
     write_durably,
 )
 from harness.core.text import escape_controls, mask_secrets
-from harness.specs.metrics import is_test_metric
-from harness.tracking.inputs import OUTDATED
-from harness.tracking.metric_log import MetricLog, MetricPoint
-from harness.tracking.record import FINISHED_STATES, Record, RecordError, parse_record
-from harness.tracking.results import DEFINITION_FILE, Copy, Results, TrackingError, list_scores
+from harness.tracking.mlflow_rows import (
+    OUTDATED_TAG,
+    POINTS_TAG,
+    ROW_TAG,
+    Row,
+    build_row,
+    can_be_completed,
+    describe_view,
+    is_complete,
+    is_dropped,
+    is_only_copy,
+    list_unsent,
+    name_row,
+    read_curves,
+    restore_infinity,
+    short_digest,
+    unpack_records,
+)
+from harness.tracking.records import MetricPoint, RecordError
+from harness.tracking.results import DEFINITION_FILE, Copy, Results, TrackingError
 from harness.tracking.sqlite_file import ARTIFACTS_FOLDER, SQLITE_PREFIX, connection_uri, find_sqlite_file, take_turn
 
-ROW_TAG = "harness.row"  # identifies a row, which people may rename
-POINTS_TAG = "harness.points"  # how many points of its curves a row has received
-RECORDS_TAG = "harness.records"  # JSON, in numbered parts
-OUTDATED_TAG = "harness.outdated"  # the keys of those runs; only their home can compare them with the datasets
 FILES_ROW = "definition and tables"
 VIEW_NAME = "harness"
-CHARTED_CURVES = ("pretrain.loss", "pretrain.spread")
-CHARACTERS_PER_TAG = 5000  # every store accepts this many
-CHARACTERS_PER_PARAMETER = 6000
 RUNS_PER_PAGE = 200  # a server can answer this within ten seconds
 SEND_ATTEMPTS = 4
 ROWS_TO_ANNOUNCE = 50  # fewer take only seconds
 POSTGRES_LOCK_ID = 5_716_093  # any number that no other program uses
 SERVED_ARTIFACTS = re.compile(r"mlflow-artifacts:(/\w[\w.-]*)+")  # without a host, so on the server itself
-STATUS_BY_STATE = {
-    "pending": "SCHEDULED",
-    "running": "RUNNING",
-    "done": "FINISHED",
-    "failed": "FAILED",
-    "diverged": "FAILED",
-    "stopped": "KILLED",
-    "retired": "KILLED",
-    "outdated": "KILLED",
-}
 
 Warn = Callable[[str], None]
 Item = TypeVar("Item")
@@ -99,30 +93,6 @@ class RefusedError(TrackingError):
     """Raised if MLflow answers, but does not take a row."""
 
 
-@dataclass(frozen=True)
-class Row:
-    """One cell and seed as MLflow should show it; `logs` has the curves of its encoder and of its evaluation."""
-
-    name: str
-    status: str
-    records: dict[str, Record]
-    logs: dict[str, tuple[Record, MetricLog]]
-    parameters: dict[str, str]
-    scores: dict[str, Metric]
-    tags: dict[str, str]
-
-    @property
-    def started_unix_ms(self) -> int:
-        return round(1000 * min(record.started_unix_s for record in self.records.values()))
-
-    @property
-    def ended_unix_ms(self) -> int:
-        return round(1000 * max(record.ended_unix_s or record.started_unix_s for record in self.records.values()))
-
-    def list_copies(self, experiment_id: str, run_id: str) -> dict[str, Copy]:
-        return {key: Copy(record, experiment_id, run_id) for key, record in self.records.items()}
-
-
 @dataclass
 class Synced:
     """Where MLflow has each run of an experiment, also those that the home lacks, and how many rows were sent."""
@@ -130,201 +100,6 @@ class Synced:
     copies: dict[str, Copy]
     sent: int = 0
     postponed: int = 0
-
-
-def build_row(expansion: ExpandedTable, replicate: CellReplicate, results: Results) -> Row | None:
-    """Return the row of a cell and seed; None if none of its runs has begun here, or if a record cannot be read."""
-    records = {record.key: record for record in filter(None, map(results.record, replicate.keys))}
-    if results.runs is None or not results.has_begun(replicate) or not results.unreadable.isdisjoint(replicate.keys):
-        return None
-    state = results.seed_state(replicate)
-    for unfinished in ("retired", "running"):
-        if state == "pending" and unfinished in map(results.state, records):
-            state = unfinished
-
-    logs = {}
-    if replicate.encoder_key in records:
-        logs["encoder"] = records[replicate.encoder_key], results.runs.metric_log(replicate.encoder_key)
-    if replicate.evaluation_key in records and replicate.evaluation_key != replicate.encoder_key:
-        logs["evaluation"] = records[replicate.evaluation_key], results.runs.metric_log(replicate.evaluation_key)
-    finished = results.finished(record.key for record, _ in logs.values())
-    scores = {}
-    for record in finished:
-        ended_unix_ms = round(1000 * (record.ended_unix_s or record.started_unix_s))
-        for metric, value in list_scores(record).items():
-            if not (is_test_metric(metric) and _hides_test_results(expansion)):
-                column = re.sub(r"^pretrain\.", "final.", _name_metric(metric))  # its curve has the name already
-                scores[column] = Metric(column, value, ended_unix_ms, 0)
-
-    settings = {**expansion.cell_settings[replicate.cell], "cell": replicate.cell, "seed": replicate.seed}
-    settings |= {"encoder_key": replicate.encoder_key, "evaluation_key": replicate.evaluation_key}
-    name = _name_row(replicate)
-    tags = {
-        ROW_TAG: name,
-        "state": state,
-        "collapsed": str(any(record.flags.get("collapsed") for record in finished)),
-        "error": " ".join(record.error for record in records.values() if record.error)[:CHARACTERS_PER_TAG],
-        OUTDATED_TAG: " ".join(key for key in records if results.state(key) == OUTDATED),
-        **_pack_records(records.values()),
-        # changes with new points, and is sent last, so that it shows that everything else has arrived
-        "harness.stamp": _digest(repr((sorted(scores), [_measure_log(log) for _, log in logs.values()])).encode()),
-    }
-    parameters = {setting: str(value)[:CHARACTERS_PER_PARAMETER] for setting, value in settings.items()}
-    return Row(name, STATUS_BY_STATE[state], records, logs, parameters, scores, tags)
-
-
-def _name_row(replicate: CellReplicate) -> str:
-    return f"{replicate.cell}/seed{replicate.seed}"
-
-
-def _name_metric(name: str) -> str:
-    """Replace the characters that MLflow refuses, as in a custom method's `acc@1`."""
-    return re.sub(r"[^\w./: -]", "_", name)
-
-
-def _hides_test_results(expansion: ExpandedTable) -> bool:
-    """Return whether test results are no metrics, because sorting a sweep by them would choose on the test split."""
-    experiment = expansion.experiment
-    return experiment.test == "none" or (experiment.test != "all" and bool(experiment.varied))
-
-
-def _measure_log(log: MetricLog) -> int:
-    if not shared_path_exists(log.path):
-        return 0
-    with log.path.open("rb") as file:  # NFS asks its server for the size only when a file is opened
-        return os.fstat(file.fileno()).st_size
-
-
-def _pack_records(records: Collection[Record]) -> dict[str, str]:
-    """Return records as tags, which a search returns; their specs are left out, because the parameters have them."""
-    content = json.dumps([asdict(replace(record, spec={})) for record in records], separators=(",", ":"))
-    starts = range(0, len(content), CHARACTERS_PER_TAG)
-    return {f"{RECORDS_TAG}.{part}": content[start : start + CHARACTERS_PER_TAG] for part, start in enumerate(starts)}
-
-
-def _unpack_records(run: Run) -> list[Record]:
-    """Return the records in the tags of a row; raise ValueError if they are damaged."""
-    parts: list[str] = []
-    while part := run.data.tags.get(f"{RECORDS_TAG}.{len(parts)}"):
-        parts.append(part)
-    records, _ = json.JSONDecoder().raw_decode("".join(parts) or "[]")  # longer records may have left parts behind
-    if not isinstance(records, list):
-        raise ValueError("they are no list")
-    return [parse_record(record) for record in records]
-
-
-def _read_curves(row: Row) -> tuple[dict[str, str], dict[str, list[Metric]]]:
-    """Return the points of a row's curves by role, and parameters that change whenever earlier points become invalid.
-
-    MLflow refuses to change a parameter, so a command with outdated points cannot add them to the present ones.
-    """
-    versions = {}
-    metrics: dict[str, list[Metric]] = {role: [] for role in row.logs}
-    for role, (record, log) in row.logs.items():
-        points, drop_count = log.history()
-        versions[f"{role}_attempt"] = f"{record.started_unix_s!r}/{drop_count}"
-        for point in points:
-            for name, value in point.metrics.items():
-                metrics[role].append(Metric(_name_metric(name), value, point.time_unix_ms, point.step))
-    return versions, metrics
-
-
-def _list_unsent(run: Run, curves: Mapping[str, list[Metric]]) -> list[Metric]:
-    """Return the points that a row may lack; to send all again would take ever longer in a long training."""
-    unsent = []
-    for role, metrics in curves.items():
-        sent = run.data.tags.get(f"{POINTS_TAG}.{role}", "")
-        unsent += metrics[int(sent) :] if sent.isdecimal() else metrics
-    return unsent
-
-
-def _is_complete(run: Run, row: Row) -> bool:
-    return (
-        run.info.status == row.status
-        and row.tags.items() <= run.data.tags.items()
-        and row.parameters.items() <= run.data.params.items()
-        and all(_has_score(run, name, row) for name in row.scores)
-    )
-
-
-def _stands_in(run: Run, replicate: CellReplicate, results: Results) -> bool:
-    """Return whether a row is read from MLflow, and not replaced: the home lacks all of it, or a finished part."""
-    if run.data.params.get("evaluation_key") != replicate.evaluation_key:
-        return False
-    if not results.has_begun(replicate):
-        return True
-    if run.data.tags.get("state") not in FINISHED_STATES or "retired" in map(results.state, replicate.keys):
-        return False
-    sent = _list_sent_runs(run).intersection(replicate.keys)
-    return any(results.read_record(key) is None and key not in results.unreadable for key in sent)
-
-
-def _is_dropped(run: Run, expansion: ExpandedTable, results: Results) -> bool:
-    """Return whether an experiment no longer has the cell of a row, and the home could send the row again."""
-    keys = _list_sent_runs(run)
-    if not keys or run.data.params.get("cell") in expansion.declared:
-        return False
-    return all(key.isalnum() and results.read_record(key) for key in keys)  # a key becomes part of a path
-
-
-def _list_sent_runs(run: Run) -> set[str]:
-    """Return the keys of a row's encoder and evaluation, as far as they had begun when it was sent."""
-    parameters = run.data.params
-    return {parameters.get(f"{role}_key", "") for role in ("encoder", "evaluation") if f"{role}_attempt" in parameters}
-
-
-def _can_be_completed(run: Run, row: Row, parameters: Mapping[str, str], curves: Mapping[str, list[Metric]]) -> bool:
-    scores = set(run.data.metrics)
-    for metrics in curves.values():
-        scores -= {metric.key for metric in metrics}
-    has_right_scores = all(_has_score(run, name, row) for name in scores)
-    return has_right_scores and run.data.params.items() <= parameters.items()
-
-
-def _has_score(run: Run, name: str, row: Row) -> bool:
-    if name not in run.data.metrics or name not in row.scores:
-        return False
-    stored = _restore_infinity(run.data.metrics[name])
-    recorded = _restore_infinity(row.scores[name].value)
-    return stored == recorded or (math.isnan(stored) and math.isnan(recorded))
-
-
-def _restore_infinity(value: float) -> float:
-    """Undo that MLflow stores an infinite number as the largest finite one."""
-    return math.copysign(math.inf, value) if abs(value) >= sys.float_info.max else value
-
-
-def _describe_view(expansion: ExpandedTable) -> str:
-    """Return an experiment's page as MLflow's button `Share` saves it.
-
-    Its first column is the validation result, and its first charts plot this against each swept setting.
-    """
-    replicates = {replicate.cell: replicate for replicate in expansion.replicates}.values()
-    metrics = [replicate.validation_metric for replicate in replicates]
-    if not _hides_test_results(expansion):
-        metrics += [replicate.test_metric for replicate in replicates]
-    metrics = [metric for metric in dict.fromkeys(metrics) if metric] or ["pretrain.loss"]
-    swept = expansion.experiment.varied
-
-    columns = [f"metrics.`{metric}`" for metric in metrics]
-    columns += [f"params.`{setting}`" for setting in swept]
-    columns += ["tags.`state`", "tags.`collapsed`"]
-    widths = {"attributes.`Run Name`": 280} | dict.fromkeys(columns, 200)
-    charts: list[dict[str, object]] = []
-    for setting in swept:
-        axes = {"xaxis": {"type": "PARAM", "key": setting}, "yaxis": {"type": "METRIC", "key": metrics[0]}}
-        charts.append({"uuid": setting, "type": "SCATTER", **axes})
-    line = {"type": "LINE", "xAxisKey": "step", "lineSmoothness": 0}
-    charts += [{"uuid": curve, "metricKey": curve, **line} for curve in CHARTED_CURVES]
-    view = {
-        "selectedColumns": columns,
-        "columnOrder": list(widths),
-        "columnWidths": widths,
-        "runsHiddenMode": "SHOW_ALL",  # or the charts have only ten rows
-        "compareRunSections": [{"uuid": "charts", "name": "Charts", "display": True, "columns": 1}],
-        "compareRunCharts": [chart | {"metricSectionId": "charts"} for chart in charts],
-    }
-    return json.dumps(view)
 
 
 class Mlflow:
@@ -361,7 +136,7 @@ class Mlflow:
             return Synced({})
         stored = defaultdict[str, list[Run]](list)
         for run in self._search_runs(experiment_id):
-            if _is_dropped(run, expansion, results):
+            if is_dropped(run, expansion, results):
                 with self._connect(writes=True) as client:
                     client.delete_run(run.info.run_id)
             else:
@@ -370,15 +145,15 @@ class Mlflow:
         copies: dict[str, Copy] = {}
         elsewhere, due = [], []
         for replicate in expansion.replicates:
-            runs = stored[_name_row(replicate)]
+            runs = stored[name_row(replicate)]
             with _skip_faulty_row(warn):
-                if kept := [run for run in runs if _stands_in(run, replicate, results)]:
+                if kept := [run for run in runs if is_only_copy(run, replicate, results)]:
                     elsewhere += kept
                     continue
                 row = build_row(expansion, replicate, results)
                 if row is None:
                     continue
-                if len(runs) == 1 and _is_complete(runs[0], row):
+                if len(runs) == 1 and is_complete(runs[0], row):
                     copies |= row.list_copies(experiment_id, runs[0].info.run_id)
                 else:
                     due.append(row)
@@ -410,25 +185,25 @@ class Mlflow:
                 if row is None:
                     continue
                 runs = self._search_runs(experiment_id, f"tags.`{ROW_TAG}` = '{row.name}'")
-                if not any(_stands_in(run, replicate, results) for run in runs):
+                if not any(is_only_copy(run, replicate, results) for run in runs):
                     self._send_row(experiment_id, row)
 
     def _send_row(self, experiment_id: str, row: Row) -> str:
-        versions, curves = _read_curves(row)
+        versions, curves = read_curves(row)
         parameters = row.parameters | versions
 
         def send(client: MlflowClient) -> str:
             run = _find_only_run(client, experiment_id, row.name)
-            if run and not _can_be_completed(run, row, parameters, curves):
+            if run and not can_be_completed(run, row, parameters, curves):
                 client.delete_run(run.info.run_id)
                 run = None
             run = run or _create_run(client, experiment_id, row.name, row.started_unix_ms)
             run_id: str = run.info.run_id
-            if _is_complete(run, row):
+            if is_complete(run, row):
                 return run_id
             client.log_batch(run_id, params=[Param(*item) for item in parameters.items() - run.data.params.items()])
             # MLflow ignores a point that it has already, with the same time, update and value
-            client.log_batch(run_id, metrics=[*_list_unsent(run, curves), *row.scores.values()])
+            client.log_batch(run_id, metrics=[*list_unsent(run, curves), *row.scores.values()])
             if row.status in ("RUNNING", "SCHEDULED"):
                 client.update_run(run_id, row.status)
             else:
@@ -445,7 +220,7 @@ class Mlflow:
         experiment_id = self._find_experiment_id(expansion)
         if experiment_id is None:
             return
-        digests = {f"harness.file.{_digest(name.encode())}": _digest(content) for name, content in files.items()}
+        digests = {_name_file_tag(name): short_digest(content) for name, content in files.items()}
 
         def send(client: MlflowClient) -> str:
             run = _find_only_run(client, experiment_id, FILES_ROW) or _create_run(client, experiment_id, FILES_ROW)
@@ -496,7 +271,7 @@ class Mlflow:
             "harness.name": expansion.name,
             "harness.profile": expansion.profile,
             "harness.owner": self._owner,
-            f"mlflow.sharedViewState.{VIEW_NAME}": _describe_view(expansion),
+            f"mlflow.sharedViewState.{VIEW_NAME}": describe_view(expansion),
         }
         with self._connect(writes=True) as client:
             experiment = client.get_experiment_by_name(name)
@@ -545,18 +320,18 @@ class Mlflow:
         experiment_id = self._find_experiment_id(expansion)
         if experiment_id is None:
             return {}
-        replicates = {_name_row(replicate): replicate for replicate in expansion.replicates}
+        replicates = {name_row(replicate): replicate for replicate in expansion.replicates}
         kept = []
         for run in self._search_runs(experiment_id):
             replicate = replicates.get(run.data.tags.get(ROW_TAG, ""))
-            if replicate and _stands_in(run, replicate, results):
+            if replicate and is_only_copy(run, replicate, results):
                 kept.append(run)
         return self._parse_rows(kept, warn)
 
     def read_definitions(self, profile: str, warn: Warn) -> dict[str, str]:
         """Return the definitions of custom experiments by their names; of several, the one of this profile."""
         experiments = sorted(self._search_experiments(), key=lambda one: one.tags.get("harness.profile") == profile)
-        has_definition = f"tags.`harness.file.{_digest(DEFINITION_FILE.encode())}` != ''"
+        has_definition = f"tags.`{_name_file_tag(DEFINITION_FILE)}` != ''"
         definitions = {}
         for experiment in experiments:
             for run in self._search_runs(experiment.experiment_id, has_definition):
@@ -591,7 +366,7 @@ class Mlflow:
         copies = {}
         for run in sorted(runs, key=lambda run: run.data.tags.get("harness.sent", "")):
             try:
-                records = _unpack_records(run)
+                records = unpack_records(run)
             except (RecursionError, ValueError):
                 warn(f"the tags of the run {escape_controls(run.info.run_name)} in MLflow are damaged; it is left out")
                 continue
@@ -607,7 +382,7 @@ class Mlflow:
         with self._connect() as client:
             for name in names:
                 for metric in client.get_metric_history(run_id, name):
-                    points[metric.step, metric.timestamp][name] = _restore_infinity(metric.value)
+                    points[metric.step, metric.timestamp][name] = restore_infinity(metric.value)
         return [MetricPoint(time_unix_ms, step, metrics) for (step, time_unix_ms), metrics in sorted(points.items())]
 
     def _find_experiment_id(self, expansion: ExpandedTable) -> str | None:
@@ -670,15 +445,16 @@ class Mlflow:
             raise TrackingError(f"{where} does not answer: {textwrap.shorten(reason, 120)}") from error
 
 
+def _name_file_tag(name: str) -> str:
+    """Return the tag that has the digest of an artifact."""
+    return f"harness.file.{short_digest(name.encode())}"
+
+
 def _find_user() -> str:
     try:
         return os.environ.get("MLFLOW_TRACKING_USERNAME") or getpass.getuser()
     except (KeyError, OSError):  # the user of a container may have no name
         return str(os.getuid())
-
-
-def _digest(content: bytes) -> str:
-    return hashlib.sha256(content).hexdigest()[:16]
 
 
 @contextmanager

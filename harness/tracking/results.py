@@ -9,11 +9,9 @@ from pathlib import Path
 from harness.config.expanded_table import CellReplicate
 from harness.core.errors import ConfigError
 from harness.core.text import print_notice
-from harness.tracking.code_digest import find_changed_files
+from harness.tracking.code_version import find_changed_files
 from harness.tracking.inputs import OUTDATED, InputCheck
-from harness.tracking.metric_log import MetricPoint
-from harness.tracking.record import FINISHED_STATES, Record, RecordError
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import FINISHED_STATES, MetricPoint, Record, RecordError, RunsFolder
 
 DEFINITION_FILE = "definition.json"  # the artifact from which `--from` reads a custom experiment
 

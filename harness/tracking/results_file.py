@@ -22,8 +22,7 @@ from harness.core.files import write_durably
 from harness.core.from_dict import StructureError
 from harness.core.paths import display_path
 from harness.tracking.inputs import OUTDATED
-from harness.tracking.metric_log import MetricPoint
-from harness.tracking.record import Record, parse_record
+from harness.tracking.records import MetricPoint, Record, parse_record
 from harness.tracking.results import Results
 
 FORMAT_VERSION = 1  # version of the file format; increase it when older code would misunderstand the file

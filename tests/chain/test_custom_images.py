@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import RunsFolder
 from tests.support.checkout import Checkout
 from tests.support.yaml_files import edit_yaml
 

@@ -24,9 +24,7 @@ from harness.core.lease import read_lease
 from harness.execution.context import RunContext
 from harness.execution.progress_file import read_progress
 from harness.execution.run import execute_run
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import MetricLog, Record, RunsFolder
 from tests.support import python_path
 from tests.support.checkout import Checkout
 from tests.support.curves import read_curve

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import RunsFolder
 from tests.support.checkout import Checkout
 from tests.support.planted_faults import CELLS, assert_rehearsal_finds, problems_by_row
 

@@ -8,7 +8,7 @@ import pytest
 
 from harness.config.cells import UNTRAINED_CELL
 from harness.config.expand import expand_table
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import RunsFolder
 from tests.support.checkout import Checkout
 from tests.support.processes import Child
 

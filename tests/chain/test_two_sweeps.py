@@ -9,9 +9,7 @@ import pytest
 
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import read_spec, write_spec
+from harness.tracking.records import MetricLog, RunsFolder, read_spec, write_spec
 from tests.support.checkout import Checkout
 from tests.support.processes import Child
 from tests.support.stress.sweep_faults import COMMAND, IN_PID_NAMESPACE

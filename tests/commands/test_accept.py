@@ -11,8 +11,7 @@ import pytest
 
 from harness import Study
 from harness.config.expand import expand_table
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import Record, RunsFolder
 from tests.support import CHECKOUT
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import RunsFolder
 from tests.support.checkout import Checkout
 
 

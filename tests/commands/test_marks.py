@@ -17,9 +17,7 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.reporting.frame import MARK_COLUMNS
 from harness.reporting.notes import MEANINGS
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import Record, RunsFolder, write_spec
 from tests.support import CHECKOUT
 from tests.support.yaml_files import edit_yaml
 

@@ -20,8 +20,7 @@ from harness.launch.machines import find_machine
 from harness.launch.plan import make_plan
 from harness.launch.site import Site
 from harness.specs.run_key import to_json_value
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import Record, RunsFolder
 
 IMAGENET = ("--profile", "imagenet")
 

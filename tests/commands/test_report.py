@@ -17,11 +17,10 @@ from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.paper import compile_pdf
 from harness.study.report import build_tables, write_paper
 from harness.study.study import Study
-from harness.tracking.code_digest import UNKNOWN_FILES, code_digest
-from harness.tracking.record import Record
+from harness.tracking.code_version import UNKNOWN_FILES, code_digest
+from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import Results
 from harness.tracking.results_file import write_results_file
-from harness.tracking.runs_folder import RunsFolder
 from tests.support import CHECKOUT, copy_declarations
 from tests.support.checkout import Checkout, csv_matches_golden
 from tests.support.latex import compile_latex, needs_pdflatex

@@ -14,8 +14,8 @@ from harness.config.expand import expand_table
 from harness.core.errors import DataError
 from harness.core.files import write_json
 from harness.execution.progress_file import RunProgress
-from harness.tracking.attempt import Attempt
-from harness.tracking.record import Record
+from harness.tracking.attempts import Attempt
+from harness.tracking.records import Record
 
 
 @pytest.fixture(autouse=True)

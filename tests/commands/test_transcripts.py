@@ -28,7 +28,7 @@ from harness.launch.gpus import ClusterGpus
 from harness.launch.plan import Plan
 from harness.launch.site import Site
 from harness.specs.run_key import to_json_value
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.checkout import CELLS, checkout_with_golden_home
 from tests.support.yaml_files import edit_yaml

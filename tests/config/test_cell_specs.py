@@ -19,7 +19,7 @@ from harness.interop.importing import import_encoder
 from harness.launch.site import read_site
 from harness.models.resnet import ENCODERS
 from harness.specs import pretraining_checks
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import RunsFolder
 from tests.support import GOLDEN_FOLDER
 from tests.support.checkout import checkout_with_golden_home
 from tests.support.sweeps import saved_file

@@ -32,8 +32,7 @@ from harness.data.storage.source import SPLITS
 from harness.launch.cost import measured_speeds
 from harness.launch.machines import find_machine
 from harness.specs.datasets import DATASETS, register_custom_datasets
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import Record, RunsFolder
 from tests.data.test_every_dataset import middle, silent
 
 CLASSES = ("daisy", "rose", "tulip")

@@ -27,8 +27,7 @@ from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.run_key import run_key
 from harness.specs.segmentation import SegmentationSpec
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import RunsFolder, write_spec
 from harness.training.distributed import Ranks
 
 

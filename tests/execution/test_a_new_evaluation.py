@@ -14,8 +14,7 @@ from harness.execution.evaluate import RUNNERS
 from harness.execution.run import execute_run
 from harness.specs.kinds import EVALUATION_CONFIGS, KINDS
 from harness.specs.metrics import METRICS, Metric
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import RunsFolder, write_spec
 from tests.support import copy_declarations
 from tests.support.runs.nearest_mean import NearestMean, run_nearest_mean
 

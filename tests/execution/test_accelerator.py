@@ -26,9 +26,7 @@ from harness.specs.linear import LinearSpec
 from harness.specs.logistic import LogisticSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import Record, RunsFolder, write_spec
 from harness.training.loop import Stopped
 from tests.support.ranks import run_on_two_ranks
 

@@ -31,9 +31,7 @@ from harness.specs.datasets import DATASETS
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import NETWORK_FILE, Record, RunsFolder, write_spec
 from harness.training.checkpoint import save_encoder
 from harness.training.loop import Stopped
 from harness.training.pretraining import Pretraining

@@ -28,8 +28,7 @@ from harness.specs.base import Spec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.runs_folder import COMPILE_CHECKS_FOLDER, RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import COMPILE_CHECKS_FOLDER, RunsFolder, write_spec
 from harness.training import compilation, compile_comparison
 from harness.training.state import TrainingState
 from tests.support.compilers import compile_correctly, negate_outputs, refuse_to_compile, use_compiler

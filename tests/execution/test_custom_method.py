@@ -12,8 +12,7 @@ from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import RunsFolder, write_spec
 from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
 
 

@@ -12,9 +12,8 @@ import pytest
 
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.tracking.attempt import find_busy_attempts
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.attempts import find_busy_attempts
+from harness.tracking.records import RunsFolder, write_spec
 from tests.support.ranks import preloaded_process_context
 from tests.support.runs.custom_methods import example_spec, with_tiny_vit
 

@@ -16,14 +16,13 @@ import harness
 from harness.cli import main
 from harness.core.errors import DataError
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.execution import local_copies, pretrain
+from harness.execution import pretrain, run_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.methods.base import Method
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.attempt import Attempt
-from harness.tracking.runs_folder import STATE_FILE, RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.attempts import Attempt
+from harness.tracking.records import STATE_FILE, RunsFolder, write_spec
 from harness.training.pretraining import Pretraining
 from tests.support.runs.custom_methods import custom_method_spec, write_module_method
 from tests.support.runs.small_pretrainings import BYOL, SIMCLR, SUPERVISED, pretrain_spec
@@ -56,7 +55,7 @@ def trained(monkeypatch: pytest.MonkeyPatch) -> list[Method]:
 def train(runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch) -> Train:
     """Return a function that executes a pretraining on a few images in the home, and returns its key."""
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
-    monkeypatch.setattr(local_copies, "open_dataset", lambda *where: replace(open_dataset(*where), rehearsal_images=16))
+    monkeypatch.setattr(run_dataset, "open_dataset", lambda *where: replace(open_dataset(*where), rehearsal_images=16))
     monkeypatch.setattr(pretrain, "check_at_first_use", lambda *_: None)
     return lambda spec: execute_run(write_spec(runs, spec), place).key
 

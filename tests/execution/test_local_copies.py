@@ -21,16 +21,15 @@ import pytest
 
 from harness.core.errors import ConfigError, DataError
 from harness.data.storage.prepared_dataset import Dataset
-from harness.execution import local_copies
+from harness.execution import run_dataset
 from harness.execution.context import RunContext
-from harness.execution.local_copies import open_run_dataset
 from harness.execution.run import execute_run
+from harness.execution.run_dataset import open_run_dataset
 from harness.execution.run_observer import RunObserver
 from harness.launch.site import read_site
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import RunsFolder, write_spec
 
 
 @pytest.fixture
@@ -116,7 +115,7 @@ def test_an_original_is_never_discarded(shared: Path, place: RunContext) -> None
     """Check that a damaged dataset stays, even if it is prepared below the folder for copies."""
     original = shared / "digits" / "train.beton"
     for scratch in ("", str(shared), str(shared.parent)):
-        local_copies.discard_copy(original, replace(place, data=str(shared), scratch=scratch))
+        run_dataset.discard_copy(original, replace(place, data=str(shared), scratch=scratch))
     assert original.exists()
 
 
@@ -163,20 +162,20 @@ def test_two_processes_share_one_copy(shared: Path, scratch: Path, tmp_path: Pat
     """Check that if two trials start together on a node, one copies the dataset and the other waits for the copy."""
     program = f"""
 import pathlib, time
-from harness.execution import local_copies
+from harness.execution import run_dataset
 from harness.execution.run_observer import RunObserver
 from harness.execution.context import RunContext
-made = local_copies.LocalCopies._make_copy
+made = run_dataset.LocalCopies._make_copy
 def slowly(*given):
     print("copying")
     time.sleep(1)
     return made(*given)
-local_copies.LocalCopies._make_copy = slowly
+run_dataset.LocalCopies._make_copy = slowly
 watched = RunObserver(pathlib.Path({str(tmp_path)!r}), lambda: None)
 place = RunContext(runs="", data={str(shared)!r}, commit="test", scratch={str(scratch)!r})
 print("ready", flush=True)
 input()
-print(local_copies.open_run_dataset("digits", place, watched).beton_path("train"), watched.notes)
+print(run_dataset.open_run_dataset("digits", place, watched).beton_path("train"), watched.notes)
 """
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     both = [subprocess.Popen([sys.executable, "-c", program], text=True, **pipes) for _ in range(2)]  # type: ignore[call-overload]
@@ -235,7 +234,7 @@ def test_a_damaged_dataset_is_detected_while_copying(
 
 
 def full(monkeypatch: pytest.MonkeyPatch, _scratch: Path) -> None:
-    monkeypatch.setattr(local_copies.shutil, "disk_usage", lambda _: SimpleNamespace(free=1000))
+    monkeypatch.setattr(run_dataset.shutil, "disk_usage", lambda _: SimpleNamespace(free=1000))
 
 
 def absent(_monkeypatch: pytest.MonkeyPatch, scratch: Path) -> None:
@@ -246,7 +245,7 @@ def filled_meanwhile(monkeypatch: pytest.MonkeyPatch, _scratch: Path) -> None:
     def refuse(_file: int) -> None:
         raise OSError(28, "No space left on device")
 
-    monkeypatch.setattr(local_copies.os, "fsync", refuse)
+    monkeypatch.setattr(run_dataset.os, "fsync", refuse)
 
 
 @pytest.mark.parametrize(
@@ -280,7 +279,7 @@ def test_a_run_reads_the_shared_file_if_copying_fails(
 def test_only_small_files_are_copied_into_memory(
     opened: Callable[..., Dataset], shared: Path, observer: RunObserver, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(local_copies, "MAX_BYTES_IN_MEMORY", (shared / "digits" / "test.beton").stat().st_size)
+    monkeypatch.setattr(run_dataset, "MAX_BYTES_IN_MEMORY", (shared / "digits" / "test.beton").stat().st_size)
     with tempfile.TemporaryDirectory(dir="/dev/shm") as memory:
         dataset = opened(scratch=memory)
         assert dataset.beton_path("train") == shared / "digits" / "train.beton"
@@ -294,7 +293,7 @@ def test_large_files_are_copied_to_a_disk(
 ) -> None:
     if subprocess.check_output(["stat", "--file-system", "--format=%T", scratch], text=True).strip() == "tmpfs":
         pytest.skip("the temporary folder is not on a disk")
-    monkeypatch.setattr(local_copies, "MAX_BYTES_IN_MEMORY", 0)
+    monkeypatch.setattr(run_dataset, "MAX_BYTES_IN_MEMORY", 0)
     assert opened().beton_path("train").is_relative_to(scratch)
 
 
@@ -320,7 +319,7 @@ def test_an_interrupted_copy_is_continued(
     opened: Callable[..., Dataset], shared: Path, scratch: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that the next attempt reads only the rest of a file from the shared storage, and needs only its space."""
-    monkeypatch.setattr(local_copies, "CHUNK_BYTES", 1 << 16)
+    monkeypatch.setattr(run_dataset, "CHUNK_BYTES", 1 << 16)
     original = shared / "digits" / "train.beton"
     content = original.read_bytes()
 
@@ -332,7 +331,7 @@ def test_an_interrupted_copy_is_continued(
     assert stopped.beton_path("train") == original
     dataset = opened()
     change(original, 1)  # a copy that read the middle again would be refused
-    monkeypatch.setattr(local_copies.shutil, "disk_usage", lambda _: SimpleNamespace(free=len(content) // 2))
+    monkeypatch.setattr(run_dataset.shutil, "disk_usage", lambda _: SimpleNamespace(free=len(content) // 2))
     assert dataset.beton_path("train").read_bytes() == content
     assert copies(scratch) == ["train.beton"]
 
@@ -347,7 +346,7 @@ def test_no_rank_is_silent_while_nodes_copy(
 ) -> None:
     """Check that a rank answers collectives during its own copy, and trains only when a slower node has its copy."""
     answers: list[bool] = []
-    answered, make_copy = threading.Event(), local_copies.LocalCopies._make_copy
+    answered, make_copy = threading.Event(), run_dataset.LocalCopies._make_copy
 
     def copy_slowly(*arguments: Any) -> bool:
         assert threading.current_thread() is not threading.main_thread(), "the rank is silent while it copies"
@@ -360,9 +359,9 @@ def test_no_rank_is_silent_while_nodes_copy(
             answered.set()
         return [done, answers.count(True) == 3]
 
-    monkeypatch.setattr(local_copies, "WAIT_SECONDS", 0.001)
-    monkeypatch.setattr(local_copies.LocalCopies, "_make_copy", copy_slowly)
-    monkeypatch.setattr(local_copies, "gather_objects", gather_with_slower_node, raising=False)
+    monkeypatch.setattr(run_dataset, "WAIT_SECONDS", 0.001)
+    monkeypatch.setattr(run_dataset.LocalCopies, "_make_copy", copy_slowly)
+    monkeypatch.setattr(run_dataset, "gather_objects", gather_with_slower_node, raising=False)
     monkeypatch.setattr("harness.execution.run.world_and_rank", lambda: (2, 0), raising=False)
     record = execute_run(write_spec(runs, tiny[0]), replace(place, scratch=str(scratch)))
     assert (record.state, copies(scratch)) == ("done", ["train.beton"])
@@ -380,14 +379,14 @@ def test_no_rank_is_silent_while_nodes_copy_the_test_images(
     """Check that an evaluation makes no copy between two collectives, in the second of which others would wait."""
     subject = execute_run(write_spec(runs, tiny[0]), place).key
     is_silent: dict[str, bool] = {}
-    make_copy = local_copies.LocalCopies._make_copy
+    make_copy = run_dataset.LocalCopies._make_copy
 
-    def note_thread(local: local_copies.LocalCopies, file: Path, *arguments: Any) -> bool:
+    def note_thread(local: run_dataset.LocalCopies, file: Path, *arguments: Any) -> bool:
         is_silent[file.name] = threading.current_thread() is threading.main_thread()
         return make_copy(local, file, *arguments)
 
-    monkeypatch.setattr(local_copies, "WAIT_SECONDS", 0.001)
-    monkeypatch.setattr(local_copies.LocalCopies, "_make_copy", note_thread)
+    monkeypatch.setattr(run_dataset, "WAIT_SECONDS", 0.001)
+    monkeypatch.setattr(run_dataset.LocalCopies, "_make_copy", note_thread)
     monkeypatch.setattr("harness.execution.run.world_and_rank", lambda: (2, 0))
     execute_run(write_spec(runs, replace(tiny[1], subject=subject)), replace(place, scratch=str(scratch)))
     assert is_silent == {"train.beton": False, "test.beton": False}

@@ -14,8 +14,7 @@ from harness.execution import method_check
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.runs_folder import METHOD_CHECKS_FOLDER, RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import METHOD_CHECKS_FOLDER, RunsFolder, write_spec
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.custom_methods import (
     EXAMPLE_METHODS,

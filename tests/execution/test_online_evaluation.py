@@ -22,10 +22,7 @@ from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.models.resnet import ResNet
 from harness.specs.datasets import DatasetFacts
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import PICTURE_FILE, RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import PICTURE_FILE, MetricLog, Record, RunsFolder, write_spec
 from harness.training.distributed import Ranks
 from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
 

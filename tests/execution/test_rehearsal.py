@@ -16,17 +16,16 @@ import torch.distributed as dist
 
 from harness.config.expand import expand_table
 from harness.config.rehearsal import shorten_for_rehearsal
-from harness.execution import rehearsal as rehearsal_module
+from harness.execution import run_observer
 from harness.execution.active_run import ActiveRun, start_run
 from harness.execution.context import KILLED_FILE, RunContext
-from harness.execution.rehearsal import CheckpointLostError, RehearsalObserver
 from harness.execution.run import DiskFullError, execute_run
+from harness.execution.run_observer import CheckpointLostError, RehearsalObserver
 from harness.specs import base
 from harness.specs.base import REHEARSED_UPDATES
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import RunsFolder, write_spec
 from harness.training.batches import TrainingBatch, ViewFeed
 from harness.training.loop import Stopped, TrainingProgress
 from harness.training.pretraining import Pretraining
@@ -94,7 +93,7 @@ def test_a_slow_loader_sets_the_reported_pace(
     loader, batches = SlowLoader(), ViewFeed.batches
     monkeypatch.setattr(ViewFeed, "batches", lambda *given: loader.pace(batches(*given)))
     monkeypatch.setattr(ViewFeed, "stalled_ms", lambda _: loader.stalled_ms())
-    monkeypatch.setattr(rehearsal_module, "time", SimpleNamespace(monotonic=lambda: loader.now))
+    monkeypatch.setattr(run_observer, "time", SimpleNamespace(monotonic=lambda: loader.now))
     with pytest.raises(Stopped):
         execute_run(key, rehearsal)
     evaluation = write_spec(runs, replace(tiny[1], subject=key, batch=32))

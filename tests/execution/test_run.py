@@ -25,7 +25,6 @@ from harness.evaluation.selection import selection_metric
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
 from harness.execution.run import execute_run
-from harness.execution.run_log import log_path
 from harness.models.heads import build_classifier, build_resnet
 from harness.specs.choice import ChoiceSpec
 from harness.specs.encoders import UntrainedEncoderSpec
@@ -33,10 +32,8 @@ from harness.specs.finetune import FinetuneSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.code_digest import code_digest
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import read_spec, write_spec
+from harness.tracking.code_version import code_digest
+from harness.tracking.records import MetricLog, RunsFolder, read_spec, write_spec
 from harness.training.loop import DeviceFullError, Stopped
 from harness.training.pretraining import Pretraining
 from tests.support.runs.small_pretrainings import initial_state
@@ -214,7 +211,7 @@ def test_an_error_is_recorded_and_raised(runs: RunsFolder, place: RunContext, ti
     assert record.state == "failed"
     assert str(record.error).startswith("DataError: digits has not been prepared")
     assert record.ended_unix_s is not None
-    assert "in open_dataset" in log_path(runs, key).read_text(), "the traceback must name the place of the error"
+    assert "in open_dataset" in runs.log_file(key).read_text(), "the traceback must name the place of the error"
 
 
 def test_a_batch_that_the_ranks_cannot_share(

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from harness.execution.run_log import RunLog
+from harness.execution.run import RunLog
 
 
 def test_output_is_shown_and_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -12,7 +12,7 @@ from harness.execution import run_observer as module
 from harness.execution.progress_file import read_progress
 from harness.execution.run_observer import RunObserver
 from harness.specs.diagnosis import diagnose_pretraining
-from harness.tracking.metric_log import MetricLog
+from harness.tracking.records import MetricLog
 from harness.training.loop import TrainingProgress
 
 

@@ -21,9 +21,7 @@ from harness.execution.run import execute_run
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import MetricLog, RunsFolder, write_spec
 from harness.training.loop import Stopped
 from tests.support.ranks import pretend_rank0, run_on_two_ranks
 from tests.support.runs.small_pretrainings import BYOL, pretrain_spec

@@ -16,7 +16,7 @@ from harness.interop.importing import import_encoder
 from harness.launch.site import Site
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.run_key import run_key
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import RunsFolder
 
 
 @pytest.fixture

@@ -23,9 +23,8 @@ from harness.specs.kinds import parse_spec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.attempt import Attempt
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.attempts import Attempt
+from harness.tracking.records import RunsFolder, write_spec
 from tests.support import GOLDEN_FOLDER
 
 GOLDEN = GOLDEN_FOLDER / "checkpoints"

@@ -34,9 +34,8 @@ from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.garbage_collection import find_garbage
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import read_spec, write_spec
+from harness.tracking.cleanup import find_garbage
+from harness.tracking.records import RunsFolder, read_spec, write_spec
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.memory_store import MemoryStore
 from tests.support.table_notes import note_lines

@@ -40,9 +40,7 @@ from harness.specs.logistic import PASSES_PER_FIT
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
 from harness.specs.segmentation import SegmentationSpec
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import REHEARSAL_FOLDER, RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import REHEARSAL_FOLDER, Record, RunsFolder, write_spec
 from tests.support import CHECKOUT
 from tests.support.runs.small_pretrainings import initial_state
 

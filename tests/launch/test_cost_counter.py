@@ -25,8 +25,7 @@ from harness.launch.cost import (
 from harness.models.encoder import Encoder
 from harness.specs.costs import WorkloadShape
 from harness.specs.encoders import ImportedEncoderSpec
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import RunsFolder, write_spec
 
 WIDTH, PATCH = 32, 8
 SPEC = ImportedEncoderSpec(

@@ -18,7 +18,6 @@ from harness.config.method_file import METHOD_SOURCES
 from harness.core.driver_shutdown import StoppedBySignal
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.execution.run_log import log_path
 from harness.execution.run_observer import RunObserver
 from harness.launch import debug, queue
 from harness.launch.debug import execute_in_process
@@ -28,8 +27,8 @@ from harness.launch.site import Site
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.attempt import Attempt
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.attempts import Attempt
+from harness.tracking.records import RunsFolder
 from tests.support.runs.custom_methods import custom_method_spec, write_module_method
 
 Planning = Callable[..., Plan]
@@ -92,7 +91,7 @@ def test_a_mistake_is_executed_once(plan_cell: Planning, site: Site, capsys: pyt
     assert outcome.statuses == {training.key: "failed", probe.key: "skipped"}
     assert "method.py: line 15" in outcome.errors[training.key]
     assert capsys.readouterr().out.count("rows: 4") == 1
-    assert "rows: 4\nTraceback" in log_path(site.runs, training.key).read_text()
+    assert "rows: 4\nTraceback" in site.runs.log_file(training.key).read_text()
 
 
 @pytest.mark.slow

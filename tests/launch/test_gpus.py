@@ -27,7 +27,7 @@ from harness.launch.gpus import (
 from harness.launch.machines import find_machine
 from harness.launch.plan import Plan, PlannedRun
 from harness.launch.site import Site, read_site
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 
 Planner = Callable[..., Plan]
 

@@ -27,9 +27,8 @@ from harness.launch.simulation import kept_disk_bytes
 from harness.specs.base import EncoderSpec, Spec
 from harness.specs.encoders import ImportedEncoderSpec, UntrainedEncoderSpec
 from harness.specs.run_key import run_key, to_json_value
-from harness.tracking.attempt import Attempt
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.attempts import Attempt
+from harness.tracking.records import Record, RunsFolder
 
 Planning = Callable[..., Plan]
 Writing = Callable[..., Record]

@@ -19,8 +19,8 @@ from harness.launch.plan import Plan
 from harness.launch.progress import Progress, RemainingTime, RunSnapshot, count_runs, run_title
 from harness.launch.queue import RunQueue
 from harness.specs.diagnosis import Diagnosis
-from harness.tracking.attempt import Attempt
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.attempts import Attempt
+from harness.tracking.records import RunsFolder
 from harness.training.loop import TrainingProgress
 
 Planning = Callable[..., Plan]

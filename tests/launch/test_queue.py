@@ -14,9 +14,8 @@ from harness.launch import queue as queue_module
 from harness.launch.plan import Plan, PlannedRun
 from harness.launch.queue import RunQueue
 from harness.specs.base import find_encoder_key
-from harness.tracking.attempt import Attempt
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.attempts import Attempt
+from harness.tracking.records import Record, RunsFolder
 
 Planning = Callable[..., Plan]
 Holding = Callable[[str], Attempt]

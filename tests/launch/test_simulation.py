@@ -23,7 +23,7 @@ from harness.launch.simulation import SYNC_OVERHEAD_IMAGES, kept_disk_bytes, pre
 from harness.launch.site import Site
 from harness.specs.costs import WorkloadShape
 from harness.specs.linear import LinearSpec
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import RunsFolder
 
 MEMBER = expand_table("5b", "imagenet", seeds=1, cell="byol").replicates[0]
 

@@ -16,11 +16,9 @@ from harness.launch.driver import TrialSetup
 from harness.launch.gpus import Resources
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.attempt import Attempt
-from harness.tracking.git_commit import current_commit
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.attempts import Attempt
+from harness.tracking.code_version import current_commit
+from harness.tracking.records import MetricLog, RunsFolder, write_spec
 from tests.support.old_driver import OLD_DRIVER_MESSAGE, install_old_driver
 
 pytest.importorskip("ray.tune")

@@ -29,9 +29,8 @@ from harness.launch.plan import Plan, describe_stop
 from harness.launch.queue import RunQueue
 from harness.launch.site import Site
 from harness.specs.base import find_encoder_key
-from harness.tracking.attempt import Attempt, begin_attempt, end_idle_run
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.attempts import Attempt, begin_attempt, end_idle_run
+from harness.tracking.records import Record, RunsFolder
 from tests.support.ray_settings import RAY_HEAD_OPTIONS
 
 pytest.importorskip("ray.tune")

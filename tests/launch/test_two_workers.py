@@ -20,9 +20,7 @@ from harness.specs.datasets import DATASETS
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import MetricLog, RunsFolder, write_spec
 
 pytest.importorskip("ray.tune")
 from harness.launch.tune import execute_plan

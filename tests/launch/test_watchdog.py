@@ -16,8 +16,8 @@ import pytest
 from harness.core.files import pid_namespace_id
 from harness.core.lease import LEASE_FILE, LeaseOwner, _process_start_time, write_lease
 from harness.execution.progress_file import RunProgress
-from harness.tracking.attempt import Attempt
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.attempts import Attempt
+from harness.tracking.records import RunsFolder
 from tests.support.processes import Child
 
 pytest.importorskip("ray.tune")

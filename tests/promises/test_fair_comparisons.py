@@ -14,8 +14,7 @@ from scipy import stats
 
 import harness
 from harness.cli import main
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import Record, RunsFolder
 from tests.support import CHECKOUT
 from tests.support.public_commands import read_table, run_here, write_jpeg_digits
 from tests.support.sweeps import declare, finish

@@ -27,7 +27,7 @@ from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table, build_table
 from harness.reporting.table_files import write_table
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 from harness.tracking.results import Copy, Results
 from harness.tracking.results_file import ResultsFile, write_results_file
 

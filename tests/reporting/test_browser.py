@@ -15,7 +15,7 @@ from PIL import Image, ImageColor
 from harness.reporting.colours import choose_colour
 from harness.reporting.page import Page, write_page
 from harness.reporting.text_table import format_our_number
-from harness.tracking.metric_log import MetricPoint
+from harness.tracking.records import MetricPoint
 from tests.support.programs.chromium import Chromium, find_chromium
 from tests.support.sample_report import InMemoryResults, find_table, sample_report
 

@@ -8,9 +8,8 @@ from pathlib import Path
 
 from harness.config.expand import expand_table
 from harness.reporting.explain import explain_cell, format_explanation
-from harness.tracking.record import Record
+from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import read_results
-from harness.tracking.runs_folder import RunsFolder
 from tests.support.memory_store import MemoryStore, make_record
 
 

@@ -10,8 +10,7 @@ import pytest
 
 from harness.config.custom_rows import CustomCell
 from harness.reporting.page import render_page
-from harness.tracking.metric_log import MetricPoint
-from harness.tracking.runs_folder import PICTURE_FILE
+from harness.tracking.records import PICTURE_FILE, MetricPoint
 from tests.reporting.test_page import read
 from tests.support.sample_report import InMemoryResults, sample_report
 

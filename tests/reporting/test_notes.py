@@ -12,9 +12,8 @@ from harness.config.expand import expand_table
 from harness.reporting.layouts.table_yaml import table_layout_ids
 from harness.reporting.notes import MISPRINTS_HEADING, compare_collapses, list_warnings, note_sections
 from harness.reporting.table import Table, build_table
-from harness.tracking.record import Record
+from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import Results, read_results
-from harness.tracking.runs_folder import RunsFolder
 from tests.support.table_notes import note_lines
 
 Build = Callable[..., Table]

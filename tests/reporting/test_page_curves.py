@@ -6,7 +6,7 @@ import pytest
 
 from harness.reporting.colours import choose_colour
 from harness.reporting.page import CURVE_TITLES, collect_curves
-from harness.tracking.metric_log import MetricPoint
+from harness.tracking.records import MetricPoint
 from tests.support.sample_report import InMemoryResults, sample_report
 
 

@@ -9,9 +9,8 @@ from typing import Any
 import pytest
 
 from harness.core.errors import ConfigError
-from harness.tracking.record import RecordError
+from harness.tracking.records import RecordError, RunsFolder
 from harness.tracking.results_file import FORMAT_VERSION, ResultsFile, _digest
-from harness.tracking.runs_folder import RunsFolder
 
 KEY = "a" * 16
 HEAD = {"form": FORMAT_VERSION, "commit": "c", "definitions": {}}

@@ -15,9 +15,7 @@ from harness.config.names import read_experiment_file
 from harness.core.errors import ConfigError, DataError
 from harness.data.preparation.prepare import add_image_list, prepare_dataset
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Record, RecordError
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import MetricLog, Record, RecordError, RunsFolder
 from tests.support import CHECKOUT
 
 OUT = (

@@ -19,9 +19,8 @@ from harness.cli import main
 from harness.core.errors import ConfigError
 from harness.core.text import mask_secrets
 from harness.tracking.mlflow import Mlflow
-from harness.tracking.record import Record
+from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import TrackingError
-from harness.tracking.runs_folder import RunsFolder
 from tests.support import copy_declarations
 from tests.support.programs.ports import free_port
 from tests.support.written_runs import write_sweep

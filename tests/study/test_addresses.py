@@ -11,8 +11,7 @@ import pytest
 from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
 from harness.study.references import resolve_cell, resolve_run_key, suggest_missing_run
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import Record, RunsFolder
 from tests.support.sweeps import declare
 
 

@@ -27,8 +27,7 @@ from harness.models.resnet import ResNet
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.study.study import Study
-from harness.tracking.record import Record
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import Record, write_spec
 from harness.training.batches import draw_noise_views
 from harness.training.distributed import CPU, Ranks
 from harness.training.norm_calibration import load_calibration_views

@@ -15,7 +15,7 @@ from harness.execution import method_check
 from harness.launch.site import read_site
 from harness.study.report import Report
 from harness.study.study import Study
-from harness.tracking.runs_folder import METHOD_CHECKS_FOLDER
+from harness.tracking.records import METHOD_CHECKS_FOLDER
 from tests.support.foreign_encoders import PYTHON_ENCODER, write_python_encoder
 from tests.support.runs.custom_methods import EXAMPLE_METHODS, GLOBAL_QUEUE, write_module_method
 from tests.support.sweeps import declare

@@ -21,8 +21,7 @@ from harness.specs.encoders import ImportedEncoderSpec
 from harness.study import references
 from harness.study.report import Report
 from harness.study.study import Study
-from harness.tracking.record import Record
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import Record, write_spec
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.sweeps import declare, saved_file
 

@@ -14,8 +14,7 @@ from harness.config.cells import UNTRAINED_CELL
 from harness.config.expand import expand_table
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import read_spec, write_spec
+from harness.tracking.records import RunsFolder, read_spec, write_spec
 from tests.support import CHECKOUT
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare

@@ -18,8 +18,7 @@ from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
 from harness.study.report import report_folder
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import Record, RunsFolder
 from tests.support import copy_declarations
 
 TWELVE = sorted(name for name in COUNTED_DATASETS if name not in ("imagenet", "voc2012", "places365"))

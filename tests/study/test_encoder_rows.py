@@ -25,7 +25,7 @@ from harness.reporting.layouts.table_layout import cells_by_group
 from harness.study import running
 from harness.study.report import report_folder
 from harness.study.study import Study
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.foreign_encoders import write_python_encoder
 

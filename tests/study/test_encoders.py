@@ -24,7 +24,7 @@ from harness.execution.encoders import load_encoder
 from harness.launch.site import read_site
 from harness.models.resnet import ResNet
 from harness.study.references import resolve_encoder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import write_spec
 from harness.training.checkpoint import save_encoder
 from tests.support.foreign_encoders import IMAGENET, write_timm_folder
 from tests.support.sweeps import declare

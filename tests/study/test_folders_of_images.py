@@ -24,9 +24,7 @@ from harness.launch.plan import Plan
 from harness.launch.site import Site
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import MetricLog, RunsFolder, write_spec
 from harness.training.loop import Stopped
 from tests.data.test_custom_images import FILES, by_hash
 from tests.support import CHECKOUT

@@ -26,10 +26,9 @@ from harness.specs.logistic import RegularisationRange
 from harness.study.references import resolve_encoder
 from harness.study.sharing import pack_definitions
 from harness.study.study import Study
+from harness.tracking.records import FEATURES_FOLDER, RunsFolder, write_spec
 from harness.tracking.results import read_results
 from harness.tracking.results_file import write_results_file
-from harness.tracking.runs_folder import FEATURES_FOLDER, RunsFolder
-from harness.tracking.spec_file import write_spec
 from harness.training.loop import Stopped
 from tests.support.runs.custom_methods import GLOBAL_QUEUE, custom_method_spec
 from tests.support.runs.logistic_evaluations import logistic_spec
@@ -172,7 +171,7 @@ def test_a_run_records_every_version_of_its_packages(
         with pytest.raises(Stopped):
             execute_run(key, place, stop_requested=lambda: True)
         assert runs.read(key).environment["packages"] == [f"numpy=={one}" for one in expected]
-        monkeypatch.setattr("harness.execution.packages.find_versions", lambda _: {"numpy": "99"})
+        monkeypatch.setattr("harness.execution.active_run.find_versions", lambda _: {"numpy": "99"})
 
 
 def test_features_of_other_versions_are_computed_again(place: RunContext, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -182,5 +181,5 @@ def test_features_of_other_versions_are_computed_again(place: RunContext, monkey
         record = execute_run(write_spec(runs, spec), replace(place, runs=str(runs.path)))
         assert record.environment["packages"] == [f"torch=={expected}"]
         files |= {file.stat().st_ino for file in (runs.attempt_folder(encoder) / FEATURES_FOLDER).glob("*-train-*")}
-        monkeypatch.setattr("harness.execution.packages.find_versions", lambda _: {"torch": "99"})
+        monkeypatch.setattr("harness.execution.active_run.find_versions", lambda _: {"torch": "99"})
     assert len(files) == 2

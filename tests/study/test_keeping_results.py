@@ -17,11 +17,10 @@ from harness.core.files import write_json
 from harness.core.paths import PACKAGE_FOLDER
 from harness.launch.plan import Plan
 from harness.specs.base import ENCODER_FILE
-from harness.tracking.attempt import Attempt
-from harness.tracking.code_digest import hash_files
-from harness.tracking.record import Record
+from harness.tracking.attempts import Attempt
+from harness.tracking.code_version import hash_files
+from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results_file import ResultsFile
-from harness.tracking.runs_folder import RunsFolder
 
 ASKED = ["1a", "--cell", "byol", "--profile", "imagenet"]
 TABLE = Path("tables/built/imagenet/table1a.md")

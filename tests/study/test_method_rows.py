@@ -29,7 +29,7 @@ from harness.study.report import report_folder
 from harness.study.selection import Selection
 from harness.study.sharing import unpack_definition
 from harness.study.study import Study
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 from harness.tracking.results import Results
 from tests.support import CHECKOUT
 

@@ -13,7 +13,7 @@ from harness.execution.run import execute_run
 from harness.launch.site import read_site
 from harness.study import references, rehearsal
 from harness.study.study import Study
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import write_spec
 from tests.support.foreign_encoders import IMAGE_SIZE, write_timm_folder, write_transformers_folder
 
 

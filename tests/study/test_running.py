@@ -17,9 +17,8 @@ import pytest
 from harness.cli import main
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.core.errors import ConfigError
-from harness.tracking.code_digest import code_digest
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.code_version import code_digest
+from harness.tracking.records import Record, RunsFolder
 from tests.support import copy_declarations
 
 

@@ -18,7 +18,7 @@ from harness.config.experiment import find_experiment
 from harness.launch.plan import Plan
 from harness.study.report import Report
 from harness.study.study import Study
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare, saved_file
 

@@ -29,7 +29,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.study.sharing import export_results
 from harness.study.study import Study
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare, finish

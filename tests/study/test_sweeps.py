@@ -14,7 +14,7 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.site_settings import experiments_folder
 from harness.study.study import Study
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 from tests.support.sweeps import declare, finish
 
 pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray")

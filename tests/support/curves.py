@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from harness.tracking.metric_log import MetricLog
+from harness.tracking.records import MetricLog
 
 
 def drop_speed(metrics: dict[str, float]) -> dict[str, float]:

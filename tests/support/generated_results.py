@@ -14,8 +14,7 @@ from harness.reporting.layouts.table_yaml import read_table_layout
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import DirectionCounts
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.metric_log import MetricPoint
-from harness.tracking.record import Record
+from harness.tracking.records import MetricPoint, Record
 from tests.support.memory_store import MemoryStore, make_record
 
 StateRule = Callable[[str, int], str]  # a function that returns the state of a run for a cell and a seed

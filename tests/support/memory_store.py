@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 from harness.tracking.results import Results
 
 

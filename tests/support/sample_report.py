@@ -16,8 +16,7 @@ from harness.reporting.table import Table, build_table
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.metrics import METRICS
 from harness.specs.run_key import to_json_value
-from harness.tracking.metric_log import MetricPoint
-from harness.tracking.record import Record, RunState
+from harness.tracking.records import MetricPoint, Record, RunState
 from harness.tracking.results import Copy, Results
 
 SERVER = "https://someone:secret@mlflow.example.org/lab/"

@@ -12,7 +12,7 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.experiment import EXPERIMENT_FILE
 from harness.config.site_settings import experiments_folder
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 
 
 def declare(arguments: list[str]) -> None:

@@ -10,9 +10,8 @@ from harness.config.saving import save_experiment
 from harness.specs.base import Spec
 from harness.specs.run_key import run_key, to_json_value
 from harness.study.study import Study
-from harness.tracking.record import Record, RunState
+from harness.tracking.records import Record, RunsFolder, RunState
 from harness.tracking.run_index import add_to_index
-from harness.tracking.runs_folder import RunsFolder
 
 TOP1, VALID_TOP1 = "linear_imagenet.top1", "linear_imagenet.valid.top1"
 

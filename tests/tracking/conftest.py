@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 
 
 @pytest.fixture(scope="session")

@@ -13,8 +13,8 @@ from pathlib import Path
 import pytest
 
 from harness.core import lease
-from harness.tracking import attempt as module
-from harness.tracking.attempt import (
+from harness.tracking import attempts as module
+from harness.tracking.attempts import (
     MAX_DEATHS_IN_A_ROW,
     Attempt,
     TakenOverError,
@@ -25,9 +25,7 @@ from harness.tracking.attempt import (
     end_idle_run,
     find_busy_attempts,
 )
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import MetricLog, Record, RunsFolder
 
 KEY = "a" * 16
 Make = Callable[..., Record]

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 import harness
-from harness.tracking.code_digest import ARITHMETIC_FILES, code_digest, hash_files
+from harness.tracking.code_version import ARITHMETIC_FILES, code_digest, hash_files
 
 PACKAGE = Path(harness.__file__).parent
 SOURCE = '''"""A module."""

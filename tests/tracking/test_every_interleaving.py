@@ -24,11 +24,9 @@ from typing import Any
 import pytest
 
 from harness.core.files import write_json
-from harness.tracking import attempt as module
-from harness.tracking.attempt import Attempt, TakenOverError, begin_attempt
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking import attempts as module
+from harness.tracking.attempts import Attempt, TakenOverError, begin_attempt
+from harness.tracking.records import MetricLog, Record, RunsFolder
 
 KEY = "a" * 16
 STEPS = 1
@@ -117,7 +115,7 @@ def storage(monkeypatch: pytest.MonkeyPatch) -> Iterator[Path]:
     monkeypatch.setattr(module, "Heartbeat", lambda _: None)
     monkeypatch.setattr(module, "_count_deaths", lambda *_: 0)
     monkeypatch.setattr(module, "INHERITED_FILES", ("checkpoints", "spool.jsonl"))
-    monkeypatch.setattr("harness.tracking.metric_log.time.time_ns", lambda: 0)
+    monkeypatch.setattr("harness.tracking.records.time.time_ns", lambda: 0)
     memory = Path("/dev/shm")
     with tempfile.TemporaryDirectory(dir=memory if memory.is_dir() else None) as folder:
         yield Path(folder) / "runs"

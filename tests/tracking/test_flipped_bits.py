@@ -12,10 +12,8 @@ import pytest
 
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.attempt import Attempt, begin_attempt
-from harness.tracking.record import Record, RecordError
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import read_spec, write_spec
+from harness.tracking.attempts import Attempt, begin_attempt
+from harness.tracking.records import Record, RecordError, RunsFolder, read_spec, write_spec
 
 Make = Callable[..., Record]
 Tiny = tuple[PretrainSpec, LinearSpec]

@@ -19,11 +19,9 @@ from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.attempt import Attempt
-from harness.tracking.garbage_collection import driver_is_running, find_garbage
-from harness.tracking.record import Record
-from harness.tracking.retire import retire_run
-from harness.tracking.runs_folder import FEATURES_FOLDER, NETWORK_FILE, RunsFolder
+from harness.tracking.attempts import Attempt
+from harness.tracking.cleanup import driver_is_running, find_garbage, retire_run
+from harness.tracking.records import FEATURES_FOLDER, NETWORK_FILE, Record, RunsFolder
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from harness.tracking import git_commit
-from harness.tracking.git_commit import current_commit
+from harness.tracking import code_version
+from harness.tracking.code_version import current_commit
 
 
 def test_the_commit_of_a_checkout(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -37,7 +37,7 @@ def test_the_checkout_of_another_user(tmp_path: Path, monkeypatch: pytest.Monkey
 
 def test_the_commit_of_an_image(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that in a container image the commit is HARNESS_COMMIT, or `unknown` if this variable is not set."""
-    monkeypatch.setattr(git_commit, "PACKAGE_FOLDER", tmp_path / "harness")
+    monkeypatch.setattr(code_version, "PACKAGE_FOLDER", tmp_path / "harness")
     monkeypatch.setenv("HARNESS_COMMIT", "c0ffee")
     assert current_commit() == "c0ffee"
     monkeypatch.setenv("HARNESS_COMMIT", "")

@@ -18,13 +18,11 @@ from harness.launch.plan import read_status
 from harness.reporting.frame import tabulate_curves
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.run_key import run_key
-from harness.tracking.code_digest import code_digest
-from harness.tracking.garbage_collection import find_garbage
+from harness.tracking.cleanup import find_garbage
+from harness.tracking.code_version import code_digest
 from harness.tracking.inputs import InputCheck, dataset_digests, read_inputs
-from harness.tracking.record import Record
+from harness.tracking.records import Record, RunsFolder, write_spec
 from harness.tracking.results import Results
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
 
 (BYOL,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
 TOP1 = "linear_imagenet.top1"

@@ -10,8 +10,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import RecordError
+from harness.tracking.records import MetricLog, RecordError
 
 
 @pytest.fixture

@@ -25,7 +25,7 @@ from harness.config.saving import save_experiment
 from harness.launch.site import Site, read_site
 from harness.study.sync import BackgroundSync
 from harness.tracking.mlflow import Mlflow
-from harness.tracking.record import RunState
+from harness.tracking.records import RunState
 from harness.tracking.results import Results, TrackingError
 from harness.tracking.run_index import add_to_index
 from tests.support.programs.ports import free_port

@@ -23,11 +23,10 @@ from harness.core import files
 from harness.core.files import write_atomically
 from harness.study import running
 from harness.tracking import sqlite_file
-from harness.tracking.attempt import Attempt, attempt_is_over, begin_attempt
+from harness.tracking.attempts import Attempt, attempt_is_over, begin_attempt
 from harness.tracking.mlflow import Mlflow
-from harness.tracking.record import Record
+from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import Results, TrackingError
-from harness.tracking.runs_folder import RunsFolder
 
 KEY = "0" * 16
 

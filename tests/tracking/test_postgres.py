@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from harness.tracking.mlflow import Mlflow
+from harness.tracking.records import RunsFolder
 from harness.tracking.results import TrackingError
-from harness.tracking.runs_folder import RunsFolder
 from tests.support.programs.mlflow_server import MlflowServer
 from tests.support.programs.postgres import NO_POSTGRES_REASON, PostgresServer, find_postgres
 from tests.support.stress.mlflow_points import compare_with_mlflow

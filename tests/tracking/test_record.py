@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 
 Make = Callable[..., Record]
 

@@ -15,11 +15,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from harness.core.errors import ConfigError
-from harness.tracking.metric_log import MetricLog, MetricPoint
-from harness.tracking.record import Record
+from harness.tracking.records import MetricLog, MetricPoint, Record, RunsFolder
 from harness.tracking.results import Results
 from harness.tracking.results_file import FORMAT_VERSION, ResultsFile, write_results_file
-from harness.tracking.runs_folder import RunsFolder
 from tests.support.memory_store import MemoryStore, make_record
 
 Make = Callable[..., Record]

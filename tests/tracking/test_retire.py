@@ -19,11 +19,9 @@ from harness.launch.plan import read_status
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.attempt import Attempt
-from harness.tracking.record import Record
-from harness.tracking.retire import retire_run
-from harness.tracking.runs_folder import FEATURES_FOLDER, RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.attempts import Attempt
+from harness.tracking.cleanup import retire_run
+from harness.tracking.records import FEATURES_FOLDER, Record, RunsFolder, write_spec
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 

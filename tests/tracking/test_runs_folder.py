@@ -10,8 +10,7 @@ import pytest
 
 from harness.core.errors import ConfigError
 from harness.core.files import write_json
-from harness.tracking.record import Record, RecordError
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import Record, RecordError, RunsFolder
 
 Make = Callable[..., Record]
 

@@ -10,7 +10,7 @@ from mlflow.tracking import MlflowClient
 
 import harness
 from harness.cli import main
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import RunsFolder
 from tests.support.programs.mlflow_server import MlflowServer
 from tests.support.stress.mlflow_points import compare_with_mlflow
 from tests.support.written_runs import write_run, write_sweep

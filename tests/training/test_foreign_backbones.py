@@ -14,8 +14,7 @@ from harness.data.storage.prepared_dataset import open_dataset
 from harness.execution import compile_check
 from harness.execution.context import RunContext
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import RunsFolder, write_spec
 from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining
 from tests.support.compilers import compile_correctly, negate_outputs, use_compiler

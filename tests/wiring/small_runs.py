@@ -20,9 +20,7 @@ from harness.models.tensor_files import load_tensors
 from harness.specs.base import ENCODER_FILE
 from harness.specs.datasets import DATASETS
 from harness.specs.kinds import parse_spec
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import Record, RunsFolder, write_spec
 
 # Coloured JPEGs of many shapes, whose splits alternate in the files; with seven classes, top-5 can be wrong.
 FLOWERS = "flowers-stand-in"

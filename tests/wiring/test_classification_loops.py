@@ -23,7 +23,7 @@ from harness.specs.finetune import FinetuneSpec
 from harness.specs.kinds import parse_spec
 from harness.specs.linear import LinearSpec
 from harness.specs.views import ViewSpec
-from harness.tracking.runs_folder import NETWORK_FILE
+from harness.tracking.records import NETWORK_FILE
 from tests.wiring.plain_parts import (
     Example,
     PlainOptimizer,

@@ -23,8 +23,7 @@ from ray import cloudpickle, tune
 from harness import Study
 from harness.execution.context import RunContext
 from harness.specs.base import ENCODER_FILE, RunSpec
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import read_spec
+from harness.tracking.records import RunsFolder, read_spec
 from tests.wiring.small_runs import SmallRuns, describe_byol
 
 # With 256 images, a ResNet-50 fits on the large GPU, and on the small one only with activation checkpointing.

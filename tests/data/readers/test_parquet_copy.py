@@ -20,9 +20,9 @@ from harness.launch.site import Site, read_site
 from harness.specs.datasets import DATASETS, ORIGINALS, REAL_DATASETS
 from harness.study.sharing import pack_definitions
 from harness.study.study import Study
+from harness.tracking.records import write_spec
 from harness.tracking.results import read_results
 from harness.tracking.results_file import write_results_file
-from harness.tracking.spec_file import write_spec
 from tests.support import GOLDEN_FOLDER
 from tests.support.parquet_copies import ORIGINAL_SIZES, shrink_dataset, write_copy
 from tests.support.sweeps import declare

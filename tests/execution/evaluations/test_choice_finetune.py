@@ -24,9 +24,7 @@ from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import DATASETS
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.finetune import FinetuneSpec
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
-from harness.tracking.spec_file import read_spec, write_spec
+from harness.tracking.records import NETWORK_FILE, Record, RunsFolder, read_spec, write_spec
 from harness.training.distributed import Ranks
 from tests.support.curves import read_curve
 from tests.support.ranks import run_on_two_ranks

@@ -20,9 +20,7 @@ from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import DATASETS
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.segmentation import SegmentationSpec
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import NETWORK_FILE, RunsFolder
-from harness.tracking.spec_file import read_spec, write_spec
+from harness.tracking.records import NETWORK_FILE, Record, RunsFolder, read_spec, write_spec
 from harness.training.distributed import Ranks
 
 NAME = "voc2012-stand-in"

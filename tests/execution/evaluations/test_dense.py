@@ -23,9 +23,7 @@ from harness.specs.detection import DetectionSpec
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.run_key import run_key
 from harness.specs.segmentation import SegmentationSpec
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import Record, RunsFolder, write_spec
 
 pytestmark = pytest.mark.timeout(180)
 SUBJECT = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)

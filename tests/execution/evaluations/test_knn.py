@@ -14,8 +14,7 @@ from harness.launch.machines import find_machine
 from harness.specs.knn import KnnSpec
 from harness.specs.logistic import LogisticSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import RunsFolder, write_spec
 
 TABLE = """
 table: neighbours

@@ -22,7 +22,6 @@ from harness.evaluation.seal import Seal, Selection
 from harness.execution import active_run, evaluate, run_observer
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.execution.run_log import log_path
 from harness.launch.cost import device_seconds
 from harness.launch.machines import find_machine
 from harness.models.resnet import ResNet
@@ -30,10 +29,8 @@ from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.attempt import begin_attempt
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.attempts import begin_attempt
+from harness.tracking.records import Record, RunsFolder, write_spec
 from tests.support.curves import read_curve
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.task_checks import bitwise_equal
@@ -354,7 +351,7 @@ def test_an_error_in_the_shared_pass_is_recorded_for_all(
         record = runs.read(key)
         assert record is not None
         assert (record.state, record.error) == ("failed", "FileNotFoundError: no encoder")
-        assert "load_encoder" in log_path(runs, key).read_text()
+        assert "load_encoder" in runs.log_file(key).read_text()
     execute_run(keys[0], place, keys[1:])
     assert [getattr(runs.read(key), "state", None) for key in keys] == ["done", "done"]
 

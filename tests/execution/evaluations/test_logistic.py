@@ -26,12 +26,9 @@ from harness.specs.linear import LinearSpec
 from harness.specs.logistic import LogisticSpec, RegularisationRange
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.attempt import find_busy_attempts
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.record import Record
-from harness.tracking.retire import retire_run
-from harness.tracking.runs_folder import FEATURES_FOLDER, RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.attempts import find_busy_attempts
+from harness.tracking.cleanup import retire_run
+from harness.tracking.records import FEATURES_FOLDER, MetricLog, Record, RunsFolder, write_spec
 from tests.support import CHECKOUT
 from tests.support.processes import Child
 from tests.support.runs.logistic_evaluations import logistic_spec

@@ -17,8 +17,7 @@ from harness.execution.progress_file import RunProgress, read_progress
 from harness.execution.run import execute_run
 from harness.specs.knn import KnnSpec
 from harness.specs.run_key import run_key
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import RunsFolder, write_spec
 from tests.execution.evaluations.test_logistic import SUBJECT, logistic
 
 FEATURES = ["features of train", "features of valid", "features of test"]

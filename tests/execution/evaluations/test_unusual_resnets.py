@@ -13,8 +13,7 @@ from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.interop.conventions import DEEPMIND_CONVENTIONS, EncoderConventions
 from harness.interop.infer_architecture import build_imported_encoder
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import RunsFolder, write_spec
 from tests.execution.evaluations.test_logistic import SUBJECT
 from tests.execution.evaluations.test_progress import short_evaluation
 

@@ -18,9 +18,7 @@ from harness.execution.run import execute_run
 from harness.models.resnet import ResNet
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import Record, RunsFolder, write_spec
 from harness.training.checkpoint import save_encoder
 
 Tiny = tuple[PretrainSpec, LinearSpec]

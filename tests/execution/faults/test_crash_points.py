@@ -24,15 +24,14 @@ import torch
 
 from harness.core import lease
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.execution import local_copies, run_observer
+from harness.execution import run_dataset, run_observer
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.models.tensor_files import tensors_sha256
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import RunsFolder, write_spec
 from tests.support.curves import read_curve
 from tests.support.ranks import preloaded_process_context
 from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
@@ -121,7 +120,7 @@ def try_points(specs: Tiny, place: RunContext, how: str, first: int, stride: int
     folder, counts = Path(place.runs), Counter[str]()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(
-            local_copies, "open_dataset", lambda *where: replace(open_dataset(*where), rehearsal_images=IMAGES)
+            run_dataset, "open_dataset", lambda *where: replace(open_dataset(*where), rehearsal_images=IMAGES)
         )
         patch.setattr(run_observer, "FILE_INTERVAL_S", 0.0)  # the operations must not depend on the machine's speed
         patch.setattr(os, "fsync", lambda _: None)  # `Crash` decides what is lost

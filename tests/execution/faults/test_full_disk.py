@@ -18,9 +18,7 @@ from harness.execution.run_observer import RunObserver
 from harness.launch.site import check_site_writable, read_site
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import Record, RunsFolder, write_spec
 from harness.training.checkpoint import Checkpoints
 from tests.support.small_disk import mount_small_disk
 

@@ -12,11 +12,9 @@ from harness.execution.run_observer import RunObserver
 from harness.launch.plan import read_status
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking import attempt
-from harness.tracking.attempt import Attempt, RunBusyError, TakenOverError
-from harness.tracking.record import Record
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking import attempts
+from harness.tracking.attempts import Attempt, RunBusyError, TakenOverError
+from harness.tracking.records import Record, RunsFolder, write_spec
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 
@@ -55,7 +53,7 @@ def test_a_process_without_its_run_stops(
     def lose(watched: RunObserver, step: int, metrics: dict[str, float]) -> None:
         if step == 5:
             with monkeypatch.context() as elsewhere:
-                elsewhere.setattr(attempt, "is_abandoned", lambda _: True)
+                elsewhere.setattr(attempts, "is_abandoned", lambda _: True)
                 taken.append(hold(key))
         report(watched, step, metrics)
 

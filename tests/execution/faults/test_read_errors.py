@@ -16,15 +16,14 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.feature_cache import FeatureCache
 from harness.evaluation.seal import Seal
 from harness.execution.context import RunContext
-from harness.execution.local_copies import LocalCopies
 from harness.execution.run import execute_run
+from harness.execution.run_dataset import LocalCopies
 from harness.models import tensor_files
 from harness.models.resnet import ResNet
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
+from harness.tracking.records import RunsFolder, write_spec
 from harness.tracking.results import Results
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
 from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks
 from harness.training.loop import Stopped

@@ -16,15 +16,12 @@ from harness.config.expand import expand_table
 from harness.evaluation.linear import LinearEvaluation
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.execution.run_log import log_path
 from harness.launch.plan import read_status
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import RunsFolder
-from harness.tracking.spec_file import write_spec
+from harness.tracking.records import MetricLog, RunsFolder, write_spec
 from harness.training.loop import Stopped
 from tests.support.checkout import Checkout
 from tests.support.curves import read_curve
@@ -80,7 +77,7 @@ def test_a_stop_file_ends_a_run(runs: RunsFolder, place: RunContext, tiny: Tiny,
     assert end.value.step == 1
     assert checkpoints(runs.attempt_folder(key)) == ["checkpoint-000000001.pt"]
     assert read_status(runs, key, tiny[0]) == "interrupted"
-    assert "Traceback" not in log_path(runs, key).read_text()
+    assert "Traceback" not in runs.log_file(key).read_text()
     stop.unlink()
     record = execute_run(key, place, stop_requested=stop.exists)
     other = RunsFolder(tmp_path / "undisturbed")

@@ -11,7 +11,7 @@ from matplotlib.figure import Figure
 from harness.config.expand import expand_table
 from harness.reporting.colours import GREY, choose_colour
 from harness.study.study import Study
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 from tests.support.sweeps import declare, finish
 
 pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray")

@@ -14,7 +14,7 @@ from harness.config.experiment import saved_names
 from harness.launch.progress import run_title
 from harness.reporting.text_table import MISSING_TEXT
 from harness.study.study import Study
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 from tests.support.sweeps import declare, finish, saved_file
 
 pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray")

@@ -16,7 +16,7 @@ from harness.execution.encoders import load_encoder
 from harness.specs.base import CentreCropData, EvaluationConfig, EvaluationSpec, Spec
 from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
 from harness.specs.datasets import DATASETS
-from harness.tracking.record import Record
+from harness.tracking.records import Record
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -19,7 +19,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any
 
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import RunsFolder
 from tests.support.checkout import Checkout
 from tests.support.stress.sweep_faults import COMMAND, DisturbedSweep, Fault
 from tests.support.stress.sweep_outcome import assert_same_outcome, last_step

@@ -8,7 +8,7 @@ from dataclasses import dataclass
 
 from mlflow.tracking import MlflowClient
 
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import RunsFolder
 
 Points = Counter[tuple[str, str, int, int, str]]  # key, metric, step, time, value
 

@@ -24,9 +24,8 @@ from typing import Any
 from harness.config.expand import expand_table
 from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.tracking.mlflow import Mlflow
-from harness.tracking.record import Record
+from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import Results, TrackingError
-from harness.tracking.runs_folder import RunsFolder
 
 METRICS = ("pretrain.loss", "pretrain.spread", "pretrain.alignment", "pretrain.learning_rate")
 # the seeds of one cell, which the writers divide among themselves; a writer that has used its own up only sends

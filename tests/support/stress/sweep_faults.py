@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness.core.files import write_atomically
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import RunsFolder
 from tests.support import STARTUP_FOLDER
 from tests.support.checkout import Checkout
 from tests.support.programs.mlflow_server import MlflowServer

@@ -7,8 +7,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from harness.tracking.metric_log import MetricLog
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import MetricLog, RunsFolder
 from tests.support.checkout import Checkout
 from tests.support.curves import read_curve
 from tests.support.stress.mlflow_points import compare_with_mlflow

@@ -1,4 +1,4 @@
-"""Compute a digest of the files that do the arithmetic of runs, and name those that have changed since a run.
+"""Identify the code that computes a run: its git commit, and a digest of the files that do the arithmetic.
 
 The key of a run identifies its settings, and the digest identifies the code that computed its results. Docstrings,
 comments and formatting do not count. The readers of datasets are left out, because a run records a digest of the
@@ -9,6 +9,8 @@ from __future__ import annotations
 
 import hashlib
 import json
+import os
+import subprocess
 from collections.abc import Iterable
 from contextlib import suppress
 from functools import cache
@@ -19,7 +21,7 @@ from harness.core.files import write_json
 from harness.core.from_dict import from_dict
 from harness.core.paths import PACKAGE_FOLDER
 from harness.core.text import join_words
-from harness.tracking.runs_folder import RunsFolder
+from harness.tracking.records import RunsFolder
 
 ARITHMETIC_FILES = (
     "data/augmentation/*.py",
@@ -117,3 +119,30 @@ def hash_files(root: Path) -> dict[str, str]:
             if all(part.isidentifier() for part in path.with_suffix("").parts):  # editors leave .#loop.py
                 hashes[str(path)] = hash_syntax(file.read_bytes())[:16]
     return hashes
+
+
+def current_commit() -> str:
+    """Return the commit of the imported code; if files were changed since, "+changes" is added.
+
+    If the code neither is in a checkout nor was installed from one, return HARNESS_COMMIT, or "unknown" if it is not
+    set.
+    """
+    installed_from = PACKAGE_FOLDER / "commit.txt"  # written by setup.py
+    commit = installed_from.read_text() if installed_from.exists() else _checkout_commit(PACKAGE_FOLDER.parent)
+    return commit or os.environ.get("HARNESS_COMMIT") or "unknown"  # container images contain no checkout
+
+
+def _checkout_commit(root: Path) -> str:
+    """Return the commit of the repository that contains this folder, or an empty text if there is none."""
+    checkout = next((folder for folder in (root, *root.parents) if (folder / ".git").exists()), root)
+    # The checkout may belong to another user, as in a container. Git refuses to read another user's repository,
+    # except if --git-dir names the repository. Git before 2.38 ignores the option `-c safe.directory`.
+    git = ["git", f"--git-dir={checkout / '.git'}", f"--work-tree={checkout}"]
+    try:
+        head, changed = (
+            subprocess.run([*git, *arguments], cwd=root, capture_output=True, text=True, check=True).stdout.strip()
+            for arguments in (["rev-parse", "HEAD"], ["status", "--porcelain", "--untracked-files=no"])
+        )
+    except (subprocess.CalledProcessError, FileNotFoundError):
+        return ""
+    return head + ("+changes" if changed else "")

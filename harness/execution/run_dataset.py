@@ -1,4 +1,8 @@
-"""Copy datasets to the node's own disk when a run first reads them; later runs on the node use the same copy."""
+"""Open the dataset of a run: check that it is the right one, and copy its files to the node's own disk.
+
+A dataset is opened by its name, and somebody may prepare other images under this name while a run waits or works. A
+file is copied when a run first reads it, and later runs on the node use the same copy.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +27,35 @@ from harness.data.storage.manifest import Manifest
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.execution.context import RunContext
 from harness.execution.run_observer import RunObserver
+from harness.specs.base import RunSpec
+from harness.tracking.inputs import DATASET_FIELDS, dataset_digests, inputs_differ, read_dataset_digests
+from harness.tracking.records import Record
 from harness.training.distributed import gather_objects
+
+REMEDY = "repeat the command to use the dataset as it is now"
+
+
+def check_opened_dataset(dataset: Dataset, spec: RunSpec, record: Record) -> None:
+    """Raise DataError unless a dataset is the one that the spec names, with the content that the record names."""
+    for name in DATASET_FIELDS:
+        actual, planned = getattr(dataset.manifest, name), getattr(spec.data, name)
+        if actual != planned:
+            problem = f"{dataset.folder} is not the dataset for which this run was planned"
+            remedy = "prepare the earlier images again, or plan the run again for the present ones"
+            raise DataError(f"{problem}: its {name} is {actual}, not {planned}", remedy)
+    _check_digests(dataset.folder, dataset_digests(vars(dataset.manifest)), record)
+
+
+def check_dataset_unchanged(datasets: Path, spec: RunSpec, record: Record) -> None:
+    """Raise DataError if the dataset was replaced during a run, which opens the test images only at its end."""
+    if digests := read_dataset_digests(datasets, spec.data.dataset):
+        _check_digests(datasets / spec.data.dataset, digests, record)
+
+
+def _check_digests(folder: Path, digests: dict[str, str], record: Record) -> None:
+    if digests.keys().isdisjoint(record.inputs) or inputs_differ(record.inputs, digests):
+        raise DataError(f"{folder} was prepared again after this run had begun", REMEDY)
+
 
 CHUNK_BYTES = 1 << 24  # number of bytes to copy before checking again whether a stop was requested
 WAIT_SECONDS = 0.5  # seconds to wait before looking again whether a copy is complete

@@ -39,8 +39,17 @@ from harness.core.files import (
 )
 from harness.core.lease import Heartbeat, find_abandoned, is_abandoned, read_lease, seems_abandoned, write_lease
 from harness.tracking.inputs import inputs_differ
-from harness.tracking.record import FINISHED_STATES, Record, RunState, add_checksum
-from harness.tracking.runs_folder import RECORD_FILE, SPOOL_FILE, STARTED_FILE, RunsFolder, attempt_number
+from harness.tracking.records import (
+    FINISHED_STATES,
+    RECORD_FILE,
+    SPOOL_FILE,
+    STARTED_FILE,
+    Record,
+    RunsFolder,
+    RunState,
+    add_checksum,
+    attempt_number,
+)
 
 # A new attempt gets these files from the previous attempt. Checkpoints are copied before the log of metrics, so that
 # the copied log contains all metrics up to the copied checkpoint.

@@ -1,0 +1,430 @@
+"""Read and write what the folder of a run says about it: its spec, its record, and the log of its metrics.
+
+    runs/<key>/
+        spec.json           what to execute; it needs no checksum, because the key is its hash
+        run.log             everything that the run has printed
+        attempt-1/
+            started.json    the record with which the attempt began
+            record.json     the record with which it ended
+            spool.jsonl     the log of metrics
+        attempt-2/ ...
+
+The last attempt determines the state and the results of the run. A run without attempts, such as an imported encoder,
+has all its files directly in runs/<key>. Whatever is written here is on disk when the writing function returns.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import os
+import re
+import time
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import asdict, dataclass, field, replace
+from pathlib import Path
+from typing import Any, Literal, TypeVar
+
+from harness.config.method_file import METHOD_COPY_NAME, METHOD_SOURCES
+from harness.core.errors import ConfigError, UserError, first_line
+from harness.core.files import (
+    list_folder,
+    path_exists,
+    read_file,
+    shared_path_exists,
+    write_atomically,
+    write_json,
+)
+from harness.core.from_dict import from_dict
+from harness.specs.base import Spec
+from harness.specs.kinds import parse_spec
+from harness.specs.metrics import DirectionCounts
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import run_key, to_json_value
+
+# A search has given a `stopped` run up. Any other experiment that needs it continues it from its checkpoint.
+RunState = Literal["running", "done", "failed", "diverged", "stopped", "retired"]
+FINISHED_STATES: tuple[RunState, ...] = ("done", "diverged")
+CHECKSUM_FIELD = "checksum"
+
+
+class RecordError(ConfigError):
+    """Raised if a record cannot be read or is invalid; the message names the file and says what to do."""
+
+
+def permission_message(path: Path) -> str:
+    """Return an error message for a file in a run's folder that this user may not read."""
+    return f"{path} cannot be read by this user; ask its owner to run `chmod -R a+rX {path.parent}`"
+
+
+@dataclass(frozen=True)
+class CodeVersion:
+    """The code that computed a run or a part of it: the commit of the checkout, and a digest of the code that was used.
+
+    `code`, the digest, is empty if it is unknown, as for an imported encoder.
+    """
+
+    commit: str
+    code: str = ""
+
+
+@dataclass(frozen=True, kw_only=True)
+class Record:
+    """Everything that is known about one run.
+
+    Attributes:
+        commit, code: the commit and the digest of the code that computed the last part of the run.
+        earlier: the code that computed earlier parts, if the run was interrupted.
+        inputs: a digest of everything from which the run was made, by the names that tracking/inputs.py explains.
+        output: a digest of what the run has made, which other runs record among their inputs.
+        results: the results of the run by the name of the metric; accuracies are in percent.
+        directions: how the representations of a pretraining were spread, for Figure 3 of the RAFT paper.
+        cost: what the run has cost, such as seconds and updates.
+        notes: messages that the user should see, for example that a damaged checkpoint was skipped.
+        caveats: what the notes on every table say about a row with this run, such as the assumptions of an import.
+        deaths_in_a_row: how many earlier attempts in a row ended because their process died without a new checkpoint.
+
+    """
+
+    key: str
+    kind: str
+    state: RunState
+    spec: dict[str, Any]
+    commit: str
+    code: str = ""
+    earlier: tuple[CodeVersion, ...] = ()
+    inputs: dict[str, str] = field(default_factory=dict)
+    output: str = ""
+    environment: dict[str, Any]
+    started_unix_s: float
+    ended_unix_s: float | None = None
+    results: dict[str, float] = field(default_factory=dict)
+    flags: dict[str, bool] = field(default_factory=dict)
+    directions: tuple[DirectionCounts, ...] = ()
+    selection: dict[str, Any] = field(default_factory=dict)
+    cost: dict[str, float] = field(default_factory=dict)
+    error: str | None = None
+    notes: tuple[str, ...] = ()
+    caveats: tuple[str, ...] = ()
+    deaths_in_a_row: int = 0
+
+    @property
+    def code_versions(self) -> tuple[CodeVersion, ...]:
+        """Return every version of the code that has worked on the run, in order and without repetitions."""
+        return tuple(dict.fromkeys((*self.earlier, CodeVersion(self.commit, self.code))))
+
+    @property
+    def code_digests(self) -> tuple[str, ...]:
+        """Return the digests of all code that has worked on the run."""
+        return tuple(dict.fromkeys(version.code for version in self.code_versions))
+
+    @property
+    def packages(self) -> str:
+        """Return the packages that its method or encoder has imported in any attempt, as in `einops==0.8 timm==1.0`."""
+        return " ".join(self.environment.get("packages", ()))
+
+    @property
+    def validation_score(self) -> dict[str, float]:
+        """Return the validation score of the candidate that an evaluation has chosen, by the name of the metric."""
+        choice = self.selection
+        scores = dict(zip(choice.get("candidates", ()), choice.get("scores", ()), strict=False))
+        score = scores.get(choice.get("chosen"))
+        return {} if score is None else {choice["metric"]: score}
+
+    def with_end(self, state: RunState, ended_unix_s: float, **changes: Any) -> Record:
+        return replace(self, state=state, ended_unix_s=ended_unix_s, **changes)
+
+
+def add_checksum(record: Record) -> dict[str, Any]:
+    """Return the content of a record's file."""
+    values = json.loads(json.dumps(asdict(record)))  # as a reader will find them: all keys are text, and sort as text
+    return {**values, CHECKSUM_FIELD: _compute_checksum(values)}
+
+
+def parse_record(values: object) -> Record:
+    """Convert JSON data to a record; earlier versions wrote `deaths_in_a_row` as `losses`."""
+    if isinstance(values, dict):
+        values = {"deaths_in_a_row" if name == "losses" else name: value for name, value in values.items()}
+    return from_dict(Record, values)
+
+
+def read_record_file(path: Path) -> Record | None:
+    """Return the record in a file, or None if there is no such file; raise RecordError if the file is damaged.
+
+    Records of earlier versions have no checksum, and are accepted. Damage to the checksum's name cannot make a record
+    look like one of them, because unknown fields are refused.
+    """
+    try:
+        content = read_file(path)
+    except FileNotFoundError:
+        return None
+    except PermissionError:
+        raise RecordError(permission_message(path)) from None
+    try:
+        values = json.loads(content)
+        checksum = values.pop(CHECKSUM_FIELD, None) if isinstance(values, dict) else None
+        record = parse_record(values)
+        if checksum is not None and checksum != _compute_checksum(values):
+            raise ValueError("it has changed since it was written")
+    except (RecursionError, ValueError) as error:  # the file is not text, not JSON, or not a valid record
+        raise RecordError(
+            f"{path} is not a valid record ({error})",
+            "restore it from a backup, or delete this file to run it again, from its last checkpoint if it has one",
+        ) from None
+    return record
+
+
+def _compute_checksum(values: dict[str, Any]) -> str:
+    """Return a hash of the values in a file, so that fields which are added to `Record` later do not change it."""
+    return hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:16]
+
+
+_KEY = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
+# The following constants are names of files and folders.
+# the file in an attempt's folder that contains the record with which the attempt began
+STARTED_FILE = "started.json"
+# the file in an attempt's folder that contains the record with which the attempt ended
+RECORD_FILE = "record.json"
+# the file in an attempt's folder that contains all metrics that the run has reported
+SPOOL_FILE = "spool.jsonl"
+# the file in a fine-tuning run's folder that contains the fine-tuned encoder and its classifier
+NETWORK_FILE = "network.safetensors"
+# the file in a pretraining's folder that contains its last state: all networks and buffers of its method
+STATE_FILE = "method.pt"
+# the file in a pretraining's folder that shows a few images with their views and their nearest neighbours
+PICTURE_FILE = "neighbours.jpg"
+# the folder in HARNESS_HOME for the results of checking that compiled code gives the numbers of plain torch
+COMPILE_CHECKS_FOLDER = "compile_checks"
+# the folder in HARNESS_HOME with a file for each custom method that has passed the method check
+METHOD_CHECKS_FOLDER = "method_checks"
+# the folder in HARNESS_HOME for the runs and results of rehearsals, which are short tests of a table's runs
+REHEARSAL_FOLDER = "rehearsal"
+# the folder in an encoder's run folder for the features that the encoder has computed for evaluations
+FEATURES_FOLDER = "features"
+
+
+class RunsFolder:
+    """The folder of all runs, which must be on storage that all nodes share.
+
+    Each run has a folder named after its key. `datasets` is the folder of prepared datasets, with which the inputs of
+    the runs are compared; None if it is not at hand.
+    """
+
+    def __init__(self, folder: Path, datasets: Path | None = None) -> None:
+        self.path, self.datasets = folder, datasets
+
+    @property
+    def rehearsed(self) -> RunsFolder:
+        """Return the folder of the short runs that rehearsals have executed in the same home."""
+        return RunsFolder(self.path.parent / REHEARSAL_FOLDER / "runs")
+
+    def run_folder(self, key: str) -> Path:
+        """Return the folder of a run, which contains its spec and its attempts.
+
+        Raises RecordError if the key is not valid and might lead to another folder.
+        """
+        if not _KEY.fullmatch(key):
+            raise RecordError(f"'{key[:40]}' is not a run key; use letters and digits, such as 0f3ad01f0f63a985")
+        return self.path / key
+
+    def attempt_folder(self, key: str) -> Path:
+        """Return the folder of the last attempt at a run, which contains the run's results."""
+        return last_attempt_folder(self.run_folder(key))
+
+    def record_file(self, key: str) -> Path:
+        """Return the path of the last record of a run; this file need not exist."""
+        folder = self.attempt_folder(key)
+        return folder / (
+            RECORD_FILE if folder == self.run_folder(key) or shared_path_exists(folder / RECORD_FILE) else STARTED_FILE
+        )
+
+    def log_file(self, key: str) -> Path:
+        """Return the file with everything that a run has printed, which exists once an attempt has begun."""
+        return self.run_folder(key) / "run.log"
+
+    def metric_log(self, key: str) -> MetricLog:
+        """Return the log of the metrics that the last attempt at a run has reported."""
+        return MetricLog(self.attempt_folder(key) / SPOOL_FILE)
+
+    def check_file(self, folder: str, facts: Mapping[str, object]) -> Path:
+        """Return the file in a folder of the home that keeps the result of a check, for all runs with these facts."""
+        digest = hashlib.sha256(json.dumps(facts, sort_keys=True).encode()).hexdigest()[:16]
+        return self.path.parent / folder / f"{digest}.json"
+
+    def read(self, key: str) -> Record | None:
+        """Return the record of a run, or None if the run was never started."""
+        path = self.record_file(key)
+        record = read_record_file(path)
+        if record is not None and record.key != key:
+            raise RecordError(f"{path} is the record of {record.key}; delete its folder to run {key} again")
+        return record
+
+    def read_all(self, keys: Iterable[str], warn: Callable[[str], None] = lambda _: None) -> dict[str, Record]:
+        """Return the records of the runs that have started; `warn` gets a message for each that cannot be read."""
+        records = {}
+        for key in keys:
+            try:
+                if (record := self.read(key)) is not None:
+                    records[key] = record
+            except RecordError as error:
+                warn(str(error))
+            except OSError as error:  # shared storage fails now and then
+                warn(f"{error.filename} cannot be read at the moment ({error.strerror}); its run is left out")
+        return records
+
+    def write(self, record: Record) -> None:
+        """Write the record of a run on which no process works: an imported encoder, or a discarded run."""
+        write_json(self.attempt_folder(record.key) / RECORD_FILE, add_checksum(record))
+
+    def keys(self) -> list[str]:
+        """Return the keys of all runs that were started, except those that this user may not read."""
+        names = (path.name for path in list_folder(self.path) if _KEY.fullmatch(path.name))
+        return sorted(name for name in names if path_exists(self.record_file(name)))
+
+
+def last_attempt_folder(run_folder: Path) -> Path:
+    """Return the folder of the last attempt at a run, or the folder of the run itself if it contains no attempt."""
+    try:
+        return max(
+            (path for path in list_folder(run_folder) if attempt_number(path)), key=attempt_number, default=run_folder
+        )
+    except (NotADirectoryError, PermissionError):
+        return run_folder  # the caller gets the same error when it opens a file in this folder
+
+
+def attempt_number(folder: Path) -> int:
+    """Return the number in the name of an attempt's folder; 0 for any other folder."""
+    name, _, number = folder.name.partition("-")
+    return int(number) if name == "attempt" and number.isdecimal() else 0
+
+
+@dataclass(frozen=True)
+class MetricPoint:
+    """The metrics of a run after one of its updates: a report, or the few (`is_brief`) between two reports."""
+
+    time_unix_ms: int
+    step: int
+    metrics: dict[str, float]
+    is_brief: bool = False
+
+
+class MetricLog:
+    """The file spool.jsonl, to which an attempt appends a line for each point of its metrics.
+
+    A line has the time at which its metrics were first reported. MLflow identifies a value by its time, so sending the
+    file again creates no duplicates. Lines are never deleted, except for an incomplete last one: when a run continues
+    from a checkpoint, a new line marks all points after this checkpoint as invalid.
+
+    Only one process may write to the file at a time. A process that continues a run must call `drop_after` first.
+    """
+
+    def __init__(self, path: Path) -> None:
+        self.path = path
+
+    def append(self, step: int, metrics: dict[str, float], *, is_brief: bool = False) -> None:
+        raw = {"time_unix_ms": time.time_ns() // 1_000_000, "step": step, "metrics": metrics}
+        self._append(raw | {"brief": True} if is_brief else raw)
+
+    def read(self) -> list[MetricPoint]:
+        """Return all valid entries; entries marked as invalid and an incomplete last line are left out."""
+        return self.history()[0]
+
+    def history(self) -> tuple[list[MetricPoint], int]:
+        """Return the valid entries, and how many times earlier entries were marked as invalid."""
+        try:
+            lines = read_file(self.path).split(b"\n")[:-1] if shared_path_exists(self.path) else []
+        except FileNotFoundError:
+            return [], 0
+        except PermissionError:
+            raise RecordError(permission_message(self.path)) from None
+        return self._parse(lines)
+
+    def read_from(self, offset: int) -> tuple[list[MetricPoint], int]:
+        """Return the valid entries from a byte on, and the offset for the next call, which then reads only new ones."""
+        if not shared_path_exists(self.path):
+            return [], offset
+        with self.path.open("rb") as file:
+            file.seek(offset)
+            *lines, torn = file.read().split(b"\n")
+            return self._parse(lines)[0], file.tell() - len(torn)
+
+    def _parse(self, lines: list[bytes]) -> tuple[list[MetricPoint], int]:
+        points: list[MetricPoint] = []
+        drop_count = 0
+        for number, line in enumerate(lines, 1):
+            try:
+                raw = json.loads(line)
+                if "dropped_after" in raw:
+                    points = [point for point in points if point.step <= raw["dropped_after"]]
+                    drop_count += 1
+                else:
+                    metrics = dict(raw["metrics"])
+                    points.append(MetricPoint(int(raw["time_unix_ms"]), int(raw["step"]), metrics, "brief" in raw))
+            except (KeyError, TypeError, ValueError):
+                raise RecordError(f"{self.path}:{number} is not a valid metric; delete this line to continue") from None
+        return points, drop_count
+
+    def drop_after(self, step: int) -> None:
+        """Mark entries after update `step` as invalid, because a run that continues from `step` reports them again."""
+        if not path_exists(self.path):
+            return
+        whole, newline, torn = read_file(self.path).rpartition(b"\n")
+        if torn:
+            os.truncate(self.path, len(whole + newline))
+        if any(point.step > step for point in self.read()):
+            self._append({"dropped_after": step})
+
+    def _append(self, raw: dict[str, Any]) -> None:
+        self.path.parent.mkdir(parents=True, exist_ok=True)
+        with self.path.open("ab") as file:
+            file.write(json.dumps(raw).encode() + b"\n")
+            file.flush()
+            os.fsync(file.fileno())
+
+
+S = TypeVar("S")
+
+
+def write_spec(runs: RunsFolder, spec: Spec) -> str:
+    """Write a spec to the folder of its run, where the process that executes the run reads it; return the run's key.
+
+    If the run uses a custom method, the folder also gets a copy of the method's file, which this process has read.
+    A damaged spec.json is replaced.
+    """
+    key = run_key(spec)
+    path = runs.run_folder(key) / "spec.json"
+    try:
+        _read_verified(path, key)
+    except (FileNotFoundError, RecordError):
+        if isinstance(spec, PretrainSpec) and spec.objective.method is not None:
+            write_atomically(path.with_name(METHOD_COPY_NAME), METHOD_SOURCES[spec.objective.method.sha256])
+        write_json(path, to_json_value(spec))
+    return key
+
+
+def read_spec(runs: RunsFolder, key: str, of: type[S] = Spec) -> S:  # type: ignore[assignment]  # by default, every kind is accepted
+    """Read the spec of a run or encoder; raise an error if it does not belong to the class `of`.
+
+    If spec.json is damaged, return the copy in the run's record; without such a copy, raise RecordError.
+    """
+    try:
+        spec = _read_verified(runs.run_folder(key) / "spec.json", key)
+    except RecordError:
+        record = runs.read(key)
+        if record is None or run_key(spec := parse_spec(record.spec)) != key:
+            raise
+    assert isinstance(spec, of), f"{spec.kind} is no {of.__name__}"
+    return spec
+
+
+def _read_verified(path: Path, key: str) -> Spec:
+    """Return the spec in a file; raise RecordError unless it is the spec of the run `key`."""
+    try:
+        spec: Spec = parse_spec(json.loads(read_file(path)))
+        if run_key(spec) != key:
+            raise ValueError(f"its settings are not those of the run {key}")
+    except (RecursionError, TypeError, UserError, ValueError) as error:
+        raise RecordError(
+            f"{path} is damaged ({first_line(error)})", "repeat the command that made this run, which writes it again"
+        ) from None
+    return spec
