@@ -172,7 +172,7 @@ def _no_pauses_between_reads() -> Iterator[None]:
 @pytest.fixture(scope="session", autouse=True)
 def _same_plans_on_every_machine() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("harness.launch.gpus.CPU_INFO", Path(os.devnull))
+        patch.setattr("harness.launch.machines.CPU_INFO", Path(os.devnull))
         patch.setattr("harness.launch.estimate.find_spec", lambda _name: True)
         yield
 

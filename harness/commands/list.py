@@ -13,7 +13,7 @@ from harness.config.profile import read_profile
 from harness.core.files import read_file
 from harness.core.text import pluralize, print_line
 from harness.reporting.figures.papers import FIGURES
-from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
+from harness.reporting.layouts.table_layout import read_table_layout, table_layout_ids
 
 
 def describe_tables() -> dict[str, str]:

@@ -18,7 +18,8 @@ from harness.execution.compiled_runs import list_runs_to_check
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.driver import Outcome, check_imported_encoders, make_run_context, write_specs
-from harness.launch.gpus import extra_gpu_resources, list_local_gpus, predict_resources, summarize_gpus
+from harness.launch.gpus import predict_resources, summarize_gpus
+from harness.launch.machines import extra_gpu_resources, list_local_gpus
 from harness.launch.plan import Plan, PlannedRun
 from harness.launch.progress import Progress, run_title
 from harness.launch.queue import POLL_INTERVAL_S, RunQueue

@@ -22,8 +22,8 @@ from harness.launch.cost import (
     find_gpu,
     measured_speeds,
 )
-from harness.launch.gpus import Resources, describe_widths, find_fewest_gpus, find_local_machine, has_bfloat16_cpu
-from harness.launch.machines import Machine, find_machine
+from harness.launch.gpus import Resources, describe_widths, find_fewest_gpus
+from harness.launch.machines import Machine, find_local_machine, find_machine, has_bfloat16_cpu
 from harness.launch.plan import Plan, PlannedRun, make_plan, total_device_hours
 from harness.launch.progress import name_runs
 from harness.launch.simulation import Schedule, kept_disk_bytes, simulate_schedule

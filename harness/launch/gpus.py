@@ -1,4 +1,4 @@
-"""Find the GPUs of a cluster, and decide how many of them each run gets.
+"""Decide how many GPUs and CPU cores each run gets.
 
 A run gets the fewest GPUs on which it fits into 80 % of their memory. It uses activation checkpointing only if no
 number of GPUs is enough without. It gets more GPUs only where these would otherwise idle (`_count_busy_gpus`). The
@@ -10,10 +10,9 @@ from __future__ import annotations
 import hashlib
 import json
 import os
-import subprocess
 from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
 
@@ -21,17 +20,11 @@ from harness.core.errors import ConfigError
 from harness.core.files import create_json_once
 from harness.core.text import pluralize
 from harness.launch.cost import peak_gpu_bytes, read_network_costs
-from harness.launch.machines import Machine, read_machines
+from harness.launch.machines import GPU_MEMORY_KEY, NO_BFLOAT16_KEY
 from harness.launch.plan import Plan, PlannedRun
 from harness.launch.site import Site
 from harness.specs.base import FLOAT16_REMEDY, INFERENCE_BATCH
 from harness.training.batch_plan import BatchPlan, BatchPlanError
-
-# Two facts that are added to the resources that Ray reports for a node.
-GPU_MEMORY_KEY = "gpu_memory_gb"  # the memory of its smallest GPU
-NO_BFLOAT16_KEY = "gpus_without_bfloat16"
-CPU_INFO = Path("/proc/cpuinfo")
-NVIDIA_SMI_TIMEOUT_S = 5.0
 
 USABLE_MEMORY = 0.8  # the rest is for errors of the prediction, for compiling, and for fragmentation
 # With fewer images of an update, a GPU waits for the others about as long as it works. Only memory forces this.
@@ -98,21 +91,6 @@ def predict_resources(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, Re
         recomputes = run.spec.is_pretraining and not _fits(plan, run, workers, memory_gb, recomputes=False)
         resources[run.key] = Resources(workers=workers, cpus=cpus, gpu=share, recomputes=recomputes)
     return resources
-
-
-@dataclass(frozen=True)
-class RehearsedRuns:
-    """The full runs that a rehearsal tries in short versions."""
-
-    plan: Plan
-    full_run_keys: Mapping[str, str]  # by the key of the short run
-
-    def choose_resources(self, site: Site, gpus: ClusterGpus) -> dict[str, Resources]:
-        """Return for each short run the resources of its full run; of a finished one, those that it would have had."""
-        unstarted = tuple(replace(run, status="missing") for run in self.plan.runs)
-        of_full_runs = predict_resources(replace(self.plan, runs=unstarted), site, gpus)
-        of_full_runs |= predict_resources(self.plan, site, gpus)
-        return {short: of_full_runs[full] for short, full in self.full_run_keys.items() if full in of_full_runs}
 
 
 def describe_widths(resources: Collection[Resources]) -> str:
@@ -325,72 +303,3 @@ def summarize_gpus(nodes: Collection[Mapping[str, float]]) -> ClusterGpus:
         per_node=min(int(node["GPU"]) for node in gpu_nodes),
         bfloat16=not any(node.get(NO_BFLOAT16_KEY) for node in gpu_nodes),
     )
-
-
-def list_local_gpus() -> list[tuple[str, int, bool]]:
-    """Return the name and memory in bytes of each GPU that torch can use, and whether it supports bfloat16."""
-    import torch  # noqa: PLC0415  # importing torch takes seconds
-
-    from harness.core.devices import explain_unusable_gpu, supports_bfloat16  # noqa: PLC0415  # imports torch
-
-    gpus = []
-    for number in range(torch.cuda.device_count()):
-        device = torch.device("cuda", number)
-        with explain_unusable_gpu():  # like Ray, torch also counts GPUs whose driver is too old for it
-            properties = torch.cuda.get_device_properties(device)
-        gpus.append((properties.name, properties.total_memory, supports_bfloat16(device)))
-    return gpus
-
-
-def extra_gpu_resources(gpus: Collection[tuple[str, int, bool]]) -> dict[str, float]:
-    """Return the facts about a node's GPUs that Ray does not report, given the result of `list_local_gpus`.
-
-    GPUs report slightly more memory than their data sheet states. The smaller number counts, so that a command makes
-    the same choice as its plan; it is the reported one for a GPU that is also sold with more memory.
-    """
-    data_sheet_gb: dict[str, float | None] = {}
-    for machine in read_machines().values():
-        data_sheet_gb |= dict.fromkeys(machine.reported, machine.memory_gb)
-    memories_gb = []
-    without_bfloat16 = 0
-    for name, memory_bytes, has_bfloat16 in gpus:
-        reported_gb = memory_bytes / 1e9
-        memories_gb.append(min(reported_gb, data_sheet_gb.get(name) or reported_gb))
-        if not has_bfloat16:
-            without_bfloat16 += 1
-
-    facts = {}
-    if memories_gb:
-        facts[GPU_MEMORY_KEY] = min(memories_gb)
-    if without_bfloat16:
-        facts[NO_BFLOAT16_KEY] = without_bfloat16
-    return facts
-
-
-def find_local_machine() -> Machine | None:
-    """Return the type of this machine's first GPU, or its CPU if it has no GPU; None for a GPU of an unknown type.
-
-    It asks nvidia-smi, because a command that only schedules runs does not import torch.
-    """
-    gpus = [] if os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1") else query_nvidia_smi("name")
-    if gpus is None:
-        return None
-    device = gpus[0] if gpus else "cpu"
-    return next((machine for machine in read_machines().values() if device in machine.reported), None)
-
-
-def query_nvidia_smi(field: str) -> list[str] | None:
-    """Return a property of each GPU; empty without a working nvidia-smi, and None if it does not answer in time."""
-    command = ["nvidia-smi", f"--query-gpu={field}", "--format=csv,noheader"]
-    try:
-        answer = subprocess.run(command, capture_output=True, text=True, timeout=NVIDIA_SMI_TIMEOUT_S, check=True)
-    except subprocess.TimeoutExpired:
-        return None
-    except (OSError, subprocess.CalledProcessError):
-        return []
-    return [line.strip() for line in answer.stdout.splitlines() if line.strip()]
-
-
-def has_bfloat16_cpu() -> bool:
-    """Return whether this machine's CPU has instructions for bfloat16; without them, it is slower than float32."""
-    return CPU_INFO.exists() and not {"avx512_bf16", "amx_bf16"}.isdisjoint(CPU_INFO.read_text().split())

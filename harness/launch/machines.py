@@ -1,11 +1,14 @@
-"""Describe the devices for which plans can be computed (experiments/machines.yaml)."""
+"""Describe the devices for which plans can be computed (experiments/machines.yaml), and find those of this node."""
 
 from __future__ import annotations
 
 import math
+import os
+import subprocess
 from collections import Counter
 from collections.abc import Collection
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Literal
 
 from harness.config.yaml_document import YamlDocument, document_to_dataclass, read_yaml
@@ -21,6 +24,11 @@ DataSheetPrecision = Literal["float32", "tf32", "bf16", "fp16"]
 OF_TENSOR_PEAK, OF_FLOAT32_PEAK, OF_CPU_PEAK = 0.52, 0.85, 0.3
 RESNET50_BYTES_A_FLOP = 0.01826
 FLOAT32_TRAFFIC = 1.8  # bytes moved in 32 bits as a multiple of those in 16 bits, as bench/step_cost.py counts them
+# Two facts that are added to the resources that Ray reports for a node.
+GPU_MEMORY_KEY = "gpu_memory_gb"  # the memory of its smallest GPU
+NO_BFLOAT16_KEY = "gpus_without_bfloat16"
+CPU_INFO = Path("/proc/cpuinfo")
+NVIDIA_SMI_TIMEOUT_S = 5.0
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -113,3 +121,72 @@ def _check_machines(known: dict[str, Machine], document: YamlDocument) -> None:
             if reported[device] > 1:
                 problem = f"'{device}' is listed twice; list each name for one machine only"
                 raise document.error(f"machines.{name}.reported", problem)
+
+
+def list_local_gpus() -> list[tuple[str, int, bool]]:
+    """Return the name and memory in bytes of each GPU that torch can use, and whether it supports bfloat16."""
+    import torch  # noqa: PLC0415  # importing torch takes seconds
+
+    from harness.core.devices import explain_unusable_gpu, supports_bfloat16  # noqa: PLC0415  # imports torch
+
+    gpus = []
+    for number in range(torch.cuda.device_count()):
+        device = torch.device("cuda", number)
+        with explain_unusable_gpu():  # like Ray, torch also counts GPUs whose driver is too old for it
+            properties = torch.cuda.get_device_properties(device)
+        gpus.append((properties.name, properties.total_memory, supports_bfloat16(device)))
+    return gpus
+
+
+def extra_gpu_resources(gpus: Collection[tuple[str, int, bool]]) -> dict[str, float]:
+    """Return the facts about a node's GPUs that Ray does not report, given the result of `list_local_gpus`.
+
+    GPUs report slightly more memory than their data sheet states. The smaller number counts, so that a command makes
+    the same choice as its plan; it is the reported one for a GPU that is also sold with more memory.
+    """
+    data_sheet_gb: dict[str, float | None] = {}
+    for machine in read_machines().values():
+        data_sheet_gb |= dict.fromkeys(machine.reported, machine.memory_gb)
+    memories_gb = []
+    without_bfloat16 = 0
+    for name, memory_bytes, has_bfloat16 in gpus:
+        reported_gb = memory_bytes / 1e9
+        memories_gb.append(min(reported_gb, data_sheet_gb.get(name) or reported_gb))
+        if not has_bfloat16:
+            without_bfloat16 += 1
+
+    facts = {}
+    if memories_gb:
+        facts[GPU_MEMORY_KEY] = min(memories_gb)
+    if without_bfloat16:
+        facts[NO_BFLOAT16_KEY] = without_bfloat16
+    return facts
+
+
+def find_local_machine() -> Machine | None:
+    """Return the type of this machine's first GPU, or its CPU if it has no GPU; None for a GPU of an unknown type.
+
+    It asks nvidia-smi, because a command that only schedules runs does not import torch.
+    """
+    gpus = [] if os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1") else query_nvidia_smi("name")
+    if gpus is None:
+        return None
+    device = gpus[0] if gpus else "cpu"
+    return next((machine for machine in read_machines().values() if device in machine.reported), None)
+
+
+def query_nvidia_smi(field: str) -> list[str] | None:
+    """Return a property of each GPU; empty without a working nvidia-smi, and None if it does not answer in time."""
+    command = ["nvidia-smi", f"--query-gpu={field}", "--format=csv,noheader"]
+    try:
+        answer = subprocess.run(command, capture_output=True, text=True, timeout=NVIDIA_SMI_TIMEOUT_S, check=True)
+    except subprocess.TimeoutExpired:
+        return None
+    except (OSError, subprocess.CalledProcessError):
+        return []
+    return [line.strip() for line in answer.stdout.splitlines() if line.strip()]
+
+
+def has_bfloat16_cpu() -> bool:
+    """Return whether this machine's CPU has instructions for bfloat16; without them, it is slower than float32."""
+    return CPU_INFO.exists() and not {"avx512_bf16", "amx_bf16"}.isdisjoint(CPU_INFO.read_text().split())

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, replace
 
 from harness.execution.context import RunContext
-from harness.launch.gpus import Resources
-from harness.launch.plan import PlannedRun
+from harness.launch.gpus import ClusterGpus, Resources, predict_resources
+from harness.launch.plan import Plan, PlannedRun
+from harness.launch.site import Site
 from harness.specs.base import REHEARSED_UPDATES
 from harness.specs.pretraining import REHEARSED_EPOCHS
 
@@ -56,3 +57,18 @@ def describe_duration(runs: Sequence[PlannedRun], demands: Mapping[str, Resource
             device_hours += run.cost.device_hours * min(1.0, updates / run.spec.updates)
     least, most = (in_a_row * minutes + 60 * device_hours / gpus for minutes in START_MINUTES)
     return f"predicted {least:.0f} to {most:.0f} minutes, most of them to start and compile runs {len(starts)} times"
+
+
+@dataclass(frozen=True)
+class RehearsedRuns:
+    """The full runs that a rehearsal tries in short versions."""
+
+    plan: Plan
+    full_run_keys: Mapping[str, str]  # by the key of the short run
+
+    def choose_resources(self, site: Site, gpus: ClusterGpus) -> dict[str, Resources]:
+        """Return for each short run the resources of its full run; of a finished one, those that it would have had."""
+        unstarted = tuple(replace(run, status="missing") for run in self.plan.runs)
+        of_full_runs = predict_resources(replace(self.plan, runs=unstarted), site, gpus)
+        of_full_runs |= predict_resources(self.plan, site, gpus)
+        return {short: of_full_runs[full] for short, full in self.full_run_keys.items() if full in of_full_runs}

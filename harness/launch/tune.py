@@ -49,7 +49,6 @@ from harness.launch.driver import (
 )
 from harness.launch.gpus import (
     ClusterGpus,
-    RehearsedRuns,
     Resources,
     choose_resources,
     describe_resources,
@@ -59,7 +58,7 @@ from harness.launch.gpus import (
 from harness.launch.plan import Plan, PlannedRun
 from harness.launch.progress import Progress, run_title
 from harness.launch.queue import RunQueue
-from harness.launch.rehearse import adapt_context, describe_duration
+from harness.launch.rehearse import RehearsedRuns, adapt_context, describe_duration
 from harness.launch.site import Site
 from harness.launch.slurm import is_job_short_of_nodes, request_requeue
 from harness.launch.watchdog import Watchdog

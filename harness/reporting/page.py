@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import base64
 import hashlib
-import math
 from collections import Counter
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from itertools import groupby
@@ -19,13 +18,15 @@ from markupsafe import Markup
 from harness.config.cells import is_before_training
 from harness.config.expanded_table import ExpandedTable
 from harness.core.files import write_atomically
-from harness.reporting.colours import METHOD_COLOURS, choose_colour
 from harness.reporting.findings import HEADINGS, LEGEND, Judgement, caption_findings, format_judgement
-from harness.reporting.frame import NO_METRIC, count_marks, tabulate_seed
-from harness.reporting.layouts.table_layout import cells_by_group
-from harness.reporting.learning import SHOWN_METRICS, summarize_custom_pretrainings, summarize_learning
 from harness.reporting.notes import note_sections
-from harness.reporting.provenance import collect_provenance
+from harness.reporting.page_runs import (
+    SHOWN_METRICS,
+    collect_curves,
+    collect_provenance,
+    summarize_custom_pretrainings,
+    summarize_learning,
+)
 from harness.reporting.statistics import CellNumber, NumberStatus
 from harness.reporting.table import Table
 from harness.reporting.text_table import (
@@ -34,18 +35,13 @@ from harness.reporting.text_table import (
     Column,
     Side,
     format_our_number,
-    format_signs,
     legend_lines,
     list_label_columns,
     list_number_columns,
     split_at_point,
 )
-from harness.specs.custom_method import TERM_PREFIX
-from harness.specs.datasets import DATASETS
 from harness.specs.metrics import METRICS
-from harness.specs.pretraining import PretrainSpec
-from harness.tracking.inputs import OUTDATED
-from harness.tracking.records import FINISHED_STATES, MetricPoint
+from harness.tracking.records import FINISHED_STATES
 from harness.tracking.results import Results
 
 if TYPE_CHECKING:  # matplotlib is slow to import
@@ -56,15 +52,6 @@ MAX_PICTURES = 8  # a picture adds about 200 kB to the page
 IMAGE_TYPES = {".svg": "image/svg+xml", ".jpg": "image/jpeg"}
 MAX_INDENT = 3  # page.css has a class for each indent up to this one
 _RAISED = str.maketrans("-0123456789", "⁻⁰¹²³⁴⁵⁶⁷⁸⁹")
-# the metrics that a plot offers, with the titles of their axes; it begins with the first one that its cells have
-CURVE_TITLES = {
-    "pretrain.knn_valid": "kNN accuracy (%)",
-    "pretrain.online_top1": "Online accuracy (%)",
-    "pretrain.loss": "Loss",
-    "pretrain.spread": "Spread of the projections",
-    "pretrain.effective_rank": "Effective rank",
-}
-MAX_CURVE_POINTS = 60  # longer curves are thinned out, because curves are a large part of the page's size
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -436,91 +423,3 @@ def _list_cells(table: Table, column: Column, first: Column) -> list[HtmlCell | 
 def _count_whole_digits(text: str) -> int:
     """Return how many characters stand before the decimal point of a printed number."""
     return 1 if text.startswith(MISSING_TEXT) else len(split_at_point(text)[0])
-
-
-# Learning curves
-
-
-def collect_curves(tables: Sequence[Table], expansions: Sequence[ExpandedTable], results: Results) -> dict[str, Any]:
-    """Return the learning curves for the page's script. Each run, and each list of epochs, is stored once.
-
-    `lines` maps a key and the title of a metric to a position in `epochs`, and the values at these epochs. `cells` has
-    the name, colour and pretrainings of each cell, and `tables` the cells of each table in the order of its rows.
-    """
-    pretrainings: dict[str, PretrainSpec] = {}
-    for expansion in expansions:
-        pretrainings |= {one.encoder_key: one.pretraining for one in expansion.replicates if one.pretraining}
-
-    titles = list(CURVE_TITLES.values())
-    lines: dict[str, dict[str, tuple[int, str]]] = {}
-    epoch_lists: dict[str, int] = {}
-    for key, spec in pretrainings.items():
-        if results.state(key) in ("pending", OUTDATED):
-            continue
-        for title, points in _split_by_metric(results.curve(key), spec).items():
-            stride = math.ceil(len(points) / MAX_CURVE_POINTS)
-            kept = [*points[:-1:stride], points[-1]]
-            epochs = " ".join(f"{epoch:.4g}" for epoch, _ in kept)
-            values = " ".join(f"{value:.4g}" for _, value in kept)
-            place = epoch_lists.setdefault(epochs, len(epoch_lists))
-            lines.setdefault(key, {})[title] = (place, values)
-            if title not in titles:
-                titles.append(title)
-
-    cells: dict[str, dict[str, Any]] = {}
-    cells_by_table = {}
-    tables_by_id = {table.layout.table: table for table in tables}
-    for expansion in expansions:
-        if expansion.table not in tables_by_id:
-            continue
-        if described := _describe_cells(tables_by_id[expansion.table], expansion, results, lines):
-            cells |= described
-            cells_by_table[expansion.table] = list(described)
-    return {"titles": titles, "tables": cells_by_table, "cells": cells, "lines": lines, "epochs": list(epoch_lists)}
-
-
-def _split_by_metric(reports: Sequence[MetricPoint], spec: PretrainSpec) -> dict[str, list[tuple[float, float]]]:
-    """Return the epochs and finite values of each metric that the page offers, by its title."""
-    images = DATASETS[spec.data.dataset].images(spec.data.split)
-    term_prefix = f"pretrain.{TERM_PREFIX}"
-    values_by_title: dict[str, dict[float, float]] = {}
-    for report in reports:
-        epoch = report.step * spec.schedule.update_batch / images
-        for metric, value in report.metrics.items():
-            title = CURVE_TITLES.get(metric)
-            if metric.startswith(term_prefix):
-                title = f"Term of the loss: {metric.removeprefix(term_prefix)}"
-            if title and math.isfinite(value):
-                values_by_title.setdefault(title, {})[epoch] = value
-    return {title: sorted(values.items()) for title, values in values_by_title.items()}
-
-
-def _describe_cells(
-    table: Table, expansion: ExpandedTable, results: Results, with_curves: Collection[str]
-) -> dict[str, dict[str, Any]]:
-    """Return the entries of a plot's legend, for the cells of a table that have curves."""
-    names = table.layout.cell_names()
-    described = {}
-    for row in table.rows:
-        for cell in cells_by_group(row).values():
-            seeds: list[dict[str, Any]] = []
-            for replicate in expansion.with_cells([cell]).replicates:
-                seeds += tabulate_seed(replicate, results, [NO_METRIC])
-            keys = {one["seed"]: one["encoder_key"] for one in seeds if one["encoder_key"] in with_curves}
-            if not keys:
-                continue
-            known = sum(one["seed"] in keys or one["state"] in ("done", "diverged") for one in seeds)
-            described[f"{expansion.table}:{cell}"] = {
-                "name": names[cell] + format_signs(count_marks(seeds), known),
-                "colour": _choose_cell_colour(names[cell]),
-                "keys": keys,
-            }
-    return described
-
-
-def _choose_cell_colour(name: str) -> str:
-    """Return the colour of a cell's method, which the papers' tables may name after a setting: `256, SimCLR`."""
-    for label in name.split(", "):
-        if label.partition(" (")[0] in METHOD_COLOURS:
-            return choose_colour(label)
-    return choose_colour(name)

@@ -10,11 +10,7 @@ from harness.config.expanded_table import ExpandedTable
 from harness.config.labels import lower_heading, title_row, title_settings
 from harness.core.text import join_words
 from harness.reporting.frame import score_cells, tabulate_results
-from harness.specs.run_key import flatten_settings, to_json_value
 from harness.tracking.results import Results
-
-# every method has its own objective, and the others only identify a run
-_EXPECTED_DIFFERENCES = ("objective.", "recipe_version", "seed")
 
 
 def read_scores(expansion: ExpandedTable, results: Results) -> dict[str, float]:
@@ -67,21 +63,3 @@ def _name_edge(value: float, tried: list[float]) -> str:
     if value == max(tried):
         return "largest"
     return "smallest" if value == min(tried) and value != 0 else ""  # no setting goes below 0
-
-
-def describe_method_differences(expansion: ExpandedTable) -> list[str]:
-    """Return a line with the settings, besides objective and grid, in which compared methods differ."""
-    experiment = expansion.experiment
-    if experiment.cells:  # such a table says itself what its rows change
-        return []
-    by_row = {}
-    for replicate in expansion.replicates:
-        row = expansion.declared[replicate.cell].row
-        if replicate.pretraining and row not in by_row:
-            by_row[row] = dict(flatten_settings(to_json_value(replicate.pretraining)))
-    differing = set()
-    for name in set().union(*by_row.values()):
-        is_expected = name.startswith(_EXPECTED_DIFFERENCES) or name in experiment.varied
-        if not is_expected and len({repr(settings.get(name)) for settings in by_row.values()}) > 1:
-            differing.add(".".join(name.split(".")[:2]))  # all settings of the views count as one
-    return [f"The methods also differ in {join_words(sorted(differing))}."] if differing else []

@@ -43,7 +43,7 @@ from harness.interop.hub import HUB_NAME, fetch_model, list_timm_names
 from harness.interop.import_options import NO_OPTIONS, ImportOptions, files_sha256
 from harness.interop.model_folders import is_model_folder, list_model_files, with_its_folder
 from harness.launch.site import read_site
-from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.reporting.layouts.table_layout import table_layout_ids
 from harness.reporting.winners import find_winners, read_scores
 from harness.specs.base import ENCODER_FILE, EncoderSpec, find_encoder_key
 from harness.specs.encoders import ImportedEncoderSpec

@@ -14,9 +14,10 @@ from harness.core.lease import hold_lease
 from harness.core.text import Say, pluralize
 from harness.execution.context import KILLED_FILE
 from harness.launch.estimate import plan_runs
-from harness.launch.gpus import ClusterGpus, RehearsedRuns
+from harness.launch.gpus import ClusterGpus
 from harness.launch.plan import Plan
 from harness.launch.progress import describe_notes, run_title
+from harness.launch.rehearse import RehearsedRuns
 from harness.launch.site import Site, check_site_writable, check_tables_writable
 from harness.reporting.table import build_table
 from harness.reporting.table_files import write_table

@@ -24,8 +24,7 @@ from harness.launch.estimate import (
     suggest_bfloat16,
     warn_of_outdated_runs,
 )
-from harness.launch.gpus import find_local_machine
-from harness.launch.machines import Machine
+from harness.launch.machines import Machine, find_local_machine
 from harness.launch.plan import Plan, PlannedRun, read_status, retire_lost_candidates, total_device_hours
 from harness.launch.progress import describe_notes, name_runs, run_title
 from harness.launch.site import Site

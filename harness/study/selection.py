@@ -61,9 +61,9 @@ from harness.core.text import join_words, pluralize, print_notice
 from harness.reporting.baseline import match_baseline_rows
 from harness.reporting.figures.papers import FIGURES, PaperFigure
 from harness.reporting.findings import read_findings
-from harness.reporting.layouts.experiment_layout import build_layout, describe_changes
-from harness.reporting.layouts.table_layout import TableLayout
-from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
+from harness.reporting.layouts.adapted_layout import describe_changes
+from harness.reporting.layouts.experiment_layout import build_layout
+from harness.reporting.layouts.table_layout import TableLayout, read_table_layout, table_layout_ids
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.study.inputs import Importer

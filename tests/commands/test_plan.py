@@ -15,8 +15,7 @@ from harness.config.experiment import table_ids
 from harness.core.errors import ConfigError
 from harness.launch.cost import MachineSpeeds
 from harness.launch.estimate import format_hours
-from harness.launch.gpus import GPU_MEMORY_KEY, NO_BFLOAT16_KEY
-from harness.launch.machines import find_machine
+from harness.launch.machines import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, find_machine
 from harness.launch.plan import make_plan
 from harness.launch.site import Site
 from harness.specs.run_key import to_json_value

@@ -10,8 +10,7 @@ import pytest
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.expanded_table import CellReplicate
 from harness.config.experiment import table_ids
-from harness.reporting.layouts.table_layout import TableLayout
-from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.reporting.layouts.table_layout import TableLayout, read_table_layout
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from tests.support import CHECKOUT

@@ -15,8 +15,7 @@ from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import table_ids
 from harness.config.names import profile_names
-from harness.reporting.layouts.table_layout import LabelValue, TableLayout, cells_by_group
-from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.reporting.layouts.table_layout import LabelValue, TableLayout, cells_by_group, read_table_layout
 from harness.reporting.table import build_table
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec

@@ -6,8 +6,7 @@ import pytest
 
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.names import profile_names
-from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
-from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.reporting.layouts.table_layout import TableLayout, cells_by_group, read_table_layout
 from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import DATASETS
 from harness.specs.encoders import UntrainedEncoderSpec

@@ -13,19 +13,10 @@ from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import Experiment
 from harness.config.rehearsal import map_short_to_full_keys, shorten_for_rehearsal
 from harness.core.errors import ConfigError
-from harness.launch.gpus import (
-    GPU_MEMORY_KEY,
-    NO_BFLOAT16_KEY,
-    ClusterGpus,
-    RehearsedRuns,
-    Resources,
-    choose_resources,
-    extra_gpu_resources,
-    predict_resources,
-    summarize_gpus,
-)
-from harness.launch.machines import find_machine
+from harness.launch.gpus import ClusterGpus, Resources, choose_resources, predict_resources, summarize_gpus
+from harness.launch.machines import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, extra_gpu_resources, find_machine
 from harness.launch.plan import Plan, PlannedRun
+from harness.launch.rehearse import RehearsedRuns
 from harness.launch.site import Site, read_site
 from harness.tracking.records import Record
 

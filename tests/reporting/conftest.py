@@ -13,8 +13,7 @@ import pytest
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import table_ids
-from harness.reporting.layouts.table_layout import TableLayout
-from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.reporting.layouts.table_layout import TableLayout, read_table_layout
 from harness.reporting.table import Table, build_table
 from harness.specs.metrics import METRICS
 from harness.tracking.results import Results

@@ -22,8 +22,7 @@ from hypothesis import strategies as st
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.reporting.explain import explain_cell
-from harness.reporting.layouts.table_layout import TableLayout
-from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.reporting.layouts.table_layout import TableLayout, read_table_layout
 from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table, build_table
 from harness.reporting.table_files import write_table

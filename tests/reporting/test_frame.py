@@ -9,7 +9,7 @@ import pytest
 from harness.config.expand import expand_table
 from harness.config.expanded_table import CellReplicate
 from harness.reporting.frame import tabulate_seed
-from harness.reporting.provenance import collect_provenance
+from harness.reporting.page_runs import collect_provenance
 from tests.support.memory_store import MemoryStore, make_record
 
 EIGHT = expand_table("8", "laptop", cell="byol")

@@ -18,8 +18,7 @@ from harness.reporting.latex import (
     render_number_macros,
     render_our_latex,
 )
-from harness.reporting.layouts.table_layout import Row, cells_by_group
-from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.reporting.layouts.table_layout import Row, cells_by_group, table_layout_ids
 from harness.reporting.table import Table
 from harness.reporting.table_files import write_table
 from tests.reporting.conftest import TOP1, layout_of

@@ -11,7 +11,7 @@ import pytest
 
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.experiment import table_ids
-from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
+from harness.reporting.layouts.table_layout import read_table_layout, table_layout_ids
 from harness.reporting.markdown import render_markdown
 from harness.reporting.table import Table, build_table
 from tests.support import GOLDEN_FOLDER

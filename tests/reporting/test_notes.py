@@ -9,7 +9,7 @@ from dataclasses import replace
 import pytest
 
 from harness.config.expand import expand_table
-from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.reporting.layouts.table_layout import table_layout_ids
 from harness.reporting.notes import MISPRINTS_HEADING, compare_collapses, list_warnings, note_sections
 from harness.reporting.table import Table, build_table
 from harness.tracking.records import Record, RunsFolder

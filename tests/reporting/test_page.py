@@ -16,7 +16,7 @@ from harness.reporting.figures.drawing import FigureFile
 from harness.reporting.findings import Finding, Judgement
 from harness.reporting.notes import MISPRINTS_HEADING
 from harness.reporting.page import Page, render_page, typeset_powers, write_page
-from harness.reporting.provenance import server_address
+from harness.reporting.page_runs import server_address
 from harness.reporting.table import Table
 from harness.reporting.table_files import render_csv
 from harness.reporting.text_table import format_paper_number

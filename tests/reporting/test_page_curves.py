@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from harness.reporting.colours import choose_colour
-from harness.reporting.page import CURVE_TITLES, collect_curves
+from harness.reporting.page_runs import CURVE_TITLES, collect_curves
 from harness.tracking.records import MetricPoint
 from tests.support.sample_report import InMemoryResults, sample_report
 

@@ -9,7 +9,7 @@ import pytest
 
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.reporting.figures.papers import FIGURES
-from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.reporting.layouts.table_layout import read_table_layout
 from harness.reporting.notes import list_warnings
 from harness.reporting.replacements import notable_replacements
 from harness.reporting.table import Table, build_table

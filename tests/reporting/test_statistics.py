@@ -18,8 +18,7 @@ from scipy import stats
 
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.reporting.frame import COLUMNS, tabulate_results, tabulate_seed
-from harness.reporting.layouts.table_layout import PaperNumber
-from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
+from harness.reporting.layouts.table_layout import PaperNumber, read_table_layout, table_layout_ids
 from harness.reporting.statistics import CellNumber, estimate_paper_spread, judge_number, summarize_seeds
 from harness.reporting.table import Table, build_table
 from harness.reporting.text_table import format_our_number

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from harness.reporting.latex import read_bibliography, render_our_latex
-from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.reporting.layouts.table_layout import table_layout_ids
 from harness.reporting.table import Table
 from harness.reporting.table_files import RENDERERS, render_csv, write_table
 from tests.support import GOLDEN_FOLDER

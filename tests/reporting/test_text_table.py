@@ -11,8 +11,7 @@ import pytest
 
 from harness.config.expanded_table import ReplacedSetting
 from harness.config.experiment import table_ids
-from harness.reporting.layouts.table_layout import BoldRule, PaperNumber
-from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.reporting.layouts.table_layout import BoldRule, PaperNumber, table_layout_ids
 from harness.reporting.markdown import render_markdown
 from harness.reporting.statistics import CellNumber
 from harness.reporting.table import Table

@@ -220,7 +220,7 @@ def test_bfloat16_is_suggested_and_not_chosen(
     flag: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     write_file(Path("cpuinfo"), f"flags : fpu {flag} sse")
-    monkeypatch.setattr("harness.launch.gpus.CPU_INFO", Path("cpuinfo"))
+    monkeypatch.setattr("harness.launch.machines.CPU_INFO", Path("cpuinfo"))
     monkeypatch.setattr("harness.study.running._execute_with_ray", Mock(side_effect=InterruptedError))
     with pytest.raises(InterruptedError):
         main(make_command("run", "--data photos --evaluate none"))

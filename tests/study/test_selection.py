@@ -7,7 +7,7 @@ import pytest
 from harness.config.experiment import table_ids
 from harness.core.errors import ConfigError
 from harness.reporting.figures.papers import FIGURES
-from harness.reporting.layouts.table_yaml import table_layout_ids
+from harness.reporting.layouts.table_layout import table_layout_ids
 from harness.study.inputs import Importer
 from harness.study.selection import read_targets
 from harness.study.study import Study

@@ -9,8 +9,7 @@ from dataclasses import replace
 from harness.config.expand import declared_cell_ids
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import table_ids
-from harness.reporting.layouts.table_layout import TableLayout
-from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.reporting.layouts.table_layout import TableLayout, read_table_layout
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import DirectionCounts
 from harness.specs.pretraining import PretrainSpec

@@ -9,8 +9,7 @@ from typing import Any
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.expanded_table import CellReplicate
 from harness.config.experiment import table_ids
-from harness.reporting.layouts.table_layout import TableLayout
-from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
+from harness.reporting.layouts.table_layout import TableLayout, read_table_layout, table_layout_ids
 from harness.reporting.page import Page
 from harness.reporting.table import Table, build_table
 from harness.specs.encoders import UntrainedEncoderSpec

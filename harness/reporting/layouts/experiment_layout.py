@@ -12,7 +12,7 @@ from harness.config.cells import UNTRAINED_CELL, is_before_training
 from harness.config.encoders import read_description
 from harness.config.expand import declared_cell_ids
 from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_training
-from harness.config.experiment import EVALUATION_PREFIX, Experiment, find_base, read_table
+from harness.config.experiment import EVALUATION_PREFIX, Experiment, read_table
 from harness.config.labels import (
     METHOD_COLUMN,
     describe_values,
@@ -26,20 +26,20 @@ from harness.config.profile import LENGTH_RULES
 from harness.core.from_dict import unknown_name_message
 from harness.core.text import join_words
 from harness.reporting.frame import list_hidden_cells, score_cells
-from harness.reporting.layouts.custom_rows import add_custom_rows
+from harness.reporting.layouts.adapted_layout import adapt_papers_layout
 from harness.reporting.layouts.table_layout import (
-    COLLAPSE_METRIC,
     GROUP_KEY,
     TRIAL_COLUMN,
     BoldRule,
     PaperNumber,
     Row,
     TableLayout,
+    read_table_layout,
 )
-from harness.reporting.layouts.table_yaml import read_table_layout
-from harness.reporting.winners import describe_edges, describe_method_differences, find_winners
+from harness.reporting.winners import describe_edges, find_winners
 from harness.specs.metrics import METRICS, is_test_metric
 from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import flatten_settings, to_json_value
 
 if TYPE_CHECKING:
     import pandas as pd
@@ -69,12 +69,14 @@ TRAINING_METRICS = ("pretrain.effective_rank", "pretrain.spread", "pretrain.loss
 _STATED_SETTINGS = ("model.encoder", "model.weights", "data.image_size", "schedule.epochs")
 # the settings that a caption leaves out if they are set to the value of another one
 _USUALLY_EQUAL = {"schedule.statistics_batch": "schedule.update_batch", "evaluate.data.image_size": "data.image_size"}
+# every method has its own objective, and the others only identify a run
+_EXPECTED_DIFFERENCES = ("objective.", "recipe_version", "seed")
 
 
 def build_layout(expansion: ExpandedTable) -> TableLayout:
     """Return the layout of an experiment's table; raise ConfigError if a label or a published number has no place."""
     experiment, labels = expansion.experiment, expansion.experiment.labels
-    layout = _adapt_papers_layout(expansion) or _derive_layout(expansion)
+    layout = adapt_papers_layout(expansion) or _derive_layout(expansion)
     cells = expansion.declared.values()
     texts = [value_to_label(value) for cell in cells for value in cell.combination.values() if isinstance(value, str)]
     rows = [
@@ -110,44 +112,6 @@ def _describe_exceptions(expansion: ExpandedTable) -> Iterator[str]:
     for setting in (name for name in expansion.experiment.set if not name.startswith(EVALUATION_PREFIX)):
         if rows := dict.fromkeys(cell.row for cell in trained if setting not in cell.typed):
             yield f"The value of {setting} does not apply to {join_words(rows)}."
-
-
-def _adapt_papers_layout(expansion: ExpandedTable) -> TableLayout | None:
-    """Return the layout of the paper's table with what an experiment adds and changes; None if it does not fit."""
-    experiment, base = expansion.experiment, find_base(expansion.experiment)
-    if base is None or experiment.varied:
-        return None
-    cells = declared_cell_ids(base.table)
-    layout = read_table_layout(base.table, cells)
-    added = [cell for cell in expansion.cells if cell not in {*cells, *expansion.custom_cells, UNTRAINED_CELL}]
-    if added and layout.groups:
-        return None
-    first, labels = next(iter(layout.columns)), {cell: cell.replace("_", " ") for cell in added} | experiment.labels
-    rows = [*layout.rows, *(Row(cell=cell) for cell in added)]
-    custom = {cell.row for cell in expansion.custom_cells.values()}  # such a row may be named like one of the paper
-    rows = [
-        {**row, first: labels[cell]} if (cell := str(row.get("cell"))) in labels.keys() - custom else row
-        for row in rows
-    ]
-    layout = replace(layout, rows=tuple(rows), caption=experiment.caption or layout.caption)
-    if layout.shows_collapse and UNTRAINED_CELL in expansion.cells:
-        untrained = Row({"cell": UNTRAINED_CELL, first: expansion.name_all_cells()[UNTRAINED_CELL]})
-        metrics, of_untrained = (*layout.metrics, COLLAPSE_METRIC), {UNTRAINED_CELL: layout.metrics}
-        layout = replace(layout, rows=(*layout.rows, untrained), metrics=metrics, cell_metrics=of_untrained)
-    layout = add_custom_rows(layout, expansion) if expansion.custom_cells else layout
-    if changes := describe_changes(experiment):
-        note = f"Changed from the paper's table: {changes}. The paper's numbers are those without this change."
-        caption = f"{layout.caption.removesuffix('.')}, changed to {changes}"
-        layout = replace(layout, title=f"{layout.title}, changed", caption=caption, notes=(note, *layout.notes))
-    return layout
-
-
-def describe_changes(experiment: Experiment) -> str:
-    """Return what an experiment sets in all its cells, such as `epochs 100`."""
-    titles = title_settings(experiment, experiment.set)
-    datasets = {"dataset": experiment.data, "evaluation dataset": experiment.evaluate_on}
-    values = {title: value_to_label(experiment.set[name]) for name, title in titles.items()}
-    return describe_values({title: name for title, name in datasets.items() if name} | values)
 
 
 def _derive_layout(expansion: ExpandedTable) -> TableLayout:
@@ -318,3 +282,21 @@ def _describe_encoders(experiment: Experiment, pretrainings: Sequence[PretrainSp
     weights = experiment.set.get("model.weights")
     start = f" continued from {read_description(str(weights)).title}" if weights else ""
     return f"{join_words(encoders)}{start} at {join_words([str(size) for size in sizes])} px"
+
+
+def describe_method_differences(expansion: ExpandedTable) -> list[str]:
+    """Return a line with the settings, besides objective and grid, in which compared methods differ."""
+    experiment = expansion.experiment
+    if experiment.cells:  # such a table says itself what its rows change
+        return []
+    by_row = {}
+    for replicate in expansion.replicates:
+        row = expansion.declared[replicate.cell].row
+        if replicate.pretraining and row not in by_row:
+            by_row[row] = dict(flatten_settings(to_json_value(replicate.pretraining)))
+    differing = set()
+    for name in set().union(*by_row.values()):
+        is_expected = name.startswith(_EXPECTED_DIFFERENCES) or name in experiment.varied
+        if not is_expected and len({repr(settings.get(name)) for settings in by_row.values()}) > 1:
+            differing.add(".".join(name.split(".")[:2]))  # all settings of the views count as one
+    return [f"The methods also differ in {join_words(sorted(differing))}."] if differing else []

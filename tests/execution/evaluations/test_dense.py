@@ -15,8 +15,7 @@ from harness.execution.run import execute_run
 from harness.launch.cost import MachineSpeeds
 from harness.launch.machines import find_machine
 from harness.launch.plan import make_plan, read_status
-from harness.reporting.layouts.table_layout import cells_by_group
-from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.reporting.layouts.table_layout import cells_by_group, read_table_layout
 from harness.specs.choice import CandidateSpec
 from harness.specs.depth import DepthSpec
 from harness.specs.detection import DetectionSpec

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from harness.config.expand import expand_table
 from harness.reporting.layouts.protocol_tables import PreparedDatasets, protocol_numbers
-from harness.reporting.layouts.table_yaml import read_table_layout
+from harness.reporting.layouts.table_layout import read_table_layout
 from harness.reporting.table import build_table
 from harness.specs.datasets import DATASETS
 from harness.specs.pretraining import PretrainSpec

@@ -6,7 +6,7 @@ import pytest
 
 from harness.config.expand import declared_cell_ids
 from harness.config.experiment import table_ids
-from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
+from harness.reporting.layouts.table_layout import read_table_layout, table_layout_ids
 
 
 @pytest.mark.parametrize("table", table_layout_ids())

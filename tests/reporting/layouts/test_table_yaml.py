@@ -9,8 +9,7 @@ import pytest
 from harness.config.expand import declared_cell_ids
 from harness.config.experiment import table_ids
 from harness.core.errors import ConfigError
-from harness.reporting.layouts.table_layout import PaperNumber, cells_by_group
-from harness.reporting.layouts.table_yaml import read_table_layout, table_layout_ids
+from harness.reporting.layouts.table_layout import PaperNumber, cells_by_group, read_table_layout, table_layout_ids
 from tests.support import copy_declarations
 
 TOP1 = "linear_imagenet.top1"

@@ -1,4 +1,4 @@
-"""Add the rows of the user's encoders and methods to the layout of a table of the paper."""
+"""Adapt the layout of a paper's table to an experiment that changes it, or adds a user's encoders and methods."""
 
 from __future__ import annotations
 
@@ -6,11 +6,26 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
+from harness.config.cells import UNTRAINED_CELL
 from harness.config.custom_rows import CUSTOM_PREFIX, CustomCell, find_own_encoder
+from harness.config.expand import declared_cell_ids
 from harness.config.expanded_table import CellReplicate, ExpandedTable
+from harness.config.experiment import Experiment, find_base
+from harness.config.labels import (
+    describe_values,
+    title_settings,
+    value_to_label,
+)
 from harness.config.method_file import MethodFile
 from harness.core.text import escape_controls, join_words
-from harness.reporting.layouts.table_layout import ColumnGroup, Row, TableLayout, cells_by_group
+from harness.reporting.layouts.table_layout import (
+    COLLAPSE_METRIC,
+    ColumnGroup,
+    Row,
+    TableLayout,
+    cells_by_group,
+    read_table_layout,
+)
 
 _HASH_DIGITS = 16  # as in the name of the folder that holds the copy of a method's file
 
@@ -147,3 +162,41 @@ def _repeat_rows(
             else:
                 (repeated["cell"],) = cells.values()
             yield repeated
+
+
+def adapt_papers_layout(expansion: ExpandedTable) -> TableLayout | None:
+    """Return the layout of the paper's table with what an experiment adds and changes; None if it does not fit."""
+    experiment, base = expansion.experiment, find_base(expansion.experiment)
+    if base is None or experiment.varied:
+        return None
+    cells = declared_cell_ids(base.table)
+    layout = read_table_layout(base.table, cells)
+    added = [cell for cell in expansion.cells if cell not in {*cells, *expansion.custom_cells, UNTRAINED_CELL}]
+    if added and layout.groups:
+        return None
+    first, labels = next(iter(layout.columns)), {cell: cell.replace("_", " ") for cell in added} | experiment.labels
+    rows = [*layout.rows, *(Row(cell=cell) for cell in added)]
+    custom = {cell.row for cell in expansion.custom_cells.values()}  # such a row may be named like one of the paper
+    rows = [
+        {**row, first: labels[cell]} if (cell := str(row.get("cell"))) in labels.keys() - custom else row
+        for row in rows
+    ]
+    layout = replace(layout, rows=tuple(rows), caption=experiment.caption or layout.caption)
+    if layout.shows_collapse and UNTRAINED_CELL in expansion.cells:
+        untrained = Row({"cell": UNTRAINED_CELL, first: expansion.name_all_cells()[UNTRAINED_CELL]})
+        metrics, of_untrained = (*layout.metrics, COLLAPSE_METRIC), {UNTRAINED_CELL: layout.metrics}
+        layout = replace(layout, rows=(*layout.rows, untrained), metrics=metrics, cell_metrics=of_untrained)
+    layout = add_custom_rows(layout, expansion) if expansion.custom_cells else layout
+    if changes := describe_changes(experiment):
+        note = f"Changed from the paper's table: {changes}. The paper's numbers are those without this change."
+        caption = f"{layout.caption.removesuffix('.')}, changed to {changes}"
+        layout = replace(layout, title=f"{layout.title}, changed", caption=caption, notes=(note, *layout.notes))
+    return layout
+
+
+def describe_changes(experiment: Experiment) -> str:
+    """Return what an experiment sets in all its cells, such as `epochs 100`."""
+    titles = title_settings(experiment, experiment.set)
+    datasets = {"dataset": experiment.data, "evaluation dataset": experiment.evaluate_on}
+    values = {title: value_to_label(experiment.set[name]) for name, title in titles.items()}
+    return describe_values({title: name for title, name in datasets.items() if name} | values)

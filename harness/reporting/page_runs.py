@@ -1,0 +1,276 @@
+"""Collect what the HTML page shows of single runs: their origin, whether they are learning, and their curves."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+import re
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+from urllib.parse import quote, urlsplit
+
+from harness.config.expanded_table import ExpandedTable
+from harness.reporting.colours import METHOD_COLOURS, choose_colour
+from harness.reporting.frame import NO_METRIC, count_marks, tabulate_seed
+from harness.reporting.layouts.table_layout import cells_by_group
+from harness.reporting.table import Table
+from harness.reporting.text_table import format_signs
+from harness.specs.custom_method import TERM_PREFIX
+from harness.specs.datasets import DATASETS
+from harness.specs.diagnosis import Diagnosis, diagnose_pretraining, list_values
+from harness.specs.pretraining import PretrainSpec
+from harness.specs.run_key import to_json_value
+from harness.tracking.inputs import OUTDATED
+from harness.tracking.records import PICTURE_FILE, MetricPoint, Record
+from harness.tracking.results import Results
+
+HOST_PATTERN = re.compile(r"[A-Za-z0-9.:_-]+")
+# settings that differ between the runs of a cell, and are therefore shown for each run
+PER_RUN_SETTINGS = ("seed", "subject", "candidates")
+# the metrics that a plot offers, with the titles of their axes; it begins with the first one that its cells have
+CURVE_TITLES = {
+    "pretrain.knn_valid": "kNN accuracy (%)",
+    "pretrain.online_top1": "Online accuracy (%)",
+    "pretrain.loss": "Loss",
+    "pretrain.spread": "Spread of the projections",
+    "pretrain.effective_rank": "Effective rank",
+}
+MAX_CURVE_POINTS = 60  # longer curves are thinned out, because curves are a large part of the page's size
+
+
+def collect_provenance(
+    tables: Sequence[Table], expansions: Sequence[ExpandedTable], results: Results, run_progress: Mapping[str, float]
+) -> dict[str, Any]:
+    """Return the runs, specs and values that the page shows when the user selects a number.
+
+    `run_progress` maps the key of each run that is being executed to its progress, from 0 to 1.
+    """
+    replicates = [replicate for expansion in expansions for replicate in expansion.replicates]
+    specs = {key: spec for replicate in replicates for key, spec in replicate.specs.items()}
+    distinct: dict[str, int] = {}  # maps each spec, as JSON text, to its position in the list of specs
+    runs = {}
+    for key, spec in specs.items():
+        shared = {name: value for name, value in to_json_value(spec).items() if name not in PER_RUN_SETTINGS}
+        place = distinct.setdefault(json.dumps(shared, sort_keys=True), len(distinct))
+        state = "needs no run" if getattr(spec, "initial_seed", None) is not None else "pending"
+        facts = {"kind": spec.kind, "spec": place, "state": state, "share": run_progress.get(key)}
+        facts["candidates"] = getattr(spec, "candidates", None)
+        runs[key] = _without_empty_values(facts | _mlflow_facts(key, results) | _record_facts(key, results))
+    cells: dict[str, list[dict[str, Any]]] = {}
+    for replicate in replicates:
+        seed_keys = {"seed": replicate.seed, "encoder": replicate.encoder_key, "evaluation": replicate.evaluation_key}
+        cells.setdefault(f"{replicate.table}:{replicate.cell}", []).append(seed_keys)
+    values = {
+        f"{table.layout.table}:{cell}:{metric}": {str(seed): f"{value:.6g}" for seed, value in number.values.items()}
+        for table in tables
+        for (cell, metric), number in table.numbers.items()
+        if number.values
+    }
+    return {"cells": cells, "runs": runs, "specs": [json.loads(text) for text in distinct], "values": values}
+
+
+def _without_empty_values(facts: dict[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in facts.items() if value not in (None, "", ())}
+
+
+def _mlflow_facts(key: str, results: Results) -> dict[str, str]:
+    """Return the id of the row in which MLflow shows a run, and its address if there is a server."""
+    copy = results.copies.get(key)
+    if copy is None:
+        return {}
+    server = server_address(results.uri).rstrip("/")
+    link = f"{server}/#/experiments/{copy.experiment_id}/runs/{copy.run_id}" if server else ""
+    return {"mlflow": copy.run_id, "link": link}
+
+
+def _record_facts(key: str, results: Results) -> dict[str, Any]:
+    """Return what the record of a run says about its state, its code, its hardware and its cost."""
+    record = results.record(key)
+    if record is None:
+        return {}
+    return {
+        "state": results.state(key),
+        "commit": ", ".join(dict.fromkeys(origin.commit for origin in record.code_versions)),
+        "chosen": record.selection.get("chosen"),
+        "hardware": describe_hardware(record),
+        "cost": f"{cost[0]:.3g} {cost[1]}" if (cost := cost_in_hours(record)) else "",
+        "error": record.error,
+        "notes": record.notes,
+    }
+
+
+def describe_hardware(record: Record) -> str:
+    device, world = record.environment.get("device", ""), record.environment.get("world", 1)
+    if device == "cpu":
+        device = f"CPU, threads: {record.environment.get('threads', 1)}"
+    return f"{world} x {device}" if world != 1 else str(device)
+
+
+def cost_in_hours(record: Record) -> tuple[float, str] | None:
+    """Return the cost of a run in hours, summed over all workers, and the unit of these hours; None if unknown.
+
+    An hour on half a GPU counts as half a GPU-hour.
+    """
+    if "worker_s" not in record.cost:
+        return None
+    unit = "hours on a CPU" if record.environment.get("device") == "cpu" else "GPU-hours"
+    share = record.environment.get("gpu_share", 1.0)
+    if not isinstance(share, int | float):  # a results file may contain any value for `gpu_share`
+        return None
+    return record.cost["worker_s"] * share / 3600, unit
+
+
+def server_address(uri: str) -> str:
+    """Return the address of the MLflow server for a browser, without user and password.
+
+    Return an empty text if the results are not on a server.
+    """
+    try:
+        parts = urlsplit(uri)
+        port = f":{parts.port}" if parts.port else ""
+    except ValueError:
+        return ""
+    if parts.scheme not in ("http", "https") or not HOST_PATTERN.fullmatch(parts.hostname or ""):
+        return ""
+    host = f"[{parts.hostname}]" if ":" in str(parts.hostname) else parts.hostname
+    return f"{parts.scheme}://{host}{port}{quote(parts.path, safe='/%')}"
+
+
+# the metrics beside a diagnosis, with their headings and the formats of their values
+SHOWN_METRICS = {
+    "loss": ("Loss", ".4g"),
+    "spread": ("Spread", ".2f"),
+    "effective_rank": ("Effective rank", ".1f"),
+    "knn_valid": ("kNN accuracy (%)", ".1f"),
+}
+
+
+@dataclass(frozen=True)
+class LearningSummary:
+    """The diagnosis of a pretraining; `changes` has the first and the last value of each metric, by its heading."""
+
+    diagnosis: Diagnosis
+    changes: dict[str, str]
+    picture: Path | None
+
+
+def summarize_learning(key: str, results: Results) -> LearningSummary | None:
+    """Return how a pretraining is doing; None if it has not reported yet, has failed or no longer counts."""
+    state = results.state(key)
+    if state not in ("running", "done", "diverged"):
+        return None
+    reports = [point.metrics for point in results.curve(key) if not point.is_brief]
+    if (diagnosis := diagnose_pretraining(reports, state)) is None:
+        return None
+    record, folder = results.record(key), results.folder(key)
+    if record and state == "done" and "collapsed" in record.flags:  # a results file may lack some of the reports
+        diagnosis = replace(diagnosis, state="collapsed" if record.flags["collapsed"] else "learning")
+    changes = {
+        heading: f"{values[0]:{form}} → {values[-1]:{form}}" if len(values) > 1 else f"{values[0]:{form}}"
+        for metric, (heading, form) in SHOWN_METRICS.items()
+        if (values := list_values(reports, metric))
+    }
+    picture = folder / PICTURE_FILE if folder and os.access(folder / PICTURE_FILE, os.R_OK) else None
+    return LearningSummary(diagnosis, changes, picture)
+
+
+def summarize_custom_pretrainings(
+    tables: Sequence[Table], expansions: Sequence[ExpandedTable], results: Results
+) -> list[tuple[str, int, LearningSummary]]:
+    """Return the name of the cell, the seed and the summary of each pretraining of custom sweeps and custom rows."""
+    names = {table.layout.table: table.layout.cell_names() for table in tables}
+    labels: dict[str, tuple[str, int]] = {}
+    for expansion in expansions:
+        for replicate in expansion.replicates:
+            if replicate.pretraining and replicate.cell in expansion.row_names:
+                name = names.get(expansion.table, {}).get(replicate.cell, replicate.cell)
+                labels.setdefault(replicate.encoder_key, (name, replicate.pretraining.seed))
+    return [(*label, summary) for key, label in labels.items() if (summary := summarize_learning(key, results))]
+
+
+def collect_curves(tables: Sequence[Table], expansions: Sequence[ExpandedTable], results: Results) -> dict[str, Any]:
+    """Return the learning curves for the page's script. Each run, and each list of epochs, is stored once.
+
+    `lines` maps a key and the title of a metric to a position in `epochs`, and the values at these epochs. `cells` has
+    the name, colour and pretrainings of each cell, and `tables` the cells of each table in the order of its rows.
+    """
+    pretrainings: dict[str, PretrainSpec] = {}
+    for expansion in expansions:
+        pretrainings |= {one.encoder_key: one.pretraining for one in expansion.replicates if one.pretraining}
+
+    titles = list(CURVE_TITLES.values())
+    lines: dict[str, dict[str, tuple[int, str]]] = {}
+    epoch_lists: dict[str, int] = {}
+    for key, spec in pretrainings.items():
+        if results.state(key) in ("pending", OUTDATED):
+            continue
+        for title, points in _split_by_metric(results.curve(key), spec).items():
+            stride = math.ceil(len(points) / MAX_CURVE_POINTS)
+            kept = [*points[:-1:stride], points[-1]]
+            epochs = " ".join(f"{epoch:.4g}" for epoch, _ in kept)
+            values = " ".join(f"{value:.4g}" for _, value in kept)
+            place = epoch_lists.setdefault(epochs, len(epoch_lists))
+            lines.setdefault(key, {})[title] = (place, values)
+            if title not in titles:
+                titles.append(title)
+
+    cells: dict[str, dict[str, Any]] = {}
+    cells_by_table = {}
+    tables_by_id = {table.layout.table: table for table in tables}
+    for expansion in expansions:
+        if expansion.table not in tables_by_id:
+            continue
+        if described := _describe_cells(tables_by_id[expansion.table], expansion, results, lines):
+            cells |= described
+            cells_by_table[expansion.table] = list(described)
+    return {"titles": titles, "tables": cells_by_table, "cells": cells, "lines": lines, "epochs": list(epoch_lists)}
+
+
+def _split_by_metric(reports: Sequence[MetricPoint], spec: PretrainSpec) -> dict[str, list[tuple[float, float]]]:
+    """Return the epochs and finite values of each metric that the page offers, by its title."""
+    images = DATASETS[spec.data.dataset].images(spec.data.split)
+    term_prefix = f"pretrain.{TERM_PREFIX}"
+    values_by_title: dict[str, dict[float, float]] = {}
+    for report in reports:
+        epoch = report.step * spec.schedule.update_batch / images
+        for metric, value in report.metrics.items():
+            title = CURVE_TITLES.get(metric)
+            if metric.startswith(term_prefix):
+                title = f"Term of the loss: {metric.removeprefix(term_prefix)}"
+            if title and math.isfinite(value):
+                values_by_title.setdefault(title, {})[epoch] = value
+    return {title: sorted(values.items()) for title, values in values_by_title.items()}
+
+
+def _describe_cells(
+    table: Table, expansion: ExpandedTable, results: Results, with_curves: Collection[str]
+) -> dict[str, dict[str, Any]]:
+    """Return the entries of a plot's legend, for the cells of a table that have curves."""
+    names = table.layout.cell_names()
+    described = {}
+    for row in table.rows:
+        for cell in cells_by_group(row).values():
+            seeds: list[dict[str, Any]] = []
+            for replicate in expansion.with_cells([cell]).replicates:
+                seeds += tabulate_seed(replicate, results, [NO_METRIC])
+            keys = {one["seed"]: one["encoder_key"] for one in seeds if one["encoder_key"] in with_curves}
+            if not keys:
+                continue
+            known = sum(one["seed"] in keys or one["state"] in ("done", "diverged") for one in seeds)
+            described[f"{expansion.table}:{cell}"] = {
+                "name": names[cell] + format_signs(count_marks(seeds), known),
+                "colour": _choose_cell_colour(names[cell]),
+                "keys": keys,
+            }
+    return described
+
+
+def _choose_cell_colour(name: str) -> str:
+    """Return the colour of a cell's method, which the papers' tables may name after a setting: `256, SimCLR`."""
+    for label in name.split(", "):
+        if label.partition(" (")[0] in METHOD_COLOURS:
+            return choose_colour(label)
+    return choose_colour(name)
