@@ -174,9 +174,9 @@ def test_a_report_that_cannot_write_its_tables(fails: Fails, checkout: Path) -> 
 )
 def test_names_of_tables(capsys: pytest.CaptureFixture[str], name: str, tables: list[str]) -> None:
     """Check that commands accept a name for a single table, for all parts of a table, and for all tables."""
-    planned = _json(capsys, "plan", name, "--json")
+    planned = _json(capsys, "plan", name, "--seeds", "1", "--json")
     assert {run["key"] for run in planned["runs"]} == {
-        key for each in tables for key in expand_table(each, "laptop").runs()
+        key for each in tables for key in expand_table(each, "laptop", seeds=1).runs()
     }
 
 
@@ -217,7 +217,7 @@ def test_plan_json(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
 def test_status(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that `harness status` shows runs that have not started."""
     board = _json(capsys, "status", "5b", "--cell", "byol", "--json")
-    assert [(line["state"], line["share"]) for line in board] == [("missing", 0.0)] * 6
+    assert [(line["state"], line["share"]) for line in board] == [("missing", 0.0)] * 2
 
 
 def test_explain_and_report_before_the_first_run(

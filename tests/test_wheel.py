@@ -147,7 +147,7 @@ def test_commands_without_a_checkout(installed: Path, tmp_path: Path) -> None:
         return subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=True).stdout
 
     before = files(installed)
-    assert "24 pretrainings and 27 evaluations" in output("plan", "5b")
+    assert "8 pretrainings and 9 evaluations" in output("plan", "5b")
     assert str(tmp_path / ".harness") == output("config", "site", "home").strip()
     built = Path("tables/built/laptop-from-laptop/table5b.md")
     reported = output("report", "5b", "--from", "laptop.json.gz")

@@ -3,6 +3,7 @@
 profile: laptop
 description: built-in digits at 16 px, a small network, two CPU cores
 machine: cpu
+seeds: 1   # so that a first table takes minutes; SEEDS=3 gives as many as the paper has
 untrained: true
 stand_ins: true
 tuned_on: ["5a", "5b", "raft1"]   # docs/notes/laptop.md

@@ -212,6 +212,12 @@ class ExpandedTable:
         replicates = tuple(replicate for replicate in self.replicates if replicate.cell in cells)
         return replace(self, cells=tuple(cell for cell in self.cells if cell in cells), replicates=replicates)
 
+    def with_first_seeds(self, count: int) -> ExpandedTable:
+        """Return the table without its later seeds."""
+        seeds = self.seeds[:count]
+        replicates = tuple(replicate for replicate in self.replicates if replicate.seed in seeds)
+        return replace(self, seeds=seeds, replicates=replicates)
+
     def encoders(self) -> dict[str, EncoderSpec]:
         return {replicate.encoder_key: replicate.encoder for replicate in self.replicates}
 

@@ -93,6 +93,7 @@ class ProfileFile:
         machine: the machine in experiments/machines.yaml for which costs are estimated.
         extends: another profile, whose conversions apply to all settings that this profile does not convert.
         own: conversions for a single recipe or evaluation, by its name; they take precedence over general conversions.
+        seeds: how many seeds the papers' tables get unless `--seeds` is given; None for as many as in the paper.
         stand_ins: whether Table 10 counts the images of small generated datasets instead of the real ones.
         tuned_on: the tables by whose results the settings were chosen; empty if they are untuned, None if they
             are those of the paper or were chosen on validation images.
@@ -106,6 +107,7 @@ class ProfileFile:
     extends: str | None = None
     own: dict[str, dict[str, SettingConversion]] = field(default_factory=dict)
     untrained: bool = False  # whether to evaluate the untrained encoder too, for the notes on each table
+    seeds: int | None = None
     stand_ins: bool = False
     tuned_on: tuple[str, ...] | None = None
     notes: dict[str, str] = field(default_factory=dict)
@@ -160,6 +162,8 @@ def read_profile(name: str) -> tuple[ProfileFile, YamlDocument]:
 def _parse_profile(document: YamlDocument) -> ProfileFile:
     kinds = ("pretrain", *EVALUATION_CONFIGS)
     profile = document_to_dataclass(_profile_class(kinds), document)
+    if profile.seeds is not None and profile.seeds < 1:
+        raise document.error("seeds", f"must be at least 1, not {profile.seeds}")
     sections = {kind: profile.section(kind) for kind in kinds}
     for file_name, conversions in profile.own.items():
         if file_name not in (known := [*experiment_file_names("recipes"), *experiment_file_names("evaluations")]):

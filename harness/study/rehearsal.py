@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 
 from harness.config.expanded_table import ExpandedTable
@@ -45,12 +45,7 @@ def rehearse_runs(selection: Selection, real: Site, say: Say) -> Rehearsal:
     profile, site, folder = selection.profile, real.rehearsal, report_folder(f"{selection.profile}-rehearsal")
     check_site_writable(real)
     check_tables_writable(folder)
-    once = [
-        replace(
-            one, seeds=one.seeds[:1], replicates=tuple(each for each in one.replicates if each.seed == one.seeds[0])
-        )
-        for one in selection.requested
-    ]
+    once = [one.with_first_seeds(1) for one in selection.requested]
     short = shorten_for_rehearsal(once)
     with hold_lease(site.home / ".lease", partial(_refuse_second_rehearsal, site)):
         plan = _reset_and_plan(short, profile, site, real.runs)

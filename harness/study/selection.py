@@ -69,6 +69,7 @@ from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.study.inputs import Importer
 from harness.study.references import warn_if_source_changed
 from harness.study.sharing import Source
+from harness.tracking.results import Results
 
 Target = Reference | Experiment
 
@@ -165,6 +166,24 @@ def list_requested_cells(expansion: ExpandedTable) -> list[str]:
     papers = {*declared_cell_ids(experiment.table), UNTRAINED_CELL}
     named = {name for method in experiment.methods for name in list_cells_of(method, cells.values())}
     return [name for name in expansion.cells if name in named or cells[name].row not in papers]
+
+
+def limit_seeds(expansion: ExpandedTable, count: int, results: Results) -> ExpandedTable:
+    """Return a paper's table with the `count` seeds of a profile, and the next ones that have already been run.
+
+    Nothing is left out if the user has chosen the seeds, or of a sweep, whose best cell must not depend on the command.
+    """
+    experiment = expansion.experiment
+    papers = find_base(experiment)
+    if papers is None or experiment.varied or experiment.seed_count or experiment.seeds != papers.seeds:
+        return expansion
+    requested = expansion.with_cells(list_requested_cells(expansion))
+    for seed in expansion.seeds[count:]:
+        states = [results.seed_state(one) for one in requested.replicates if one.seed == seed]
+        if not states or "pending" in states:
+            break
+        count += 1
+    return expansion.with_first_seeds(count)
 
 
 def select_experiments(

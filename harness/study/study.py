@@ -16,6 +16,7 @@ from harness.config.experiment import Experiment
 from harness.config.layered_config import assume_splits
 from harness.config.modifiers import Modifiers, Reference
 from harness.config.names import is_file_name
+from harness.config.profile import read_profile
 from harness.config.saving import (
     FileCopies,
     describe_saving,
@@ -64,7 +65,7 @@ from harness.study.report import (
 )
 from harness.study.running import check_custom_methods, execute_missing, plan_execution, retire_changed_runs
 from harness.study.search import declare_best, describe_later_runs, describe_winners
-from harness.study.selection import Request, Selection, Target, select_experiments, select_request
+from harness.study.selection import Request, Selection, Target, limit_seeds, select_experiments, select_request
 from harness.study.sharing import Source
 from harness.study.sync import fetch_results, send_files, sync_results
 from harness.tracking.results import Results, read_results
@@ -139,6 +140,11 @@ class Study:
                 selection = select_experiments(self._targets, self._modifiers, self._importer, self._source)
         if self._source:  # its datasets must not stay in the place of local ones with the same names
             register_custom_datasets(data_folder())
+        profile, _ = read_profile(self.profile)
+        if profile.seeds:
+            results = self._read_records()
+            expansions = tuple(limit_seeds(one, profile.seeds, results) for one in selection.expansions)
+            selection = replace(selection, expansions=expansions)
         patterns = [pattern for pattern in self._patterns if pattern != BEST_CELL]
         if BEST_CELL in self._patterns:
             patterns += [find_best_cell(one, BEST_CELL, self._read_records()) for one in selection.expansions]

@@ -51,6 +51,8 @@ def marked_home(
     monkeypatch.setenv("HARNESS_HOME", str(runs.path.parent))
     with edit_yaml(own_checkout / "experiments" / "tables" / "table5b.yaml") as table:
         table["seeds"] = list(range(len(CAUSES) + 1))
+    with edit_yaml(own_checkout / "experiments" / "profiles" / "laptop.yaml") as profile:
+        del profile["seeds"]
     for replicate, name in zip(expand_table("5b", "laptop", cell="byol").replicates, [*CAUSES, ""], strict=True):
         write_spec(runs, replicate.encoder)
         write(replicate.encoder, "done", flags={"collapsed": name == "collapsed"})

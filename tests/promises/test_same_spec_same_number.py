@@ -24,7 +24,7 @@ def test_a_plan_has_the_recorded_keys(profile: str) -> None:
     for seeds in json.loads((GOLDEN_FOLDER / "keys" / "table5b.json").read_text())[profile].values():
         for keys in seeds.values():
             recorded.add(keys["evaluation"])
-    runs = read_plan("table5b", "--profile", profile)["runs"]
+    runs = read_plan("table5b", "--seeds", "3", "--profile", profile)["runs"]
     assert {run["key"] for run in runs if run["kind"] == "linear"} == recorded
 
 
@@ -33,6 +33,26 @@ def test_the_published_runs_are_still_found() -> None:
     assert set(results["state"]) == {"done"}
     means = results.query("metric == 'linear_imagenet.top1'").groupby("cell")["value"].mean()
     assert means[["byol", "simclr", "untrained"]].round(1).tolist() == [96.3, 97.4, 80.4]  # as in docs/reproduce.md
+
+
+@pytest.mark.parametrize(
+    ("words", "pretrainings"),
+    [
+        ("table5b", 8),
+        ("table5b --set schedule.epochs=3", 8),
+        ("table5b --seeds 3", 24),
+        ("table5b --profile imagenet", 24),
+    ],
+)
+def test_a_laptop_runs_one_seed_unless_more_are_asked_for(words: str, pretrainings: int) -> None:
+    kinds = [run["kind"] for run in read_plan(*words.split())["runs"]]
+    assert kinds.count("pretrain") == pretrainings
+
+
+def test_a_table_shows_further_seeds_only_if_all_its_cells_have_them() -> None:
+    recorded = CHECKOUT / "docs/results/laptop.json.gz"
+    assert set(harness.results("table5b", source=recorded)["seed"]) == {0, 1, 2}
+    assert set(harness.results("table19", source=recorded)["seed"]) == {0}, "it shares only some runs with Table 5b"
 
 
 def test_a_run_has_the_same_bits_whatever_ran_before_it(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -136,7 +136,7 @@ MINE = ("byol_r50_300ep", "--name", "mine")
 @pytest.mark.parametrize(
     ("words", "name", "runs"),
     [
-        (("run", "5b"), "5b", "24 pretrainings and 27"),
+        (("run", "5b"), "5b", "8 pretrainings and 9"),
         (("sweep", *MINE, "--grid=objective.tau_base=0.9,0.99", "--seeds=3"), "mine", "6 pretrainings and 9"),
         (("search", *MINE, "--over=optimizer.base_lr=log:0.1:1"), "mine", "20 pretrainings and 21"),
     ],
@@ -191,5 +191,5 @@ def test_a_table_is_printed_midway_only_when_it_gets_its_first_seed(
     for seed in range(finished_before):
         finish_seed(seed)
     monkeypatch.setitem(sys.modules, "harness.launch.tune", SimpleNamespace(execute_plan=execute_plan))
-    assert main(["run", "5b"]) == 0
+    assert main(["run", "5b", "--seeds", "3"]) == 0
     assert capsys.readouterr().out.count("**Table 5b.**") == printed

@@ -209,7 +209,7 @@ def test_the_table_is_written_before_the_last_seed(
     monkeypatch.setattr("harness.study.running._execute_with_ray", execute)
     said: list[str] = []
     with pytest.raises(KeyboardInterrupt):
-        Study("5b", say=said.append).run()
+        Study("5b", seeds=3, say=said.append).run()
     assert pd.read_csv("tables/built/laptop/table5b.csv")["seeds"].tolist() == [1] * (9 + 8)  # Top-1, spread
     assert sum("50.0" in line for line in said) == 9
 

@@ -51,6 +51,7 @@ class Checkout:
             profile["pretrain"]["optimizer.trust"] = {"factor": 1.0}
             profile["pretrain"]["objective.tau_base"] = {"complement": 5.0}
             profile["untrained"] = cells is None
+            del profile["seeds"]  # the runs in tests/golden/home have several
             profile["linear"]["epochs"] = {"value": 2}
             del profile["linear"]["learning_rates"]  # the paper's low rates, for the same two reasons
         if pause_s:
