@@ -22,8 +22,8 @@ import torchvision
 from torch import Tensor, nn
 
 from harness.evaluation.frozen_encoder import prepare_for_inference
-from harness.interop.library_encoders import find_transformers_class, wrap_network
 from harness.models.encoder import Encoder
+from harness.models.interop.libraries import find_transformers_class, wrap_network
 from harness.models.resnet import ResNet
 from harness.specs.encoders import ImportedEncoderSpec
 

@@ -42,7 +42,7 @@ from harness.models.pass_cost import count_multiply_adds
 from harness.specs.base import Precision
 from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks
-from harness.training.gradient_exchange import average_gradients
+from harness.training.distributed import average_gradients
 from harness.training.precision import prepare_device
 from harness.training.step import train_step
 from tests.support.runs.small_pretrainings import BYOL, VIEW, initial_state, pretrain_spec

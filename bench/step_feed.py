@@ -21,8 +21,8 @@ from harness.data.loading.loader import Loader
 from harness.data.storage.beton import Sample, write_beton
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.pretraining import PretrainSpec
+from harness.training.batches import Prefetcher
 from harness.training.compilation import compile_networks
-from harness.training.prefetch import Prefetcher
 from harness.training.step import train_step
 from tests.support.runs.small_pretrainings import VIEW, initial_state
 

@@ -55,7 +55,7 @@ def export(address: str, profile: str, form: str, out: Path | None, seed: int | 
 
 def export_encoder(address: str, profile: str, form: str, out: Path | None, seed: int | None) -> int:
     """Write the encoder of a run to a file for use in other projects."""
-    from harness.interop import exporting  # noqa: PLC0415  # imports torch
+    from harness.execution import exporting  # noqa: PLC0415  # imports torch
 
     site, reference = read_site(), address_with_seed(address, seed)
     if names_run(reference):

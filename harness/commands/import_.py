@@ -8,7 +8,7 @@ from typing import Any
 from harness.commands.arguments import add_profile, positive_int
 from harness.config.encoders import check_name
 from harness.core.text import print_line
-from harness.interop.import_options import ImportOptions
+from harness.models.interop.import_options import ImportOptions
 from harness.study.references import ENCODER_HELP, import_reference
 
 

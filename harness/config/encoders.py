@@ -32,12 +32,11 @@ from harness.config.yaml_document import document_to_dataclass, read_yaml
 from harness.core.errors import ConfigError
 from harness.core.files import create_json_once, make_folder, write_user_file
 from harness.core.text import escape_controls
-from harness.specs.encoders import TIMM_PREFIX, ImportedEncoderSpec
+from harness.specs.encoders import FILE_ENDINGS, TIMM_PREFIX, ImportedEncoderSpec
 from harness.specs.pretraining_checks import BACKBONE_INITIALISATION, ENCODER_NAMES
 from harness.specs.run_key import run_key, to_json_value
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.+-]*")
-FILE_ENDINGS = re.compile(r"(\.(bin|ckpt|pickle|pkl|pt|pth|py|safetensors|tar|torch))+$")
 ENCODER, WEIGHTS, DEFINITION = "model.encoder", "model.weights", "model.definition"
 CALIBRATE_NORMS = "model.calibrate_norms"
 

@@ -1,4 +1,7 @@
-"""Train and test a network for depth estimation, which consists of an encoder and up-projection blocks."""
+"""Train and test a network for depth estimation, which consists of an encoder and up-projection blocks.
+
+The errors are computed over all pixels of a split, as Laina et al. (2016) do for NYU Depth v2.
+"""
 
 from __future__ import annotations
 
@@ -8,9 +11,10 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from harness.core.errors import DataError
 from harness.data.loading.dense import DenseLoader, DepthBatch, DepthTestTransform, DepthTrainTransform
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.metrics.depth_errors import DepthTally
+from harness.evaluation.finetune import FinetuneTask
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, score_only_candidate
 from harness.evaluation.work_meter import WorkMeter
@@ -20,11 +24,14 @@ from harness.models.resnet import ResNet
 from harness.specs.depth import DepthSpec
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
-from harness.training.finetune_task import FinetuneTask
 from harness.training.schedules import warmup_and_decay
 
 RESNET50_FEATURES = 2048  # the paper's numbers of filters, UP_PROJECTION_FILTERS, are for this encoder
 SCORE_BATCH = 16
+
+HUBER_THRESHOLD_FRACTION = 0.2  # errors above this fraction of the largest error in the batch are squared
+
+THRESHOLD_POWERS = (1, 2, 3)  # the thresholds are the first, second and third power of 1.25
 
 
 class DepthRegression(Method):
@@ -102,9 +109,6 @@ def decoder_filters(encoder: ResNet) -> tuple[int, ...]:
     return tuple(max(1, number * encoder.features // RESNET50_FEATURES) for number in UP_PROJECTION_FILTERS)
 
 
-HUBER_THRESHOLD_FRACTION = 0.2  # errors above this fraction of the largest error in the batch are squared
-
-
 def reverse_huber_loss(predicted: Tensor, depth: Tensor, *, gather: Callable[[Tensor], Tensor]) -> Tensor:
     """Return the reverse Huber loss of the depth errors x = predicted - depth, which is 1/P sum_p b(x_p).
 
@@ -121,3 +125,47 @@ def reverse_huber_loss(predicted: Tensor, depth: Tensor, *, gather: Callable[[Te
     loss = torch.where(x <= c, x, (x.square() + c.square()) / (2 * c)).sum()
     pixels = gather(measured.sum()[None].to(x.dtype)).mean()
     return loss / pixels.clamp_min(1)
+
+
+class DepthTally:
+    """Collects depth errors over all pixels whose depth was measured (finite and positive); all pixels count equally.
+
+    A predicted depth that is not positive counts as wrong at every threshold. If the prediction is NaN, its error is
+    infinite.
+    """
+
+    def __init__(self, device: torch.device) -> None:
+        self._sums = torch.zeros(len(THRESHOLD_POWERS) + 3, dtype=torch.float64, device=device)
+
+    def add(self, predicted: Tensor, depth: Tensor) -> None:
+        """Add predicted and true depths in metres, two tensors of the same shape."""
+        measured = torch.isfinite(depth) & (depth > 0)
+        truth = depth[measured].double()
+        estimate = predicted[measured].double().nan_to_num(torch.inf, torch.inf, -torch.inf)
+        ratio = torch.maximum(truth / estimate, estimate / truth).where(estimate > 0, torch.inf)
+        error = (estimate - truth).abs()
+        parts = [
+            *((ratio < 1.25**n).double() for n in THRESHOLD_POWERS),
+            error.square(),
+            error / truth,
+            torch.ones_like(truth),
+        ]
+        self._sums += torch.stack([part.sum() for part in parts])
+
+    def gather(self, ranks: Ranks) -> None:
+        """Add up the errors of all processes."""
+        self._sums = ranks.sum_counts(self._sums)
+
+    def results(self) -> dict[str, float]:
+        """Map the short name of each depth metric to its value.
+
+        pct_1.25, pct_1.25_2 and pct_1.25_3 are the percentages of pixels with max(truth / prediction, prediction /
+        truth) below 1.25, 1.25^2 and 1.25^3. rms is the root mean square error in metres, rel the mean of the error
+        divided by the truth.
+        """
+        *shares, squares, relative, pixels = self._sums.tolist()
+        if not pixels:
+            raise DataError("no pixel has a depth, so there is no error to average")
+        names = ["pct_1.25", *(f"pct_1.25_{n}" for n in THRESHOLD_POWERS[1:])]
+        within = {name: 100 * share / pixels for name, share in zip(names, shares, strict=True)}
+        return within | {"rms": (squares / pixels) ** 0.5, "rel": relative / pixels}

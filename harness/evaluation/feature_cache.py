@@ -20,8 +20,8 @@ from torch import Tensor
 from harness.core.array_types import Integers
 from harness.core.files import write_durably
 from harness.data.storage.prepared_dataset import Dataset
+from harness.evaluation.classification import Scorer
 from harness.evaluation.frozen_encoder import FrozenEncoder, prepare_for_inference
-from harness.evaluation.scorer import Scorer
 from harness.evaluation.work_meter import WorkMeter
 from harness.models.encoder import Encoder
 from harness.models.tensor_files import open_tensor_file, tensors_sha256

@@ -2,22 +2,29 @@
 
 This is the weighted k-nearest-neighbour classifier of Wu et al. (2018, arXiv 1805.01978). Each of the k most similar
 training images votes for its class with the weight exp(s / temperature), where s is the cosine similarity.
+
+`evaluate_knn` is an evaluation of its own, and `build_online_knn` observes an encoder during its pretraining.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 
 import torch
 from torch import Tensor
 from torch.nn import functional as F
 
-from harness.evaluation.feature_cache import FeatureCache
-from harness.evaluation.metrics import classification
+from harness.data.storage.prepared_dataset import Dataset
+from harness.evaluation.classification import new_tally
+from harness.evaluation.feature_cache import Extraction, FeatureCache
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, choose_by_top1
+from harness.models.encoder import Encoder
+from harness.models.norm import copy_network
+from harness.specs.datasets import DATASETS
 from harness.specs.knn import KnnSpec
+from harness.specs.pretraining import PretrainSpec
 from harness.training.distributed import Ranks
 
 VOTE_BATCH = 256  # number of images whose neighbours are searched together
@@ -26,6 +33,8 @@ PIXEL_MULTIPLY_ADDS = 80_000
 CHUNK_IMAGES = (
     1 << 14
 )  # number of training images that are compared at a time, which limits the memory for similarities
+
+NEIGHBOURS, TEMPERATURE = 20, 0.07  # of the classifier that observes a pretraining
 
 
 @dataclass(frozen=True)
@@ -76,7 +85,7 @@ class KnnClassifier:
         store, plan = self._store, self._ranks.plan
         scored = store.take(split)
         images = len(scored.labels)
-        tally = classification.new_tally("class", len(neighbours), images, self.bank.classes, store.device)
+        tally = new_tally("class", len(neighbours), images, self.bank.classes, store.device)
         store.meter.begin_phase(f"neighbours of {split}", images, "votes")
         own_rows = torch.arange(images, device=store.device)[plan.rank :: plan.world]
         for start in range(0, len(own_rows), VOTE_BATCH):
@@ -108,3 +117,42 @@ def _vote_weight(spec: KnnSpec, store: FeatureCache) -> float:
     """Return roughly how long the search for an image's neighbours takes, as a multiple of computing its features."""
     bank_values = len(store.dataset.positions(spec.data.train)) * store.features
     return bank_values / (PIXEL_MULTIPLY_ADDS * spec.data.image_size**2)
+
+
+def max_online_images(spec: PretrainSpec) -> int:
+    """Return how many images of a split a measurement during a pretraining uses at most.
+
+    Training on an image costs at least six forward passes. Ten measurements, each on 1/200 as many images as the whole
+    training, therefore cost less than 1 % of it. Very short trainings pay more, so that enough neighbours remain.
+    """
+    facts = DATASETS[spec.data.dataset]
+    return max(10_000, spec.schedule.epochs * facts.images(spec.data.split) // 200 - facts.images("valid"))
+
+
+def can_measure_knn(dataset: Dataset) -> bool:
+    """Return whether a dataset has class labels and validation images."""
+    return dataset.facts.record == "class" and dataset.manifest.counts["valid"] > 0
+
+
+def build_online_knn(
+    spec: PretrainSpec, dataset: Dataset, ranks: Ranks, note: Callable[[str], None]
+) -> Callable[[Encoder], dict[str, float]] | None:
+    """Return a function that measures the validation accuracies of an encoder during its pretraining.
+
+    The function works on a copy of the encoder, so the pretraining does not change. If the dataset has no class labels
+    or no validation images, call `note` with a message, and return None.
+    """
+    if not can_measure_knn(dataset):
+        note(f"no kNN accuracy is reported, because {spec.data.dataset} lacks class labels or validation images")
+        return None
+    most = max_online_images(spec)
+    dataset = replace(dataset, rehearsal_images=min(dataset.rehearsal_images or most, most))
+
+    def accuracies(encoder: Encoder) -> dict[str, float]:
+        copied, size = copy_network(encoder).float().eval(), spec.data.image_size
+        extraction = Extraction(crop="224/256", precision=spec.precision)
+        store = FeatureCache(None, copied, dataset, size, ranks, note, extraction)
+        classifier = KnnClassifier(store, TEMPERATURE, ranks)
+        return classifier.scores("valid", [NEIGHBOURS])[0]
+
+    return accuracies

@@ -21,8 +21,8 @@ from torch import Tensor, nn
 
 from harness.data.augmentation.random_params import crop_flip_view
 from harness.data.storage.prepared_dataset import Dataset
+from harness.evaluation.classification import Scorer
 from harness.evaluation.frozen_encoder import prepare_for_inference
-from harness.evaluation.scorer import Scorer
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, choose_by_top1
 from harness.evaluation.work_meter import WorkMeter
@@ -32,8 +32,7 @@ from harness.specs.linear import LinearData, LinearSpec
 from harness.specs.pretraining import peak_learning_rate
 from harness.specs.views import ViewSpec
 from harness.training.batches import ViewFeed
-from harness.training.distributed import Ranks
-from harness.training.gradient_exchange import average_gradients
+from harness.training.distributed import Ranks, average_gradients
 from harness.training.lars import LARS
 from harness.training.loop import Diverged
 from harness.training.schedules import cosine_decay, total_updates

@@ -17,10 +17,9 @@ import torch
 from torch import Tensor
 
 from harness.data.storage.targets import PRESENT
+from harness.evaluation.classification import check_every_class_occurs, new_tally
 from harness.evaluation.feature_cache import FeatureCache, LabelledFeatures
-from harness.evaluation.labels import check_every_class_occurs
-from harness.evaluation.logistic_regression.solver import LogisticFit
-from harness.evaluation.metrics import classification
+from harness.evaluation.logistic_solver import LogisticFit
 from harness.evaluation.seal import Seal, SealError, Selection
 from harness.evaluation.selection import EvaluationResult
 from harness.specs.logistic import FOLDS, LogisticSpec, RegularisationRange
@@ -174,7 +173,7 @@ class LogisticEvaluation:
     def _score_fits(self, fits: Sequence[LogisticFit], features: LabelledFeatures) -> dict[str, float]:
         """Return the metrics of a classifier on some images; those of several folds take the images in turns."""
         data, every_row = self._store.dataset, torch.arange(len(features.labels), device=self._store.device)
-        tally = classification.new_tally(data.facts.record, 1, len(features.labels), data.classes, self._store.device)
+        tally = new_tally(data.facts.record, 1, len(features.labels), data.classes, self._store.device)
         for fold, fit in enumerate(fits):
             for rows in every_row[fold :: len(fits)].split(SCORE_BATCH):
                 logits = features.values[rows].to(fit.weight) @ fit.weight.T + fit.bias

@@ -1,4 +1,7 @@
-"""Train and score a network for semantic segmentation, which consists of an encoder and a fully convolutional head."""
+"""Train and score a network for semantic segmentation, which consists of an encoder and a fully convolutional head.
+
+The score is the mean intersection over union over all pixels of a split, as the VOC development kit computes it.
+"""
 
 from __future__ import annotations
 
@@ -9,10 +12,11 @@ import torch
 from torch import Tensor
 from torch.nn import functional as F
 
+from harness.core.errors import DataError
 from harness.data.loading.dense import DenseLoader, MaskBatch, SegmentationTestTransform, SegmentationTrainTransform
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import VOID
-from harness.evaluation.metrics.mean_iou import IouTally
+from harness.evaluation.finetune import FinetuneTask
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, selection_metric
 from harness.evaluation.work_meter import WorkMeter
@@ -22,7 +26,6 @@ from harness.models.resnet import ResNet
 from harness.specs.segmentation import SegmentationSpec
 from harness.training.batches import SceneFeed
 from harness.training.distributed import Ranks
-from harness.training.finetune_task import FinetuneTask
 from harness.training.schedules import step_decay
 
 SCORE_BATCH = 16
@@ -124,3 +127,38 @@ def pixel_cross_entropy(logits: Tensor, mask: Tensor, *, void: int, gather: Call
     total = F.cross_entropy(logits, mask.long(), ignore_index=void, reduction="sum")
     pixels = gather((mask != void).sum()[None].to(total.dtype)).mean()
     return total / pixels.clamp_min(1)
+
+
+class IouTally:
+    """Counts pixels by their true class (rows) and predicted class (columns); pixels with the value VOID are left out.
+
+    If a logit of a pixel is not finite, the pixel is counted in an additional last column, which stands for no class.
+    """
+
+    def __init__(self, classes: int, device: torch.device) -> None:
+        self._pixels = torch.zeros(classes, classes + 1, dtype=torch.int64, device=device)
+
+    def add(self, logits: Tensor, masks: Tensor) -> None:
+        """Add logits (B, classes, H, W) and the annotated masks (B, H, W) of a batch of images."""
+        classes, columns = self._pixels.shape
+        predicted = logits.argmax(1).where(torch.isfinite(logits).all(1), classes)
+        counted = masks != VOID
+        cells = masks[counted].long() * columns + predicted[counted]
+        self._pixels += torch.bincount(cells, minlength=classes * columns).view(classes, columns)
+
+    def gather(self, ranks: Ranks) -> None:
+        """Add up the counts of all processes."""
+        self._pixels = ranks.sum_counts(self._pixels)
+
+    def results(self) -> dict[str, float]:
+        """Return miou, the intersection over union averaged over all classes, in percent.
+
+        A class that occurs neither in the masks nor in the predictions is left out.
+        """
+        pixels = self._pixels.cpu().double()
+        intersection = pixels.diag()
+        union = pixels.sum(1) + pixels[:, :-1].sum(0) - intersection
+        occurs = union > 0
+        if not occurs.any():
+            raise DataError("no pixel of the masks has a class, so there is nothing to average")
+        return {"miou": float(100 * (intersection[occurs] / union[occurs]).mean())}

@@ -17,10 +17,9 @@ from torch import Tensor
 from harness.data.loading.dense import DenseLoader, DepthTestTransform, ExampleT, SegmentationTestTransform, Transform
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import VOID, decode_boxes
-from harness.evaluation.labels import present_classes, read_flags
-from harness.evaluation.metrics.classification import TOP_K, map11
-from harness.evaluation.metrics.depth_errors import DepthTally
-from harness.evaluation.metrics.detection_ap import DetectionTally
+from harness.evaluation.classification import TOP_K, map11, present_classes, read_flags
+from harness.evaluation.depth import DepthTally
+from harness.evaluation.detection import DetectionTally
 from harness.specs.base import RunSpec
 from harness.specs.depth import DepthSpec
 from harness.specs.detection import DetectionSpec

@@ -19,9 +19,9 @@ from harness.core.custom_code import find_versions, list_packages
 from harness.core.devices import device_name, is_accelerator, peak_memory_bytes, reset_peak_memory
 from harness.core.errors import UserError
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.grid_edge import flag_grid_edge
+from harness.evaluation.finetune import FinetuneTask
 from harness.evaluation.seal import Seal
-from harness.evaluation.selection import EvaluationResult, ScoredTask
+from harness.evaluation.selection import EvaluationResult, ScoredTask, flag_grid_edge
 from harness.evaluation.trivial_baseline import flag_trivial_scores
 from harness.execution import caveats
 from harness.execution.compile_check import decide_compilation
@@ -29,7 +29,7 @@ from harness.execution.compiled_runs import is_compiled
 from harness.execution.context import RunContext
 from harness.execution.run_dataset import check_dataset_unchanged, check_opened_dataset, open_run_dataset
 from harness.execution.run_observer import RehearsalObserver, RunObserver, skip_takeover_check
-from harness.interop.backbones import define_backbone
+from harness.models.interop.backbones import define_backbone
 from harness.specs.base import EncoderSpec, RunSpec, Spec, find_encoder_key
 from harness.specs.encoders import find_backbone
 from harness.specs.pretraining import PretrainSpec
@@ -42,7 +42,6 @@ from harness.training import loop
 from harness.training.checkpoint import Checkpoints
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks, broadcast_from_rank0, world_and_rank
-from harness.training.finetune_task import FinetuneTask
 from harness.training.loop import Diverged
 from harness.training.pretraining import Pretraining
 

@@ -34,8 +34,8 @@ from harness.execution.encoders import build_encoder, load_encoder
 from harness.methods.base import Method, Outputs
 from harness.models import norm
 from harness.models.encoder import Encoder
-from harness.models.foreign_norm import adopt_batch_norms
 from harness.models.heads import Classifier
+from harness.models.norm import adopt_batch_norms
 from harness.models.pixel_networks import FCN, DepthNetwork
 from harness.models.resnet import ResNet
 from harness.specs.base import EncoderSpec, EvaluationSpec, RunSpec
@@ -43,14 +43,13 @@ from harness.specs.datasets import register_custom_datasets
 from harness.specs.encoders import find_backbone
 from harness.specs.pretraining import ObjectiveSpec, OptimizerSpec, PretrainSpec
 from harness.tracking.records import COMPILE_CHECKS_FOLDER, RunsFolder, read_spec
-from harness.training import compile_comparison as comparison
+from harness.training import compilation as comparison
 from harness.training.batch_plan import BatchPlan
 from harness.training.compilation import SWITCH_REMEDY, explain_compiler_failure, forget_other_code
 from harness.training.distributed import Ranks, gather_objects, world_and_rank
 from harness.training.precision import parameter_dtype, prepare_device, run_precision
 from harness.training.pretraining import build_pretraining_state
-from harness.training.random_layers import seed_random_layers
-from harness.training.state import TrainingState
+from harness.training.state import TrainingState, seed_random_layers
 from harness.training.step import train_step
 
 PRETRAINING_IMAGES = 16  # in a batch; with fewer, the batch norms of the heads would magnify rounding errors

@@ -6,12 +6,12 @@ import torch
 
 from harness.config.method_file import METHOD_COPY_NAME
 from harness.core.errors import DataError
-from harness.interop.backbones import IMPORT_AGAIN, build_backbone
-from harness.interop.fingerprint import has_fingerprint
 from harness.methods.base import Method
 from harness.methods.catalogue import build_method
 from harness.models.encoder import Encoder
-from harness.models.foreign_norm import use_torch_batch_norms
+from harness.models.interop.backbones import IMPORT_AGAIN, build_backbone
+from harness.models.interop.libraries import has_fingerprint
+from harness.models.norm import use_torch_batch_norms
 from harness.models.resnet import ResNet
 from harness.models.tensor_files import load_tensors
 from harness.specs.base import ENCODER_FILE, EncoderSpec

@@ -21,7 +21,7 @@ from harness.evaluation.finetune import Finetuning, load_finetuned_test
 from harness.evaluation.frozen_encoder import prepare_for_inference
 from harness.evaluation.linear import LinearEvaluation
 from harness.evaluation.logistic import LogisticEvaluation
-from harness.evaluation.logistic_regression.solver import fit_regularisation_path
+from harness.evaluation.logistic_solver import fit_regularisation_path
 from harness.evaluation.seal import Seal
 from harness.evaluation.segmentation import SegmentationTraining
 from harness.evaluation.selection import (

@@ -33,8 +33,7 @@ from harness.training.batches import draw_noise_views
 from harness.training.distributed import CPU, Ranks, broadcast_from_rank0
 from harness.training.precision import parameter_dtype
 from harness.training.pretraining import build_pretraining_state
-from harness.training.random_layers import seed_random_layers
-from harness.training.state import TrainingState
+from harness.training.state import TrainingState, seed_random_layers
 from harness.training.step import train_step
 from harness.training.unsaved_values import digest_tensor, summarize_unsaved_values
 

@@ -11,9 +11,9 @@ from harness.config.method_file import METHOD_COPY_NAME
 from harness.core.errors import DataError, first_line
 from harness.core.files import write_atomically
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
+from harness.evaluation.classification import Scorer
+from harness.evaluation.knn import build_online_knn, can_measure_knn
 from harness.evaluation.neighbour_picture import draw_neighbour_picture
-from harness.evaluation.online_knn import build_online_knn, can_measure_knn
-from harness.evaluation.scorer import Scorer
 from harness.evaluation.trivial_baseline import flag_trivial_scores
 from harness.execution.active_run import ActiveRun
 from harness.execution.method_check import check_at_first_use, check_shared_batch

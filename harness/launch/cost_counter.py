@@ -17,12 +17,12 @@ from harness.core.from_dict import from_dict
 from harness.core.text import escape_controls
 from harness.evaluation.depth import decoder_filters
 from harness.execution.encoders import build_encoder
-from harness.interop.backbones import build_backbone, check_arguments
-from harness.interop.infer_architecture import build_imported_encoder
 from harness.models import pass_cost
 from harness.models.encoder import Encoder
 from harness.models.faster_rcnn import ROI_POOL_SIDE, FasterRCNN
-from harness.models.foreign_norm import find_training_obstacle
+from harness.models.interop.backbones import build_backbone, check_arguments
+from harness.models.interop.resnets import build_imported_encoder
+from harness.models.norm import find_training_obstacle
 from harness.models.pixel_networks import FCN, DepthNetwork
 from harness.models.resnet import ResNet
 from harness.specs.costs import DenseNetworkCost, EncoderCost

@@ -1,1 +1,1 @@
-"""Networks: encoders, BYOL's projector, predictor and target network, dense networks, and imported checkpoints."""
+"""Networks: encoders, their heads and norms, and networks for dense tasks. interop/ reads those of other projects."""

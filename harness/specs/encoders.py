@@ -24,7 +24,7 @@ class ImportedEncoderSpec(EncoderSpec):
         encoder: the name of one of our encoders, a text that describes the layers of another ResNet, or the name
             of the architecture in its library.
         padding, inputs: how convolutions pad images, and how pixels are scaled; see
-            harness.interop.conventions.
+            harness.models.interop.resnets.
         library: what builds the network: this project (a ResNet), timm, transformers, or a user's Python file.
         definition_sha256: the hash of the file from which the library builds the network: a configuration, or the
             Python file with the source that it imports. The folder of the run has a copy.
@@ -77,6 +77,7 @@ class ImportedEncoderSpec(EncoderSpec):
 
 
 TIMM_PREFIX = "timm/"
+FILE_ENDINGS = re.compile(r"(\.(bin|ckpt|pickle|pkl|pt|pth|py|safetensors|tar|torch))+$")
 # the keyword arguments with which timm builds a model
 Arguments = dict[str, bool | int | float | str | tuple[int, ...] | tuple[float, ...] | None]
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from harness.config.encoders import ENCODER, FILE_ENDINGS, WEIGHTS
+from harness.config.encoders import ENCODER, WEIGHTS
 from harness.config.experiment import ENCODER_KEYS, NO_EVALUATION
 from harness.config.names import (
     DATASET_PREFIX,
@@ -27,7 +27,7 @@ from harness.config.site_settings import data_folder
 from harness.core.errors import DataError
 from harness.core.text import Say, print_notice
 from harness.specs.datasets import DATASETS, STAND_IN_SUFFIX, register_custom_datasets
-from harness.specs.encoders import TIMM_PREFIX
+from harness.specs.encoders import FILE_ENDINGS, TIMM_PREFIX
 from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.study.references import has_form_of_hub_name, names_run, recall_python_encoder, resolve_encoder
 

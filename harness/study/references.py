@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from harness.config.cells import BEST_CELL, is_before_training
-from harness.config.encoders import FILE_ENDINGS, find_image_size, read_description
+from harness.config.encoders import find_image_size, read_description
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import find_experiment, saved_names, table_ids
@@ -39,14 +39,20 @@ from harness.core.files import (
 )
 from harness.core.from_dict import unknown_name_message
 from harness.core.text import print_notice
-from harness.interop.hub import HUB_NAME, fetch_model, list_timm_names
-from harness.interop.import_options import NO_OPTIONS, ImportOptions, files_sha256
-from harness.interop.model_folders import is_model_folder, list_model_files, with_its_folder
 from harness.launch.site import read_site
+from harness.models.interop.hub import (
+    HUB_NAME,
+    fetch_model,
+    is_model_folder,
+    list_model_files,
+    list_timm_names,
+    with_its_folder,
+)
+from harness.models.interop.import_options import NO_OPTIONS, ImportOptions, files_sha256
 from harness.reporting.layouts.table_layout import table_layout_ids
 from harness.reporting.winners import find_winners, read_scores
 from harness.specs.base import ENCODER_FILE, EncoderSpec, find_encoder_key
-from harness.specs.encoders import ImportedEncoderSpec
+from harness.specs.encoders import FILE_ENDINGS, ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.code_version import current_commit
@@ -278,7 +284,7 @@ def import_reference(
 def _import_path(
     path: Path, name: str | None, options: ImportOptions, say: Callable[[str], None], reference: str
 ) -> str:
-    from harness.interop import importing  # noqa: PLC0415  # imports torch
+    from harness.execution import importing  # noqa: PLC0415  # imports torch
 
     return importing.import_encoder(path, name, read_site().runs, current_commit(), say, options, reference)
 
@@ -287,8 +293,8 @@ def _import_run(
     reference: str, name: str | None, profile: str, options: ImportOptions, say: Callable[[str], None]
 ) -> str:
     """Import a copy of the encoder of one of our runs, which stays as it is if that run is retired or repeated."""
+    from harness.execution import importing  # noqa: PLC0415  # imports torch
     from harness.execution.encoders import load_encoder  # noqa: PLC0415  # imports torch
-    from harness.interop import checked_encoders, importing  # noqa: PLC0415  # imports torch
 
     if replace(options, image_size=None) != NO_OPTIONS:
         raise ConfigError(f"{reference} is a run of this project", "leave out all options but --image-size")
@@ -297,7 +303,7 @@ def _import_run(
     size = spec.data.image_size if isinstance(spec, PretrainSpec) else None
     if isinstance(spec, ImportedEncoderSpec):
         size = find_image_size(spec)
-    copy = checked_encoders.copy_run_encoder(spec, state, options.image_size or size, runs)
+    copy = importing.copy_run_encoder(spec, state, options.image_size or size, runs)
     copy = replace(copy, notes=record.caveats if (record := runs.read(key)) else ())
     source = {"file": key, "origin": "run", "sha256": copy.spec.tensors_sha256}
     return importing.store_encoder(copy, source, name, reference, runs, current_commit(), say)

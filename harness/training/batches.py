@@ -7,9 +7,11 @@ training of a network loads its images through `ViewFeed` or `SceneFeed`.
 from __future__ import annotations
 
 import functools
+import time
 from abc import ABC, abstractmethod
+from collections import deque
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, fields, is_dataclass
 from typing import TYPE_CHECKING, Generic, TypeVar
 
 import numpy as np
@@ -17,6 +19,7 @@ import torch
 from torch import Tensor
 
 from harness.core.array_types import Integers
+from harness.core.devices import has_streams
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import ViewParams, draw_view_params
 from harness.data.loading.batch import Batch, classifier_labels
@@ -27,7 +30,6 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.views import ViewSpec
 from harness.training.distributed import Ranks
-from harness.training.prefetch import Prefetcher
 
 if TYPE_CHECKING:
     from harness.specs.finetune import FinetuneSpec
@@ -37,6 +39,12 @@ CHUNK_IMAGES = 1 << 16  # the loader gets the positions of about this many image
 
 T = TypeVar("T")
 PreparedImage = TypeVar("PreparedImage")
+
+# A function that prepares an image. Its arguments are the epoch, the index of the image in the original dataset, the
+# pixels (H, W, 3) in uint8, and the stored mask, boxes or depths.
+PrepareImage = Callable[[int, int, Tensor, bytes], PreparedImage]
+
+TIMED_UPDATES = 1000  # older waits are dropped, so that CUDA events do not pile up if nobody asks for them
 
 
 class BatchFeed(ABC, Generic[T]):
@@ -174,11 +182,6 @@ def draw_noise_views(
     return tuple(part.view(images, 3, size, size) for part, size in zip(parts, sizes, strict=True))
 
 
-# A function that prepares an image. Its arguments are the epoch, the index of the image in the original dataset, the
-# pixels (H, W, 3) in uint8, and the stored mask, boxes or depths.
-PrepareImage = Callable[[int, int, Tensor, bytes], PreparedImage]
-
-
 class SceneFeed(BatchFeed[T], Generic[PreparedImage, T]):
     """Loads the batches of a split; `make` prepares each image, and `collate` combines the images on the device."""
 
@@ -205,3 +208,73 @@ class SceneFeed(BatchFeed[T], Generic[PreparedImage, T]):
     def _at(self, epochs: Integers) -> Callable[[int, int, Tensor, bytes], PreparedImage]:
         """Return a function that calls `make` with the epoch of an image, which it looks up in `epochs`."""
         return lambda place, number, pixels, target: self._make(int(epochs[place]), number, pixels, target)
+
+
+class Prefetcher(Generic[T]):
+    """Iterates over batches. On a GPU, the next batch is prepared during each update, in a separate CUDA stream.
+
+    A batch is a tensor, or a list, tuple or dataclass of tensors.
+    """
+
+    def __init__(self, batches: Iterator[T], device: torch.device) -> None:
+        self._batches, self._device = batches, device
+        self._waits: deque[tuple[torch.cuda.Event, torch.cuda.Event]] = deque(maxlen=TIMED_UPDATES)
+        self._cpu_waits_ms: deque[float] = deque(maxlen=TIMED_UPDATES)
+
+    def __iter__(self) -> Iterator[T]:
+        return self._ahead() if has_streams(self._device) else self._in_turn()
+
+    def stalled_ms(self) -> float | None:
+        """Return the mean time in milliseconds that updates have waited for a batch since the last call.
+
+        Only the last TIMED_UPDATES updates count. The result is None if no batch was taken.
+        """
+        waits_ms = list(self._cpu_waits_ms)
+        if self._waits:
+            self._waits[-1][1].synchronize()
+            waits_ms = [before.elapsed_time(after) for before, after in self._waits]
+        self._waits.clear()
+        self._cpu_waits_ms.clear()
+        return sum(waits_ms) / len(waits_ms) if waits_ms else None
+
+    def _in_turn(self) -> Iterator[T]:
+        asked = time.perf_counter()
+        for batch in self._batches:
+            self._cpu_waits_ms.append(1000 * (time.perf_counter() - asked))
+            yield batch
+            asked = time.perf_counter()
+
+    def _ahead(self) -> Iterator[T]:
+        side = torch.cuda.Stream(self._device)
+        # the main stream may still be computing tensors from which the next batch is made
+        side.wait_stream(torch.cuda.current_stream(self._device))
+
+        def following() -> T | None:
+            with torch.cuda.stream(side):
+                return next(self._batches, None)
+
+        batch = following()
+        while batch is not None:
+            main = torch.cuda.current_stream(self._device)
+            before, after = (torch.cuda.Event(enable_timing=True) for _ in range(2))
+            before.record(main)
+            main.wait_stream(side)
+            for tensor in _find_tensors(batch):
+                # without `record_stream`, torch could reuse the tensor's memory before the update has finished
+                tensor.record_stream(main)
+            ready = following()
+            after.record(main)  # if the loader is slow, the process waits in `following`, and the GPU has nothing to do
+            self._waits.append((before, after))
+            yield batch
+            batch = ready
+
+
+def _find_tensors(batch: object) -> Iterator[Tensor]:
+    if isinstance(batch, Tensor):
+        yield batch
+    elif isinstance(batch, list | tuple):
+        for part in batch:
+            yield from _find_tensors(part)
+    elif is_dataclass(batch):
+        for field in fields(batch):
+            yield from _find_tensors(getattr(batch, field.name))

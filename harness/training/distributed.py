@@ -1,8 +1,13 @@
-"""Data-parallel training: describe the processes that train a network together, and exchange values between them."""
+"""Data-parallel training: describe the processes that train a network together, and exchange values between them.
+
+Gradients are averaged in one all-reduce after the backward pass. torch's DistributedDataParallel would need a single
+module whose forward pass it controls, but an update involves several networks, several passes whose gradients are added
+up, and layers that exchange data between processes.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from datetime import timedelta
 from functools import partial
@@ -17,33 +22,6 @@ from harness.training.batch_plan import BatchPlan, BatchPlanError
 
 T = TypeVar("T")
 CPU = torch.device("cpu")
-
-
-def world_and_rank() -> tuple[int, int]:
-    """Return the number of processes, and the rank of this process.
-
-    If torch.distributed is not initialised, there is one process, with rank 0.
-    """
-    return (dist.get_world_size(), dist.get_rank()) if dist.is_initialized() else (1, 0)
-
-
-def broadcast_from_rank0(function: Callable[[], T]) -> T:
-    """Call `function` in the first process only, and return its result in every process."""
-    world, rank = world_and_rank()
-    if world == 1:
-        return function()
-    value = [function() if rank == 0 else None]
-    dist.broadcast_object_list(value)
-    return value[0]  # type: ignore[return-value]  # after the broadcast, the value is a T
-
-
-def gather_objects(own: T) -> list[T]:
-    """Collect the value `own` of every rank, and return all values in the order of the ranks."""
-    world, _ = world_and_rank()
-    values = [own] * world
-    if world > 1:
-        dist.all_gather_object(values, own)
-    return values
 
 
 @dataclass(frozen=True)
@@ -151,6 +129,62 @@ class Ranks:
         return function()
 
 
+def world_and_rank() -> tuple[int, int]:
+    """Return the number of processes, and the rank of this process.
+
+    If torch.distributed is not initialised, there is one process, with rank 0.
+    """
+    return (dist.get_world_size(), dist.get_rank()) if dist.is_initialized() else (1, 0)
+
+
+def broadcast_from_rank0(function: Callable[[], T]) -> T:
+    """Call `function` in the first process only, and return its result in every process."""
+    world, rank = world_and_rank()
+    if world == 1:
+        return function()
+    value = [function() if rank == 0 else None]
+    dist.broadcast_object_list(value)
+    return value[0]  # type: ignore[return-value]  # after the broadcast, the value is a T
+
+
+def gather_objects(own: T) -> list[T]:
+    """Collect the value `own` of every rank, and return all values in the order of the ranks."""
+    world, _ = world_and_rank()
+    values = [own] * world
+    if world > 1:
+        dist.all_gather_object(values, own)
+    return values
+
+
+def average_gradients(parameters: Iterable[Tensor], group: dist.ProcessGroup | None) -> None:
+    """Replace each gradient by its mean over the processes of `group`, in which the same parameters must have one.
+
+    The loss of each process is a mean over its own images, so the averaged gradient is that of the whole batch.
+    """
+    if group is None:
+        return
+    reached = [parameter for parameter in parameters if parameter.grad is not None]
+    flat = torch.cat([_in_memory_order(parameter) for parameter in reached])
+    dist.all_reduce(flat, group=group)
+    means = flat.div_(group.size()).split([parameter.numel() for parameter in reached])
+    for parameter, mean in zip(reached, means, strict=True):
+        parameter.grad = mean.as_strided(parameter.shape, parameter.stride())
+
+
+def _in_memory_order(parameter: Tensor) -> Tensor:
+    """Return the gradient of a parameter as a one-dimensional tensor, in the parameter's memory order."""
+    gradient = parameter.grad
+    assert gradient is not None
+    if gradient.stride() != parameter.stride():
+        gradient = torch.empty_like(parameter).copy_(gradient)
+    return gradient.detach().as_strided((gradient.numel(),), (1,))
+
+
+def gather_with_gradient(local: Tensor, group: dist.ProcessGroup) -> Tensor:
+    """Concatenate the tensors `local` of all processes along the first dimension; all must have the same shape."""
+    return _Gather.apply(local, group)
+
+
 class _Gather(torch.autograd.Function):
     """Concatenates the tensors of all processes in a group.
 
@@ -170,8 +204,3 @@ class _Gather(torch.autograd.Function):
         dist.all_reduce(gradient, group=ctx.group)
         first = dist.get_rank(ctx.group) * ctx.size
         return gradient[first : first + ctx.size], None
-
-
-def gather_with_gradient(local: Tensor, group: dist.ProcessGroup) -> Tensor:
-    """Concatenate the tensors `local` of all processes along the first dimension; all must have the same shape."""
-    return _Gather.apply(local, group)

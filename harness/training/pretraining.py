@@ -3,34 +3,33 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import numpy as np
 import torch
-from torch import Tensor
+from torch import Tensor, nn
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.interop.backbones import ImportFolders, build_initial_backbone
 from harness.methods.base import Outputs
 from harness.methods.catalogue import build_method
 from harness.models.encoder import Encoder
-from harness.models.foreign_norm import adopt_batch_norms
+from harness.models.interop.backbones import ImportFolders, build_initial_backbone
+from harness.models.norm import BatchNorm, adopt_batch_norms, find_batch_norms
 from harness.specs.diagnosis import LAST_REPORTS, is_collapsed
 from harness.specs.pretraining import PretrainSpec, peak_learning_rate
-from harness.training import collapse_diagnostics, invariants
+from harness.training import diagnostics, invariants
+from harness.training.batch_plan import BatchPlan
 from harness.training.batches import TrainingBatch, ViewFeed
 from harness.training.checkpoint import save_encoder
-from harness.training.directions import DirectionLog
-from harness.training.distributed import Ranks
+from harness.training.diagnostics import DirectionLog, OnlineClassifier
+from harness.training.distributed import Ranks, broadcast_from_rank0
 from harness.training.loop import Diverged
-from harness.training.norm_calibration import calibrate_norms, load_calibration_views
-from harness.training.online_classifier import OnlineClassifier
 from harness.training.precision import parameter_dtype
-from harness.training.random_layers import seed_random_layers
 from harness.training.schedules import total_updates, warmup_and_decay
-from harness.training.state import TrainingState
+from harness.training.state import TrainingState, seed_random_layers
 from harness.training.step import train_step
 
 AVERAGED_EPOCHS = 10  # as in the RAFT paper, alignment and uniformity are averaged over the last ten epochs
@@ -39,6 +38,8 @@ PAIRED_IMAGES = 1024
 KNN_MEASUREMENTS = 10  # how many times `online_knn` measures the encoder, at most
 # the metrics whose mean over the last reports is a result of the run, if the method has them
 RESULT_METRICS = ("loss", "train_top1", "spread", "effective_rank", "projection_norm")
+
+CALIBRATION_IMAGES = 128
 
 
 class OnlineKnn(NamedTuple):
@@ -50,47 +51,6 @@ class OnlineKnn(NamedTuple):
     def measure_metrics(self, encoder: Encoder) -> dict[str, float]:
         """Return the top-1 accuracy under the name that it has in a pretraining's reports."""
         return {"knn_valid": self.measure(encoder)["top1"]}
-
-
-def build_pretraining_state(
-    spec: PretrainSpec,
-    images: int,
-    classes: int,
-    ranks: Ranks,
-    method_file: Path | None = None,
-    runs: ImportFolders | None = None,
-    calibration: Tensor | None = None,
-) -> TrainingState:
-    """Create the initial state for a dataset of this size, which for a given seed is equal in all processes.
-
-    `runs` holds the import that the spec names as its backbone, if any; `calibration` are views for its batch norms.
-    """
-    schedule, optimizer = spec.schedule, spec.optimizer
-    total = total_updates(schedule.epochs, images, schedule.update_batch)
-    if total < 1:
-        length = f"{schedule.epochs} epochs of {images} images with an update batch of {schedule.update_batch}"
-        raise ValueError(f"{length} are less than one update")
-    warmup = total_updates(schedule.warmup_epochs, images, schedule.update_batch)
-    learning_rate = partial(
-        warmup_and_decay,
-        total=total,
-        warmup=warmup,
-        peak=peak_learning_rate(optimizer.base_lr, schedule.update_batch, optimizer.name),
-        decay=schedule.decay,
-    )
-    torch.manual_seed(spec.seed)
-    backbone = spec.describe_backbone()
-    encoder = None if backbone is None else build_initial_backbone(backbone, runs)
-    if encoder is not None and calibration is not None:  # before a method copies the encoder to a target network
-        calibrate_norms(encoder.to(calibration), calibration)
-        encoder.to("cpu", torch.get_default_dtype())  # where a method builds its other networks
-    method = build_method(spec, classes, method_file, encoder)
-    adopt_batch_norms(method, method.name)  # those in custom heads, too, must share their statistics between processes
-    method.to(ranks.device, parameter_dtype(spec.precision))
-    method.views = len(spec.sized_views())
-    state = TrainingState(method, optimizer, learning_rate, total, spec.precision, ranks)
-    state.peak_step = min(warmup, total - 1)
-    return state
 
 
 class Pretraining:
@@ -186,11 +146,11 @@ class Pretraining:
             metrics["train_top1"] = self.ranks.percentage(outputs["correct"])
         if "projections" in outputs:
             projections = self.ranks.gather_all(outputs["projections"])
-            representation_norm = collapse_diagnostics.mean_norm(outputs["representations"])
-            metrics["spread"] = collapse_diagnostics.projection_spread(projections)
-            metrics["effective_rank"] = collapse_diagnostics.effective_rank(projections)
+            representation_norm = diagnostics.mean_norm(outputs["representations"])
+            metrics["spread"] = diagnostics.projection_spread(projections)
+            metrics["effective_rank"] = diagnostics.effective_rank(projections)
             metrics["representation_norm"] = float(self.ranks.average(representation_norm))
-            metrics["projection_norm"] = float(collapse_diagnostics.mean_norm(projections))
+            metrics["projection_norm"] = float(diagnostics.mean_norm(projections))
             metrics |= {name: float(value) for name, value in alignment_and_uniformity(outputs, self.ranks).items()}
         if self._classifier is not None:
             metrics["online_top1"] = self._classifier.top1()
@@ -234,6 +194,47 @@ class Pretraining:
         self._feed.close()
 
 
+def build_pretraining_state(
+    spec: PretrainSpec,
+    images: int,
+    classes: int,
+    ranks: Ranks,
+    method_file: Path | None = None,
+    runs: ImportFolders | None = None,
+    calibration: Tensor | None = None,
+) -> TrainingState:
+    """Create the initial state for a dataset of this size, which for a given seed is equal in all processes.
+
+    `runs` holds the import that the spec names as its backbone, if any; `calibration` are views for its batch norms.
+    """
+    schedule, optimizer = spec.schedule, spec.optimizer
+    total = total_updates(schedule.epochs, images, schedule.update_batch)
+    if total < 1:
+        length = f"{schedule.epochs} epochs of {images} images with an update batch of {schedule.update_batch}"
+        raise ValueError(f"{length} are less than one update")
+    warmup = total_updates(schedule.warmup_epochs, images, schedule.update_batch)
+    learning_rate = partial(
+        warmup_and_decay,
+        total=total,
+        warmup=warmup,
+        peak=peak_learning_rate(optimizer.base_lr, schedule.update_batch, optimizer.name),
+        decay=schedule.decay,
+    )
+    torch.manual_seed(spec.seed)
+    backbone = spec.describe_backbone()
+    encoder = None if backbone is None else build_initial_backbone(backbone, runs)
+    if encoder is not None and calibration is not None:  # before a method copies the encoder to a target network
+        calibrate_norms(encoder.to(calibration), calibration)
+        encoder.to("cpu", torch.get_default_dtype())  # where a method builds its other networks
+    method = build_method(spec, classes, method_file, encoder)
+    adopt_batch_norms(method, method.name)  # those in custom heads, too, must share their statistics between processes
+    method.to(ranks.device, parameter_dtype(spec.precision))
+    method.views = len(spec.sized_views())
+    state = TrainingState(method, optimizer, learning_rate, total, spec.precision, ranks)
+    state.peak_step = min(warmup, total - 1)
+    return state
+
+
 def alignment_and_uniformity(outputs: Outputs, ranks: Ranks) -> dict[str, Tensor]:
     """Return two metrics of the RAFT paper: alignment of both views' predictions, and uniformity of projections.
 
@@ -244,4 +245,44 @@ def alignment_and_uniformity(outputs: Outputs, ranks: Ranks) -> dict[str, Tensor
     if not outputs.keys() >= set(names):  # a custom method need not have predictions
         return {}
     p1, p2, projections = (ranks.gather_all(outputs[name])[:PAIRED_IMAGES] for name in names)
-    return {"align": collapse_diagnostics.alignment(p1, p2), "uniform": collapse_diagnostics.uniformity(projections)}
+    return {"align": diagnostics.alignment(p1, p2), "uniform": diagnostics.uniformity(projections)}
+
+
+def load_calibration_views(spec: PretrainSpec, dataset: Dataset, ranks: Ranks) -> Tensor:
+    """Return the large views of the training's first images in one batch, whatever the number of processes."""
+    alone = Ranks(BatchPlan(CALIBRATION_IMAGES, CALIBRATION_IMAGES), None, ranks.device, ranks.threads)
+    views, sizes = zip(*spec.sized_views()[:2], strict=True)
+    with closing(ViewFeed(spec, views, dataset, alone, sizes)) as feed:
+        (batch,) = feed.batches(0, 1)
+    return torch.cat(batch.microbatches[0])
+
+
+@torch.no_grad()
+def calibrate_norms(encoder: nn.Module, views: Tensor) -> None:
+    """Give each batch norm the statistics of `views`, and the weight and bias with which its output stays the same.
+
+    A trained encoder normalises with the running statistics of its old images, and a training with those of each batch.
+    On other images, or at another size, the switch to training mode alone would therefore change the features.
+
+    In eval mode, a layer computes slope * (x - running_mean) + bias, with slope = weight / sqrt(running_var + eps). The
+    same line, written for the mean and variance of x, has weight = slope * sqrt(variance + eps), and its bias is larger
+    by slope * (mean - running_mean). A layer without a bias cannot be rewritten. All processes must call this function.
+    """
+
+    def rewrite(layer: BatchNorm, inputs: tuple[Tensor]) -> None:
+        (x,) = inputs
+        measured = torch.stack(torch.var_mean(x, (0, *range(2, x.ndim)), correction=0))
+        # devices may round differently, but the processes must start with equal weights
+        variance, mean = broadcast_from_rank0(measured.cpu).to(x.device)
+        slope = layer.weight * torch.rsqrt(layer.running_var + layer.eps)
+        layer.get_parameter("bias").add_(slope * (mean - layer.running_mean))
+        layer.weight.copy_(slope * torch.sqrt(variance + layer.eps))
+        layer.running_mean.copy_(mean)
+        layer.running_var.copy_(variance)
+
+    if layers := [layer for layer in find_batch_norms(encoder) if layer.bias is not None]:
+        with ExitStack() as hooks:
+            for layer in layers:
+                hooks.enter_context(layer.register_forward_pre_hook(rewrite))
+            encoder.eval()(views)
+        encoder.train()

@@ -8,6 +8,7 @@ from collections.abc import Callable
 from functools import cached_property, partial
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 
@@ -19,9 +20,8 @@ from harness.specs.base import Precision
 from harness.specs.pretraining import OptimizerSpec
 from harness.training.distributed import Ranks
 from harness.training.loop import Diverged
-from harness.training.loss_scaling import MIN_SCALE, LossScaler
 from harness.training.optimizers import build_optimizer
-from harness.training.precision import autocast_networks
+from harness.training.precision import MIN_SCALE, LossScaler, autocast_networks
 
 
 class TrainingState:
@@ -168,3 +168,12 @@ def _is_layer_of_torch(module: nn.Module) -> bool:
     """Return whether torch manages the buffers of a module; those of a container were put there by the method."""
     is_container = type(module) in (nn.Module, nn.Sequential, nn.ModuleList, nn.ModuleDict)
     return type(module).__module__.startswith("torch.") and not is_container
+
+
+def seed_random_layers(seed: int, step: int, rank: int) -> None:
+    """Make the random numbers of an update follow from the run's seed and the update's number, on every device.
+
+    A resumed training therefore draws the same masks as an undisturbed one. Each process draws other masks for its
+    images, so a training with such layers depends on the number of processes, as it would on another seed.
+    """
+    torch.manual_seed(int(np.random.SeedSequence([seed, step, rank]).generate_state(1)[0]))

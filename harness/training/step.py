@@ -11,7 +11,7 @@ from torch import Tensor
 
 from harness.methods.base import Outputs
 from harness.models.norm import update_running_stats
-from harness.training.gradient_exchange import average_gradients
+from harness.training.distributed import average_gradients
 from harness.training.state import TrainingState
 
 

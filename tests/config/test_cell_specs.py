@@ -14,8 +14,8 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.expanded_table import describe_size_differences
 from harness.core.paths import project_root
-from harness.interop.exporting import export_encoder
-from harness.interop.importing import import_encoder
+from harness.execution.exporting import export_encoder
+from harness.execution.importing import import_encoder
 from harness.launch.site import read_site
 from harness.models.resnet import ENCODERS
 from harness.specs import pretraining_checks

@@ -21,8 +21,7 @@ from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import decode_boxes
-from harness.evaluation.detection import LOSS_NAMES, DetectionExample, DetectionTraining, longest_edge
-from harness.evaluation.metrics.detection_ap import DetectionTally
+from harness.evaluation.detection import LOSS_NAMES, DetectionExample, DetectionTally, DetectionTraining, longest_edge
 from harness.evaluation.seal import Seal
 from harness.evaluation.trivial_baseline import flag_trivial_scores
 from harness.models.faster_rcnn import Detections

@@ -23,8 +23,8 @@ from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import decode_labels
 from harness.evaluation import feature_cache as room
 from harness.evaluation import frozen_encoder
+from harness.evaluation.classification import CROP_PARAMS
 from harness.evaluation.feature_cache import Extraction, FeatureCache, NonFiniteFeaturesError
-from harness.evaluation.scorer import CROP_PARAMS
 from harness.models.resnet import ResNet
 from harness.training.batch_plan import BatchPlan
 from harness.training.distributed import Ranks

@@ -26,9 +26,8 @@ from harness.data.preparation.prepare import add_image_list
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT, decode_labels
+from harness.evaluation.classification import Scorer, chance_score, check_every_class_occurs
 from harness.evaluation.finetune import Finetuning, NearChanceError, batch_norm_momentum
-from harness.evaluation.labels import chance_score, check_every_class_occurs
-from harness.evaluation.scorer import Scorer
 from harness.evaluation.selection import selection_metric
 from harness.models.norm import BatchNorm, update_running_stats
 from harness.models.resnet import ResNet
@@ -300,7 +299,7 @@ def test_a_class_with_only_difficult_images_is_missing(voc: Dataset, monkeypatch
         flags[1], flags[3] = ABSENT, DIFFICULT if flags[3] == PRESENT else flags[3]
         return flags
 
-    monkeypatch.setattr("harness.evaluation.labels.decode_labels", decode)
+    monkeypatch.setattr("harness.evaluation.classification.decode_labels", decode)
     named = ", ".join(voc.manifest.classes[number] for number in (1, 3))
     with pytest.raises(DataError, match=f"the list train has no image of 2 of the 5 classes \\({named}\\)"):
         check_every_class_occurs(voc, "train")

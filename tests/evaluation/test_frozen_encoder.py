@@ -11,14 +11,19 @@ from torch import Tensor
 
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation import frozen_encoder, scorer
+from harness.evaluation import classification, frozen_encoder
 from harness.evaluation.feature_cache import FeatureCache
 from harness.evaluation.frozen_encoder import prepare_for_inference
-from harness.interop.conventions import DEEPMIND_CONVENTIONS, SIMCLR_CONVENTIONS, TORCH_CONVENTIONS, EncoderConventions
+from harness.models.interop.resnets import (
+    DEEPMIND_CONVENTIONS,
+    SIMCLR_CONVENTIONS,
+    TORCH_CONVENTIONS,
+    EncoderConventions,
+)
 from harness.models.norm import Norm, find_batch_norms
 from harness.models.resnet import ResNet
+from harness.training.batches import Prefetcher
 from harness.training.distributed import CPU, Ranks
-from harness.training.prefetch import Prefetcher
 
 
 def trained(name: str = "resnet_tiny", norm: Norm = "batch") -> ResNet:
@@ -71,7 +76,7 @@ def test_features_on_an_accelerator(accelerator: ModuleType, digits: Dataset, mo
         prefetched.append(device)
         return Prefetcher(batches, device)
 
-    monkeypatch.setattr(scorer, "Prefetcher", prefetch)
+    monkeypatch.setattr(classification, "Prefetcher", prefetch)
     network.register_forward_pre_hook(lambda _module, given: views.append(given[0].cpu()))
     found = FeatureCache(None, network, digits, 16, Ranks.split(1, accelerator.DEVICE), pytest.fail).take("valid")
     (view,) = views

@@ -7,8 +7,7 @@ from dataclasses import replace
 import pytest
 
 from harness.config.expand import expand_table
-from harness.evaluation.grid_edge import flag_grid_edge
-from harness.evaluation.selection import candidate_names
+from harness.evaluation.selection import candidate_names, flag_grid_edge
 from harness.specs.finetune import FinetuneSpec
 
 

@@ -25,10 +25,9 @@ from harness.data.augmentation.random_params import draw_view_params
 from harness.data.loading.sampler import ShuffledEpochs
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation import scorer
+from harness.evaluation import classification
 from harness.evaluation.frozen_encoder import prepare_for_inference
 from harness.evaluation.linear import LinearEvaluation, classification_losses
-from harness.evaluation.metrics import classification
 from harness.evaluation.seal import Seal, SealError, Selection
 from harness.models.resnet import ResNet
 from harness.specs.linear import LinearSpec
@@ -288,12 +287,12 @@ def test_the_test_split_is_opened_only_after_the_choice(
     """Check that the test file is opened only once, after `selection.json` has been written."""
     opened: list[tuple[str, bool]] = []
 
-    class Spy(scorer.Loader):
+    class Spy(classification.Loader):
         def __init__(self, beton: Path, *rest: Any) -> None:
             opened.append((beton.name, (tmp_path / "selection.json").exists()))
             super().__init__(beton, *rest)
 
-    monkeypatch.setattr(scorer, "Loader", Spy)
+    monkeypatch.setattr(classification, "Loader", Spy)
     trained.score(Seal(tmp_path))
     assert opened == [("train.beton", False), ("test.beton", True)]
 
@@ -305,12 +304,12 @@ def test_another_recorded_choice_keeps_the_test_split_closed(
     Seal(tmp_path).record(Selection(metric="m", candidates=("x",), scores=(1.0,)))
     opened: list[str] = []
 
-    class Spy(scorer.Loader):
+    class Spy(classification.Loader):
         def __init__(self, beton: Path, *rest: Any) -> None:
             opened.append(beton.name)
             super().__init__(beton, *rest)
 
-    monkeypatch.setattr(scorer, "Loader", Spy)
+    monkeypatch.setattr(classification, "Loader", Spy)
     with pytest.raises(SealError):
         trained.score(Seal(tmp_path))
     assert opened == ["train.beton"]

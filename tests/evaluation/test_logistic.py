@@ -21,11 +21,10 @@ from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT
-from harness.evaluation import scorer
+from harness.evaluation import classification
 from harness.evaluation.feature_cache import FeatureCache, LabelledFeatures, NonFiniteFeaturesError
 from harness.evaluation.logistic import Solver, log_spaced_strengths
-from harness.evaluation.logistic_regression.solver import LogisticFit, fit_regularisation_path
-from harness.evaluation.metrics import classification
+from harness.evaluation.logistic_solver import LogisticFit, fit_regularisation_path
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult
 from harness.models.resnet import ResNet
@@ -126,12 +125,12 @@ def test_the_test_split_is_opened_only_after_the_choice(
     """Check that the features of the test split are computed only after the selection has been written to disk."""
     opened: list[tuple[str, bool]] = []
 
-    class Spy(scorer.Loader):
+    class Spy(classification.Loader):
         def __init__(self, beton: Path, *rest: Any) -> None:
             opened.append((beton.name, (tmp_path / "selection.json").exists()))
             super().__init__(beton, *rest)
 
-    monkeypatch.setattr(scorer, "Loader", Spy)
+    monkeypatch.setattr(classification, "Loader", Spy)
     logistic_evaluation(digits, tmp_path).score(Seal(tmp_path))
     assert opened == [("train.beton", False), ("train.beton", False), ("test.beton", True)]
 

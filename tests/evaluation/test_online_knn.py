@@ -14,7 +14,7 @@ from harness.config.experiment import table_ids
 from harness.config.names import profile_names
 from harness.config.profile import read_profile
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.online_knn import build_online_knn, max_online_images
+from harness.evaluation.knn import build_online_knn, max_online_images
 from harness.launch.cost import read_network_costs
 from harness.models.norm import find_batch_norms
 from harness.models.resnet import ResNet
@@ -93,7 +93,7 @@ def test_the_images_of_a_measurement(
 ) -> None:
     """Check that a measurement keeps to its limit, and that all digits are within the limit even for one epoch."""
     if most:
-        monkeypatch.setattr("harness.evaluation.online_knn.max_online_images", lambda _spec: most)
+        monkeypatch.setattr("harness.evaluation.knn.max_online_images", lambda _spec: most)
     encoder, seen = ResNet("resnet_tiny"), []
     encoder.register_forward_hook(lambda _module, _images, features: seen.append(len(features)))
     build_online_knn(SPEC, digits, ONE, pytest.fail)(encoder)

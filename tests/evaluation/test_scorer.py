@@ -18,9 +18,8 @@ from harness.data.loading.batch import Batch, DrawViewParams
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
 from harness.data.storage.targets import ABSENT, PRESENT, decode_labels
-from harness.evaluation import scorer
-from harness.evaluation.metrics import classification
-from harness.evaluation.scorer import Scorer
+from harness.evaluation import classification
+from harness.evaluation.classification import Scorer
 from harness.training.batch_plan import BatchPlan
 from harness.training.distributed import Ranks
 
@@ -111,7 +110,7 @@ def test_every_image_counts_once_for_any_number_of_ranks(
     """Check that any number of ranks reads each image exactly once and finds the same scores as one rank."""
     read: list[int] = []
 
-    class Spy(scorer.Loader):
+    class Spy(classification.Loader):
         def batches(self, order: np.ndarray, drawer: DrawViewParams) -> Iterator[Batch]:
             read.extend(order.tolist())
             return super().batches(order, drawer)
@@ -124,7 +123,7 @@ def test_every_image_counts_once_for_any_number_of_ranks(
         return scorer.scores("test", 1, lambda view: view.flatten(1) @ weights)
 
     alone = scored(Ranks.split(1))
-    monkeypatch.setattr(scorer, "Loader", Spy)
+    monkeypatch.setattr(classification, "Loader", Spy)
     found = together(world, scored)
     assert sorted(read) == sorted(2 * part.positions("test").tolist())
     for each in found:

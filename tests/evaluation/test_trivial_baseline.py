@@ -17,7 +17,7 @@ from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import VOID
-from harness.evaluation.scorer import Scorer
+from harness.evaluation.classification import Scorer
 from harness.evaluation.trivial_baseline import flag_trivial_scores, score_trivial_baseline
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run

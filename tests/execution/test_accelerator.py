@@ -15,8 +15,8 @@ from safetensors.torch import load_file
 from harness.config.expand import expand_table
 from harness.data.preparation.prepare import prepare_dataset
 from harness.execution.context import RunContext
+from harness.execution.exporting import export_encoder
 from harness.execution.run import execute_run
-from harness.interop.exporting import export_encoder
 from harness.launch.site import Site
 from harness.models.resnet import ResNet
 from harness.specs.base import Spec

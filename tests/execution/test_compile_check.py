@@ -29,7 +29,7 @@ from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.records import COMPILE_CHECKS_FOLDER, RunsFolder, write_spec
-from harness.training import compilation, compile_comparison
+from harness.training import compilation
 from harness.training.state import TrainingState
 from tests.support.compilers import compile_correctly, negate_outputs, refuse_to_compile, use_compiler
 from tests.support.ranks import run_on_two_ranks
@@ -43,7 +43,7 @@ Tiny = tuple[PretrainSpec, LinearSpec]
 def _a_cpu_with_a_compiler(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(compile_check, "can_compile_kernels", lambda _device: True)
     monkeypatch.setattr(compilation, "COMPILED_BLOCKS", (Stem,))  # tracing all blocks would take 15 s
-    monkeypatch.setattr(compile_comparison, "COMPARED_UPDATES", 1)
+    monkeypatch.setattr(compilation, "COMPARED_UPDATES", 1)
 
 
 def check(key: str, place: RunContext, backend: Callable[..., Any] = compile_correctly) -> str | None:
@@ -122,7 +122,7 @@ def test_the_check_keeps_its_tensors_on_the_device(
 def test_a_frozen_encoder_that_skips_its_norms_is_found(
     runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(compile_comparison, "compile_blocks", lambda encoder: setattr(encoder, "bn1", nn.Identity()))
+    monkeypatch.setattr(compilation, "compile_blocks", lambda encoder: setattr(encoder, "bn1", nn.Identity()))
     assert check(write_evaluation(runs, "5b", "linear"), place) is not None
 
 
@@ -134,7 +134,7 @@ def test_one_wrong_bias_is_found_in_fine_tuning(
     def compile_wrongly(state: TrainingState) -> None:
         state.method.encoder.bn1.bias.register_hook(lambda gradient: sign * gradient)
 
-    monkeypatch.setattr(compile_comparison, "compile_networks", compile_wrongly)
+    monkeypatch.setattr(compilation, "compile_networks", compile_wrongly)
     note = check(write_evaluation(runs, "2a", "finetune", precision=precision), place)
     assert (note is None) == (sign == 1)
 
@@ -145,7 +145,7 @@ def test_no_loss_or_learning_rate_spoils_the_verdict(
     name: str, runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(compilation, "COMPILED_BLOCKS", ())
-    monkeypatch.setattr(compile_comparison, "COMPARED_UPDATES", 2)
+    monkeypatch.setattr(compilation, "COMPARED_UPDATES", 2)
     spec = mechanism_spec(name, precision="bfloat16")
     spec = replace(spec, optimizer=replace(spec.optimizer, base_lr=1e12))
     assert check(write_spec(runs, spec), place) is None

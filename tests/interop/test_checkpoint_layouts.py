@@ -26,8 +26,8 @@ from torchvision.models.resnet import BasicBlock, Bottleneck, ResNet
 from harness.core.errors import ConfigError
 from harness.evaluation.frozen_encoder import prepare_for_inference
 from harness.execution.encoders import load_encoder
-from harness.interop.checkpoint_layouts import find_encoder
 from harness.launch.site import Site
+from harness.models.interop.checkpoint_layouts import find_encoder
 
 IMAGES = torch.randn(2, 3, 32, 32, generator=torch.Generator().manual_seed(0))
 Check = Callable[..., str]

@@ -7,8 +7,7 @@ import torch
 from torch import nn
 from torch.nn import functional as F
 
-from harness.interop.conventions import DEEPMIND_CONVENTIONS, use_same_padding
-from harness.interop.infer_architecture import build_imported_encoder
+from harness.models.interop.resnets import DEEPMIND_CONVENTIONS, build_imported_encoder, use_same_padding
 
 RELEASED = {"tiny": "basic-64-1x8-1x8-1x8-1x8", "small": "bottleneck-64-2x4-2x8-2x16-2x32"}
 

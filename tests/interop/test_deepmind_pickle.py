@@ -14,10 +14,13 @@ import pytest
 import torch
 from torch import Tensor
 
-from harness.interop.conventions import DEEPMIND_CONVENTIONS
-from harness.interop.deepmind_pickle import DeepMindCheckpointError, read_deepmind_checkpoint, rename_to_torchvision
-from harness.interop.infer_architecture import build_imported_encoder, match_resnet
 from harness.models.heads import MLP
+from harness.models.interop.deepmind_pickle import (
+    DeepMindCheckpointError,
+    read_deepmind_checkpoint,
+    rename_to_torchvision,
+)
+from harness.models.interop.resnets import DEEPMIND_CONVENTIONS, build_imported_encoder, match_resnet
 from tests.support import GOLDEN_FOLDER
 
 CHECKPOINTS = GOLDEN_FOLDER / "checkpoints"

@@ -15,7 +15,7 @@ from safetensors.torch import load_file, save_file
 from torch import nn
 
 from harness.core.errors import ConfigError
-from harness.interop.exporting import export_encoder
+from harness.execution.exporting import export_encoder
 from harness.launch.site import Site
 from harness.models.resnet import ResNet
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD

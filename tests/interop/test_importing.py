@@ -20,8 +20,8 @@ from harness.config.names import read_experiment_file
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
+from harness.execution.importing import import_encoder
 from harness.execution.run import execute_run
-from harness.interop.importing import import_encoder
 from harness.launch.cost import MachineSpeeds
 from harness.launch.driver import check_imported_encoders
 from harness.launch.machines import find_machine

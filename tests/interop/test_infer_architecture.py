@@ -7,7 +7,7 @@ import torch
 import torchvision
 from torch import Tensor
 
-from harness.interop.infer_architecture import (
+from harness.models.interop.resnets import (
     ArchitectureMismatchError,
     ResNetShape,
     build_imported_encoder,

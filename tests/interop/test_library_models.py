@@ -21,10 +21,10 @@ from harness.config.encoders import read_description
 from harness.config.names import experiment_file_names
 from harness.core.errors import ConfigError, DataError
 from harness.execution.encoders import build_encoder, load_encoder
-from harness.interop.exporting import export_encoder
-from harness.interop.import_options import ImportOptions
-from harness.interop.importing import import_encoder
+from harness.execution.exporting import export_encoder
+from harness.execution.importing import import_encoder
 from harness.launch.site import Site
+from harness.models.interop.import_options import ImportOptions
 from harness.models.resnet import ResNet
 from harness.specs.run_key import run_key
 from tests.support.foreign_encoders import (

@@ -20,9 +20,8 @@ from safetensors.torch import save_file
 from torch import nn
 
 from harness.core.errors import ConfigError
-from harness.interop.conventions import TORCH_CONVENTIONS
-from harness.interop.infer_architecture import build_imported_encoder, match_resnet
-from harness.interop.torch_files import Skipped, read_checkpoint, read_safetensors, read_state_dict
+from harness.models.interop.resnets import TORCH_CONVENTIONS, build_imported_encoder, match_resnet
+from harness.models.interop.torch_files import Skipped, read_checkpoint, read_safetensors, read_state_dict
 
 
 @pytest.mark.parametrize(("encoder", "form"), [("resnet18", "safetensors"), ("resnet50", "pth")])

@@ -12,8 +12,8 @@ from torch import Tensor
 from torch._subclasses.fake_tensor import FakeTensorMode
 
 from harness.config.expand import expand_table
-from harness.evaluation.logistic_regression import pca
-from harness.evaluation.logistic_regression.solver import fit_regularisation_path
+from harness.evaluation import logistic_solver
+from harness.evaluation.logistic_solver import fit_regularisation_path
 from harness.launch.cost import CUDA_OVERHEAD_BYTES, peak_gpu_bytes, read_network_costs
 from harness.models.resnet import Convolution, ResNet, enable_activation_checkpointing
 from harness.specs.datasets import DATASETS
@@ -134,7 +134,7 @@ def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.Monke
     )
     needed = peak_gpu_bytes(replicate.evaluation, {replicate.encoder_key: BYOL}, 1) - CUDA_OVERHEAD_BYTES
     images, width, classes = facts.train_images // 20, encoder.features // 20, facts.classes // 20
-    monkeypatch.setattr(pca, "CHUNK_ROWS", pca.CHUNK_ROWS // 20)
+    monkeypatch.setattr(logistic_solver, "CHUNK_ROWS", logistic_solver.CHUNK_ROWS // 20)
     torch.manual_seed(0)
     features, tracker = torch.randn(images, width), new_tracker()
     tracker._mod_tracker = MagicMock(is_bw=False, parents={"Global"})

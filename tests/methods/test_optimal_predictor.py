@@ -7,7 +7,7 @@ import pytest
 import torch
 from torch import Tensor
 
-from harness.methods.optimal_predictor import fit_optimal_predictor, least_squares_prediction
+from harness.methods.ablations import fit_optimal_predictor, least_squares_prediction
 from tests.support.batch_slices import slice_for_ranks
 
 

@@ -19,14 +19,14 @@ from torch import Tensor, nn
 
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.linear import LinearEvaluation
-from harness.interop.conventions import use_same_padding
 from harness.methods import byol
+from harness.models.interop.resnets import use_same_padding
 from harness.models.resnet import ENCODERS, Architecture, Bottleneck, ResNet
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
+from harness.training.diagnostics import OnlineClassifier
 from harness.training.distributed import Ranks
-from harness.training.online_classifier import OnlineClassifier
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support import GOLDEN_FOLDER

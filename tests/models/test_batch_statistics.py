@@ -11,7 +11,7 @@ import torch.distributed as dist
 from torch import Tensor, nn
 
 from harness.methods.base import Method
-from harness.models import view_statistics
+from harness.models import norm
 from harness.models.heads import MLP
 from harness.models.norm import find_batch_norms, set_process_group, set_views_per_batch, update_running_stats
 from harness.models.resnet import BasicBlock
@@ -111,14 +111,14 @@ def _work(rank: int, net: Net, views: list[Tensor]) -> dict[str, Any]:
 
 def _count(name: str, calls: dict[str, int]) -> None:
     """Count the calls of a collective operation."""
-    collective = getattr(view_statistics, name)
+    collective = getattr(norm, name)
 
     def counted(*args: object) -> Tensor:
         if not torch.compiler.is_compiling():
             calls[name] += 1
         return collective(*args)
 
-    setattr(view_statistics, name, counted)
+    setattr(norm, name, counted)
 
 
 @pytest.fixture(scope="module")

@@ -9,8 +9,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional as F
 
-from harness.interop.conventions import DEEPMIND_CONVENTIONS
-from harness.interop.infer_architecture import build_imported_encoder
+from harness.models.interop.resnets import DEEPMIND_CONVENTIONS, build_imported_encoder
 from harness.models.pixel_networks import FCN, dilate_last_stage
 from harness.models.resnet import ResNet
 

@@ -119,7 +119,7 @@ def encoder(file: str, folder: Path) -> None:
 
 
 def imported(file: str, folder: Path) -> None:
-    from harness.interop.importing import import_encoder  # noqa: PLC0415  # imports torch
+    from harness.execution.importing import import_encoder  # noqa: PLC0415  # imports torch
     from harness.launch.site import Site  # noqa: PLC0415
 
     with tempfile.TemporaryDirectory() as checkout:

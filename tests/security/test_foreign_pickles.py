@@ -18,9 +18,9 @@ import torch
 
 from harness.core.errors import ConfigError
 from harness.core.restricted_pickle import NUMPY_STAND_INS, ForbiddenPickleError, PickleError, read_pickle
-from harness.interop.checkpoint_layouts import find_encoder
-from harness.interop.deepmind_pickle import DeepMindCheckpointError, read_deepmind_checkpoint
-from harness.interop.torch_files import read_checkpoint
+from harness.models.interop.checkpoint_layouts import find_encoder
+from harness.models.interop.deepmind_pickle import DeepMindCheckpointError, read_deepmind_checkpoint
+from harness.models.interop.torch_files import read_checkpoint
 
 START, STOP = b"\x80\x04", b"."
 

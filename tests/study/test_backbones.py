@@ -30,8 +30,7 @@ from harness.study.study import Study
 from harness.tracking.records import Record, write_spec
 from harness.training.batches import draw_noise_views
 from harness.training.distributed import CPU, Ranks
-from harness.training.norm_calibration import load_calibration_views
-from harness.training.pretraining import Pretraining, build_pretraining_state
+from harness.training.pretraining import Pretraining, build_pretraining_state, load_calibration_views
 from harness.training.step import train_step
 from tests.support.foreign_encoders import (
     PYTHON_ENCODER,

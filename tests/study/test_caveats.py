@@ -80,7 +80,7 @@ def test_updates_that_float16_skipped_are_noted(monkeypatch: pytest.MonkeyPatch)
         ("low", 2.0**-8, []),
         ("high", 2.0**60, ["BYOL: float16 skipped up to 100 % of the updates of the pretraining, which overflowed."]),
     ):
-        monkeypatch.setattr("harness.training.loss_scaling.INITIAL_SCALE", scale)
+        monkeypatch.setattr("harness.training.precision.INITIAL_SCALE", scale)
         settings = f"--set precision=float16 --set optimizer.base_lr={0.1 if expected else 0.2}"
         pretrain(f"--data garden --evaluate none --set model.encoder=resnet_tiny {settings} --name {name}")
         assert find_notes(name, "skipped") == expected

@@ -58,7 +58,7 @@ def test_released_encoders_stand_beside_their_published_results(
 
     Another file, or other settings of the evaluation, must not be compared with the paper's number.
     """
-    monkeypatch.setattr("harness.interop.importing.DEEPMIND_IMAGE_SIZE", 16)  # 224 px would take minutes
+    monkeypatch.setattr("harness.models.interop.reading.DEEPMIND_IMAGE_SIZE", 16)  # 224 px would take minutes
     names = {"pretrain_res50x1.pkl": "tiny", "other.pkl": "small"}
     files = [
         str(shutil.copy(GOLDEN_FOLDER / "checkpoints" / f"byol_{size}_checkpoint.pkl", own_checkout / name))

@@ -15,7 +15,7 @@ from harness.core.from_dict import StructureError
 from harness.launch.cost import read_network_costs
 from harness.specs.pretraining import PretrainSpec, peak_learning_rate
 from harness.specs.pretraining_checks import check_pretrain
-from harness.training import compile_comparison
+from harness.training import compilation
 from harness.training.optimizers import build_optimizer
 from harness.training.state import TrainingState
 from harness.training.step import train_step
@@ -138,7 +138,7 @@ def test_the_comparison_of_compiled_updates_does_not_magnify_rounding(monkeypatc
     """Check that gradients that agree give targets that agree, although AdamW's first step is the gradient's sign."""
     spec = pretrain_spec(BYOL)
     state = initial_state(replace(spec, optimizer=replace(spec.optimizer, name="adamw", base_lr=0.1, trust=None)))
-    monkeypatch.setattr(compile_comparison, "compile_networks", TrainingState.join_views)
+    monkeypatch.setattr(compilation, "compile_networks", TrainingState.join_views)
 
     def update(one: TrainingState, _number: int) -> torch.Tensor:
         rounding = 1e-3 * one.method.joins_views
@@ -146,7 +146,7 @@ def test_the_comparison_of_compiled_updates_does_not_magnify_rounding(monkeypatc
         one.step = one.total // 2
         return train_step(one, [tuple(views)])[0]
 
-    differences = compile_comparison.compare_training(state, update, "float32")
+    differences = compilation.compare_training(state, update, "float32")
     assert 0 < differences["target network"] < 2 * differences["gradient"]
 
 

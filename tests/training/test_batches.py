@@ -16,10 +16,9 @@ from torch import Tensor
 
 from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.views import ViewSpec
-from harness.training import prefetch
-from harness.training.batches import TrainingBatch, ViewFeed
+from harness.training import batches
+from harness.training.batches import Prefetcher, TrainingBatch, ViewFeed
 from harness.training.distributed import Ranks
-from harness.training.prefetch import Prefetcher
 from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
 
 CPU = torch.device("cpu")
@@ -110,7 +109,7 @@ def log(monkeypatch: pytest.MonkeyPatch) -> Log:
     for name, answer in asked.items():
         monkeypatch.setattr(torch.cuda, name, answer)
     monkeypatch.setattr(Tensor, "record_stream", keep)
-    monkeypatch.setattr(prefetch, "has_streams", lambda _device: True)
+    monkeypatch.setattr(batches, "has_streams", lambda _device: True)
     return said
 
 
@@ -142,7 +141,7 @@ def test_the_next_batch_is_prepared_during_an_update(log: Log) -> None:
 
 def test_events_are_not_kept_for_ever(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a training that never asks for its waits keeps the CUDA events of its last updates only."""
-    monkeypatch.setattr(prefetch, "TIMED_UPDATES", 3)
+    monkeypatch.setattr(batches, "TIMED_UPDATES", 3)
     alive: weakref.WeakSet[Event] = weakref.WeakSet()
 
     def make_event(**_: object) -> Event:
@@ -157,8 +156,8 @@ def test_events_are_not_kept_for_ever(log: Log, monkeypatch: pytest.MonkeyPatch)
 
 def test_batches_are_prepared_one_by_one_on_a_cpu(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that batches are prepared one after another on a device without CUDA streams."""
-    monkeypatch.setattr(prefetch, "has_streams", lambda _device: False)
-    monkeypatch.setattr(prefetch, "time", SimpleNamespace(perf_counter=lambda: len(log)))
+    monkeypatch.setattr(batches, "has_streams", lambda _device: False)
+    monkeypatch.setattr(batches, "time", SimpleNamespace(perf_counter=lambda: len(log)))
     ahead = Prefetcher(made(2, log), CPU)
     for (number,) in ahead:
         log.append(f"update {int(number)}")

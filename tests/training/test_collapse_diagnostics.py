@@ -10,7 +10,7 @@ import torch
 
 from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.diagnosis import COLLAPSED_BELOW_RANK, COLLAPSED_BELOW_SPREAD, LAST_REPORTS, is_collapsed
-from harness.training.collapse_diagnostics import (
+from harness.training.diagnostics import (
     alignment,
     effective_rank,
     mean_norm,

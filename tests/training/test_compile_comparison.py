@@ -17,8 +17,8 @@ from torch import Tensor
 from harness.models.heads import MLP
 from harness.models.norm import find_batch_norms
 from harness.specs.pretraining import PretrainSpec
-from harness.training import compilation, compile_comparison, loss_scaling
-from harness.training.compile_comparison import Differences, compare_training, find_faults
+from harness.training import compilation
+from harness.training.compilation import Differences, compare_training, find_faults
 from harness.training.precision import autocast_networks, parameter_dtype
 from harness.training.state import TrainingState
 from harness.training.step import train_step
@@ -31,7 +31,7 @@ Fault = Callable[[TrainingState], object]
 
 @pytest.fixture(autouse=True)
 def _one_update(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(compile_comparison, "COMPARED_UPDATES", 1)
+    monkeypatch.setattr(compilation, "COMPARED_UPDATES", 1)
 
 
 @pytest.fixture
@@ -113,8 +113,8 @@ def test_float16_is_compared_at_a_loss_scale_that_fits(factor: float, monkeypatc
         if state.method.autocast is not nullcontext:  # the comparison in float32 does not see the fault
             state.method.encoder.conv1.weight.register_hook(lambda gradient: factor * gradient)
 
-    monkeypatch.setattr(loss_scaling, "INITIAL_SCALE", 2.0**18)
-    monkeypatch.setattr(compile_comparison, "MIN_SCALE", 2.0**10)
+    monkeypatch.setattr("harness.training.precision.INITIAL_SCALE", 2.0**18)
+    monkeypatch.setattr(compilation, "MIN_SCALE", 2.0**10)
     differences = compare_byol("float16", before=spoil)
     assert scales[-1] < scales[0] == 2.0**18
     assert bool(find_faults(differences, "float16")) == (factor != 1), differences
@@ -133,9 +133,9 @@ def test_rounding_is_accepted_in_a_resnet50_with_damped_residuals(
     damped: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     if damped:
-        monkeypatch.setattr(compile_comparison, "COMPARED_UPDATES", 4)
+        monkeypatch.setattr(compilation, "COMPARED_UPDATES", 4)
     else:
-        monkeypatch.setattr(compile_comparison, "damp_residuals", lambda _: None)
+        monkeypatch.setattr(compilation, "damp_residuals", lambda _: None)
 
     def update(state: TrainingState, number: int) -> Tensor:
         # compiled kernels do not round their intermediate results, so an update in float32 takes their place
@@ -161,4 +161,4 @@ def test_single_tensors_of_a_resnet50_agree_in_float32() -> None:
 
     differences = compare_training(initial_state(resnet50_spec(precision="float32")), update, "float32")
     print(differences)
-    assert 0 < differences["worst tensor"] < compile_comparison.TENSOR_TOLERANCE
+    assert 0 < differences["worst tensor"] < compilation.TENSOR_TOLERANCE

@@ -15,7 +15,7 @@ from harness.data.storage.prepared_dataset import Dataset
 from harness.specs.pretraining import PretrainSpec
 from harness.training import compilation, invariants
 from harness.training.batches import draw_noise_views
-from harness.training.compile_comparison import compare_training, find_faults
+from harness.training.compilation import compare_training, find_faults
 from harness.training.distributed import CPU, Ranks
 from harness.training.pretraining import Pretraining
 from harness.training.state import TrainingState

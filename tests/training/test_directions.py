@@ -12,7 +12,7 @@ from sklearn.decomposition import PCA
 from harness.config.expand import expand_table
 from harness.data.storage.prepared_dataset import Dataset
 from harness.models.resnet import ResNet
-from harness.training.directions import SECTORS, DirectionLog, count_directions
+from harness.training.diagnostics import SECTORS, DirectionLog, count_directions
 from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining
 

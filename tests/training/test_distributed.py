@@ -10,7 +10,7 @@ import torch
 import torch.multiprocessing
 
 from harness.specs.pretraining import PretrainSpec
-from harness.training import collapse_diagnostics
+from harness.training import diagnostics
 from harness.training.batch_plan import BatchPlanError
 from harness.training.distributed import Ranks
 from harness.training.step import train_step
@@ -56,8 +56,8 @@ def train(spec: PretrainSpec, updates: int) -> dict[str, Any]:
         everyone = ranks.gather_all(outputs["projections"])
         numbers += [
             float(ranks.average(loss)),
-            collapse_diagnostics.projection_spread(everyone),
-            collapse_diagnostics.effective_rank(everyone),
+            diagnostics.projection_spread(everyone),
+            diagnostics.effective_rank(everyone),
         ]
     return {"numbers": torch.tensor(numbers), **state.state_dict()["method"]}
 

@@ -21,7 +21,7 @@ from harness.specs.views import FurtherViews
 from harness.training.batches import ViewFeed, draw_noise_views
 from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks
-from harness.training.norm_calibration import load_calibration_views
+from harness.training.pretraining import load_calibration_views
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support.runs.small_pretrainings import BYOL, CPU, SIZE, VIEW, pretrain_spec

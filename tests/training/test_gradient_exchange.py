@@ -10,7 +10,7 @@ import torch
 import torch.distributed as dist
 from torch import nn
 
-from harness.training.gradient_exchange import average_gradients
+from harness.training.distributed import average_gradients
 from harness.training.step import train_step
 from tests.support.ranks import pretend_rank0, run_on_two_ranks
 from tests.support.runs.small_pretrainings import BYOL, initial_state, noise_views, pretrain_spec

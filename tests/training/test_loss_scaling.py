@@ -19,11 +19,11 @@ from harness.evaluation.finetune import Finetuning
 from harness.evaluation.frozen_encoder import prepare_for_inference
 from harness.models.heads import MLP
 from harness.models.resnet import ResNet, Stem
-from harness.training import compilation, loss_scaling
+from harness.training import compilation
 from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import CPU, Ranks
 from harness.training.loop import Diverged
-from harness.training.loss_scaling import INITIAL_SCALE, MIN_SCALE
+from harness.training.precision import INITIAL_SCALE, MIN_SCALE
 from harness.training.pretraining import Pretraining
 from harness.training.state import TrainingState
 from harness.training.step import train_step
@@ -166,7 +166,7 @@ def test_a_short_training_whose_forward_passes_all_overflow_has_diverged() -> No
 
 def test_float16_resumes_exactly(device: torch.device, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a checkpoint between an overflow and the next growth of the scale continues bit for bit."""
-    monkeypatch.setattr(loss_scaling, "GROWTH_INTERVAL", 2)
+    monkeypatch.setattr("harness.training.precision.GROWTH_INTERVAL", 2)
     whole, resumed = initial_state(LARS, device), initial_state(LARS, device)
     whole.loss_scaler.scale.fill_(64)
     update(whole, brightness=1e6)

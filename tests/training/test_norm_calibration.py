@@ -11,10 +11,10 @@ import torch
 from torch import Tensor, nn
 
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.models.foreign_norm import adopt_batch_norms
+from harness.models.norm import adopt_batch_norms
 from harness.models.resnet import ResNet
 from harness.training.distributed import Ranks
-from harness.training.norm_calibration import calibrate_norms, load_calibration_views
+from harness.training.pretraining import calibrate_norms, load_calibration_views
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
 from tests.support.runs.task_checks import bitwise_equal

@@ -12,7 +12,7 @@ import torch.nn.functional as F
 from safetensors.torch import load_file
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.scorer import Scorer
+from harness.evaluation.classification import Scorer
 from harness.models.heads import build_classifier, build_resnet
 from harness.models.norm import BATCH_STATISTICS, find_batch_norms, update_running_stats
 from harness.training.distributed import Ranks

@@ -24,7 +24,7 @@ from harness.data.loading.dense import (
     resize_and_crop,
 )
 from harness.data.storage.targets import VOID, decode_boxes, decode_depth
-from harness.evaluation.metrics.detection_ap import DetectionTally
+from harness.evaluation.detection import DetectionTally
 from harness.models.faster_rcnn import MAX_DETECTIONS, FasterRCNN
 from harness.models.norm import update_running_stats
 from harness.models.pixel_networks import FCN, DepthNetwork

@@ -113,7 +113,7 @@ def test_each_copy_has_keys_of_its_own(here: Site, tmp_path: Path, monkeypatch: 
 
 def test_the_table_tells_of_a_copy(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check the way from a copy to the note on its table, also from a results file where the copy is not prepared."""
-    monkeypatch.setattr("harness.interop.importing.DEEPMIND_IMAGE_SIZE", 16)
+    monkeypatch.setattr("harness.models.interop.reading.DEEPMIND_IMAGE_SIZE", 16)
     monkeypatch.setenv("HARNESS_DATA", str(data := own_checkout / "prepared"))
     shrink_dataset("cars", monkeypatch)
     assert main(["prepare", "cars", "--source", str(write_copy(own_checkout / "copy", FEWER))]) == 0

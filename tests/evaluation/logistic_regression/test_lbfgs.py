@@ -5,7 +5,7 @@ from __future__ import annotations
 import torch
 from torch import Tensor
 
-from harness.evaluation.logistic_regression.lbfgs import InverseHessian
+from harness.evaluation.logistic_solver import InverseHessian
 
 
 def draw(*shape: int, seed: int) -> Tensor:

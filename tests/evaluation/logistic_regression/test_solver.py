@@ -13,8 +13,13 @@ from hypothesis import strategies as st
 from torch import Tensor
 from torch.nn import functional as F
 
-from harness.evaluation.logistic_regression.losses import ConvexLoss, SigmoidLoss, SoftmaxLoss
-from harness.evaluation.logistic_regression.solver import LogisticFit, fit_regularisation_path
+from harness.evaluation.logistic_solver import (
+    ConvexLoss,
+    LogisticFit,
+    SigmoidLoss,
+    SoftmaxLoss,
+    fit_regularisation_path,
+)
 from tests.support.sklearn_solver import fit_path_sklearn
 
 Solver = Callable[[Tensor, Tensor, int, Sequence[float]], list[LogisticFit]]

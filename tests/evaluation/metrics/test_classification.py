@@ -14,7 +14,7 @@ from torch import Tensor
 
 from harness.core.errors import DataError
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT
-from harness.evaluation.metrics import classification
+from harness.evaluation import classification
 
 CPU = torch.device("cpu")
 

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from torch import Tensor
 
 from harness.core.errors import DataError
-from harness.evaluation.metrics.depth_errors import DepthTally
+from harness.evaluation.depth import DepthTally
 from harness.specs.metrics import METRICS
 from harness.training.distributed import Ranks
 

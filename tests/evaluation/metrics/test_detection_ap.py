@@ -13,7 +13,7 @@ from torch import Tensor
 
 from harness.core.errors import DataError
 from harness.data.storage.targets import ABSENT, DIFFICULT, NUMBERS_PER_BOX, PRESENT
-from harness.evaluation.metrics.detection_ap import DetectionTally, match_detections
+from harness.evaluation.detection import DetectionTally, match_detections
 from harness.training.distributed import Ranks
 
 CPU = torch.device("cpu")

@@ -12,7 +12,7 @@ from torch import Tensor
 
 from harness.core.errors import DataError
 from harness.data.storage.targets import VOID
-from harness.evaluation.metrics.mean_iou import IouTally
+from harness.evaluation.segmentation import IouTally
 from harness.training.distributed import Ranks
 
 CPU = torch.device("cpu")

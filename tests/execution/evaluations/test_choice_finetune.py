@@ -14,8 +14,8 @@ import torch
 
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import open_dataset
+from harness.evaluation.classification import Scorer
 from harness.evaluation.finetune import Finetuning
-from harness.evaluation.scorer import Scorer
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
 from harness.execution.run import execute_run
@@ -287,10 +287,10 @@ def test_a_choice_tells_of_skipped_updates(
     place = RunContext(runs=str(runs.path), data=str(several), commit="test")
     one = replace(candidates("digits", write_spec(runs, SUBJECT))[1], precision="float16")
     one = one if retrain else replace(one, steps=None, epochs=1, batch=256)
-    monkeypatch.setattr("harness.training.loss_scaling.INITIAL_SCALE", 2.0**60)
+    monkeypatch.setattr("harness.training.precision.INITIAL_SCALE", 2.0**60)
     tried = execute_run(write_spec(runs, one), place)
     assert tried.caveats == ("float16 skipped up to 100 % of the updates of the evaluation, which overflowed",)
-    monkeypatch.setattr("harness.training.loss_scaling.INITIAL_SCALE", 1.0)
+    monkeypatch.setattr("harness.training.precision.INITIAL_SCALE", 1.0)
     choice = ChoiceSpec(
         kind="choice",
         evaluation="transfer",

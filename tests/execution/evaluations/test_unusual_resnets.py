@@ -11,8 +11,7 @@ from harness.data.preparation.prepare import prepare_dataset
 from harness.execution import evaluate
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
-from harness.interop.conventions import DEEPMIND_CONVENTIONS, EncoderConventions
-from harness.interop.infer_architecture import build_imported_encoder
+from harness.models.interop.resnets import DEEPMIND_CONVENTIONS, EncoderConventions, build_imported_encoder
 from harness.tracking.records import RunsFolder, write_spec
 from tests.execution.evaluations.test_logistic import SUBJECT
 from tests.execution.evaluations.test_progress import short_evaluation

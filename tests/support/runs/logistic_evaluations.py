@@ -13,7 +13,7 @@ from torch import Tensor
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.feature_cache import FeatureCache
 from harness.evaluation.logistic import LogisticEvaluation, Solver
-from harness.evaluation.logistic_regression.solver import LogisticFit
+from harness.evaluation.logistic_solver import LogisticFit
 from harness.models.resnet import ResNet
 from harness.specs.base import CentreCropData
 from harness.specs.datasets import DatasetFacts

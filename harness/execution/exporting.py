@@ -14,8 +14,8 @@ from torch import Tensor
 
 from harness.core.errors import ConfigError
 from harness.core.files import write_user_file
-from harness.interop.backbones import define_backbone
-from harness.interop.conventions import TORCH_CONVENTIONS, EncoderConventions
+from harness.models.interop.backbones import define_backbone
+from harness.models.interop.resnets import TORCH_CONVENTIONS, EncoderConventions
 from harness.models.tensor_files import load_tensors
 from harness.specs.base import ENCODER_FILE, EncoderSpec, Spec, find_encoder_key
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD

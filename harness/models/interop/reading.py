@@ -1,9 +1,10 @@
-"""Check an encoder that was read, and give it the spec that identifies it by its content."""
+"""Read the encoder in a file or folder, check it, and give it the spec that identifies it by its content."""
 
 from __future__ import annotations
 
 import hashlib
 import math
+import pickle
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -13,18 +14,47 @@ import torch
 from torch import Tensor, nn
 
 from harness.core.errors import ConfigError
-from harness.interop.backbones import define_backbone
-from harness.interop.conventions import EncoderConventions
-from harness.interop.fingerprint import draw_noise_images, take_fingerprint
-from harness.interop.import_options import ImportOptions
-from harness.interop.infer_architecture import ArchitectureMismatchError, build_imported_encoder, match_resnet
-from harness.interop.library_encoders import build_library_encoder, errors_of_network, wrap_network
-from harness.interop.library_models import LibraryModel, with_torchvision_names
+from harness.core.text import escape_controls
+from harness.models.interop.checkpoint_layouts import WHOLE_FILE, find_encoder
+from harness.models.interop.deepmind_pickle import read_deepmind_checkpoint
+from harness.models.interop.hub import CONFIG_FILE, WEIGHTS_FILES, is_model_folder, list_model_files
+from harness.models.interop.import_options import ImportOptions, files_sha256
+from harness.models.interop.libraries import (
+    PLAIN_VIT,
+    LibraryModel,
+    build_library_encoder,
+    draw_noise_images,
+    errors_of_network,
+    load_exported_model,
+    load_model_folder,
+    load_python_model,
+    load_timm_model,
+    take_fingerprint,
+    with_torchvision_names,
+    wrap_network,
+)
+from harness.models.interop.resnets import (
+    DEEPMIND_CONVENTIONS,
+    SIMCLR_CONVENTIONS,
+    TORCH_CONVENTIONS,
+    ArchitectureMismatchError,
+    EncoderConventions,
+    build_imported_encoder,
+    match_resnet,
+)
+from harness.models.interop.torch_files import (
+    is_safetensors_file,
+    is_torch_file,
+    read_checkpoint,
+    read_image_size,
+    read_metadata,
+    read_safetensors,
+)
 from harness.models.tensor_files import tensors_sha256
-from harness.specs.base import EncoderSpec
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
-from harness.specs.encoders import ImportedEncoderSpec, find_backbone
-from harness.tracking.records import RunsFolder
+from harness.specs.encoders import FILE_ENDINGS, ImportedEncoderSpec
+
+DEEPMIND_IMAGE_SIZE = 224  # the released code of BYOL has no setting for the size of its images
 
 ASSUMED_IMAGE_SIZE, MAX_IMAGE_SIZE = 224, 4096
 _SMALL_IMAGE_SIZE = 32  # enough to try a ResNet, which takes any size
@@ -48,6 +78,90 @@ class CheckedEncoder:
     image_size: int | None
     definition: bytes = b""
     notes: tuple[str, ...] = ()
+
+
+def read_encoder(file: Path, options: ImportOptions, reference: str) -> tuple[CheckedEncoder, dict[str, str]]:
+    """Return the encoder in a file or folder, and facts about its files."""
+    if is_model_folder(file) or file.suffix == ".py":
+        if options.architecture or options.part:
+            raise ConfigError(
+                f"{reference} says itself what its architecture is", "leave out --architecture and --part"
+            )
+        sha256 = files_sha256(list_model_files(file, reference) if file.is_dir() else [file])
+        model = load_model_folder(file, reference) if file.is_dir() else load_python_model(file)
+        source = {"file": file.name, "origin": model.library, "sha256": sha256}
+        return check_library_model(model, options, reference), source
+    if file.is_dir():
+        first = min((str(path) for path in file.iterdir() if FILE_ENDINGS.search(path.name)), default=None)
+        remedy = "name a folder that timm or transformers has saved, or a file" + (f" such as {first}" if first else "")
+        raise ConfigError(f"{reference} is a folder without {CONFIG_FILE}", remedy)
+    return _read_checkpoint_encoder(file, options, reference)
+
+
+def _read_checkpoint_encoder(
+    file: Path, options: ImportOptions, reference: str
+) -> tuple[CheckedEncoder, dict[str, str]]:
+    """Return the encoder in a file of tensors, and facts about the file."""
+    content, conventions, source = _read_file(file)
+    facts = read_metadata(file) if source["origin"] == "safetensors" else {}
+    if {"library", "definition"} <= facts.keys():
+        model = load_exported_model(facts, content, reference)
+        model = replace(model, image_size=read_image_size(file), mean=conventions.mean, std=conventions.std)
+        return check_library_model(model, options, reference), source
+    exported_padding = "stem_padding=2" if conventions.padding == "wide_stem" else None
+    try:
+        found = find_encoder(content, options.part, options.architecture or exported_padding)
+    except ConfigError as error:
+        in_model_folder = file.name in WEIGHTS_FILES and is_model_folder(file.parent)
+        raise ConfigError(
+            f"{reference} {error.problem}", "name its folder" if in_model_folder else error.remedy
+        ) from None
+    architecture, notes = found.architecture, found.describe_choices()
+    if architecture.timm_name is not None:
+        config = {"architecture": architecture.timm_name, "model_args": architecture.arguments}
+        model = replace(load_timm_model(config, found.tensors, reference), image_size=architecture.image_size)
+        if "embed_dim" in architecture.arguments:  # the name by which timm builds it would tell of other sizes
+            model = replace(model, architecture=PLAIN_VIT)
+        encoder = check_library_model(model, options, reference)
+    else:
+        is_simclr = options.simclr or architecture.is_simclr
+        if is_simclr:
+            conventions = SIMCLR_CONVENTIONS
+        elif architecture.has_wide_padding or exported_padding:
+            conventions = replace(conventions, padding="wide_stem" if architecture.has_wide_padding else "torch")
+        encoder = check_resnet(
+            found.tensors, conventions, _pretraining_size(file, source["origin"]), options, reference
+        )
+        if found.part != WHOLE_FILE and not options.mean and not is_simclr:
+            notes.append(ASSUMED_NORMALISATION)
+    if found.part != WHOLE_FILE:
+        source["part"] = escape_controls(found.part)
+    return replace(encoder, notes=(*notes, *encoder.notes)), source
+
+
+def _read_file(file: Path) -> tuple[Any, EncoderConventions, dict[str, str]]:
+    """Read a checkpoint; return its content, how its encoder scales and pads images, and facts about the file.
+
+    The first bytes tell the format, because projects use many suffixes for one format, and `.ckpt` for several.
+    """
+    source = {"file": file.name, "sha256": files_sha256([file])}
+    with file.open("rb") as opened:
+        start = opened.read(32)
+    if is_torch_file(start):
+        return read_checkpoint(file), TORCH_CONVENTIONS, source | {"origin": "torch"}
+    if is_safetensors_file(start):
+        return *read_safetensors(file), source | {"origin": "safetensors"}
+    if start.startswith(pickle.PROTO):
+        return read_deepmind_checkpoint(file), DEEPMIND_CONVENTIONS, source | {"origin": "haiku"}
+    known = "a file of torch.save, a safetensors file or a BYOL checkpoint of DeepMind"
+    raise ConfigError(f"{file} is not {known}", f"it begins with {start[:16]!r}, so fetch it again or convert it")
+
+
+def _pretraining_size(file: Path, origin: str) -> int | None:
+    """Return the height and width of the images on which the encoder in a file was trained; None if it does not say."""
+    if origin == "haiku":
+        return DEEPMIND_IMAGE_SIZE
+    return read_image_size(file) if origin == "safetensors" else None
 
 
 def check_resnet(
@@ -175,16 +289,3 @@ def _choose_normalisation(
         chosen.append(tuple(round(float(value), 7) for value in values) * (3 // len(values)))
     mean, std = chosen
     return (None, None) if (mean, std) == (tuple(IMAGENET_MEAN), tuple(IMAGENET_STD)) else (mean, std)
-
-
-def copy_run_encoder(spec: EncoderSpec, state: dict[str, Tensor], size: int | None, runs: RunsFolder) -> CheckedEncoder:
-    """Return the encoder of one of our runs as an imported one."""
-    if backbone := find_backbone(spec):
-        imported, definition = define_backbone(backbone, runs)
-        trained = replace(imported, tensors_sha256=tensors_sha256(state), fingerprint=())
-        return CheckedEncoder(trained, state, size, definition)
-    encoder, width, norm = spec.architecture
-    imported = ImportedEncoderSpec(
-        kind="imported", encoder=encoder, width=width, padding="torch", tensors_sha256=tensors_sha256(state), norm=norm
-    )
-    return CheckedEncoder(imported, state, size)

@@ -11,13 +11,16 @@ from typing import Protocol
 import torch
 
 from harness.core.errors import ConfigError, DataError
-from harness.interop.conventions import EncoderConventions
-from harness.interop.hub import forbid_fetching
-from harness.interop.infer_architecture import build_imported_encoder
-from harness.interop.library_encoders import build_library_encoder, build_timm_network, errors_of_network
-from harness.interop.library_models import complete_timm_settings
 from harness.models.encoder import Encoder
-from harness.models.foreign_norm import adopt_batch_norms
+from harness.models.interop.hub import forbid_fetching
+from harness.models.interop.libraries import (
+    build_library_encoder,
+    build_timm_network,
+    complete_timm_settings,
+    errors_of_network,
+)
+from harness.models.interop.resnets import EncoderConventions, build_imported_encoder
+from harness.models.norm import adopt_batch_norms
 from harness.models.tensor_files import load_tensors
 from harness.specs.base import ENCODER_FILE
 from harness.specs.encoders import TIMM_PREFIX, Backbone, ImportedEncoderSpec

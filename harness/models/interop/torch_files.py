@@ -28,7 +28,7 @@ from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, from_dict
 from harness.core.restricted_pickle import ForbiddenPickleError, StandInUnpickler
 from harness.core.text import escape_controls
-from harness.interop.conventions import EncoderConventions
+from harness.models.interop.resnets import EncoderConventions
 from harness.models.tensor_files import open_tensor_file
 
 _ZIP_START = b"PK\x03\x04"

@@ -1,1 +1,0 @@
-"""Compute metrics from the predictions for all images of a split."""

@@ -1,1 +1,0 @@
-"""Exchange encoders with other projects: import their checkpoints, and export ours."""
