@@ -118,7 +118,7 @@ soak: .venv/dev .venv/test_tools ## run the exhaustive and random tests, then a 
 	@$(PYTEST) -n $$(($(CORES) + 2)) --dist worksteal -m soak
 	@.venv/bin/python -m tests.support.stress.chaos $(if $(SEED),--seed $(SEED))
 
-test-cluster: .venv/dev ## run the commands of docs/slurm.md on a real SLURM on this machine; needs root [CLUSTER_FOLDER=keep]
+test-cluster: .venv/dev ## run the commands of docs/cluster.md on a real SLURM on this machine; needs root [CLUSTER_FOLDER=keep]
 	@$(PYTEST) --verbose --durations=0 -m cluster tests/cluster/test_real_slurm.py
 
 calibrate: .venv/dev ## compare the stored costs of networks and updates (operations, memory) with new counts
@@ -156,6 +156,8 @@ docs: .venv/docs/ready ## update the generated parts of docs/, and build the sit
 	@cp $(addprefix tables/built/cpu-evening-from-cpu-evening/,table5b.* figurecollapse.svg figurecollapse.csv) docs/results
 	@export HARNESS_EXPERIMENTS=build/sweeps; $(HARNESS) report length --profile cpu-evening --from docs/results/cpu-evening.json.gz
 	@cp build/sweeps/length/cpu-evening-from-cpu-evening/length.svg docs/results
+	@.venv/bin/python -m tools.site.picture
+	@.venv/bin/python -m tools.site.catalogue
 	@PROFILE= .venv/bin/python -m tools.site build/site-sources
 	@rm -rf build/site
 	@PYTHONPATH=.venv/docs .venv/bin/python -m sphinx --quiet --fail-on-warning --conf-dir docs \

@@ -318,7 +318,7 @@ def reckon(spec: PretrainSpec, *, compiled: bool = True) -> tuple[list[Kernel], 
 # A GPU exchanges 200 GB/s with GPUs in the same node, and 40 GB/s with GPUs in other nodes.
 # A GPU of 80 GB processes at most 512 images in one pass. Larger batches are split into several passes.
 NODE, NEAR, FARTHER, WITHIN, BEYOND, AT_ONCE = 8, 20e-6, 5e-6, 200e9, 40e9, 512
-# MEASURED (docs/notes/loader.md): images a second that a core decodes, with two crops of each; bytes of an image file.
+# MEASURED (docs/benchmarks.md): images a second that a core decodes, with two crops of each; bytes of an image file.
 CROPPED, IMAGE = 660, 113e3
 
 

@@ -1,5 +1,7 @@
 # DeepMind's twelve ablation checkpoints beside BYOL's numbers in Tables 16 and 17: a check of the linear probe that
-# needs no pretraining. Download them as docs/encoders.md says (CC BY-NC 4.0: not for commercial use), and run
+# needs no pretraining. Download them (CC BY-NC 4.0: not for commercial use) from
+#   https://storage.googleapis.com/deepmind-byol/checkpoints/ablations/NAME
+# with each name below, and run
 #   harness run examples/released_ablations.yaml --profile imagenet
 # The files are looked for in the working folder, and get the paper's numbers by their names.
 name: released-ablations

@@ -141,7 +141,7 @@ scenes:
     resnet18_x1: {parameters: 13681521, multiply_adds: {114x152: 869835008}}
     resnet18_cifar_x1: {parameters: 13673841, multiply_adds: {114x152: 12146127872}}
     resnet50_x1: {parameters: 63563009, multiply_adds: {228x304: 17542841344}}
-photographs:   # ImageNet as stored by `harness prepare`, -Npx with `--longest-side N`; measured as in docs/notes/loader.md
+photographs:   # ImageNet as stored by `harness prepare`, -Npx with `--longest-side N`; measured as in docs/benchmarks.md
   imagenet:       {image_bytes: 113100, images_s_a_core: 660}
   imagenet100:    {image_bytes: 113100, images_s_a_core: 660}   # taken to be like all of ImageNet
   imagenet-500px: {image_bytes: 108600, images_s_a_core: 680}

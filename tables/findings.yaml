@@ -5,7 +5,7 @@
 #   by_more_than: [c, d]      a minus b is larger than c minus d
 #   collapses: a              the pretraining of a collapses; or `learns: a`, if it does not
 #
-# The published difference is computed from the numbers in table<ID>.yaml. docs/verdicts.md says how ours is judged.
+# The published difference is computed from the numbers in table<ID>.yaml. docs/protocol.md says how ours is judged.
 findings:
   # BYOL against SimCLR
   - text: BYOL beats SimCLR after 300 epochs

@@ -1,4 +1,4 @@
-# Three images, built in the checkout (docs/cloud.md): `cpu` and `cuda` run the harness, `mlflow` the tracking server.
+# Three images, built in the checkout (docs/cluster.md): `cpu` and `cuda` run the harness, `mlflow` the tracking server.
 # `cpu` and `cuda` have nearly the same layers and differ in the devices that a container sees. The base image has no CUDA,
 # because torch's wheels contain the CUDA libraries and the node provides the driver.
 # Python is Debian's own 3.11, which gets security updates with the base image. To use other package indexes, pass their

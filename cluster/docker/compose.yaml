@@ -1,4 +1,4 @@
-# A tracking server for a group: MLflow with accounts, and PostgreSQL (docs/mlflow.md). Start it in the checkout:
+# A tracking server for a group: MLflow with accounts, and PostgreSQL (docs/cluster.md). Start it in the checkout:
 #   docker compose --env-file mlflow.env -f cluster/docker/compose.yaml up --build --detach
 # mlflow.env or the environment must set POSTGRES_PASSWORD, MLFLOW_ADMIN_PASSWORD and MLFLOW_SECRET_KEY.
 name: byol-tracking
@@ -26,7 +26,7 @@ services:
     stop_grace_period: 60s
 
   mlflow:
-    image: registry.example/byol-mlflow:0.2.0
+    image: registry.example/byol-mlflow:0.3.0
     build:
       context: ../..
       dockerfile: cluster/docker/Dockerfile

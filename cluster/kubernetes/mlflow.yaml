@@ -45,7 +45,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: mlflow
-          image: registry.example/byol-mlflow:0.2.0
+          image: registry.example/byol-mlflow:0.3.0
           args:
             - server
             - --backend-store-uri=postgresql+psycopg2:///mlflow

@@ -1,4 +1,4 @@
-# Prepare a dataset on the volume claim `data`, from the distributed files in /data/raw of that claim (docs/cloud.md).
+# Prepare a dataset on the volume claim `data`, from the distributed files in /data/raw of that claim (docs/cluster.md).
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -23,7 +23,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: prepare
-          image: registry.example/byol-harness:0.2.0-cpu
+          image: registry.example/byol-harness:0.3.0-cpu
           args: [harness, prepare, imagenet, --source, /data/raw/imagenet]
           envFrom:
             - configMapRef: {name: site}

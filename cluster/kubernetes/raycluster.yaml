@@ -1,4 +1,4 @@
-# A permanent Ray cluster for interactive work (docs/cloud.md). It occupies its GPUs until it is deleted. The cluster is
+# A permanent Ray cluster for interactive work (docs/cluster.md). It occupies its GPUs until it is deleted. The cluster is
 # specified as in rayjob.yaml.
 apiVersion: ray.io/v1
 kind: RayCluster
@@ -29,7 +29,7 @@ spec:
           seccompProfile: {type: RuntimeDefault}
         containers:
           - name: ray-head
-            image: registry.example/byol-harness:0.2.0-cpu
+            image: registry.example/byol-harness:0.3.0-cpu
             envFrom: &site
               - configMapRef: {name: site}
               - secretRef: {name: account} # MLFLOW_TRACKING_USERNAME, MLFLOW_TRACKING_PASSWORD
@@ -81,7 +81,7 @@ spec:
             - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
           containers:
             - name: ray-worker
-              image: registry.example/byol-harness:0.2.0-cuda
+              image: registry.example/byol-harness:0.3.0-cuda
               envFrom: *site
               # When the cluster is deleted, its runs get time to save their progress.
               lifecycle:

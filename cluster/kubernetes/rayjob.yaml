@@ -1,4 +1,4 @@
-# One sweep, on a Ray cluster that is removed when the sweep ends (docs/cloud.md). Fill in the command (entrypoint)
+# One sweep, on a Ray cluster that is removed when the sweep ends (docs/cluster.md). Fill in the command (entrypoint)
 # and the number of nodes (replicas). If the Ray cluster dies, it is replaced, and the command continues from the last
 # checkpoints.
 apiVersion: ray.io/v1
@@ -26,7 +26,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: ray-job-submitter
-          image: registry.example/byol-harness:0.2.0-cpu
+          image: registry.example/byol-harness:0.3.0-cpu
           resources:
             requests: {cpu: 500m, memory: 1Gi}
             limits: {cpu: "1", memory: 2Gi}
@@ -57,7 +57,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: ray-head
-              image: registry.example/byol-harness:0.2.0-cpu
+              image: registry.example/byol-harness:0.3.0-cpu
               envFrom: &site
                 - configMapRef: {name: site}
                 - secretRef: {name: account} # MLFLOW_TRACKING_USERNAME, MLFLOW_TRACKING_PASSWORD
@@ -109,7 +109,7 @@ spec:
               - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
             containers:
               - name: ray-worker
-                image: registry.example/byol-harness:0.2.0-cuda
+                image: registry.example/byol-harness:0.3.0-cuda
                 envFrom: *site
                 # When the cluster is deleted, its runs get time to save their progress.
                 lifecycle:

@@ -42,7 +42,7 @@ detection:
   test_edge: {value: 320}
   anchors: {value: [8, 16, 32, 64, 128]}
   learning_rate: {value: 1.0e-2}
-  max_gradient_norm: {value: 2.0}   # as at laptop; not measured at this profile (docs/notes/probe.md)
+  max_gradient_norm: {value: 2.0}   # as at laptop; not measured at this profile
   warmup_steps: {value: 100}
   steps: {value: 12000}
   batch: {value: 8}

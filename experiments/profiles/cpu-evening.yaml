@@ -10,7 +10,7 @@ pretrain:
   precision: {value: float32}   # CPUs only emulate bfloat16
   model.encoder:
     table: {resnet50: resnet_tiny, resnet101: resnet_tiny, resnet152: resnet_tiny, resnet200: resnet_tiny, resnet18: resnet_tiny}
-  # only the hidden layers shrink: with 16 outputs, SimCLR diverged (docs/notes/log.md)
+  # only the hidden layers shrink: with 16 outputs, SimCLR diverged
   model.projector: {table: {4096: 512, 2048: 256, 512: 512, 256: 256, 128: 128, 64: 64, 32: 32, 16: 16}}
   model.predictor: {table: {4096: 512, 2048: 256, 512: 512, 256: 256, 128: 128, 64: 64, 32: 32, 16: 16}}
   # the best trial of a search for BYOL and SimCLR together; its weight decay, 1.03e-6, is as good as the paper's

@@ -2,7 +2,7 @@
 # rate 0.45, weight decay 1e-6, tau 0.97, and still ten epochs of warm-up. An author has reported BYOL's result for this
 # preset (see ../accept.yaml). Because that number comes from the released code, three things follow the code instead of
 # the paper: residual blocks start with a scale of 0, the target network starts with random weights of its own, and the
-# linear evaluation is that of byol/configs/eval.py. docs/imagenet.md says why other differences remain.
+# linear evaluation is that of byol/configs/eval.py. docs/deviations.md lists the differences that remain.
 # No GPU has executed this profile yet. The release has no preset for other methods than BYOL; they get the same values.
 profile: imagenet-short
 description: ImageNet and ResNet-50 for 40 epochs, as in the released code

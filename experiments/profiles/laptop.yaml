@@ -6,7 +6,7 @@ machine: cpu
 seeds: 1   # so that a first table takes minutes; SEEDS=3 gives as many as the paper has
 untrained: true
 stand_ins: true
-tuned_on: ["5a", "5b", "raft1"]   # docs/notes/laptop.md
+tuned_on: ["5a", "5b", "raft1"]   # docs/profiles.md
 pretrain:
   precision: {value: float32}   # CPUs only emulate bfloat16
   data.dataset: {table: {imagenet: digits, places365: places365-stand-in, cifar10: digits}}
@@ -24,7 +24,7 @@ pretrain:
   # Table 14b uses the output widths from 512 to 16
   model.projector: {table: {4096: 256, 2048: 128, 512: 32, 256: 16, 128: 12, 64: 8, 32: 6, 16: 4}}
   model.predictor: {table: {4096: 256, 2048: 128, 512: 32, 256: 16, 128: 12, 64: 8, 32: 6, 16: 4}}
-  objective.tau_base: {horizon: 1.0}   # like the travel, chosen for BYOL and SimCLR together (docs/notes/laptop.md)
+  objective.tau_base: {horizon: 1.0}   # like the travel, chosen for BYOL and SimCLR together (docs/profiles.md)
   optimizer.trust: {travel: 0.15}
   optimizer.base_lr: {relative: 1.0}
   optimizer.weight_decay: {relative: 1.0e-4}
@@ -83,7 +83,7 @@ detection:
   test_edge: {value: 56}
   anchors: {value: [12, 24, 36]}
   learning_rate: {value: 0.02}
-  max_gradient_norm: {value: 2.0}   # without a limit, some seeds diverge during the warm-up (docs/notes/probe.md)
+  max_gradient_norm: {value: 2.0}   # without a limit, some seeds diverge during the warm-up
   samples: {value: 32}
   warmup_steps: {value: 40}
   steps: {value: 400}

@@ -68,7 +68,7 @@ def ui(port: int) -> int:
         mlflow.create_database()
         pages = mlflow.list_pages()
     except TrackingError as error:
-        raise ConfigError(str(error), "see 'When it fails' in docs/mlflow.md") from None
+        raise ConfigError(str(error), "see 'Troubleshooting' in docs/install.md") from None
     address = mask_secrets(site.tracking_uri).rstrip("/") if is_server else f"http://{HOST}:{port}"
     width = max(map(len, pages), default=0)
     lines = [f"{name:<{width}}  {address}/{page}" for name, page in sorted(pages.items())]

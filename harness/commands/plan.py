@@ -130,7 +130,7 @@ def _print_runs(plan: Plan) -> None:
 
 
 def describe_estimate(estimate: Estimate) -> dict[str, Any]:
-    """Return the data that `--json` prints; docs/notes/costs.md describes every name in it."""
+    """Return the data that `--json` prints."""
     plan = estimate.plan
     machine = plan.speeds.machine
     pretrainings = sum(run.spec.is_pretraining for run in plan.runs)

@@ -70,7 +70,7 @@ class Submission:
             print_line("nothing is left to do, so no job was submitted")
             return 0
         if not job.asks_for_cores:
-            print_notice("the job asks for no cores, so it may get one per node; see the site file in docs/slurm.md")
+            print_notice("the job asks for no cores, so it may get one per node; see the site file in docs/cluster.md")
 
         try:
             number = job.submit(checked.words)
@@ -95,7 +95,7 @@ class _SetJobOption(Action):
 
 
 def add_submit_arguments(parser: ArgumentParser, submission: Submission) -> None:
-    group = parser.add_argument_group("on SLURM; the defaults are `sbatch` in the site file (docs/slurm.md)")
+    group = parser.add_argument_group("on SLURM; the defaults are `sbatch` in the site file (docs/cluster.md)")
     add = partial(group.add_argument, action=_SetJobOption, const=submission, default=SUPPRESS)
     add("--submit", nargs=0, help="check the command, and queue it as a job")
     for name, (metavar, meaning) in JOB_OPTIONS.items():

@@ -33,7 +33,7 @@ LEAST_TAU = 0.001  # a run needs a τ above 0, also after rounding
 # A cell's values are compared with those of the paper's ablations if its recipe has none.
 USUAL_TRUST = 0.001
 USUAL_TAU = 0.99
-GAINS = {"sgd": 4000, "adam": 1000, "adamw": 1000}  # chosen on validation images at laptop (docs/notes/methods.md)
+GAINS = {"sgd": 4000, "adam": 1000, "adamw": 1000}  # chosen on validation images (docs/methods.md#the-example-methods)
 
 
 def follow_training_length(

@@ -31,14 +31,14 @@ from harness.tracking.records import Record, RecordError, RunsFolder, read_spec
 
 DEFAULT_CORES_A_GPU = 12  # ASSUMED if the site does not say how many CPU cores each GPU has
 # MEASURED by `python -m bench.step_host` on one idle core of a Xeon with 2.0 GHz: seconds of Python in an update of
-# BYOL with SyncBatchNorm, if the compiled graphs cost nothing (docs/notes/speed.md).
+# BYOL with SyncBatchNorm, if the compiled graphs cost nothing (docs/benchmarks.md).
 RESNET18_HOST_S, RESNET50_HOST_S = 0.0225, 0.0432
 # ASSUMED: the time for launching the kernels of these graphs; bench/step_cost.py counts 1,216 of 4 microseconds each.
 LAUNCH_S = 0.005
 # A run may take this many times as long as its assumed speed says. The lowest published speed of an H100 is half of
-# the assumed one (docs/notes/costs.md), and a Xeon with 2.0 GHz took 1.4 to 2 times as long as the assumed core.
+# the assumed one, and a Xeon with 2.0 GHz took 1.4 to 2 times as long as the assumed core.
 UNMEASURED_SLOWDOWN = 2
-SPEED_WITHOUT_FFCV = 0.7  # MEASURED: the speed of the loader, as a fraction of that with FFCV (docs/notes/loader.md)
+SPEED_WITHOUT_FFCV = 0.7  # MEASURED: the speed of the loader, as a fraction of that with FFCV (docs/benchmarks.md)
 CUDA_OVERHEAD_BYTES = 2e9  # ASSUMED: bytes of GPU memory for CUDA itself and for cuDNN, and bytes that torch cannot use
 REFERENCE_MACHINE = "a100"  # gives an unlisted GPU the ratios between the speeds of networks and of precisions
 COSTS_FOLDER = "costs"  # in HARNESS_HOME; it may be deleted at any time

@@ -19,7 +19,7 @@ DataSheetPrecision = Literal["float32", "tf32", "bf16", "fp16"]
 
 # PREDICTED: an operation takes its time at this fraction of the peak, plus the time for its memory traffic.
 # OF_TENSOR_PEAK and RESNET50_BYTES_A_FLOP are fitted to 0.85 of the speeds that `python bench/step_cost.py` estimates
-# for a bfloat16 ResNet-50 on six GPUs (docs/notes/speed.md). OF_FLOAT32_PEAK is fitted to the 367 images/s that NVIDIA
+# for a bfloat16 ResNet-50 on six GPUs (docs/benchmarks.md). OF_FLOAT32_PEAK is fitted to the 367 images/s that NVIDIA
 # publishes for supervised training on a V100 (DeepLearningExamples).
 OF_TENSOR_PEAK, OF_FLOAT32_PEAK, OF_CPU_PEAK = 0.52, 0.85, 0.3
 RESNET50_BYTES_A_FLOP = 0.01826

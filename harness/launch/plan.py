@@ -256,7 +256,7 @@ def _order_runs(runs: Sequence[PlannedRun]) -> tuple[PlannedRun, ...]:
     """Order runs seed by seed, so that a whole table exists early; within a seed, pretrainings come first.
 
     In the first seed, a long pretraining is followed at once by its linear probes. If all evaluations followed their
-    encoders, those on few GPUs would keep the next pretraining waiting (docs/notes/costs.md).
+    encoders, those on few GPUs would keep the next pretraining waiting.
     """
     places = {run.key: place for place, run in enumerate(runs) if run.spec.is_pretraining}
 

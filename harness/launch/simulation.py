@@ -15,7 +15,7 @@ from harness.launch.gpus import Resources
 from harness.launch.plan import PlannedRun, total_device_hours
 
 # In each update, a device waits for the other devices as long as it takes to process SYNC_OVERHEAD_IMAGES images.
-# With 20 images, the predicted times for a ResNet-50 on 8 to 64 H100s agree within 10 % with docs/notes/speed.md.
+# With 20 images, the predicted times for a ResNet-50 on 8 to 64 H100s agree within 10 % with docs/benchmarks.md.
 SYNC_OVERHEAD_IMAGES = 20
 # An update takes as long as four forward passes: one for each of the two networks, and two for the backward pass.
 # With activation checkpointing, an update takes as long as five forward passes.

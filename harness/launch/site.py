@@ -29,7 +29,7 @@ class Site:
     compiles: True to compile networks without a check, False to compile nothing, and None to follow the check.
     scratch: the folder on each node's own disk to which datasets are copied; an empty text if none is set.
     experiments: the folder that contains custom experiments, which `harness sweep` has written.
-    sbatch, launcher: the options of SLURM jobs, and what stands before each of their programs (docs/slurm.md).
+    sbatch, launcher: the options of SLURM jobs, and what stands before each of their programs (docs/cluster.md).
     """
 
     home: Path

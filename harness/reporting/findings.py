@@ -1,4 +1,4 @@
-"""Judge the papers' findings by our results, and write them as one table; docs/verdicts.md explains the rules."""
+"""Judge the papers' findings by our results, and write them as one table; docs/protocol.md explains the rules."""
 
 from __future__ import annotations
 

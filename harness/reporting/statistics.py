@@ -1,6 +1,6 @@
 """Combine seeds into a mean, and compare it with the published number or with another mean.
 
-docs/verdicts.md gives the reasons for the rules.
+docs/protocol.md gives the reasons for the rules.
 """
 
 from __future__ import annotations

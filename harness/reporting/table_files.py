@@ -31,7 +31,7 @@ CSV_COLUMNS = (
 
 
 def render_csv(table: Table) -> str:
-    """Return a table as CSV with a row for each number; docs/tables.md explains the columns."""
+    """Return a table as CSV with a row for each number."""
     out = io.StringIO()
     writer = csv.DictWriter(out, CSV_COLUMNS, lineterminator="\n")
     writer.writeheader()

@@ -1,6 +1,6 @@
 """Export the results of runs to one file, and read them from it.
 
-Tables made from an exported file are identical to tables made from the records. docs/tables.md describes the format.
+Tables made from an exported file are identical to tables made from the records.
 The file is written atomically, and is always identical for the same runs. If its name ends in .gz, it is compressed.
 """
 

@@ -1,4 +1,4 @@
-"""Execute the commands of docs/slurm.md on a real SLURM, and disturb their jobs: `make test-cluster`."""
+"""Execute the commands of docs/cluster.md on a real SLURM, and disturb their jobs: `make test-cluster`."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def shrink(text: str) -> str:
 
 def documented(beginning: str) -> str:
     """Return the command of the page that begins so, at the size of this cluster."""
-    (line,) = (line for line in (CHECKOUT / "docs/slurm.md").read_text().splitlines() if line.startswith(beginning))
+    (line,) = (line for line in (CHECKOUT / "docs/cluster.md").read_text().splitlines() if line.startswith(beginning))
     return shrink(line)
 
 

@@ -35,7 +35,7 @@ CAUSES: dict[str, dict[str, Any]] = {
 def test_every_mark_is_tested() -> None:
     """Check that a new mark gets a cause above, and a row in the documentation."""
     assert list(MARK_COLUMNS) == list(CAUSES)
-    page = (CHECKOUT / "docs" / "verdicts.md").read_text()
+    page = (CHECKOUT / "docs" / "protocol.md").read_text()
     assert all(f"| `{mark}` |" in page for mark in MARK_COLUMNS)
 
 

@@ -97,7 +97,7 @@ def test_only_the_weight_decay_is_removed(method: str) -> None:
 
 
 def test_the_documentation_names_every_table_with_quoted_rows() -> None:
-    """Check that docs/verdicts.md, to which the README refers, lists exactly the tables with rows that get no run."""
-    section = (CHECKOUT / "docs" / "verdicts.md").read_text().partition("## What is only quoted")[2]
+    """Check that docs/protocol.md, to which the README refers, lists exactly the tables with rows that get no run."""
+    section = (CHECKOUT / "docs" / "protocol.md").read_text().partition("## What is only quoted")[2]
     listed = re.findall(r"^\| (\d+[ab]?) \|", section.partition("\n## ")[0], re.MULTILINE)
     assert listed == [table for table in table_ids() if _layout(table).quoted]

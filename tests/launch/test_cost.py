@@ -533,9 +533,9 @@ def test_more_gpus_do_not_make_the_host_faster(runs: RunsFolder) -> None:
 
 
 def test_the_host_takes_the_time_that_the_docs_state(runs: RunsFolder) -> None:
-    """Check the plan's time for an update on 64 GPUs and more against the measured host in docs/notes/speed.md."""
+    """Check the plan's time for an update on 64 GPUs and more against the measured host in docs/benchmarks.md."""
     run = make_plan([TABLE], runs, H100).runs[0]
-    page = (CHECKOUT / "docs" / "notes" / "speed.md").read_text(encoding="utf-8")
+    page = (CHECKOUT / "docs" / "benchmarks.md").read_text(encoding="utf-8")
     (row,) = (line.split(" | ") for line in page.splitlines() if line.startswith("| 64 | "))
     for gpus in (64, 128, 256, 512):
         update_s = predict_update_s(run, gpus)

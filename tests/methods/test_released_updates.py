@@ -137,7 +137,7 @@ def largest_differences(state: TrainingState) -> dict[str, float]:
             errors["online"] += differences(online.named_parameters(), f"online{step + 1}")
             errors["classifier"] += differences(head.named_parameters(), f"online{step + 1}")
             errors["target"] += differences(target.named_parameters(), f"target{step + 1}")
-    # the released code's batch statistics, averaged by our rule (docs/decisions/0003-running-statistics.md)
+    # the released code's batch statistics, averaged by our rule (docs/design.md)
     for network, moment in ((online, "ruled_online30"), (target, "ruled_target30")):
         running = ((name, buffer) for name, buffer in network.named_buffers() if "running" in name)
         errors["statistics"] += differences(running, moment)

@@ -64,7 +64,7 @@ def test_equal_runs_give_identical_files(live: Results, tmp_path: Path) -> None:
 
 
 def test_the_file_is_strict_json(live: Results, tmp_path: Path) -> None:
-    """Check that a results file is strict JSON in the format described in docs/tables.md."""
+    """Check that a results file is strict JSON."""
     write_results_file(tmp_path / "results.json", live, [A], "c0ffee")
 
     def no_json(name: str) -> float:

@@ -1,1 +1,1 @@
-"""Write the sources from which Sphinx builds the documentation's site; `make docs` runs both."""
+"""Write the catalogue, the README's picture, and the sources from which Sphinx builds the site; see `make docs`."""

@@ -49,8 +49,6 @@ class SiteSources:
 
     def _add(self, path: Path) -> Path:
         """Add a file or folder of the checkout, unless it is already there, and return its place."""
-        if (path / "README.md").is_file():
-            return self._add(path / "README.md")
         place = self._find_place(path)
         if path not in self._added:
             self._added.add(path)
@@ -71,8 +69,6 @@ class SiteSources:
 
     def _compose_page(self, path: Path) -> str:
         heading = f"{_UNLISTED}# `{path.relative_to(self.checkout)}`\n\n"
-        if path.is_dir() and path.is_relative_to(self.docs):
-            return f"# {path.name.capitalize()}\n\n```{{toctree}}\n:glob:\n:maxdepth: 1\n\n*\n```\n"
         if path.is_dir():
             names = [entry.name for entry in sorted(path.iterdir()) if not entry.name.startswith((".", "__"))]
             lines = (f"- `{name}/`" if (path / name).is_dir() else f"- [`{name}`]({name})" for name in names)

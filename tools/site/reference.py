@@ -84,7 +84,7 @@ def describe_python() -> Iterator[str]:
         return "\n".join(["```{eval-rst}", f".. {directive}:: {name}", *(f"   {one}" for one in options), "```\n"])
 
     yield "# Python\n"
-    yield "[In notebooks and scripts](../python.md) and [Custom methods](../methods.md) have examples.\n"
+    yield "[Python and MLflow](../python.md) and [Your method](../methods.md) have examples.\n"
     for module in (harness, harness.methods):
         yield f"## {module.__name__}\n"
         for name in module.__all__:

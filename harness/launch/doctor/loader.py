@@ -125,7 +125,7 @@ def judge_loader(speed: LoaderSpeed, needed: float, threads: int, has_scratch: b
     found = f"{speeds} on {pluralize(threads, 'core')}; {needed:,.0f} needed"
     if speed.warm < needed:
         cores = math.ceil(threads * needed / speed.warm)
-        remedy = f"give each worker {cores} cores, or store smaller images (docs/imagenet.md)"
+        remedy = f"give each worker {cores} cores, or store smaller images (docs/profiles.md)"
         return Finding("warn", "loader", "", found, remedy)
     if speed.cold < needed and not has_scratch:
         remedy = "set HARNESS_SCRATCH to a folder on each node's own disk, to which runs then copy the dataset"

@@ -21,7 +21,7 @@ from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes
 
 TENSOR_BYTES = 1 << 26  # enough that bandwidth decides the time; the gradients of a ResNet-50 have 94 MB
 REPEATS = 5
-SLOW_GB_S = 10.0  # a quarter of what docs/notes/speed.md assumes between nodes
+SLOW_GB_S = 10.0  # a quarter of what docs/benchmarks.md assumes between nodes
 NCCL_REMEDY = "NCCL_SOCKET_IFNAME and NCCL_IB_HCA choose the adapters; see docs/cluster.md, 'The network'"
 GLOO_REMEDY = "let the nodes reach each other on all ports; GLOO_SOCKET_IFNAME chooses the adapter"
 

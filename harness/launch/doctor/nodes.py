@@ -93,7 +93,7 @@ def check_runs_fit(plan: Plan, site: Site) -> Finding:
     except ConfigError as error:
         return explain_error("runs", "", error, "request more GPUs, or check HARNESS_WORKERS and HARNESS_THREADS")
     if plan.speeds.machine.memory_gb and not gpus.count:
-        remedy = "set RAY_ADDRESS to a cluster with GPUs, or submit a job (docs/slurm.md)"
+        remedy = "set RAY_ADDRESS to a cluster with GPUs, or submit a job (docs/cluster.md)"
         return Finding("warn", "runs", "", "the profile is made for GPUs, but Ray has none", remedy)
     if idle := describe_idle_gpus(nodes, site.threads):
         problem, remedy = idle

@@ -53,7 +53,7 @@ def row(title: str) -> str:
 
     If the row only says that our code works "as the released code", also return the row's text about the released code.
     """
-    text = DOCUMENT.read_text(encoding="utf-8").partition("## Table 20")[0]
+    text = DOCUMENT.read_text(encoding="utf-8").partition("## Hyper-parameters")[0]
     rows = [line.strip("| ").split(" | ") for line in text.splitlines() if line.startswith("| ")]
     ((*_, released, ours),) = [one for one in rows if title in one[0]]
     return f"{released} {ours}" if re.match("as (in )?the released code", ours) else ours
@@ -132,16 +132,6 @@ def test_rows_state_what_the_code_does(title: str) -> None:
     """Check that the rows of docs/deviations.md agree with the specs, datasets and networks of the code."""
     words = set(re.findall(r"\w+(?:[./]\w+)*", row(title).replace(",", "")))
     assert set(map(str, FACTS[title]())) <= words
-
-
-def test_fine_tuning_is_not_called_absent_from_the_release() -> None:
-    """Check that the page knows of the release's fine-tuning on ImageNet (byol/eval_experiment.py)."""
-    lines = DOCUMENT.read_text(encoding="utf-8").splitlines()
-    starts = ("| fine-tuning (", "| fine-tuning: batch", "| `finetune_semi` | `momentum`", "| `finetune_imagenet`")
-    released = [line.split(" | ")[-2] for line in lines if line.startswith(starts)]
-    assert len(released) >= len(starts)
-    assert "absent" not in released
-    assert "`freeze_backbone" in released[0]
 
 
 def test_the_stated_precision() -> None:

@@ -1,0 +1,115 @@
+"""Execute the commands that the pages show, with short trainings, and compare what they print.
+
+In the pages that are followed, a block of `python` is a file whose first line names it, a block of `bash` is one
+command, and a block of `text` is a part of that command's output, in which `...` stands for anything.
+"""
+
+from __future__ import annotations
+
+import re
+import shlex
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from harness.cli import main, parse_arguments
+from tests.support import CHECKOUT, copy_declarations
+from tests.support.foreign_encoders import write_timm_folder
+from tests.support.yaml_files import edit_yaml
+from tools.site.catalogue import compose_catalogue
+
+DOCS = CHECKOUT / "docs"
+BLOCK = re.compile(r"^```(\w*)\n(.+?)^```$", re.MULTILINE | re.DOTALL)
+
+
+def split_command(command: str) -> list[str]:
+    return shlex.split(command.replace("\\\n", " "), comments=True)
+
+
+def mask_results(line: str) -> str:
+    """Return a line without what depends on the length of a training or on the machine."""
+    line = re.sub(r"\b[0-9a-f]{16}\b|-?\d+(?:[.,:]\d+)*", "N", line)
+    line = re.sub(r"\|[ *]+N[^|]*", "| N ", line)  # bold type and marks in a table
+    return re.sub(r"[ -]+", " ", line).strip()
+
+
+def is_printed(line: str, printed: str) -> bool:
+    """Return whether a command has printed a line of a page, whatever its numbers are."""
+    pattern = ".*".join(re.escape(part.strip()) for part in mask_results(line).split("..."))
+    return any(re.match(pattern, mask_results(other)) for other in printed.splitlines())
+
+
+@pytest.fixture
+def clone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Work in a new clone with short runs, where a folder with a tiny ResNet takes the place of the hub's model."""
+    copy_declarations(tmp_path)
+    shutil.copytree(CHECKOUT / "docs" / "results", tmp_path / "docs" / "results")
+    with edit_yaml(tmp_path / "experiments" / "profiles" / "laptop.yaml") as profile:
+        profile["pretrain"] |= {"schedule.epochs": {"value": 2}, "schedule.warmup_epochs": {"value": 0}}
+        profile["linear"]["epochs"] = {"value": 2}
+    with edit_yaml(tmp_path / "experiments" / "evaluations" / "transfer_linear.yaml") as evaluation:
+        evaluation["strengths"] = {"count": 3, "low": 0.1, "high": 10.0}
+    write_timm_folder(tmp_path / "timm" / "resnet18.tv_in1k", "resnet")
+    for name in ("HARNESS_HOME", "HARNESS_DATA", "HARNESS_EXPERIMENTS", "PROFILE"):
+        monkeypatch.delenv(name, raising=False)
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))  # not needed in a real clone, from which the code is imported
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+@pytest.mark.usefixtures("clone", "only_public_datasets", "without_ray")
+@pytest.mark.parametrize("page", ["quickstart.md", "encoders.md"])
+def test_a_page_can_be_followed(page: str, capsys: pytest.CaptureFixture[str]) -> None:
+    without_datasets, _ = (DOCS / page).read_text().split("\n## At the real scale\n")
+    printed = ""
+    for language, block in BLOCK.findall(without_datasets):
+        if language == "python":
+            Path(block.splitlines()[0].removeprefix("# ")).write_text(block)
+        elif language == "bash":
+            assert main(split_command(block)[1:]) == 0
+            printed = capsys.readouterr().out
+        else:
+            for line in block.splitlines():
+                assert is_printed(line, printed), printed
+    assert printed
+
+
+def test_all_commands_have_only_options_that_exist() -> None:
+    commands = []
+    for page in (CHECKOUT / "README.md", *DOCS.rglob("*.md")):
+        for _, block in BLOCK.findall(page.read_text()):
+            commands += re.findall(r"^harness (.+)", block.replace("\\\n", " "), re.MULTILINE)
+    assert commands
+    for command in commands:
+        parse_arguments(split_command(command))
+
+
+def test_every_page_that_messages_and_comments_name_exists() -> None:
+    command = ["git", "grep", "-I", "-h", "--only-matching", "--perl-regexp", r"(?<![\w/.])docs/[\w/-]+\.md"]
+    pages = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout.split()
+    assert not [page for page in pages if not (CHECKOUT / page).is_file()]
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("own_checkout")
+def test_the_plan_of_table_5b_is_the_one_shown(capsys: pytest.CaptureFixture[str]) -> None:
+    shown = (DOCS / "cluster.md").read_text().partition("$ harness ")[2].partition("```")[0]
+    command, _, output = shown.partition("\n")
+    assert main(command.split()) == 0
+    assert capsys.readouterr().out.startswith(output)
+
+
+@pytest.mark.slow
+def test_the_catalogue_is_up_to_date() -> None:
+    assert (DOCS / "catalogue.md").read_text() == compose_catalogue(), "run `make docs`"
+
+
+def test_the_shown_profile_reads_smaller_images(own_checkout: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    profile = (DOCS / "profiles.md").read_text().partition("```yaml\n")[2].partition("```")[0]
+    (own_checkout / "experiments" / "profiles" / "imagenet-400px.yaml").write_text(profile)
+    assert main(["plan", "5b", "--profile", "imagenet-400px", "--seeds", "1"]) == 0
+    assert "harness prepare imagenet-400px --source" in capsys.readouterr().err

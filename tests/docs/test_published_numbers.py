@@ -1,0 +1,102 @@
+"""Hold the numbers in the README and the pages against the recorded runs in docs/results/."""
+
+from __future__ import annotations
+
+import csv
+import re
+from pathlib import Path
+
+import pytest
+
+from harness.cli import main
+from harness.tracking.results_file import ResultsFile
+from tests.support import CHECKOUT
+
+RESULTS = CHECKOUT / "docs" / "results"
+
+
+def read_rows(page: Path) -> str:
+    """Return the lines of a page's tables."""
+    return "\n".join(line for line in page.read_text().splitlines() if line.startswith("|"))
+
+
+@pytest.mark.slow
+def test_the_table_of_the_quickstart_is_the_recorded_one(own_checkout: Path) -> None:
+    assert main(["report", "5b", "--seeds", "3", "--from", str(RESULTS / "laptop.json.gz")]) == 0
+    table = own_checkout / "tables" / "built" / "laptop-from-laptop" / "table5b.md"
+    assert read_rows(table) == read_rows(CHECKOUT / "docs" / "quickstart.md")
+
+
+@pytest.mark.slow
+def test_the_results_on_photographs(own_checkout: Path) -> None:
+    """Check that the table and curves in docs/results/ are those of cpu-evening.json.gz; `make docs` updates them."""
+    scale = ["--profile", "cpu-evening", "--seeds", "1"]
+    assert main(["report", "5b", "figurecollapse", *scale, "--from", str(RESULTS / "cpu-evening.json.gz")]) == 0
+    built = own_checkout / "tables" / "built" / "cpu-evening-from-cpu-evening"
+    # the SVG file is left out, because it depends on the version of matplotlib
+    for path in (*built.glob("table5b.*"), built / "figurecollapse.csv"):
+        assert path.read_bytes() == (RESULTS / path.name).read_bytes(), f"{path.name} is out of date; run `make docs`"
+    assert read_rows(built / "table5b.md") in (RESULTS / "README.md").read_text()
+
+
+@pytest.mark.slow
+def test_the_findings_on_photographs(own_checkout: Path) -> None:
+    """Check that the page's findings, lengths and search have the numbers of cpu-evening.json.gz, and of the paper."""
+    names = ["5b", "17", "length", "evening-search", "evening-search-best"]
+    scale = ["--profile", "cpu-evening", "--seeds", "1"]
+    assert main(["report", *names, *scale, "--from", str(RESULTS / "cpu-evening.json.gz")]) == 0
+    page = (RESULTS / "README.md").read_text()
+
+    def read_column(table: str, column: str, metric: str = "linear_imagenet.top1") -> dict[str, float]:
+        (path,) = own_checkout.glob(f"**/cpu-evening-from-cpu-evening/{table}.csv")
+        rows = csv.DictReader(path.read_text().splitlines())
+        return {row["cell"]: round(float(row[column]), 1) for row in rows if row["metric"] == metric and row[column]}
+
+    def compute_findings(column: str) -> list[str]:
+        variants = read_column("table5b", column)
+        views = read_column("table17", column)
+        methods = ("byol", "simclr")
+        return [
+            str(max(top1 for cell, top1 in variants.items() if cell.endswith("beta0"))),
+            " against ".join(f"{views[f'{name}_crop_only'] - views[f'{name}_baseline']:+.1f}" for name in methods),
+            " against ".join(str(variants[name]) for name in methods),
+            f"{variants['pred_ema_beta1'] - variants['byol']:+.1f}",
+            f"{variants['nopred_ema_beta1'] - variants['simclr']:+.1f}",
+        ]
+
+    for paper, ours in zip(compute_findings("paper"), compute_findings("ours"), strict=True):
+        assert f"| {paper} | {ours} |" in page
+
+    lengths = read_column("length", "ours")
+    for epochs in (10, 20, 40):
+        byol, simclr = lengths[f"epochs{epochs}"], lengths[f"simclr-epochs{epochs}"]
+        assert f"| {epochs} | {byol} | {simclr} | {byol - simclr:+.1f} |" in page
+
+    def list_trials(table: str) -> list[tuple[str, str, str, float, float]]:
+        top1 = read_column(table, "ours", "linear_imagenet.valid.top1")
+        found = []
+        for cell in top1:
+            if trial := re.fullmatch("tau_base(.+)-trust(.+)-weight_decay(.+)", cell):
+                tau, trust, decay = trial.groups()
+                (simclr,) = (one for one in top1 if re.fullmatch(f"simclr-.*trust{trust}-weight_decay{decay}", one))
+                found.append((trust, tau, decay, top1[cell], top1[simclr]))
+        return found
+
+    trials = sorted(list_trials("evening-search"), key=lambda trial: trial[3] + trial[4], reverse=True)
+    assert len(trials) == 8
+    assert "\n".join(f"| {' | '.join(map(str, trial))} |" for trial in trials) in page
+    ((*_, byol, simclr),) = list_trials("evening-search-best")
+    assert f"gave {byol} for BYOL and {simclr} for SimCLR" in page
+
+
+def test_the_published_encoders() -> None:
+    """Check that the page has every recorded linear probe, and that each is within a point of its published number."""
+    recorded = []
+    for file in (ResultsFile(RESULTS / "transfer.json.gz"), ResultsFile(RESULTS / "caltech101.json.gz")):
+        records = filter(None, map(file.record, file.keys()))
+        recorded += [f"{one.results['transfer.mean_per_class']:.2f}" for one in records if one.kind == "logistic"]
+    rows = re.findall(r"` \| [A-Z]\S+ \| ([\d.]+) \| ([\d.]*)", (CHECKOUT / "docs" / "benchmarks.md").read_text())
+    assert sorted(ours for ours, _ in rows) == sorted(recorded)
+    assert [abs(float(ours) - float(published)) < 1 for ours, published in rows if published] == [True] * 3
+    quoted = re.findall(r"the published ([\d.]+) \| \[([\d.]+)\]", (CHECKOUT / "README.md").read_text())
+    assert [(ours, published) for published, ours in quoted] == rows[:2]

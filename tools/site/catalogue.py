@@ -1,0 +1,75 @@
+"""Write docs/catalogue.md: the question, command, data and predicted cost of every table and figure."""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+
+from harness.config.expand import expand_table
+from harness.config.experiment import read_table, table_ids
+from harness.core.paths import project_root
+from harness.launch.cost import UNMEASURED_SLOWDOWN, MachineSpeeds
+from harness.launch.machines import read_machines
+from harness.launch.plan import make_plan, total_device_hours
+from harness.reporting.figures.papers import FIGURES
+from harness.tracking.records import RunsFolder
+
+INTRODUCTION = """\
+# Catalogue of tables
+
+<!-- `python -m tools.site.catalogue` writes this page, and `make docs` calls it. -->
+
+Each command runs what is missing and prints the table, by default at the small [profile](profiles.md) `laptop`, which
+needs no data. Add `PROFILE=imagenet` for the paper's scale. The numbers are those of the BYOL paper; `raft` stands for
+its follow-up RAFT (Shi et al. 2020), and other names for experiments that the papers mention only in passing or plot.
+Rows of other methods are [only quoted](protocol.md#what-is-only-quoted).
+
+The [data](data.md#public-datasets), seeds and hours are those at the paper's scale. **The hours are predictions**, by
+`harness plan NAME --profile imagenet --gpu h100`. Tables share many runs, so all of them together take only
+{total} H100-hours, and `SEEDS=1` saves more.
+
+## Tables
+
+| command | question | data | seeds | H100-hours |
+| --- | --- | --- | --- | --- |"""
+
+FIGURES_HEAD = """
+`make table6` (the augmentations) and `make table10` (the sizes of the datasets) train nothing. `make tables` makes
+everything, and `TABLES="5a 5b"` chooses.
+
+## Figures
+
+| command | shows | with runs of the tables |
+| --- | --- | --- |"""
+
+
+def compose_catalogue() -> str:
+    """Return the page. It does not depend on the runs, the GPU or the loader of the machine that writes it."""
+    speeds = MachineSpeeds(read_machines()["h100"])
+    all_runs = {}
+    rows = []
+    with tempfile.TemporaryDirectory() as empty:
+        for table in table_ids():
+            expansion = expand_table(table, "imagenet")
+            runs = make_plan([expansion], RunsFolder(Path(empty)), speeds).runs
+            all_runs.update({run.key: run for run in runs})
+            datasets = ", ".join(dict.fromkeys(run.dataset for run in runs))
+            hours = format_range(total_device_hours(runs))
+            question = read_table(table).question
+            rows.append(f"| `make table{table}` | {question} | {datasets} | {len(expansion.seeds)} | {hours} |")
+
+    lines = [INTRODUCTION.format(total=format_range(total_device_hours(all_runs.values()))), *rows, FIGURES_HEAD]
+    for name, figure in FIGURES.items():
+        lines.append(f"| `make figure{name}` | {figure.caption} | {', '.join(figure.cells)} |")
+    return "\n".join(lines) + "\n"
+
+
+def format_range(hours: float) -> str:
+    """Return the range that `harness plan` predicts, with two significant digits."""
+    low = float(f"{hours:.2g}")
+    high = float(f"{hours * UNMEASURED_SLOWDOWN:.2g}")
+    return f"{low:,g} to {high:,g}"
+
+
+if __name__ == "__main__":
+    (project_root() / "docs" / "catalogue.md").write_text(compose_catalogue(), encoding="utf-8")
