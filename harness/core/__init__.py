@@ -1,1 +1,1 @@
-"""Provide what all other packages use: errors, atomic writes, redaction, signals, and safe ways to read files."""
+"""Provide what all other packages use: errors, files, paths, leases, text, and safe ways to read foreign files."""

@@ -35,13 +35,15 @@ _OURS = {"harness", "__main__", *sys.stdlib_module_names}
 _NEVER_COPIED = {"torch", "torchvision", *_OURS}  # even if they are built from source
 
 
+# Reading
+
+
 def read_code(path: Path, display_name: str) -> bytes:
     """Return the code of a file, without executing anything; a copy that holds its modules is returned as it is."""
     try:
         code = read_file(path)
-        if not _unpack_modules(code) and not is_saved_copy(path) and (files := find_imported_files(code, path)):
-            modules = {name: _read_module(file) for name, file in files.items()}
-            code += _COMMENT + json.dumps(modules, sort_keys=True).encode() + b"\n"
+        if not _unpack_modules(code) and not is_saved_copy(path):
+            code += _pack_modules(find_imported_files(code, path))
     except OSError as error:
         raise ConfigError(f"{display_name}: cannot be read ({error.strerror})") from None
     except (ValueError, RecursionError) as error:
@@ -52,29 +54,24 @@ def read_code(path: Path, display_name: str) -> bytes:
     return code
 
 
-@cache
-def hash_code(code: bytes) -> str:
-    """Return the identity of some code and its modules, of which comments and formatting are no part."""
-    hashes = {name: _hash_module(text.encode()) for name, text in _unpack_modules(code).items()}
-    hashes[""] = _hash_module(code)
-    return hashlib.sha256(json.dumps(hashes, sort_keys=True).encode()).hexdigest()
-
-
-def _hash_module(source: bytes) -> str:
-    try:
-        return hash_syntax(source)
-    except (SyntaxError, ValueError, RecursionError):  # it is reported with its line when the module is used
-        return hashlib.sha256(source).hexdigest()
-
-
 def is_saved_copy(path: Path) -> bool:
     """Return whether a file belongs to a saved experiment, whose keys must not depend on what is installed here."""
     return path.parent.parent.name == "files" and bool(re.fullmatch("[0-9a-f]{16}", path.parent.name))
 
 
+def _pack_modules(files: Mapping[str, Path]) -> bytes:
+    """Return the comment that holds the text of these modules; nothing if there are none."""
+    if not files:
+        return b""
+    modules = {name: _read_module(file) for name, file in files.items()}
+    return _COMMENT + json.dumps(modules, sort_keys=True).encode() + b"\n"
+
+
 def _unpack_modules(code: bytes) -> dict[str, str]:
     """Return the text of each copied module, by a path such as mylab/__init__.py."""
-    return from_dict(dict[str, str], json.loads(code.partition(_COMMENT)[2].partition(b"\n")[0] or b"{}"))
+    _, _, rest = code.partition(_COMMENT)
+    packed, _, _ = rest.partition(b"\n")
+    return from_dict(dict[str, str], json.loads(packed)) if packed else {}
 
 
 def _read_module(file: Path) -> str:
@@ -89,16 +86,21 @@ def _read_module(file: Path) -> str:
 def find_imported_files(source: bytes, path: Path) -> dict[str, Path]:
     """Return the files that the file `path` imports, also through others, except those of installed packages."""
     importlib.invalidate_caches()
-    files, waiting, find_roots = dict[str, Path](), list(_list_imports(source, "")), cache(_find_roots)
+    find_roots = cache(_find_roots)
+    files: dict[str, Path] = {}
+    waiting = list(_list_imports(source, ""))
     while waiting:
         top, *rest = waiting.pop().split(".")
         for root in find_roots(top, path.resolve()):
-            for parts in (rest[:depth] for depth in range(len(rest) + 1)):
-                if file := _find_module_file(root.joinpath(*parts)):
-                    name = "/".join([top, *parts]) + ("/__init__.py" if file.stem == "__init__" else ".py")
-                    if name not in files:
-                        files[name] = file
-                        waiting += _list_imports(_read_module(file), name)
+            for depth in range(len(rest) + 1):  # importing a.b.c also executes a and a.b
+                file = _find_module_file(root.joinpath(*rest[:depth]))
+                if file is None:
+                    continue
+                ending = "/__init__.py" if file.stem == "__init__" else ".py"
+                name = "/".join([top, *rest[:depth]]) + ending
+                if name not in files:
+                    files[name] = file
+                    waiting += _list_imports(_read_module(file), name)
     return files
 
 
@@ -115,18 +117,27 @@ def _list_imports(source: str | bytes, file: str) -> tuple[str, ...]:
             names += [alias.name for alias in node.names]
         elif isinstance(node, ast.ImportFrom):
             package = file.split("/")[: -node.level] if node.level else []
-            names += [".".join(filter(None, [*package, node.module, alias.name])) for alias in node.names]
+            if node.module:
+                package.append(node.module)
+            names += [".".join([*package, alias.name]) for alias in node.names]
     return tuple(names)
 
 
 def _find_module_file(stem: Path) -> Path | None:
-    files = (Path(f"{stem}{ending}") for ending in ("/__init__.py", ".py", *EXTENSION_SUFFIXES))
-    return next(filter(Path.is_file, files), None)
+    for ending in ("/__init__.py", ".py", *EXTENSION_SUFFIXES):
+        file = Path(f"{stem}{ending}")
+        if file.is_file():
+            return file
+    return None
 
 
 def _find_spec(name: str) -> ModuleSpec | None:
     """Return where Python would find a top-level module now, whatever this process has imported before."""
-    return next(filter(None, (finder.find_spec(name, None) for finder in sys.meta_path)), None)
+    for finder in sys.meta_path:
+        spec = finder.find_spec(name, None)
+        if spec is not None:
+            return spec
+    return None
 
 
 def _find_roots(name: str, importer: Path | None = None) -> list[Path]:
@@ -136,7 +147,8 @@ def _find_roots(name: str, importer: Path | None = None) -> list[Path]:
     beside = [importer.parent / name] if importer else []
     if beside and _find_module_file(beside[0]) not in (None, importer):
         return beside
-    if (spec := _find_spec(name)) is None:
+    spec = _find_spec(name)
+    if spec is None:
         return beside
     roots = [Path(folder) for folder in spec.submodule_search_locations or ()]
     if spec.origin is None:  # folders without __init__.py
@@ -147,18 +159,26 @@ def _find_roots(name: str, importer: Path | None = None) -> list[Path]:
 
 
 def _is_installed(root: Path) -> bool:
-    in_python = root.parent == Path(ast.__file__).parent or {"site-packages", "dist-packages"} & set(root.parts)
-    return bool(in_python) or any(root.parent.glob("*.dist-info/RECORD"))
+    if root.parent == Path(ast.__file__).parent:  # it comes with Python
+        return True
+    if "site-packages" in root.parts or "dist-packages" in root.parts:
+        return True
+    return any(root.parent.glob("*.dist-info/RECORD"))
 
 
 def _top_names(files: Iterable[str]) -> set[str]:
     return {file.removesuffix(".py").partition("/")[0] for file in files}
 
 
+# Installed packages
+
+
 def list_packages(code: bytes) -> set[str]:
     """Return the top-level modules that code imports, and that have to be installed where it is executed."""
     modules = _unpack_modules(code)
-    names = [*_list_imports(code, ""), *(name for file, text in modules.items() for name in _list_imports(text, file))]
+    names = list(_list_imports(code, ""))
+    for file, text in modules.items():
+        names += _list_imports(text, file)
     return {name.partition(".")[0] for name in names} - _top_names(modules) - _OURS
 
 
@@ -170,8 +190,17 @@ def has_packages(code: bytes) -> bool:
 @cache
 def find_versions(modules: frozenset[str]) -> dict[str, str]:
     """Return the versions of the installed packages that provide these top-level modules."""
-    providers = metadata.packages_distributions() if modules else {}
-    return {name: metadata.version(name) for module in sorted(modules) for name in providers.get(module, ())}
+    if not modules:  # listing all packages is slow
+        return {}
+    providers = metadata.packages_distributions()
+    versions = {}
+    for module in sorted(modules):
+        for name in providers.get(module, ()):
+            versions[name] = metadata.version(name)
+    return versions
+
+
+# Executing
 
 
 def execute_code(code: bytes, path: Path, originals: Mapping[str, Path] | None = None) -> ModuleType:
@@ -180,7 +209,8 @@ def execute_code(code: bytes, path: Path, originals: Mapping[str, Path] | None =
     A module's `__file__` lies below `path`, as in a zip archive, unless it is among the `originals`.
     """
     importer = _Importer(code, path, originals or {})
-    sys.meta_path[:] = [importer, *(one for one in sys.meta_path if getattr(one, "package", "") != importer.package)]
+    other_finders = [finder for finder in sys.meta_path if getattr(finder, "package", "") != importer.package]
+    sys.meta_path[:] = [importer, *other_finders]
     _forget_package(importer.package)
     module = ModuleType(f"{importer.package}.__custom__")
     vars(module).update({"__package__": importer.package, IMPORTED_MODULES: importer.imported})
@@ -197,7 +227,8 @@ def execute_code(code: bytes, path: Path, originals: Mapping[str, Path] | None =
 @contextmanager
 def refuse_uncopied_imports(path: Path) -> Iterator[None]:
     """Raise CustomCodeError if editable source is imported by other means than a statement, since no key covers it."""
-    modules, folders = set(sys.modules), set(sys.path)
+    modules = set(sys.modules)
+    folders = set(sys.path)
     yield
     added = set(sys.path) - folders  # libraries put the code that they generate or fetch there
     for name in sorted(sys.modules.keys() - modules):
@@ -213,9 +244,25 @@ def _uncopied_error(path: Path, name: str) -> CustomCodeError:
     )
 
 
+@contextmanager
+def refuse_breakpoints() -> Iterator[None]:
+    """Let `breakpoint()` and `pdb.set_trace()` raise CustomCodeError, instead of waiting for input for ever."""
+    with patch("sys.breakpointhook", _refuse_breakpoint), patch("pdb.set_trace", _refuse_breakpoint):
+        yield
+
+
+def _refuse_breakpoint(*_arguments: object, **_options: object) -> None:
+    caller = traceback.extract_stack(limit=2)[0]
+    raise CustomCodeError(
+        f"{caller.filename}: line {caller.lineno} has a breakpoint, but the workers of Ray have no terminal",
+        "add --debug to run without Ray, or remove the breakpoint",
+    )
+
+
 def _forget_package(package: str) -> None:
-    for name in [name for name in sys.modules if name.partition(".")[0] == package]:
-        del sys.modules[name]
+    for name in list(sys.modules):
+        if name.partition(".")[0] == package:
+            del sys.modules[name]
 
 
 class _Importer(MetaPathFinder, Loader):
@@ -224,7 +271,9 @@ class _Importer(MetaPathFinder, Loader):
     def __init__(self, code: bytes, path: Path, originals: Mapping[str, Path]) -> None:
         self.package = f"custom_{hashlib.sha256(code).hexdigest()[:16]}"
         self.imported: dict[str, ModuleType] = {}
-        self._texts, self._path, self._originals = _unpack_modules(code), path, originals
+        self._texts = _unpack_modules(code)
+        self._path = path
+        self._originals = originals
         self._copied = _top_names(self._texts)
 
     def find_spec(self, name: str, path: Sequence[str] | None, target: ModuleType | None = None) -> ModuleSpec | None:
@@ -240,27 +289,57 @@ class _Importer(MetaPathFinder, Loader):
 
     def exec_module(self, module: ModuleType) -> None:
         assert module.__spec__ is not None, "`find_spec` has made it"
-        if (file := module.__spec__.loader_state) in self._texts:
+        file = module.__spec__.loader_state
+        if file in self._texts:
             self.imported[file] = module
             self.execute(self._texts[file], self._originals.get(file, self._path / file), module)
 
     def execute(self, source: str | bytes, path: Path, module: ModuleType) -> None:
-        """Execute source in a module, with its import statements turned to the copies."""
-        tree, module.__file__ = ast.parse(source, str(path)), str(path)
+        """Execute source in a module, with its import statements redirected to the copies."""
+        tree = ast.parse(source, str(path))
         for node in ast.walk(tree):
             if isinstance(node, ast.Import):
-                node.names = [turned for alias in node.names for turned in self._turn_import(alias)]
-            elif isinstance(node, ast.ImportFrom) and not node.level and str(node.module).split(".")[0] in self._copied:
+                node.names = self._redirect_imports(node.names)
+            elif isinstance(node, ast.ImportFrom) and not node.level and self._is_copied(str(node.module)):
                 node.module = f"{self.package}.{node.module}"
+        module.__file__ = str(path)
         is_imported = module.__spec__ is not None  # the named file inherits the postponed annotations of this one
         compiled = compile(ast.fix_missing_locations(tree), str(path), "exec", dont_inherit=is_imported)
         exec(compiled, vars(module))  # noqa: S102  # the user wants to execute this file
 
-    def _turn_import(self, alias: ast.alias) -> list[ast.alias]:
-        if (top := alias.name.partition(".")[0]) not in self._copied:
-            return [alias]
-        names = [alias.name] if alias.asname else [alias.name, top]  # `import a.b` loads a.b, and binds a
-        return [ast.alias(f"{self.package}.{name}", alias.asname or top) for name in names]
+    def _redirect_imports(self, aliases: list[ast.alias]) -> list[ast.alias]:
+        redirected = []
+        for alias in aliases:
+            if not self._is_copied(alias.name):
+                redirected.append(alias)
+            elif alias.asname:
+                redirected.append(ast.alias(f"{self.package}.{alias.name}", alias.asname))
+            else:  # `import a.b` loads a.b, and binds a
+                top = alias.name.partition(".")[0]
+                redirected.append(ast.alias(f"{self.package}.{alias.name}", top))
+                redirected.append(ast.alias(f"{self.package}.{top}", top))
+        return redirected
+
+    def _is_copied(self, module: str) -> bool:
+        return module.partition(".")[0] in self._copied
+
+
+# Hashing
+
+
+@cache
+def hash_code(code: bytes) -> str:
+    """Return the identity of some code and its modules, of which comments and formatting are no part."""
+    hashes = {name: _hash_module(text.encode()) for name, text in _unpack_modules(code).items()}
+    hashes[""] = _hash_module(code)
+    return hashlib.sha256(json.dumps(hashes, sort_keys=True).encode()).hexdigest()
+
+
+def _hash_module(source: bytes) -> str:
+    try:
+        return hash_syntax(source)
+    except (SyntaxError, ValueError, RecursionError):  # it is reported with its line when the module is used
+        return hashlib.sha256(source).hexdigest()
 
 
 def hash_syntax(source: str | bytes) -> str:
@@ -292,18 +371,3 @@ def _write_tree(node: ast.AST, words: list[str]) -> None:
             elif not is_docstring:
                 _write_tree(item, words)
     words.append(")")
-
-
-@contextmanager
-def refuse_breakpoints() -> Iterator[None]:
-    """Let `breakpoint()` and `pdb.set_trace()` raise CustomCodeError, instead of waiting for input for ever."""
-    with patch("sys.breakpointhook", _refuse), patch("pdb.set_trace", _refuse):
-        yield
-
-
-def _refuse(*_arguments: object, **_options: object) -> None:
-    caller = traceback.extract_stack(limit=2)[0]
-    raise CustomCodeError(
-        f"{caller.filename}: line {caller.lineno} has a breakpoint, but the workers of Ray have no terminal",
-        "add --debug to run without Ray, or remove the breakpoint",
-    )

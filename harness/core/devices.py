@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import functools
+import math
 import os
 import platform
 import re
@@ -22,11 +23,30 @@ from harness.core.errors import ConfigError, first_line
 
 ALIGNMENT_BYTES = 8  # a tensor of any dtype may start at a memory address that is a multiple of this number of bytes
 COMPILER_REMEDY = "install a C compiler and Python's headers on the machine with the GPU (Debian: gcc python3-dev)"
+DRIVER_VERSION_FILE = Path("/proc/driver/nvidia/version")
+# the oldest driver for each major version of CUDA, from NVIDIA's table of minor version compatibility
+OLDEST_DRIVER = {"12": 525, "13": 580}
+CUDA_12_COMMAND = "`HARNESS_TORCH=cuda12 make setup`"
 
 
 def is_accelerator(device: torch.device) -> bool:
     """Return whether the device is an accelerator with its own memory, rather than the CPU."""
     return device.type != "cpu"
+
+
+def device_name(device: torch.device) -> str:
+    """Return the product name of a GPU, or the type of any other device."""
+    return torch.cuda.get_device_name(device) if device.type == "cuda" else device.type
+
+
+def supports_bfloat16(device: torch.device) -> bool:
+    """Return whether the device computes in bfloat16 itself; emulating bfloat16 would be slower than float32."""
+    return device.type != "cuda" or torch.cuda.get_device_capability(device) >= (8, 0)
+
+
+def has_streams(device: torch.device) -> bool:
+    """Return whether the device can execute several streams of kernels concurrently."""
+    return device.type == "cuda"
 
 
 def require_gpu(device: str) -> None:
@@ -44,11 +64,38 @@ def explain_unusable_gpu() -> Iterator[None]:
     try:
         yield
     except (RuntimeError, AssertionError) as error:  # torch raises an AssertionError if it was built without CUDA
-        driver, build = read_driver_version(), torch.version.cuda
+        driver = read_driver_version()
+        build = torch.version.cuda
         versions = f"driver {driver or 'not found'}, torch {torch.__version__} for CUDA {build}"
         reason = first_line(error).partition(". ")[0]  # the further sentences are torch's own advice
         problem = f"{platform.node()}: torch cannot use the GPU ({versions}): {reason}"
         raise ConfigError(problem, suggest_gpu_remedy(driver, build)) from None
+
+
+def read_driver_version() -> str | None:
+    """Return the version of the NVIDIA driver; None if there is no driver, or if this process may not see the GPUs."""
+    if not DRIVER_VERSION_FILE.exists() or os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1"):
+        return None
+    version = re.search(r"\s(\d+\.\d+(\.\d+)?)\s", DRIVER_VERSION_FILE.read_text())
+    return version.group(1) if version else "unknown"
+
+
+def suggest_gpu_remedy(driver: str | None, build: str | None) -> str:
+    """Return what to do if torch, built for the CUDA version `build`, cannot compute on a GPU with this driver."""
+    if build is None:
+        return "`make setup` installs torch with CUDA"
+    needed = OLDEST_DRIVER.get(build.partition(".")[0])
+    if needed is None:
+        return f"install a driver for CUDA {build}"
+    update = f"install a driver for CUDA {build} ({needed} or later)"
+    if driver is None or driver == "unknown":
+        return update
+    installed = int(driver.partition(".")[0])
+    if installed < OLDEST_DRIVER["12"]:
+        return update
+    if installed < needed:
+        return f"run {CUDA_12_COMMAND}, which installs a torch for this driver, or {update}"
+    return f"check with `nvidia-smi` that the GPU works and is free; a V100 needs {CUDA_12_COMMAND}"
 
 
 def can_compile_kernels(device: torch.device) -> bool:
@@ -59,7 +106,9 @@ def can_compile_kernels(device: torch.device) -> bool:
 @functools.cache
 def compiler_warning(device: torch.device) -> str | None:
     """Return what this machine lacks to compile GPU kernels, and what to do; None if nothing, or without a GPU."""
-    missing = _find_missing_compiler() if device.type == "cuda" else None
+    if device.type != "cuda":
+        return None
+    missing = _find_missing_compiler()
     if missing is None:
         return None
     return f"not compiled, and slower: {platform.node()} lacks {missing}; {COMPILER_REMEDY}"
@@ -74,41 +123,26 @@ def _find_missing_compiler() -> str | None:
     return None
 
 
-def find_compile_error(device: torch.device) -> str | None:
-    """Compile a kernel for the device and run it; return the reason if this fails, and None otherwise."""
-    try:
-        torch.compile(torch.neg)(torch.ones(2, device=device))
-    except Exception as error:  # the compiler, Triton and torch raise different types of errors
-        return first_line(error)
-    return None
-
-
-def supports_bfloat16(device: torch.device) -> bool:
-    """Return whether the device computes in bfloat16 itself; emulating bfloat16 would be slower than float32."""
-    return device.type != "cuda" or torch.cuda.get_device_capability(device) >= (8, 0)
-
-
-def has_streams(device: torch.device) -> bool:
-    """Return whether the device can execute several streams of kernels concurrently."""
-    return device.type == "cuda"
-
-
 def copy_arrays_to_device(arrays: Mapping[str, NDArray[Any]], device: torch.device) -> dict[str, Tensor]:
     """Return arrays as tensors on a device, copied in a single transfer that does not block the host."""
     if device.type == "cpu":
         return {name: torch.from_numpy(array) for name, array in arrays.items()}
-    starts = np.cumsum(
-        [0, *(-(-array.nbytes // ALIGNMENT_BYTES) * ALIGNMENT_BYTES for array in arrays.values())]
-    ).tolist()
-    packed = allocate_host_tensor((starts[-1],), torch.uint8)
-    places = [(start, start + array.nbytes) for start, array in zip(starts, arrays.values(), strict=False)]
-    for (start, stop), array in zip(places, arrays.values(), strict=True):
-        packed.numpy()[start:stop] = np.ascontiguousarray(array).reshape(-1).view(np.uint8)
+    places = {}
+    size = 0
+    for name, array in arrays.items():
+        places[name] = slice(size, size + array.nbytes)
+        size += math.ceil(array.nbytes / ALIGNMENT_BYTES) * ALIGNMENT_BYTES
+
+    packed = allocate_host_tensor((size,), torch.uint8)
+    for name, array in arrays.items():
+        packed.numpy()[places[name]] = np.ascontiguousarray(array).reshape(-1).view(np.uint8)
     on_device = packed.to(device, non_blocking=True)
-    return {
-        name: on_device[start:stop].view(torch.from_numpy(array[:0]).dtype).view(array.shape)
-        for (name, array), (start, stop) in zip(arrays.items(), places, strict=True)
-    }
+
+    tensors = {}
+    for name, array in arrays.items():
+        dtype = torch.from_numpy(array[:0]).dtype
+        tensors[name] = on_device[places[name]].view(dtype).view(array.shape)
+    return tensors
 
 
 def allocate_host_tensor(shape: tuple[int, ...], dtype: torch.dtype) -> Tensor:
@@ -149,38 +183,3 @@ def wait_for_gpu() -> None:
 
 def _on_cuda() -> bool:
     return bool(torch.cuda.is_initialized())  # type: ignore[no-untyped-call]
-
-
-def device_name(device: torch.device) -> str:
-    """Return the product name of a GPU, or the type of any other device."""
-    return torch.cuda.get_device_name(device) if device.type == "cuda" else device.type
-
-
-DRIVER_VERSION_FILE = Path("/proc/driver/nvidia/version")
-# the oldest driver for each major version of CUDA, from NVIDIA's table of minor version compatibility
-OLDEST_DRIVER = {"12": 525, "13": 580}
-CUDA_12_COMMAND = "`HARNESS_TORCH=cuda12 make setup`"
-
-
-def read_driver_version() -> str | None:
-    """Return the version of the NVIDIA driver; None if there is no driver, or if this process may not see the GPUs."""
-    if not DRIVER_VERSION_FILE.exists() or os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1"):
-        return None
-    version = re.search(r"\s(\d+\.\d+(\.\d+)?)\s", DRIVER_VERSION_FILE.read_text())
-    return version.group(1) if version else "unknown"
-
-
-def suggest_gpu_remedy(driver: str | None, build: str | None) -> str:
-    """Return what to do if torch, built for the CUDA version `build`, cannot compute on a GPU with this driver."""
-    if build is None:
-        return "`make setup` installs torch with CUDA"
-    needed = OLDEST_DRIVER.get(build.partition(".")[0])
-    update = f"install a driver for CUDA {build}" + (f" ({needed} or later)" if needed else "")
-    if driver is None or driver == "unknown" or needed is None:
-        return update
-    installed = int(driver.partition(".")[0])
-    if installed < OLDEST_DRIVER["12"]:
-        return update
-    if installed < needed:
-        return f"run {CUDA_12_COMMAND}, which installs a torch for this driver, or {update}"
-    return f"check with `nvidia-smi` that the GPU works and is free; a V100 needs {CUDA_12_COMMAND}"

@@ -39,7 +39,8 @@ class DriverShutdown:
 
     def __init__(self) -> None:
         self._request_end: Callable[[], None] | None = None
-        self._signal, self._signal_time = 0, 0.0
+        self._signal = 0  # the number of the first signal
+        self._signal_time = 0.0
 
     def __enter__(self) -> DriverShutdown:
         self._previous_handlers = {number: signal.getsignal(number) for number in (*STOP_SIGNALS, signal.SIGALRM)}
@@ -79,7 +80,8 @@ class DriverShutdown:
             return
         if self._signal or self._request_end is None:
             raise StoppedBySignal(self._signal or number)
-        self._signal, self._signal_time = number, time.monotonic()
+        self._signal = number
+        self._signal_time = time.monotonic()
         signal.setitimer(signal.ITIMER_REAL, GRACE_SECONDS)
         self._request_end()
 

@@ -19,15 +19,33 @@ class UserError(Exception):
 
     def __init__(self, problem: str, remedy: str | None = None) -> None:
         super().__init__(problem, remedy)  # pickle needs these arguments to create the same error in another process
-        self.problem, self.remedy = problem, remedy
+        self.problem = problem
+        self.remedy = remedy
 
     def __str__(self) -> str:
         return self.problem if self.remedy is None else f"{self.problem}; {self.remedy}"
 
 
+class ConfigError(UserError):
+    """Raised if a command, a file in experiments/ or tables/, or a setting is invalid."""
+
+
+class CustomCodeError(ConfigError):
+    """Raised for a mistake in a user's code. Every attempt would repeat it, so the run is not retried."""
+
+
+class MethodRefusedError(CustomCodeError):
+    """Raised if a user's method fails the method check."""
+
+
+class DataError(UserError):
+    """Raised if a dataset is missing, damaged, or different from what the run expects."""
+
+
 def first_line(error: BaseException) -> str:
     """Return the first line of an error message; if the message is empty, return the type of the error."""
-    return (str(error).strip().splitlines() or [type(error).__name__])[0]
+    lines = str(error).strip().splitlines()
+    return lines[0] if lines else type(error).__name__
 
 
 def describe_error(error: BaseException) -> str:
@@ -42,24 +60,9 @@ def is_disk_full(error: BaseException) -> bool:
     return isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT)
 
 
-class ConfigError(UserError):
-    """Raised if a command, a file in experiments/ or tables/, or a setting is invalid."""
-
-
-class CustomCodeError(ConfigError):
-    """Raised for a mistake in a user's code. Every attempt would repeat it, so the run is not retried."""
-
-
 def classify_custom_error(error: BaseException) -> type[ConfigError]:
     """Return the type for an error that passed through a user's code; disk, GPU or network may be the real cause."""
     markers = (GLOO_ERROR_MARKER, "CUDA error", "cuDNN error", "NCCL", "can't allocate memory")
-    may_pass = isinstance(error, OSError | MemoryError) or any(marker in str(error) for marker in markers)
-    return ConfigError if may_pass else CustomCodeError
-
-
-class MethodRefusedError(CustomCodeError):
-    """Raised if a user's method fails the method check."""
-
-
-class DataError(UserError):
-    """Raised if a dataset is missing, damaged, or different from what the run expects."""
+    if isinstance(error, OSError | MemoryError) or any(marker in str(error) for marker in markers):
+        return ConfigError  # another attempt may succeed
+    return CustomCodeError

@@ -34,13 +34,34 @@ RETRY_PAUSES_S = (0.5, 1.0, 2.0, 4.0, 8.0)
 NO_PAUSES_S = 60.0
 CLIENT_CACHE_S = 65.0  # how long a host may remember that a name is missing; NFS's default (`acdirmax`) is 60 s
 CACHE_POLL_S = 0.25
+DAY_SECONDS = 86_400.0
 # These errors are answers of a storage that works. Network file systems report their failures by many other numbers.
 _ANSWERS = {
-    *(errno.ENOENT, errno.EEXIST, errno.ENOTDIR, errno.EISDIR, errno.ENOTEMPTY, errno.ELOOP, errno.ENAMETOOLONG),
-    *(errno.EACCES, errno.EPERM, errno.EROFS, errno.ENOSPC, errno.EDQUOT, errno.ENXIO),
-    *(errno.EINVAL, errno.EOVERFLOW, errno.EFBIG, errno.ENOMEM),  # a damaged file can state any position or size
+    # about names
+    errno.ENOENT,
+    errno.EEXIST,
+    errno.ENOTDIR,
+    errno.EISDIR,
+    errno.ENOTEMPTY,
+    errno.ELOOP,
+    errno.ENAMETOOLONG,
+    errno.ENXIO,
+    # about permissions and space
+    errno.EACCES,
+    errno.EPERM,
+    errno.EROFS,
+    errno.ENOSPC,
+    errno.EDQUOT,
+    # about positions and sizes, of which a damaged file can state any
+    errno.EINVAL,
+    errno.EOVERFLOW,
+    errno.EFBIG,
+    errno.ENOMEM,
 }
 _pauses = SimpleNamespace(allowed_from=0.0)  # on the monotonic clock
+
+
+# Reading
 
 
 def is_storage_failure(error: BaseException) -> bool:
@@ -53,15 +74,14 @@ def retry_read(read: Callable[[], Result], path: Path | str) -> Result:
 
     If the failure lasts, raise its OSError, even if `read` has turned it into an error that speaks of damage.
     """
-    pauses, unrelated = list(RETRY_PAUSES_S), sys.exception()
+    pauses = list(RETRY_PAUSES_S)
+    unrelated = sys.exception()  # Python links an error that the caller is handling to every new one
     while True:
         try:
             return read()
         except Exception as error:
-            cause: BaseException | None = error
-            while cause is not None and cause is not unrelated and not isinstance(cause, OSError):
-                cause = cause.__context__
-            if cause is unrelated or not isinstance(cause, OSError) or not is_storage_failure(cause):
+            cause = _find_os_error(error, unrelated)
+            if cause is None or not is_storage_failure(cause):
                 raise
             if not pauses:
                 _pauses.allowed_from = time.monotonic() + NO_PAUSES_S
@@ -69,6 +89,15 @@ def retry_read(read: Callable[[], Result], path: Path | str) -> Result:
         pause = pauses.pop(0)
         if time.monotonic() >= _pauses.allowed_from:
             time.sleep(pause)
+
+
+def _find_os_error(error: BaseException | None, unrelated: BaseException | None) -> OSError | None:
+    """Return the nearest OSError that has led to an error, but look no further back than to `unrelated`."""
+    while error is not None and error is not unrelated:
+        if isinstance(error, OSError):
+            return error
+        error = error.__context__
+    return None
 
 
 def read_file(path: Path) -> bytes:
@@ -132,23 +161,38 @@ def shared_path_exists(path: Path) -> bool:
     raise OSError(errno.ESTALE, os.strerror(errno.ESTALE), str(path))
 
 
+# Writing
+
+
 def make_folder(folder: Path) -> None:
     """Create a folder and its parents if necessary, even if another host has just created one that is hidden here."""
     try:
         folder.mkdir(parents=True, exist_ok=True)
     except FileExistsError as error:
-        if not (shared_path_exists(taken := Path(error.filename)) and taken.is_dir()):
+        taken = Path(error.filename)
+        if not (shared_path_exists(taken) and taken.is_dir()):
             raise
         make_folder(folder)
-
-
-DAY_SECONDS = 86_400.0
 
 
 def write_atomically(path: Path, content: bytes) -> None:
     """Write a file atomically but without fsync, because its content can be generated again after a crash."""
     with _open_replacement(path) as file:
         file.write(content)
+
+
+def write_durably(path: Path, write: Callable[[BinaryIO], object]) -> None:
+    """Write a file atomically by calling `write(file)`; fsync the file and its folder before returning."""
+    with _open_replacement(path) as file:
+        write(file)
+        file.flush()
+        os.fsync(file.fileno())
+    fsync_folder(path.parent)
+
+
+def write_json(path: Path, value: Any) -> None:
+    """Write a value to a JSON file atomically, and fsync the file."""
+    write_durably(path, lambda file: file.write(json.dumps(value, indent=1, sort_keys=True).encode()))
 
 
 def write_user_file(path: Path, content: bytes, remedy: str) -> None:
@@ -162,13 +206,31 @@ def write_user_file(path: Path, content: bytes, remedy: str) -> None:
         raise ConfigError(f"{path} cannot be written ({error.strerror})", remedy) from None
 
 
-def write_durably(path: Path, write: Callable[[BinaryIO], object]) -> None:
-    """Write a file atomically by calling `write(file)`; fsync the file and its folder before returning."""
-    with _open_replacement(path) as file:
-        write(file)
-        file.flush()
-        os.fsync(file.fileno())
-    fsync_folder(path.parent)
+def create_json_once(path: Path, value: Any) -> bool:
+    """Write a value to a new JSON file atomically and fsync it; if the file exists, change nothing and return False."""
+    temporary = temporary_path(path)
+    try:
+        write_json(temporary, value)
+        return link_once(temporary, path)
+    finally:
+        temporary.unlink(missing_ok=True)
+
+
+@contextmanager
+def _open_replacement(path: Path) -> Iterator[BinaryIO]:
+    """Open a temporary file in the folder of `path`, and rename it to `path` once it is complete."""
+    make_folder(path.parent)
+    temporary = temporary_path(path)
+    try:
+        with temporary.open("wb") as file:
+            yield file
+        temporary.replace(path)
+    except OSError as error:
+        if is_disk_full(error):  # the error of a write does not say which disk is full
+            error.filename = str(path)
+        raise
+    finally:
+        temporary.unlink(missing_ok=True)
 
 
 def fsync_folder(folder: Path) -> None:
@@ -178,21 +240,6 @@ def fsync_folder(folder: Path) -> None:
         os.fsync(descriptor)
     finally:
         os.close(descriptor)
-
-
-def write_json(path: Path, value: Any) -> None:
-    """Write a value to a JSON file atomically, and fsync the file."""
-    write_durably(path, lambda file: file.write(json.dumps(value, indent=1, sort_keys=True).encode()))
-
-
-def create_json_once(path: Path, value: Any) -> bool:
-    """Write a value to a new JSON file atomically and fsync it; if the file exists, change nothing and return False."""
-    temporary = temporary_path(path)
-    try:
-        write_json(temporary, value)
-        return link_once(temporary, path)
-    finally:
-        temporary.unlink(missing_ok=True)
 
 
 def link_once(file: Path, name: Path) -> bool:
@@ -218,10 +265,14 @@ def rename_once(prepared: Path, folder: Path) -> bool:
         if error.errno not in (errno.EEXIST, errno.ENOTEMPTY, errno.ENOENT):
             raise
         # if the first answer of an NFS server was lost, the repeated request finds that the folder was already renamed
-        with suppress(FileNotFoundError):
+        try:
             return folder.stat().st_ino == inode
-        return False
+        except FileNotFoundError:
+            return False
     return True
+
+
+# Temporary files, and the processes that own them
 
 
 def temporary_path(path: Path) -> Path:
@@ -238,27 +289,13 @@ def stale_temporary_files(folder: Path) -> Iterator[Path]:
         name, _, pid = path.name.rpartition(".")
         if not pid.isdigit():
             continue
-        here = name.endswith(f".{pid_namespace_id()}")
-        with suppress(FileNotFoundError):  # raised if the writer of the temporary file has just renamed it
-            if not process_exists(int(pid)) if here else time.time() - path.stat().st_mtime > DAY_SECONDS:
+        if name.endswith(f".{pid_namespace_id()}"):
+            if not process_exists(int(pid)):
                 yield path
-
-
-@contextmanager
-def _open_replacement(path: Path) -> Iterator[BinaryIO]:
-    """Open a temporary file in the folder of `path`, and rename it to `path` once it is complete."""
-    make_folder(path.parent)
-    temporary = temporary_path(path)
-    try:
-        with temporary.open("wb") as file:
-            yield file
-        temporary.replace(path)
-    except OSError as error:
-        if is_disk_full(error):  # the error of a write does not say which disk is full
-            error.filename = str(path)
-        raise
-    finally:
-        temporary.unlink(missing_ok=True)
+            continue
+        with suppress(FileNotFoundError):  # raised if the writer of the temporary file has just renamed it
+            if time.time() - path.stat().st_mtime > DAY_SECONDS:
+                yield path
 
 
 @cache
@@ -278,9 +315,9 @@ def pid_namespace_id() -> str:
 def process_exists(pid: int) -> bool:
     """Return whether a process runs on this machine, even if /proc hides it because it belongs to another user."""
     try:
-        # PermissionError means that the process exists, but belongs to another user
-        with suppress(PermissionError):
-            os.kill(pid, 0)  # signal 0 only checks whether the process exists
+        os.kill(pid, 0)  # signal 0 only checks whether the process exists
     except ProcessLookupError:
         return False
+    except PermissionError:  # it exists, but belongs to another user
+        return True
     return True

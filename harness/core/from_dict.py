@@ -51,25 +51,45 @@ def unknown_name_message(name: object, known: Iterable[object], what: str = "key
     """
     names = [str(known_name) for known_name in known]
     near = difflib.get_close_matches(str(name), [*names, *also], n=1)
-    hint = f"did you mean '{near[0]}'?" if near else f"known: {', '.join(names) or 'none'}"
-    return f"unknown {what} '{name}'; {hint}"
+    if near:
+        return f"unknown {what} '{name}'; did you mean '{near[0]}'?"
+    return f"unknown {what} '{name}'; known: {', '.join(names) or 'none'}"
 
 
 @functools.cache
-def _hints(cls: type) -> dict[str, Any]:
-    return get_type_hints(cls)
+def _converter(hint: Any) -> _Convert:
+    """Return the function that converts values to a type.
+
+    There is one function for each type, because inspecting types is slow, and all tables have a million settings.
+    """
+    if hint is Any:
+        return _convert_anything
+    if is_dataclass(hint):
+        return functools.partial(_convert_dataclass, hint)
+    generics = {
+        Literal: _convert_literal,
+        tuple: _convert_tuple,
+        dict: _convert_mapping,
+        Union: _convert_union,
+        types.UnionType: _convert_union,
+    }
+    if get_origin(hint) in generics:
+        return functools.partial(generics[get_origin(hint)], get_args(hint))
+    return functools.partial(_convert_scalar, hint)
 
 
 @functools.cache
 def _field_converters(cls: type) -> dict[str, tuple[_Convert, bool]]:
     """Return how every field of a dataclass is converted, and whether the field may be left out."""
-    optional = {
-        field.name for field in fields(cls) if field.default is not MISSING or field.default_factory is not MISSING
-    }
-    return {field.name: (_converter(_hints(cls)[field.name]), field.name in optional) for field in fields(cls)}
+    hints = get_type_hints(cls)
+    converters = {}
+    for field in fields(cls):
+        is_optional = field.default is not MISSING or field.default_factory is not MISSING
+        converters[field.name] = _converter(hints[field.name]), is_optional
+    return converters
 
 
-def _dataclass(cls: Any, data: object, key: str) -> Any:
+def _convert_dataclass(cls: Any, data: object, key: str) -> Any:
     if not isinstance(data, Mapping):
         raise StructureError(key, f"must be a mapping, not {_describe_value(data)}")
     declared = _field_converters(cls)
@@ -86,7 +106,7 @@ def _dataclass(cls: Any, data: object, key: str) -> Any:
     return cls(**values)
 
 
-def _tuple(of: tuple[Any, ...], data: object, key: str) -> tuple[Any, ...]:
+def _convert_tuple(of: tuple[Any, ...], data: object, key: str) -> tuple[Any, ...]:
     if not isinstance(data, list | tuple):
         raise StructureError(key, f"must be a list, not {_describe_value(data)}")
     if of[-1] is Ellipsis:
@@ -94,17 +114,17 @@ def _tuple(of: tuple[Any, ...], data: object, key: str) -> tuple[Any, ...]:
         return tuple(convert(item, f"{key}[{i}]") for i, item in enumerate(data))
     if len(of) != len(data):
         raise StructureError(key, f"must have {len(of)} values, not {len(data)}")
-    return tuple(_converter(hint)(item, f"{key}[{i}]") for i, (hint, item) in enumerate(zip(of, data, strict=True)))
+    return tuple(_converter(of[i])(item, f"{key}[{i}]") for i, item in enumerate(data))
 
 
-def _mapping(of: tuple[Any, ...], data: object, key: str) -> dict[Any, Any]:
+def _convert_mapping(of: tuple[Any, ...], data: object, key: str) -> dict[Any, Any]:
     if not isinstance(data, Mapping):
         raise StructureError(key, f"must be a mapping, not {_describe_value(data)}")
-    of_key, of_value = map(_converter, of)
-    return {of_key(k, key): of_value(v, f"{key}.{k}") for k, v in data.items()}
+    convert_name, convert_value = map(_converter, of)
+    return {convert_name(name, key): convert_value(value, f"{key}.{name}") for name, value in data.items()}
 
 
-def _union(options: tuple[Any, ...], data: object, key: str) -> Any:
+def _convert_union(options: tuple[Any, ...], data: object, key: str) -> Any:
     if data is None and type(None) in options:
         return None
     rest = [option for option in options if option is not type(None)]
@@ -115,37 +135,21 @@ def _union(options: tuple[Any, ...], data: object, key: str) -> Any:
             return _converter(option)(data, key)
         except StructureError:
             continue
-    raise StructureError(
-        key, f"{_describe_value(data)} is none of {', '.join(getattr(o, '__name__', str(o)) for o in rest)}"
-    )
+    names = [getattr(option, "__name__", str(option)) for option in rest]
+    raise StructureError(key, f"{_describe_value(data)} is none of {', '.join(names)}")
 
 
-def _literal(options: tuple[Any, ...], data: object, key: str) -> object:
+def _convert_literal(options: tuple[Any, ...], data: object, key: str) -> object:
     if data not in options or isinstance(data, bool):
         raise StructureError(key, f"must be one of {', '.join(map(str, options))}, not {_describe_value(data)}")
     return data
 
 
-@functools.cache
-def _converter(hint: Any) -> _Convert:
-    """Return the function that converts values to a type.
-
-    There is one function for each type, because inspecting types is slow, and all tables have a million settings.
-    """
-    if hint is Any:
-        return _anything
-    if is_dataclass(hint):
-        return functools.partial(_dataclass, hint)
-    by_origin = {Literal: _literal, tuple: _tuple, dict: _mapping, Union: _union, types.UnionType: _union}
-    generic = by_origin.get(get_origin(hint))
-    return functools.partial(generic, get_args(hint)) if generic else functools.partial(_scalar, hint)
-
-
-def _anything(data: object, _key: str) -> Any:
+def _convert_anything(data: object, _key: str) -> Any:
     return data
 
 
-def _scalar(hint: Any, data: object, key: str) -> Any:
+def _convert_scalar(hint: Any, data: object, key: str) -> Any:
     if type(data) is hint:
         return data
     if hint is float:
@@ -164,20 +168,26 @@ def _scalar(hint: Any, data: object, key: str) -> Any:
 
 def _number_hint(data: object) -> str:
     """Explain how to write a number that YAML 1.1 reads as text, such as 1.0e-6 instead of 1e-6."""
+    if not isinstance(data, str):
+        return ""
     try:
-        number = float(data) if isinstance(data, str) else math.nan
+        number = float(data)
     except ValueError:
         return ""
     if not math.isfinite(number):
         return ""
     written = str(int(number)) if number.is_integer() and abs(number) < 1e15 else format_yaml_number(number)
-    return f"; YAML reads {data} as text here, write {written}{' without quotes' if written == data else ''}"
+    if written == data:
+        written += " without quotes"
+    return f"; YAML reads {data} as text here, write {written}"
 
 
 def format_yaml_number(number: float) -> str:
     """Format a finite float so that YAML 1.1 reads it as the same number."""
-    mantissa, e, exponent = repr(number).partition("e")
-    return f"{mantissa}.0e{exponent}" if e and "." not in mantissa else mantissa + e + exponent
+    mantissa, _, exponent = repr(number).partition("e")
+    if exponent and "." not in mantissa:
+        return f"{mantissa}.0e{exponent}"
+    return repr(number)
 
 
 def _describe_value(data: object) -> str:

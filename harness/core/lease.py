@@ -40,6 +40,7 @@ LEASE_TIMEOUT_SECONDS = 30.0
 # the largest expected difference in seconds between the clocks of two machines
 MAX_CLOCK_SKEW_SECONDS = 300.0
 LOCK_POLL_SECONDS = 0.2
+IN_USE_FOLDER = "in-use"  # in .venv; tools/setup.sh installs nothing while a lease in it is being renewed
 
 
 @dataclass(frozen=True)
@@ -82,7 +83,9 @@ class LeaseOwner:
 def _process_start_time(pid: int) -> str:
     """Return the start time of a process in the kernel's time units; empty if the kernel does not show the process."""
     try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[19]
+        # the name of the program, in parentheses, may contain spaces; the start time is the 20th field after it
+        fields = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+        return fields[19]
     except (OSError, IndexError):
         return ""
 
@@ -97,17 +100,17 @@ class Heartbeat:
 
     def __init__(self, folder: Path) -> None:
         self._path = folder / LEASE_FILE
-        self._over = threading.Event()
+        self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._beat, name="heartbeat", daemon=True)
         self._thread.start()
 
     def stop(self) -> None:
-        self._over.set()
+        self._stopped.set()
         self._thread.join()
         self._path.unlink(missing_ok=True)
 
     def _beat(self) -> None:
-        while not self._over.wait(HEARTBEAT_SECONDS):
+        while not self._stopped.wait(HEARTBEAT_SECONDS):
             with suppress(OSError):  # shared storage fails now and then; the lease expires only after several failures
                 os.utime(self._path)
 
@@ -130,25 +133,29 @@ def is_abandoned(folder: Path) -> bool:
     A process of this machine counts as dead when it has ended. A process of any machine counts as dead if repeated
     calls of this function see no renewal of its lease for LEASE_TIMEOUT_SECONDS.
     """
-    beat, now = last_heartbeat_ns(folder), time.monotonic()
+    beat = last_heartbeat_ns(folder)
     if beat is None:
         return True
-    if folder not in _renewals or _renewals[folder][0] != beat:
+    now = time.monotonic()
+    known_beat, first_seen = _renewals.get(folder, (None, now))
+    if beat != known_beat:
+        first_seen = now
         _renewals[folder] = beat, now
-    owner = read_lease(folder)
-    return (owner is not None and owner.is_dead) or now - _renewals[folder][1] >= LEASE_TIMEOUT_SECONDS
+    return _owner_is_dead(folder) or now - first_seen >= LEASE_TIMEOUT_SECONDS
 
 
 def find_abandoned(folders: Iterable[Path]) -> set[Path]:
     """Return the folders in which no process works, after waiting until the leases of all other folders are renewed."""
-    unknown, dead = set(folders), set[Path]()
-    first = {folder: last_heartbeat_ns(folder) for folder in unknown}
+    unknown = set(folders)
+    first_beats = {folder: last_heartbeat_ns(folder) for folder in unknown}
+    abandoned: set[Path] = set()
     while unknown:
-        dead |= {folder for folder in unknown if is_abandoned(folder)}
-        unknown -= dead | {folder for folder in unknown if last_heartbeat_ns(folder) != first[folder]}
+        abandoned |= {folder for folder in unknown if is_abandoned(folder)}
+        renewed = {folder for folder in unknown if last_heartbeat_ns(folder) != first_beats[folder]}
+        unknown -= abandoned | renewed
         if unknown:
             time.sleep(HEARTBEAT_SECONDS / 10)
-    return dead
+    return abandoned
 
 
 def seems_abandoned(folder: Path) -> bool:
@@ -160,6 +167,10 @@ def seems_abandoned(folder: Path) -> bool:
     beat = last_heartbeat_ns(folder)
     if beat is None or time.time() - beat / 1e9 > LEASE_TIMEOUT_SECONDS + MAX_CLOCK_SKEW_SECONDS:
         return True
+    return _owner_is_dead(folder)
+
+
+def _owner_is_dead(folder: Path) -> bool:
     owner = read_lease(folder)
     return owner is not None and owner.is_dead
 
@@ -214,7 +225,8 @@ def hold_lease(lock: Path, while_busy: Callable[[], object] = lambda: None) -> I
 def _has_living_holder(lock: Path, first_beats: dict[Path, int | None]) -> bool:
     """Return whether a lock's holder runs on this machine or was seen to renew its lease; remove a dead holder."""
     for holder in list_folder(lock):
-        owner, beat = read_lease(holder), last_heartbeat_ns(holder)
+        owner = read_lease(holder)
+        beat = last_heartbeat_ns(holder)
         if owner is not None and owner.space == pid_namespace_id() and not owner.is_dead:
             return True  # even if it is suspended
         if is_abandoned(holder):
@@ -228,14 +240,11 @@ def _has_living_holder(lock: Path, first_beats: dict[Path, int | None]) -> bool:
     return False
 
 
-IN_USE_FOLDER = "in-use"  # in .venv; tools/setup.sh installs nothing while a lease in it is being renewed
-
-
 @contextmanager
 def hold_packages() -> Iterator[None]:
-    """Hold a lease in the environment, if `make setup` has made it, until the `with` block ends."""
+    """Tell `make setup` by a lease that a command uses the installed packages, so that it does not replace them."""
     with ExitStack() as stack:
-        if Path(sys.prefix, "ready").exists():
+        if Path(sys.prefix, "ready").exists():  # `make setup` has made this environment
             with suppress(OSError):  # the environment may be another user's
                 Path(sys.prefix, IN_USE_FOLDER).mkdir(exist_ok=True)
                 folder = Path(tempfile.mkdtemp(dir=Path(sys.prefix, IN_USE_FOLDER)))

@@ -26,6 +26,11 @@ from harness.core.errors import ConfigError
 from harness.core.files import write_durably
 
 PACKAGE_FOLDER = Path(__file__).resolve().parents[1]
+HOME_NAME = ".harness"
+STAMP_FILE = ".trusted"  # in a home; it is empty
+PROOF_FILE = ".trusted-proof"  # beside it; it states the inode and the ctime of the stamp
+SAFE_PATH_VARIABLE = "PYTHONSAFEPATH"  # has the effect of `python -P` on a process and all processes that it starts
+LIBRARY_PATH_VARIABLE = "LD_LIBRARY_PATH"
 # within `postpone_home`, the folders that had no home when it was first looked for
 _WITHOUT_HOME: ContextVar[set[Path] | None] = ContextVar("without_home", default=None)
 _DEFINITIONS: list[Path] = []  # the folders of `use_definitions`
@@ -37,10 +42,13 @@ def project_root() -> Path:
     If the command does not run in a checkout, this is the checkout from which `harness` is imported, or the installed
     package, which contains copies of the two folders.
     """
-    root = _current_checkout() or next(filter(_is_checkout, (PACKAGE_FOLDER, PACKAGE_FOLDER.parent)), None)
-    if root is None:
-        raise ConfigError(f"{PACKAGE_FOLDER} has no experiments/ folder; run in a checkout or set HARNESS_ROOT to one")
-    return root
+    checkout = _current_checkout()
+    if checkout is not None:
+        return checkout
+    for folder in (PACKAGE_FOLDER, PACKAGE_FOLDER.parent):
+        if _is_checkout(folder):
+            return folder
+    raise ConfigError(f"{PACKAGE_FOLDER} has no experiments/ folder; run in a checkout or set HARNESS_ROOT to one")
 
 
 def definitions_root() -> Path:
@@ -68,21 +76,24 @@ def default_home() -> Path:
 
     Outside the user's own checkout, a missing home is created at once, because only now it is known to hold nothing.
     """
-    root, postponed = output_root(), _WITHOUT_HOME.get()
-    if postponed is not None and not os.path.lexists(root / HOME_NAME):
+    root = output_root()
+    home = root / HOME_NAME
+    postponed = _WITHOUT_HOME.get()
+    if postponed is not None and not os.path.lexists(home):
         postponed.add(root)
     elif not _is_own_checkout(root):
-        if postponed and root in postponed and is_owned(root / HOME_NAME):
+        if postponed and root in postponed and is_owned(home):  # this command has created it meanwhile
             postponed.remove(root)
             record_trust(root)
-        _require_trust(root, root / HOME_NAME, "HARNESS_HOME")
-    return (root / HOME_NAME).resolve()
+        _require_trust(root, home, "HARNESS_HOME")
+    return home.resolve()
 
 
 @contextmanager
 def postpone_home() -> Iterator[None]:
     """Let a command that only looks create no home; one that it needs after all, as for an import, is trusted then."""
-    token = _WITHOUT_HOME.set(postponed := set[Path]())
+    postponed: set[Path] = set()
+    token = _WITHOUT_HOME.set(postponed)
     try:
         yield
     finally:
@@ -93,45 +104,21 @@ def postpone_home() -> Iterator[None]:
             _WITHOUT_HOME.reset(token)
 
 
-def trust_output_root() -> Path:
-    """Accept the checkout and the home that commands find from the working directory, and return their folder."""
-    root, remedy = (
-        _find_checkout() or Path.cwd().resolve(),
-        "name it with HARNESS_HOME, and a checkout with HARNESS_ROOT",
-    )
-    home = root / HOME_NAME
-    try:
-        if home.exists() and not is_owned(home):
-            raise ConfigError(f"{home} belongs to another user", remedy)
-        record_trust(root)
-    except OSError as error:
-        raise ConfigError(f"{home} cannot be written ({error.strerror})", remedy) from None
-    return root
+def nearest_existing_path(path: Path) -> Path:
+    """Return an absolute path if it exists, and otherwise the nearest path above it that does."""
+    while not os.path.exists(path) and path != path.parent:
+        path = path.parent
+    return path
 
 
-def _require_trust(root: Path, used: Path, variable: str) -> None:
-    """Raise ConfigError unless `root` is trusted or has nothing to distrust; `used` is its checkout or its home."""
-    choose = f"set {variable} to the folder that you want"
-    try:
-        is_new = not _is_checkout(root) and has_unused_home(root)  # asked first: another command may be filling it
-        if is_trusted(root):
-            return
-    except OSError as error:
-        raise ConfigError(f"{root / HOME_NAME} cannot be read ({error.strerror})", f"try again, or {choose}") from None
-    if not is_new:
-        remedy = f"if you trust it, run `harness config trust` once, or else {choose}"
-        raise ConfigError(f"{used} can contain code, and is not known to be yours", remedy)
-    with suppress(OSError):  # a plan must also work in a folder that the user may only read
-        record_trust(root)
+def display_path(path: Path) -> str:
+    """Return a path as a person would type it: relative if it lies below the working directory."""
+    return _relative_path(path, os.getcwd())
 
 
-def _is_own_checkout(folder: Path) -> bool:
-    """Return whether the user has named a folder, or executes its code anyway: imported, or installed from there."""
-    named = os.environ.get("HARNESS_ROOT")
-    if folder in (PACKAGE_FOLDER, PACKAGE_FOLDER.parent) or (named and folder == Path(named).resolve()):
-        return True
-    origins = PACKAGE_FOLDER.parent.glob("byol_table_harness-*.dist-info/direct_url.json")  # written by pip
-    return any(json.loads(file.read_bytes())["url"] == folder.as_uri() for file in origins) and is_owned(folder)
+@cache
+def _relative_path(path: Path, folder: str) -> str:
+    return str(path.relative_to(folder) if path.is_relative_to(folder) else path)
 
 
 def _current_checkout() -> Path | None:
@@ -154,40 +141,31 @@ def _find_checkout() -> Path | None:
             raise ConfigError(f"HARNESS_ROOT={named} contains no experiments/recipes; set it to a checkout")
         return root
     here = Path.cwd().resolve()
-    return next((folder for folder in (here, *here.parents) if _is_checkout(folder)), None)
+    for folder in (here, *here.parents):
+        if _is_checkout(folder):
+            return folder
+    return None
 
 
 def _is_checkout(folder: Path) -> bool:
     return (folder / "experiments" / "recipes").is_dir()
 
 
-def nearest_existing_path(path: Path) -> Path:
-    """Return an absolute path if it exists, and otherwise the nearest path above it that does."""
-    return next(candidate for candidate in (path, *path.parents) if os.path.exists(candidate))
+# Trust
 
 
-def display_path(path: Path) -> str:
-    """Return a path as a person would type it: relative if it lies below the working directory."""
-    return _relative_path(path, os.getcwd())
-
-
-@cache
-def _relative_path(path: Path, folder: str) -> str:
-    return str(path.relative_to(folder) if path.is_relative_to(folder) else path)
-
-
-HOME_NAME = ".harness"
-STAMP_FILE, PROOF_FILE = ".trusted", ".trusted-proof"
-
-
-def is_trusted(folder: Path) -> bool:
-    """Return whether `record_trust` was called for this very folder, and not for one of which it is a copy."""
-    home = folder / HOME_NAME
-    if not ((home / STAMP_FILE).is_file() and (home / PROOF_FILE).is_file() and is_owned(home)):
-        return False
-    expected = _describe_stamp(folder)
-    with (home / PROOF_FILE).open("rb") as proof:
-        return proof.read(len(expected) + 1) == expected
+def trust_output_root() -> Path:
+    """Accept the checkout and the home that commands find from the working directory, and return their folder."""
+    root = _find_checkout() or Path.cwd().resolve()
+    home = root / HOME_NAME
+    remedy = "name it with HARNESS_HOME, and a checkout with HARNESS_ROOT"
+    try:
+        if home.exists() and not is_owned(home):
+            raise ConfigError(f"{home} belongs to another user", remedy)
+        record_trust(root)
+    except OSError as error:
+        raise ConfigError(f"{home} cannot be written ({error.strerror})", remedy) from None
+    return root
 
 
 def record_trust(folder: Path) -> None:
@@ -199,7 +177,51 @@ def record_trust(folder: Path) -> None:
     write_durably(home / PROOF_FILE, lambda file: file.write(_describe_stamp(folder)))
 
 
-def has_unused_home(folder: Path) -> bool:
+def is_owned(path: Path) -> bool:
+    """Return whether a path belongs to this user, or to root, as a container's volumes do."""
+    return path.stat().st_uid in (os.geteuid(), 0)
+
+
+def _require_trust(root: Path, used: Path, variable: str) -> None:
+    """Raise ConfigError unless `root` is trusted or has nothing to distrust; `used` is its checkout or its home."""
+    choose = f"set {variable} to the folder that you want"
+    try:
+        is_new = not _is_checkout(root) and _has_unused_home(root)  # asked first: another command may be filling it
+        if _is_trusted(root):
+            return
+    except OSError as error:
+        raise ConfigError(f"{root / HOME_NAME} cannot be read ({error.strerror})", f"try again, or {choose}") from None
+    if not is_new:
+        remedy = f"if you trust it, run `harness config trust` once, or else {choose}"
+        raise ConfigError(f"{used} can contain code, and is not known to be yours", remedy)
+    with suppress(OSError):  # a plan must also work in a folder that the user may only read
+        record_trust(root)
+
+
+def _is_own_checkout(folder: Path) -> bool:
+    """Return whether the user has named a folder, or executes its code anyway: imported, or installed from there."""
+    if folder in (PACKAGE_FOLDER, PACKAGE_FOLDER.parent):
+        return True
+    named = os.environ.get("HARNESS_ROOT")
+    if named and folder == Path(named).resolve():
+        return True
+    for origin in PACKAGE_FOLDER.parent.glob("byol_table_harness-*.dist-info/direct_url.json"):  # written by pip
+        if json.loads(origin.read_bytes())["url"] == folder.as_uri():
+            return is_owned(folder)
+    return False
+
+
+def _is_trusted(folder: Path) -> bool:
+    """Return whether `record_trust` was called for this very folder, and not for one of which it is a copy."""
+    home = folder / HOME_NAME
+    if not ((home / STAMP_FILE).is_file() and (home / PROOF_FILE).is_file() and is_owned(home)):
+        return False
+    expected = _describe_stamp(folder)
+    with (home / PROOF_FILE).open("rb") as proof:
+        return proof.read(len(expected) + 1) == expected
+
+
+def _has_unused_home(folder: Path) -> bool:
     """Return whether the folder has no home, or one of this user with at most the files of `record_trust`."""
     home = folder / HOME_NAME
     if not os.path.lexists(home):
@@ -208,19 +230,13 @@ def has_unused_home(folder: Path) -> bool:
     return not home.is_symlink() and is_owned(home) and all(STAMP_FILE in name for name in os.listdir(home))
 
 
-def is_owned(path: Path) -> bool:
-    """Return whether a path belongs to this user, or to root, as a container's volumes do."""
-    return path.stat().st_uid in (os.geteuid(), 0)
-
-
 def _describe_stamp(folder: Path) -> bytes:
     stamp = (folder / HOME_NAME / STAMP_FILE).lstat()
     # without the folder's own inode, a link to a trusted home would make any checkout trusted
     return f"{folder.stat().st_ino} {stamp.st_ino} {stamp.st_ctime_ns}\n".encode()
 
 
-SAFE_PATH_VARIABLE = "PYTHONSAFEPATH"  # has the effect of `python -P` on a process and all processes that it starts
-LIBRARY_PATH_VARIABLE = "LD_LIBRARY_PATH"
+# The working folder
 
 
 def runs_from_working_folder() -> bool:
@@ -229,7 +245,7 @@ def runs_from_working_folder() -> bool:
     Such a folder is being executed already, and other processes need it to import the same code as this one.
     """
     root = str(PACKAGE_FOLDER.parent)
-    return os.path.samefile(os.curdir, root) and not {"", root}.isdisjoint(sys.path)
+    return os.path.samefile(os.curdir, root) and ("" in sys.path or root in sys.path)
 
 
 @contextmanager

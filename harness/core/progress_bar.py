@@ -21,7 +21,8 @@ class ProgressBar:
     """
 
     def __init__(self, title: str, say: Callable[[str], None], console: Console | None = None) -> None:
-        self._title, self._say = title, say
+        self._title = title
+        self._say = say
         self._console = console or Console()
         self._started = self._last_shown = time.monotonic()
         speed = TextColumn("{task.fields[speed]:.0f} images/s")
@@ -40,10 +41,8 @@ class ProgressBar:
         if done == 1:
             self._started = time.monotonic()
         now = time.monotonic()
-        if (
-            now - self._last_shown < (REDRAW_INTERVAL_S if self._console.is_terminal else LINE_INTERVAL_S)
-            and done != total
-        ):
+        interval_s = REDRAW_INTERVAL_S if self._console.is_terminal else LINE_INTERVAL_S
+        if now - self._last_shown < interval_s and done != total:
             return
         self._last_shown = now
         speed = done / max(now - self._started, 1e-9)

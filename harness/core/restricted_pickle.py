@@ -44,9 +44,10 @@ class StandInUnpickler(pickle.Unpickler):
         self.stand_ins = dict(stand_ins)
 
     def find_class(self, module: str, name: str) -> Any:
-        if f"{module}.{name}" not in self.stand_ins:
-            raise ForbiddenPickleError(f"asks for {module}.{name}")
-        return self.stand_ins[f"{module}.{name}"]
+        dotted = f"{module}.{name}"
+        if dotted not in self.stand_ins:
+            raise ForbiddenPickleError(f"asks for {dotted}")
+        return self.stand_ins[dotted]
 
     def load(self) -> Any:
         try:

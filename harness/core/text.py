@@ -8,6 +8,12 @@ from collections.abc import Callable, Iterable
 from contextlib import suppress
 
 Say = Callable[[str], None]  # gets each line of progress
+_HIDDEN = "***"
+_ADDRESS = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://\S+")
+_USER = re.compile(r"(?<=://)(?!/)\S*@")  # match up to the last @, because a password may contain an @ too
+_QUERY = re.compile(r"\?\S*")
+# Control characters, line separators, and marks that reorder the text around them. Tabs are harmless.
+_CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 
 
 def print_notice(line: str) -> None:
@@ -17,20 +23,18 @@ def print_notice(line: str) -> None:
 
 
 def print_line(line: str) -> None:
+    """Print a line of a result, or of progress, to stdout."""
     print(escape_controls(line), flush=True)
-
-
-_HIDDEN = "***"
-_ADDRESS = re.compile(r"[A-Za-z][A-Za-z0-9+.-]*://\S+")
-_USER = re.compile(r"(?<=://)(?!/)\S*@")  # match up to the last @, because a password may contain an @ too
-_QUERY = re.compile(r"\?\S*")
-# Control characters, line separators, and marks that reorder the text around them. Tabs are harmless.
-_CONTROL = re.compile(r"[\x00-\x08\x0a-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 
 
 def mask_secrets(text: object) -> str:
     """Return `text` with the user, password and query of every address in it replaced by `***`."""
-    return _ADDRESS.sub(lambda address: _QUERY.sub(f"?{_HIDDEN}", _USER.sub(f"{_HIDDEN}@", address[0])), str(text))
+    return _ADDRESS.sub(_mask_address, str(text))
+
+
+def _mask_address(address: re.Match[str]) -> str:
+    without_user = _USER.sub(f"{_HIDDEN}@", address[0])
+    return _QUERY.sub(f"?{_HIDDEN}", without_user)
 
 
 def escape_controls(text: object) -> str:
@@ -44,12 +48,14 @@ def escape_controls(text: object) -> str:
 def join_words(words: Iterable[object]) -> str:
     """Return `a, b and c`; empty if there are no words."""
     texts = [str(word) for word in words]
-    return " and ".join(filter(None, (", ".join(texts[:-1]), *texts[-1:])))
+    if len(texts) < 2:
+        return "".join(texts)
+    return f"{', '.join(texts[:-1])} and {texts[-1]}"
 
 
 def pluralize(number: int, noun: str) -> str:
     """Return a number with its noun in singular or plural, as in `1 run` or `2 runs`."""
-    return f"{number} {noun}{'s' * (number != 1)}"
+    return f"1 {noun}" if number == 1 else f"{number} {noun}s"
 
 
 def format_duration(seconds: float) -> str:

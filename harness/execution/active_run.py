@@ -37,7 +37,15 @@ from harness.specs.run_key import run_key, to_json_value
 from harness.tracking.attempts import Attempt, begin_attempt
 from harness.tracking.code_version import code_digest, remember_code
 from harness.tracking.inputs import output_digest, read_inputs
-from harness.tracking.records import NETWORK_FILE, CodeVersion, Record, RunsFolder, read_spec
+from harness.tracking.records import (
+    CHECKPOINTS_FOLDER,
+    NETWORK_FILE,
+    CodeVersion,
+    Record,
+    RunsFolder,
+    read_spec,
+    read_training_spec,
+)
 from harness.training import loop
 from harness.training.checkpoint import Checkpoints
 from harness.training.compilation import compile_networks
@@ -78,8 +86,7 @@ class ActiveRun:
 
     @cached_property
     def training_spec(self) -> RunSpec:
-        """Return the spec with the settings of the training; if a choice trains again, that of a candidate."""
-        return self.spec.training_spec({key: read_spec(self.runs, key) for key in self.spec.retrain_candidates[:1]})
+        return read_training_spec(self.runs, self.spec)
 
     @cached_property
     def ranks(self) -> Ranks:
@@ -96,7 +103,7 @@ class ActiveRun:
             cadence = replace(cadence, reports=1, checkpoint_share=1e-9)
         training = loop.Training(
             task,
-            checkpoints=Checkpoints(self.folder / "checkpoints", self.observer.note),
+            checkpoints=Checkpoints(self.folder / CHECKPOINTS_FOLDER, self.observer.note),
             observer=self.observer,
             cadence=cadence,
             ranks=self.ranks,
@@ -151,11 +158,13 @@ class ActiveRun:
         if is_compiled(self.training_spec):
             record = replace(record, environment=record.environment | {"compiled": self.compiles})
         world, _ = world_and_rank()
-        observer, spent_s = self.observer, self.observer.spent_s
+        observer = self.observer
+        spent_s = observer.spent_s
         cost = {"wall_s": spent_s, "worker_s": spent_s * world}
         if observer.companions_s:
             cost["companions_worker_s"] = observer.companions_s * world
-        if (peak := peak_memory_bytes()) is not None:
+        peak = peak_memory_bytes()
+        if peak is not None:
             cost["gpu_peak_bytes"] = float(peak)
         if isinstance(observer, RehearsalObserver):
             cost |= observer.mean_durations
@@ -164,7 +173,7 @@ class ActiveRun:
             ended = replace(ended, caveats=tuple(self._find_caveats(ended)))
             self.attempt.end(ended)
             delete_checkpoints(self.folder)
-            delete_unchosen_networks(self.runs, ended)
+            _delete_unchosen_networks(self.runs, ended)
         return ended
 
     def _find_caveats(self, record: Record) -> Iterator[str]:
@@ -175,26 +184,9 @@ class ActiveRun:
         yield from caveats.describe_skipped_updates(self.spec, self.observer.reports)
         if record.state == "diverged" and self.spec.is_pretraining:
             yield f"in a pretraining, {record.error}"
-        if record.state == "done" and not self.spec.is_candidate and (encoder := find_encoder_key(self.spec)):
+        encoder = find_encoder_key(self.spec)
+        if record.state == "done" and not self.spec.is_candidate and encoder:
             yield from caveats.describe_seen_images(self.dataset, encoder, self.runs, Path(self.context.data))
-
-
-def delete_checkpoints(folder: Path) -> None:
-    """Delete the checkpoints of a run that has ended, because they are large, and it never resumes from them."""
-    shutil.rmtree(folder / "checkpoints", ignore_errors=True)
-
-
-def delete_unchosen_networks(runs: RunsFolder, record: Record) -> None:
-    """Delete the networks of all candidates that a finished run has compared, except the network that it has chosen.
-
-    The chosen network is kept, because another run that compares the same candidates, or more of them, may choose it
-    too. If a run among fewer candidates needs one of the others, a sweep trains it again (launch/plan.py).
-    """
-    chosen = str(record.selection.get("chosen"))
-    for key in record.spec.get("candidates", ()):
-        if not chosen.endswith(key):
-            with suppress(OSError):  # most kinds of candidates save no network; `harness clean` deletes what remains
-                (runs.attempt_folder(key) / NETWORK_FILE).unlink()
 
 
 def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool]) -> ActiveRun | Record | None:
@@ -206,24 +198,22 @@ def start_run(key: str, context: RunContext, stop_requested: Callable[[], bool])
     runs = RunsFolder(Path(context.runs), Path(context.data))
     spec = read_spec(runs, key, RunSpec)
     compiles, compile_note = decide_compilation(spec, context)
-    own: list[Attempt] = []  # only the first process of the run adds its attempt to this list
+    attempt: Attempt | None = None  # only the first process gets one
 
-    def begin() -> tuple[Record, Path | None] | None:
+    def begin() -> tuple[Record, Path] | Record | None:
+        nonlocal attempt
         inputs = read_inputs(runs, spec)
         begun = begin_attempt(runs, key, lambda before: _first_record(spec, key, context, inputs, before), inputs)
         if not isinstance(begun, Attempt):
-            return None if begun is None else (begun, None)
-        own.append(begun)
+            return begun
+        attempt = begun
         remember_code(runs)
         return begun.record, begun.folder
 
     outcome = broadcast_from_rank0(begin)
-    if outcome is None:
-        return None
+    if outcome is None or isinstance(outcome, Record):
+        return outcome
     record, folder = outcome
-    if folder is None:
-        return record
-    attempt = own[0] if own else None
     guard = attempt.raise_if_taken_over if attempt else skip_takeover_check
     try:
         if context.rehearsal:
@@ -244,34 +234,38 @@ def _first_record(
     spec: RunSpec, key: str, context: RunContext, inputs: dict[str, str], before: Record | None
 ) -> Record:
     """Return the first record of a new attempt, which continues from the attempt with the record `before`."""
-    code = code_digest()
-    packages = {
-        *list_package_versions(RunsFolder(Path(context.runs)), spec),
-        *(before.packages.split() if before else ()),
-    }
+    code = CodeVersion(context.commit, code_digest())
+    packages = set(list_package_versions(RunsFolder(Path(context.runs)), spec))
+    earlier: tuple[CodeVersion, ...] = ()
+    if before is not None:
+        packages.update(before.packages.split())
+        earlier = tuple(version for version in before.code_versions if version != code)
+        # an input that is missing at the moment keeps the digest with which the checkpoints were made
+        inputs = inputs | before.inputs
+    environment = _describe_machine(context)
+    if packages:
+        environment["packages"] = sorted(packages)
     return Record(
         key=key,
         kind=spec.kind,
         state="running",
         spec=to_json_value(spec),
-        commit=context.commit,
-        code=code,
-        earlier=tuple(
-            version
-            for version in (before.code_versions if before else ())
-            if version != CodeVersion(context.commit, code)
-        ),
-        # an input that is missing at the moment keeps the digest with which the checkpoints were made
-        inputs=inputs | (before.inputs if before else {}),
-        environment=_environment(context, world_and_rank()[0]) | ({"packages": sorted(packages)} if packages else {}),
+        commit=code.commit,
+        code=code.code,
+        earlier=earlier,
+        inputs=inputs,
+        environment=environment,
         started_unix_s=before.started_unix_s if before else time.time(),
     )
 
 
-def _environment(context: RunContext, world: int) -> dict[str, object]:
+def _describe_machine(context: RunContext) -> dict[str, object]:
     """Return the properties of this machine that may affect a run's speed, or the last digits of its results."""
     device = torch.device(context.device)
-    gpu = {"gpu_share": context.gpu_share} if is_accelerator(device) else {}
+    world, _ = world_and_rank()
+    gpu: dict[str, object] = {}
+    if is_accelerator(device):
+        gpu["gpu_share"] = context.gpu_share
     if device.type == "cuda":
         gpu["cudnn"] = torch.backends.cudnn.version()
         gpu["gpu_memory_gb"] = torch.cuda.get_device_properties(device).total_memory / 1e9
@@ -287,16 +281,18 @@ def _environment(context: RunContext, world: int) -> dict[str, object]:
 
 def assign_ranks(spec: RunSpec, context: RunContext) -> Ranks:
     """Return this process's rank among the processes that execute a run, and its part of the work."""
-    device, threads = torch.device(context.device), context.threads
+    device = torch.device(context.device)
+    threads = context.threads
     if not spec.update_batch:  # each rank takes a part of the images
-        return Ranks.split(world_and_rank()[0], device, threads)
+        world, _ = world_and_rank()
+        return Ranks.split(world, device, threads)
     if spec.statistics_batch is None:
         return Ranks.split(spec.update_batch, device, threads)
     return Ranks.join(spec.update_batch, spec.statistics_batch, device, threads, context.silent_rank_s)
 
 
 def list_package_versions(runs: RunsFolder, spec: Spec) -> list[str]:
-    """Return texts such as `einops==0.8.0`; none for a built-in method with one of our ResNets."""
+    """Return the installed packages that a run's method and encoder import, such as `einops==0.8.0`."""
     try:
         modules = _list_modules(runs, spec)
     except (FileNotFoundError, UserError):  # the run needs the same files, and records why it fails
@@ -305,11 +301,36 @@ def list_package_versions(runs: RunsFolder, spec: Spec) -> list[str]:
 
 
 def _list_modules(runs: RunsFolder, spec: Spec) -> set[str]:
-    modules = set[str]()
-    if isinstance(spec, PretrainSpec) and (method := spec.objective.method):
-        modules = list_packages(read_method_copy(runs.run_folder(run_key(spec)) / METHOD_COPY_NAME, method.sha256))
-    encoder = read_spec(runs, encoder_key) if (encoder_key := find_encoder_key(spec)) else spec
-    if isinstance(encoder, EncoderSpec) and (backbone := find_backbone(encoder)):
+    modules: set[str] = set()
+    if isinstance(spec, PretrainSpec) and spec.objective.method:
+        file = runs.run_folder(run_key(spec)) / METHOD_COPY_NAME
+        modules |= list_packages(read_method_copy(file, spec.objective.method.sha256))
+    encoder_key = find_encoder_key(spec)
+    encoder = read_spec(runs, encoder_key) if encoder_key else spec
+    backbone = find_backbone(encoder) if isinstance(encoder, EncoderSpec) else None
+    if backbone:
         library = backbone.imported.library if backbone.imported else "timm"
-        modules |= list_packages(define_backbone(backbone, runs)[1]) if library == "python" else {library}
+        if library == "python":
+            _, code = define_backbone(backbone, runs)
+            modules |= list_packages(code)
+        else:
+            modules.add(library)
     return modules - {"harness"}
+
+
+def delete_checkpoints(folder: Path) -> None:
+    """Delete the checkpoints of a run that has ended, because they are large, and it never resumes from them."""
+    shutil.rmtree(folder / CHECKPOINTS_FOLDER, ignore_errors=True)
+
+
+def _delete_unchosen_networks(runs: RunsFolder, record: Record) -> None:
+    """Delete the networks of all candidates that a finished run has compared, except the network that it has chosen.
+
+    The chosen network is kept, because another run that compares the same candidates, or more of them, may choose it
+    too. If a run among fewer candidates needs one of the others, a sweep trains it again (launch/plan.py).
+    """
+    chosen = str(record.selection.get("chosen"))
+    for key in record.spec.get("candidates", ()):
+        if not chosen.endswith(key):
+            with suppress(OSError):  # most kinds of candidates save no network; `harness clean` deletes what remains
+                (runs.attempt_folder(key) / NETWORK_FILE).unlink()

@@ -19,24 +19,32 @@ from harness.tracking.records import Record, RunsFolder, read_spec
 
 def describe_copy(spec: RunSpec) -> Iterator[str]:
     """Yield how the copy of a dataset that a run has read relates to the paper's split."""
-    name, split_id = spec.data.dataset, spec.data.split_id
-    if difference := describe_copy_difference(name, split_id):
+    name = spec.data.dataset
+    difference = describe_copy_difference(name, spec.data.split_id)
+    if difference:
         yield f"{name} is a copy that is not the paper's split: {difference}"
-    elif find_copy(name, split_id):
+    elif find_copy(name, spec.data.split_id):
         yield f"{name} is a copy with the original's numbers of images, but is not known to be the paper's split"
 
 
 def describe_first_weights(spec: RunSpec, runs: RunsFolder) -> Iterator[str]:
     """Yield the caveats of the encoder from which a pretraining continues."""
-    if isinstance(spec, PretrainSpec) and spec.model.weights and (first := runs.read(run_key(spec.model.weights))):
-        yield from (f"for its first weights, {caveat}" for caveat in first.caveats)
+    if not isinstance(spec, PretrainSpec) or not spec.model.weights:
+        return
+    first = runs.read(run_key(spec.model.weights))
+    if first is not None:
+        for caveat in first.caveats:
+            yield f"for its first weights, {caveat}"
 
 
 def describe_chosen_candidate(spec: RunSpec, record: Record, runs: RunsFolder) -> Iterator[str]:
     """Yield the caveats of the candidate whose network a choice has tested without training it again."""
-    if isinstance(spec, ChoiceSpec) and spec.retrain is None:
-        for key in spec.candidates:
-            if str(record.selection.get("chosen")).endswith(key) and (chosen := runs.read(key)):
+    if not isinstance(spec, ChoiceSpec) or spec.retrain is not None:
+        return
+    for key in spec.candidates:
+        if str(record.selection.get("chosen")).endswith(key):
+            chosen = runs.read(key)
+            if chosen is not None:
                 yield from chosen.caveats
 
 
@@ -45,8 +53,12 @@ def describe_skipped_updates(spec: RunSpec, reports: Sequence[Mapping[str, float
 
     The share is rounded up to a whole percent, so that the many runs with a few overflows share one note.
     """
-    last = {name.partition(".")[2]: value for report in reports for name, value in report.items()}
-    if skipped := last.get("skipped_updates"):
+    last = {}
+    for report in reports:
+        for name, value in report.items():
+            last[name.partition(".")[2]] = value  # without the kind of the run
+    skipped = last.get("skipped_updates")
+    if skipped:
         percent = math.ceil(100 * skipped / last["updates"])
         training = "pretraining" if spec.is_pretraining else "evaluation"
         yield f"float16 skipped up to {percent} % of the updates of the {training}, which overflowed"
@@ -72,10 +84,15 @@ def describe_seen_images(tested: Dataset, encoder: str, runs: RunsFolder, datase
 
 def _list_pretrainings(encoder: str, runs: RunsFolder) -> Iterator[tuple[PretrainSpec, Record]]:
     """Yield the pretrainings that led to an encoder, through imported copies of our runs and continued trainings."""
-    key, visited = encoder, set()  # the copy of an imported encoder names itself as its source
-    while key and key not in visited and (record := runs.read(key)):
+    key = encoder
+    visited = set()  # the copy of an imported encoder names itself as its source
+    while key and key not in visited:
         visited.add(key)
-        if isinstance(spec := read_spec(runs, key, EncoderSpec), PretrainSpec):
+        record = runs.read(key)
+        if record is None:
+            return
+        spec = read_spec(runs, key, EncoderSpec)
+        if isinstance(spec, PretrainSpec):
             yield spec, record
             key = run_key(spec.model.weights) if spec.model.weights else ""
         else:

@@ -42,8 +42,8 @@ from harness.specs.base import EncoderSpec, EvaluationSpec, RunSpec
 from harness.specs.datasets import register_custom_datasets
 from harness.specs.encoders import find_backbone
 from harness.specs.pretraining import ObjectiveSpec, OptimizerSpec, PretrainSpec
-from harness.tracking.records import COMPILE_CHECKS_FOLDER, RunsFolder, read_spec
-from harness.training import compilation as comparison
+from harness.tracking.records import COMPILE_CHECKS_FOLDER, RunsFolder, read_spec, read_training_spec
+from harness.training import compilation
 from harness.training.batch_plan import BatchPlan
 from harness.training.compilation import SWITCH_REMEDY, explain_compiler_failure, forget_other_code
 from harness.training.distributed import Ranks, gather_objects, world_and_rank
@@ -67,7 +67,7 @@ def decide_compilation(run: RunSpec, context: RunContext) -> tuple[bool, str | N
     is_gpu = can_compile_kernels(device) or compiler_warning(device) is not None
     if not context.compiles and not is_gpu:
         return False, None
-    spec = _read_training_spec(run, context)
+    spec = read_training_spec(RunsFolder(Path(context.runs)), run)
     if context.compiles is False or not is_compiled(spec):
         return False, None
     if context.compiles is None:
@@ -75,7 +75,8 @@ def decide_compilation(run: RunSpec, context: RunContext) -> tuple[bool, str | N
         for note in gather_objects(obstacle):
             if note is not None:
                 return False, note
-    sizes = [getattr(spec, "model", None), spec.update_batch, spec.statistics_batch, world_and_rank()[0]]
+    world, _ = world_and_rank()
+    sizes = [getattr(spec, "model", None), spec.update_batch, spec.statistics_batch, world]
     forget_other_code([_describe_check(spec, context), sizes])
     return True, None
 
@@ -97,7 +98,8 @@ def check_compilation(key: str, context: RunContext) -> str | None:
     if not can_compile_kernels(device):
         return compiler_warning(device)
     register_custom_datasets(Path(context.data))
-    spec = _read_training_spec(read_spec(RunsFolder(Path(context.runs)), key, RunSpec), context)
+    runs = RunsFolder(Path(context.runs))
+    spec = read_training_spec(runs, read_spec(runs, key, RunSpec))
     path = _verdict_file(spec, context)
     if not shared_path_exists(path):
         try:
@@ -113,11 +115,6 @@ def check_compilation(key: str, context: RunContext) -> str | None:
             torch.cuda.empty_cache()
         write_json(path, {"code": _describe_check(spec, context), "differences": differences})
     return _read_verdict(spec, context)
-
-
-def _read_training_spec(run: RunSpec, context: RunContext) -> RunSpec:
-    runs = RunsFolder(Path(context.runs))
-    return run.training_spec({key: read_spec(runs, key) for key in run.retrain_candidates[:1]})
 
 
 def _describe_check(spec: RunSpec, context: RunContext) -> dict[str, object]:
@@ -144,14 +141,14 @@ def _read_verdict(spec: RunSpec, context: RunContext) -> str | None:
         differences = json.loads(path.read_text(encoding="utf-8"))["differences"]
     except (ValueError, KeyError, TypeError) as error:
         raise ConfigError(f"{path} is damaged", f"delete it, or {SWITCH_REMEDY}") from error
-    faults = comparison.find_faults(differences, run_precision(spec))
+    faults = compilation.find_faults(differences, run_precision(spec))
     if not faults:
         return None
     listed = ", ".join(f"{name} {difference:.2g}" for name, difference in faults.items())
     return f"not compiled, and slower: compiled code differs from plain torch ({listed}); delete {path} to check again"
 
 
-def _compare(key: str, spec: RunSpec, context: RunContext) -> comparison.Differences:
+def _compare(key: str, spec: RunSpec, context: RunContext) -> compilation.Differences:
     """Build the network of a run, and compare its compiled and its plain variant."""
     runs = RunsFolder(Path(context.runs))
     device = torch.device(context.device)
@@ -163,18 +160,18 @@ def _compare(key: str, spec: RunSpec, context: RunContext) -> comparison.Differe
     forget_other_code(_describe_check(spec, context))
     update = partial(_update_on_noise, spec)
     if isinstance(spec, PretrainSpec):
-        return comparison.compare_training(_build_pretraining(key, spec, runs, device), update, precision)
+        return compilation.compare_training(_build_pretraining(key, spec, runs, device), update, precision)
     assert isinstance(spec, EvaluationSpec), "every other run is an evaluation"
     subject = read_spec(runs, spec.subject, EncoderSpec)
     encoder = _build_evaluated_encoder(spec.subject, subject, runs)
     encoder.to(device, parameter_dtype(precision))
     if spec.kind not in FROZEN_KINDS:
-        return comparison.compare_training(_build_finetuning(spec, encoder, device), update, precision)
+        return compilation.compare_training(_build_finetuning(spec, encoder, device), update, precision)
     (noise,) = _draw_noise(spec, EVALUATION_IMAGES, 0, device)
     if not subject.is_imported:
-        comparison.damp_residuals(encoder)
+        compilation.damp_residuals(encoder)
         _fit_running_statistics(encoder, noise)
-    return comparison.compare_frozen_encoder(encoder, noise, precision)
+    return compilation.compare_frozen_encoder(encoder, noise, precision)
 
 
 def _build_pretraining(key: str, spec: PretrainSpec, runs: RunsFolder, device: torch.device) -> TrainingState:

@@ -1,4 +1,4 @@
-"""Settings that say how and where a run executes; they are not part of the run's key, a hash of its other settings."""
+"""Hold the settings that say how and where a run is executed, which are no part of its spec or its key."""
 
 from __future__ import annotations
 
@@ -14,16 +14,19 @@ KILLED_FILE = "killed"  # the name of a file that exists once a rehearsal has ki
 class RunContext:
     """The settings for executing a run, as simple values that can be sent to other processes.
 
-    gpu_share: the fraction of a GPU that each worker has, if the device is a GPU.
-    evaluated_on: for pretrainings, by key, the dataset with classes on which their encoder will be evaluated.
-    compiles: True to compile networks without a check, False to compile nothing, and None to follow the check.
-    scratch: the folder on the node's own disk to which datasets are copied; if no folder is set, datasets are read from
-        `data`.
-    recomputes: whether a pretraining uses activation checkpointing in the encoder's blocks, which saves memory.
-    rehearsal: whether to use a small part of the data, interrupt pretrainings, and measure how long an update takes.
-    rehearsal_starts: for each training of a rehearsal, by its key, how many images the trainings before it take.
-    silent_rank_s: the seconds after which processes stop waiting for one that does not answer; a process may be busy
-        for minutes with compilation or scoring.
+    Attributes:
+        runs, data: the folder of all runs, and that of the prepared datasets.
+        gpu_share: the fraction of a GPU that each worker has, if the device is a GPU.
+        checkpoint_seconds: the least time between two checkpoints.
+        evaluated_on: for pretrainings, by key, the dataset with classes on which their encoder will be evaluated.
+        compiles: True to compile networks without a check, False to compile nothing, and None to follow the check.
+        scratch: the folder on the node's own disk to which datasets are copied; if empty, they are read from `data`.
+        recomputes: whether a pretraining uses activation checkpointing in the encoder's blocks, which saves memory.
+        rehearsal: whether to use a small part of the data, interrupt pretrainings, and measure the time of an update.
+        rehearsal_starts: for each training of a rehearsal, by its key, how many images the trainings before it take.
+        silent_rank_s: the seconds after which processes stop waiting for one that does not answer; a process may be
+            busy for minutes with compilation or scoring.
+
     """
 
     runs: str

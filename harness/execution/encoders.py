@@ -20,6 +20,8 @@ from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import STATE_FILE, RunsFolder, read_spec
 from harness.training.checkpoint import load_last_state
 
+TRAIN_AGAIN = "run `harness clean --retire {key} --reason damaged`, and the next sweep trains it again"
+
 
 def load_encoder(runs: RunsFolder, key: str) -> Encoder:
     """Return the encoder of a run with its trained weights; an untrained encoder gets initial weights from its seed."""
@@ -28,10 +30,11 @@ def load_encoder(runs: RunsFolder, key: str) -> Encoder:
         torch.manual_seed(spec.initial_seed)
         return build_encoder(runs, key)
     encoder = build_encoder(runs, key)
-    remedy = f"run `harness clean --retire {key} --reason damaged`, and the next sweep trains it again"
     if isinstance(spec, ImportedEncoderSpec):
-        remedy, sha256 = IMPORT_AGAIN, spec.tensors_sha256
+        remedy = IMPORT_AGAIN
+        sha256 = spec.tensors_sha256
     else:  # evaluations take the digest of their encoder from this record, so the file must have these weights
+        remedy = TRAIN_AGAIN.format(key=key)
         record = runs.read(key)
         sha256 = record.output if record is not None else ""
     encoder.load_state_dict(load_tensors(runs.attempt_folder(key) / ENCODER_FILE, remedy, sha256))
@@ -58,8 +61,7 @@ def build_encoder(runs: RunsFolder, key: str) -> Encoder:
 def load_plain_method(runs: RunsFolder, key: str) -> Method:
     """Return the method of a pretraining in its last state, for use outside the harness, with torch's batch norms."""
     spec = read_spec(runs, key, PretrainSpec)
-    remedy = f"run `harness clean --retire {key} --reason damaged`, and the next sweep trains it again"
-    state = load_last_state(runs.attempt_folder(key) / STATE_FILE, remedy)
+    state = load_last_state(runs.attempt_folder(key) / STATE_FILE, TRAIN_AGAIN.format(key=key))
     backbone = spec.describe_backbone()
     with torch.random.fork_rng(devices=[]):
         # a custom method may draw constants that it does not save, so it is built from the seed of its training

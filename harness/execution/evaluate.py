@@ -63,9 +63,11 @@ def run_linear_group(group: Sequence[ActiveRun]) -> Iterator[tuple[ActiveRun, Re
     Each evaluation writes its checkpoints, metrics, best candidate and scores to its own folder, with the same content
     as if it were trained separately.
     """
-    first, shared = group[0], group[0].spec.shared_features
+    first = group[0]
+    shared = first.spec.shared_features
     assert shared is not None, "only evaluations that share features are trained together"
-    ranks, encoder = first.ranks, load_encoder(first.runs, shared.encoder)
+    ranks = first.ranks
+    encoder = load_encoder(first.runs, shared.encoder)
     encoder = prepare_for_inference(encoder, ranks.device, shared.precision, first.compiles)
     unfinished: dict[loop.Training, tuple[ActiveRun, LinearEvaluation]] = {}
     with ExitStack() as cleanup:
@@ -80,8 +82,8 @@ def run_linear_group(group: Sequence[ActiveRun]) -> Iterator[tuple[ActiveRun, Re
             run, _ = unfinished.pop(training)
             yield run, run.diverged_record(divergence)
             _share_time([other for other, _ in unfinished.values()])
-        while unfinished:
-            run, task = unfinished.pop(next(iter(unfinished)))
+        for training in list(unfinished):
+            run, task = unfinished.pop(training)
             yield run, run.done_record(task.score(Seal(run.folder)), run.training_cost(task.total))
             _share_time([other for other, _ in unfinished.values()])
 
@@ -107,7 +109,8 @@ def run_logistic(run: ActiveRun, spec: LogisticSpec) -> Record:
 
 def _open_features(run: ActiveRun, spec: KnnSpec | LogisticSpec, crop: Crop, precision: Precision) -> FeatureCache:
     """Return the features of the evaluated encoder, which are kept in its folder for all its evaluations."""
-    folder, encoder = run.runs.attempt_folder(spec.subject) / FEATURES_FOLDER, load_encoder(run.runs, spec.subject)
+    folder = run.runs.attempt_folder(spec.subject) / FEATURES_FOLDER
+    encoder = load_encoder(run.runs, spec.subject)
     observer = run.observer
     extraction = Extraction(
         crop=crop,
@@ -128,8 +131,10 @@ def _expect_scoring(run: ActiveRun, dataset: Dataset, *splits: str) -> WorkMeter
 
 def run_finetune(run: ActiveRun, spec: FinetuneSpec) -> Record:
     """Train a candidate and score it on the validation split; save its network if that may later be tested."""
-    # a fine-tuning that may end early is also scored halfway
-    meter = _expect_scoring(run, run.dataset, *[spec.data.select] * (1 if spec.hopeless_points is None else 2))
+    scored = [spec.data.select]
+    if spec.hopeless_points is not None:  # a fine-tuning that may end early is also scored halfway
+        scored.append(spec.data.select)
+    meter = _expect_scoring(run, run.dataset, *scored)
     task = Finetuning(spec, load_encoder(run.runs, spec.subject), run.dataset, run.ranks, meter)
     cost = run.train(task)
     if spec.epochs is not None and run.ranks.plan.rank == 0:
@@ -140,19 +145,22 @@ def run_finetune(run: ActiveRun, spec: FinetuneSpec) -> Record:
 
 def run_segmentation(run: ActiveRun, spec: SegmentationSpec) -> Record:
     """Train a candidate and score it on the validation split."""
-    encoder, meter = _load_resnet(run, spec.subject), _expect_scoring(run, run.dataset, spec.data.select)
+    encoder = _load_resnet(run, spec.subject)
+    meter = _expect_scoring(run, run.dataset, spec.data.select)
     return run.train_and_score(SegmentationTraining(spec, encoder, run.dataset, run.ranks, meter))
 
 
 def run_detection(run: ActiveRun, spec: DetectionSpec) -> Record:
     """Train a detector and test it."""
-    encoder, meter = _load_resnet(run, spec.subject), _expect_scoring(run, run.dataset, spec.data.test)
+    encoder = _load_resnet(run, spec.subject)
+    meter = _expect_scoring(run, run.dataset, spec.data.test)
     return run.train_and_score(DetectionTraining(spec, encoder, run.dataset, run.ranks, meter))
 
 
 def run_depth(run: ActiveRun, spec: DepthSpec) -> Record:
     """Train a depth network and test it."""
-    encoder, meter = _load_resnet(run, spec.subject), _expect_scoring(run, run.dataset, spec.data.test)
+    encoder = _load_resnet(run, spec.subject)
+    meter = _expect_scoring(run, run.dataset, spec.data.test)
     return run.train_and_score(DepthTraining(spec, encoder, run.dataset, run.ranks, meter))
 
 
@@ -170,7 +178,9 @@ def run_choice(run: ActiveRun, spec: ChoiceSpec) -> Record:
     `retrain` names. The checkpoints of the repeated training are stored in the folder of this run. If the repeated
     training diverges, this run counts as diverged.
     """
-    candidates, seal, cost = _read_candidates(spec, run.runs), Seal(run.folder), dict[str, float]()
+    candidates = _read_candidates(spec, run.runs)
+    seal = Seal(run.folder)
+    cost: dict[str, float] = {}
     if all(candidate.score is None for candidate in candidates):
         return replace(run.record, state="diverged", error=f"all {len(candidates)} candidates diverged")
 
@@ -193,27 +203,28 @@ def run_choice(run: ActiveRun, spec: ChoiceSpec) -> Record:
 
 def _read_candidates(spec: ChoiceSpec, runs: RunsFolder) -> list[ScoredCandidate]:
     """Return all candidates with their validation scores; a diverged candidate has no score."""
-    records = [runs.read(key) for key in spec.candidates]
-    for key, record in zip(spec.candidates, records, strict=True):
+    records = []
+    for key in spec.candidates:
+        record = runs.read(key)
         if record is None or record.state not in FINISHED_STATES:
             raise RuntimeError(f"candidate {key} has not finished; run it first")
+        records.append(record)
     specs = [as_candidate(read_spec(runs, key)) for key in spec.candidates]
-    return [
-        ScoredCandidate(
-            name, record.key, record.results[selection_metric(candidate)] if record.state == "done" else None
-        )
-        for name, candidate, record in zip(candidate_names(specs), specs, filter(None, records), strict=True)
-    ]
+    candidates = []
+    for name, candidate, record in zip(candidate_names(specs), specs, records, strict=True):
+        score = record.results[selection_metric(candidate)] if record.state == "done" else None
+        candidates.append(ScoredCandidate(name, record.key, score))
+    return candidates
 
 
 def _load_saved_candidate(run: ActiveRun, key: str) -> Callable[[], dict[str, float]]:
     """Load the network that the fine-tuning `key` has saved, and return a function that tests it."""
-    spec, path = read_spec(run.runs, key, FinetuneSpec), run.runs.attempt_folder(key) / NETWORK_FILE
+    spec = read_spec(run.runs, key, FinetuneSpec)
+    path = run.runs.attempt_folder(key) / NETWORK_FILE
     if not shared_path_exists(path):
         raise FileNotFoundError(f"{path} is missing; the next `harness run` trains it again")
-    return load_finetuned_test(
-        spec, build_encoder(run.runs, spec.subject), path, run.dataset, run.ranks, run.observer.meter
-    )
+    encoder = build_encoder(run.runs, spec.subject)
+    return load_finetuned_test(spec, encoder, path, run.dataset, run.ranks, run.observer.meter)
 
 
 # The runner of each kind of evaluation; harness/specs/kinds.py has the class of its spec.

@@ -74,16 +74,17 @@ def check_at_first_use(
         write_json(verdict, facts)
         return None
 
-    if refusal := broadcast_from_rank0(find_refusal):
+    refusal = broadcast_from_rank0(find_refusal)
+    if refusal is not None:
         raise refusal
 
 
-def check_method(spec: PretrainSpec, file: Path, runs: RunsFolder | None = None) -> None:
+def check_method(spec: PretrainSpec, file: Path, runs: RunsFolder) -> None:
     """Raise MethodRefusedError if a method is not fit for a training in one process."""
     _check_on_small_images(spec, lambda size: _check_at_size(spec, size, file, runs))
 
 
-def check_shared_batch(spec: PretrainSpec, file: Path, runs: RunsFolder | None = None) -> None:
+def check_shared_batch(spec: PretrainSpec, file: Path, runs: RunsFolder) -> None:
     """Raise MethodRefusedError if the loss changes when two processes share its batch.
 
     Every process of a run calls this, so that none waits for ever if the loss uses torch.distributed itself.
@@ -104,56 +105,64 @@ def _check_on_small_images(spec: PretrainSpec, check: Callable[[int], None]) -> 
         check(size)
 
 
-def _check_at_size(spec: PretrainSpec, size: int, file: Path, runs: RunsFolder | None) -> None:
+def _check_at_size(spec: PretrainSpec, size: int, file: Path, runs: RunsFolder) -> None:
     """Raise MethodRefusedError if an interruption changes the training, or if a trained parameter gets no gradient."""
-    build, spec = partial(_build_small_state, spec, size, file, runs), _shrink(spec, size)
+    small = _shrink(spec, size)
     with _deterministic_algorithms():
-        whole = build()
-        name, reached = whole.method.name, _watch_gradients(whole)
+        whole = _build_small_state(spec, size, file, runs)
+        reached = _watch_gradients(whole)
         whole.step = whole.total // 2  # a schedule may freeze layers at the start, and has its initial value there
         for _ in range(UPDATES_BEFORE_CHECKPOINT):
-            _update(whole, spec)
+            _update(whole, small)
         checkpoint = io.BytesIO()
         torch.save(whole.state_dict(), checkpoint)
         kept = summarize_unsaved_values(whole.method, file)
-        expected = _update(whole, spec)
+        whole_loss = _update(whole, small)
         _check_gradients(whole, reached)
 
-        resumed = build()
+        resumed = _build_small_state(spec, size, file, runs)
         _load_checkpoint(resumed, checkpoint)
         lost = _list_differences(kept, summarize_unsaved_values(resumed.method, file))
-        differs = _summarize_result(resumed, _update(resumed, spec)) != _summarize_result(whole, expected)
+        resumed_loss = _update(resumed, small)
+        differs = _summarize_result(resumed, resumed_loss) != _summarize_result(whole, whole_loss)
 
-    # What each update overwrites is equal again by now. What is not, such as a counter, may take effect much later.
-    lasting = _list_differences(*(summarize_unsaved_values(state.method, file) for state in (whole, resumed)))
-    if causes := lasting or (lost if differs else []):
+    # A value that each update overwrites is equal again by now. Any other, such as a counter, may matter much later.
+    causes = _list_differences(
+        summarize_unsaved_values(whole.method, file), summarize_unsaved_values(resumed.method, file)
+    )
+    if differs and not causes:
+        causes = lost
+    name = whole.method.name
+    if causes:
         effect = "gives other numbers" if differs else "may give other numbers"
-        problem = f"{name} {effect} after an interruption, because no checkpoint holds {_join(causes)}"
+        problem = f"{name} {effect} after an interruption, because no checkpoint holds {_list_some(causes)}"
         raise MethodRefusedError(problem, STATE_REMEDY)
     if differs:
         problem = f"{name} gives other numbers when an update is repeated from a checkpoint"
         raise MethodRefusedError(problem, "use no clock, no file and no other random numbers than those of torch")
-    _check_loss_changes_no_buffer(whole, spec)
+    _check_loss_changes_no_buffer(whole, small)
 
 
-def _check_shared_at_size(spec: PretrainSpec, size: int, file: Path, runs: RunsFolder | None) -> None:
+def _check_shared_at_size(spec: PretrainSpec, size: int, file: Path, runs: RunsFolder) -> None:
     state = _build_small_state(spec, size, file, runs)
-    method, views = state.method, _draw_views(state, _shrink(spec, size))
+    method = state.method
+    views = _draw_views(state, _shrink(spec, size))
     # each image gets a colour, because an encoder gives plain noise almost equal features
     views = tuple(view + 2 * views[0][:, :, :1, :1] for view in views)
-    method.step, method.total = state.total // 2, state.total
-    with _say_where():
+    method.step = state.total // 2
+    method.total = state.total
+    with _mention_small_batch():
         # processes share the statistics of the whole batch, so these are fixed; dropout is switched off
         set_momentum(method, 1.0)
         method.loss(*views)
         update_running_stats(state.batch_norms)
-        method.eval().training = True
+        method.eval()
+        method.training = True  # only its layers are in eval mode
         expected = _simulate_loss(method, views, [[0, 1, 2, 3]])
         shared = _simulate_loss(method, views, [[0, 1], [2, 3]])
         is_same = partial(math.isclose, shared, rel_tol=SAME_LOSS, abs_tol=SAME_LOSS / 100)
-        if not is_same(expected) and not torch.equal(
-            torch.get_rng_state(), torch.Generator().manual_seed(0).get_state()
-        ):
+        seeded = torch.Generator().manual_seed(0).get_state()  # each simulated process has begun with this state
+        if not is_same(expected) and not torch.equal(torch.get_rng_state(), seeded):
             # the loss draws random numbers, which an image keeps only if it keeps its row in a process
             expected = _simulate_loss(method, views, [[0, 3], [2, 1]])
     if math.isfinite(expected) and not is_same(expected):
@@ -179,8 +188,9 @@ def _simulate_loss(method: Method, views: tuple[Tensor, ...], shares: list[list[
 
     def take_turn(rank: int, rows: list[int]) -> float:
         sent[rank].clear()
-        method.gather, method.offset = partial(gather, rank=rank), rank * len(rows)
+        method.gather = partial(gather, rank=rank)
         method.gather_all = method.gather
+        method.offset = rank * len(rows)
         torch.default_generator.manual_seed(0)
         return method.loss(*(view[rows] for view in views))[0].item()
 
@@ -190,11 +200,12 @@ def _simulate_loss(method: Method, views: tuple[Tensor, ...], shares: list[list[
     return losses[-1]
 
 
-def _build_small_state(spec: PretrainSpec, size: int, file: Path, runs: RunsFolder | None) -> TrainingState:
+def _build_small_state(spec: PretrainSpec, size: int, file: Path, runs: RunsFolder) -> TrainingState:
     """Execute the method's file anew, as a resumed run does, and return the start of the training that is checked."""
     # the schedules keep the run's number of updates, although each update has fewer images
     images = CHECKED_IMAGES * max(spec.images // spec.update_batch, LEAST_UPDATES_IN_EPOCH)
-    classes, ranks = DATASETS[spec.data.dataset].classes, Ranks(BatchPlan(CHECKED_IMAGES, CHECKED_IMAGES))
+    classes = DATASETS[spec.data.dataset].classes
+    ranks = Ranks(BatchPlan(CHECKED_IMAGES, CHECKED_IMAGES))
     return build_pretraining_state(_shrink(spec, size), images, classes, ranks, file, runs)
 
 
@@ -211,12 +222,13 @@ def _shrink(spec: PretrainSpec, size: int) -> PretrainSpec:
 @contextmanager
 def _deterministic_algorithms() -> Iterator[None]:
     """Return a context in which threads add their numbers in a fixed order, as in the gradient of `x[indices]`."""
-    before = torch.are_deterministic_algorithms_enabled(), torch.is_deterministic_algorithms_warn_only_enabled()
+    was_enabled = torch.are_deterministic_algorithms_enabled()
+    only_warned = torch.is_deterministic_algorithms_warn_only_enabled()
     torch.use_deterministic_algorithms(True, warn_only=True)
     try:
         yield
     finally:
-        torch.use_deterministic_algorithms(before[0], warn_only=before[1])
+        torch.use_deterministic_algorithms(was_enabled, warn_only=only_warned)
 
 
 def _draw_views(state: TrainingState, spec: PretrainSpec) -> tuple[Tensor, ...]:
@@ -228,12 +240,12 @@ def _draw_views(state: TrainingState, spec: PretrainSpec) -> tuple[Tensor, ...]:
 def _update(state: TrainingState, spec: PretrainSpec) -> Tensor:
     """Execute the next update on noise, and return its loss."""
     seed_random_layers(spec.seed, state.step, 0)
-    with _say_where():
+    with _mention_small_batch():
         return train_step(state, [_draw_views(state, spec)])[0]
 
 
 @contextmanager
-def _say_where() -> Iterator[None]:
+def _mention_small_batch() -> Iterator[None]:
     """Add to an error in the method that its batch was not that of the run, which may be the cause."""
     try:
         yield
@@ -244,11 +256,11 @@ def _say_where() -> Iterator[None]:
 def _check_loss_changes_no_buffer(state: TrainingState, spec: PretrainSpec) -> None:
     """Raise MethodRefusedError if `loss` changes a buffer, because each process calls it for other images."""
     before = {name: digest_tensor(buffer) for name, buffer in state.own_buffers().items()}
-    with _say_where():
+    with _mention_small_batch():
         state.method.loss(*_draw_views(state, spec))
     changed = [name for name, buffer in state.own_buffers().items() if digest_tensor(buffer) != before.get(name)]
     if changed:
-        names = _join([f"`self.{name}`" for name in changed])
+        names = _list_some([f"`self.{name}`" for name in changed])
         raise MethodRefusedError(
             f"the `loss` of {state.method.name} changes {names}, so its results would depend on the number of GPUs",
             "return what is needed beside the loss, and change buffers in `after_update`, from `self.collect(name)`",
@@ -271,8 +283,9 @@ def _check_gradients(state: TrainingState, reached: set[nn.Parameter]) -> None:
             excused.update(encoder.parameters())
     missed = [name for name, one in state.method.named_parameters() if one.requires_grad and one not in excused]
     if missed:
+        names = _list_some([f"`self.{name}`" for name in missed])
         raise MethodRefusedError(
-            f"no gradient of the loss of {state.method.name} reaches {_join([f'`self.{name}`' for name in missed])}",
+            f"no gradient of the loss of {state.method.name} reaches {names}",
             "look for a `detach` or an unused layer, or call `requires_grad_(False)` for what is not to be trained",
         )
 
@@ -283,9 +296,10 @@ def _load_checkpoint(state: TrainingState, checkpoint: io.BytesIO) -> None:
     try:
         state.load_state_dict(torch.load(checkpoint, weights_only=True))
     except (RuntimeError, ValueError, pickle.UnpicklingError) as error:
-        reasons = [line.strip() for line in str(error).splitlines() if line.startswith("\t")] or [first_line(error)]
+        details = [line.strip() for line in str(error).splitlines() if line.startswith("\t")]  # torch indents them
+        reason = details[0] if details else first_line(error)
         raise MethodRefusedError(
-            f"{state.method.name} cannot load its own checkpoint ({reasons[0].rstrip('.')})",
+            f"{state.method.name} cannot load its own checkpoint ({reason.rstrip('.')})",
             "create every parameter and buffer in `__init__`, with its final shape",
         ) from error
 
@@ -300,6 +314,6 @@ def _list_differences(one: dict[str, object], other: dict[str, object]) -> list[
     return [name for name in one | other if one.get(name) != other.get(name)]
 
 
-def _join(names: list[str]) -> str:
+def _list_some(names: list[str]) -> str:
     more = f" and {len(names) - NAMED_AT_MOST} more" if len(names) > NAMED_AT_MOST else ""
     return ", ".join(names[:NAMED_AT_MOST]) + more

@@ -28,6 +28,12 @@ from harness.training.checkpoint import LastState, save_last_state
 from harness.training.distributed import broadcast_from_rank0, gather_objects
 from harness.training.pretraining import KNN_MEASUREMENTS, OnlineKnn, Pretraining
 
+# Measurements that nobody has asked for are so many epochs apart, but there are at least two. An epoch costs at least
+# six forward passes of each image, and a measurement about one.
+EPOCHS_PER_KNN = 4
+# Of each split of another dataset, a measurement reads as many images as an epoch has, or this many if that is more.
+OTHER_IMAGES = 2000
+
 
 def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
     """Pretrain an encoder, and save it and the last state of its method; return the final record."""
@@ -50,26 +56,25 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
             save_last_state(run.folder / STATE_FILE, LastState(method.state_dict(), task.total, run.dataset.classes))
     online.save_picture(method.encoder)
     output = tensors_sha256(method.encoder.state_dict())
-    results, flags = task.results(), task.collapse_flags()
+    results = task.results()
+    flags = task.collapse_flags()
     if spec.is_scored:
         scorer = Scorer(run.dataset, spec.data.image_size, run.ranks, run.observer.meter)
         metrics = scorer.score_network(method.get_submodule("network"), "test")
         accuracy = {f"pretrain.{name}": metrics[name] for name in ("top1", "top5")}
         results |= accuracy
         flags |= flag_trivial_scores(accuracy, spec, run.dataset, run.context.threads)
-    record = replace(run.record, output=output)
-    return replace(record, state="done", results=results, flags=flags, cost=cost, directions=task.directions.results())
-
-
-# Measurements that nobody has asked for are so many epochs apart, but there are at least two. An epoch costs at least
-# six forward passes of each image, and a measurement about one.
-EPOCHS_PER_KNN = 4
-# Of each split of another dataset, a measurement reads as many images as an epoch has, or this many if that is more.
-OTHER_IMAGES = 2000
+    directions = task.directions.results()
+    return replace(
+        run.record, state="done", output=output, results=results, flags=flags, cost=cost, directions=directions
+    )
 
 
 class OnlineEvaluation:
-    """Evaluates a pretraining without changing it; in the papers' tables, only on request.
+    """Measures the kNN accuracy while a pretraining runs, and draws nearest neighbours at its end.
+
+    This does not change the training. It is done by default for a custom method, backbone or dataset; in the papers'
+    tables, the accuracy is measured only on request.
 
     Attributes:
         knn: how the pretraining measures its accuracy; None if it does not.
@@ -77,7 +82,8 @@ class OnlineEvaluation:
     """
 
     def __init__(self, run: ActiveRun, spec: PretrainSpec) -> None:
-        self._run, self._spec = run, spec
+        self._run = run
+        self._spec = spec
         is_custom = run.dataset.facts.is_custom or spec.objective.name == "own" or spec.describe_backbone() is not None
         is_by_default = is_custom and not run.context.rehearsal
         self._draws = is_by_default and run.ranks.plan.rank == 0
@@ -88,22 +94,26 @@ class OnlineEvaluation:
             labelled = self._open_evaluated_dataset() or labelled
         if run.context.online_knn or (is_by_default and can_measure_knn(labelled)):
             unasked = min(KNN_MEASUREMENTS, max(2, spec.schedule.epochs // EPOCHS_PER_KNN))
-            if measure := build_online_knn(spec, labelled, run.ranks, run.observer.note):
+            measure = build_online_knn(spec, labelled, run.ranks, run.observer.note)
+            if measure:
                 self.knn = OnlineKnn(measure, KNN_MEASUREMENTS if run.context.online_knn else unasked)
 
     def _open_evaluated_dataset(self) -> Dataset | None:
         """Return the dataset on which the encoder will be evaluated; None if there is none, or a node lacks it."""
         run = self._run
-        if (name := run.context.evaluated_on.get(run.record.key)) is None:
+        name = run.context.evaluated_on.get(run.record.key)
+        if name is None:
             return None
-        dataset, problem = None, ""
+        dataset = None
+        problem = ""
         try:
             most = max(OTHER_IMAGES, self._spec.images)
             dataset = replace(open_dataset(name, Path(run.context.data)), rehearsal_images=most)
         except (DataError, OSError) as error:
             problem = first_line(error)
         # the processes measure together, so all of them must do without it if one has to
-        if problems := [text for text in gather_objects(problem) if text]:
+        problems = [text for text in gather_objects(problem) if text]
+        if problems:
             run.observer.note(f"the training goes on without kNN accuracy on {name}: {problems[0]}")
             return None
         return dataset

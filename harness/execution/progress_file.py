@@ -9,6 +9,7 @@ from pathlib import Path
 from harness.core.files import is_storage_failure, read_file
 from harness.core.from_dict import from_dict
 from harness.specs.diagnosis import Diagnosis
+from harness.tracking.records import PROGRESS_FILE
 
 
 @dataclass(frozen=True)
@@ -62,7 +63,7 @@ class RunProgress:
 def read_progress(folder: Path) -> RunProgress | None:
     """Return the last progress of a run; None if its file is missing, damaged or closed to this user."""
     try:
-        raw = json.loads(read_file(folder / "progress.json"))
+        raw = json.loads(read_file(folder / PROGRESS_FILE))
         return from_dict(RunProgress, raw)
     except (OSError, OverflowError, RecursionError, ValueError) as error:
         if is_storage_failure(error):

@@ -33,7 +33,7 @@ from harness.specs.datasets import register_custom_datasets
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.attempts import Attempt, RunBusyError, TakenOverError, must_start_again
 from harness.tracking.inputs import read_inputs
-from harness.tracking.records import FINISHED_STATES, Record, RecordError, RunsFolder, read_spec
+from harness.tracking.records import CHECKPOINTS_FOLDER, FINISHED_STATES, Record, RecordError, RunsFolder, read_spec
 from harness.training import loop
 from harness.training.checkpoint import Checkpoints
 from harness.training.compilation import explain_compiler_failure
@@ -58,7 +58,8 @@ def execute_run(
     Raises RunBusyError if another process works on the run. Raises Stopped once `stop_requested` returns True,
     which is asked after every update. A stop does not change the run's record, and the run can be resumed.
     """
-    log = RunLog(RunsFolder(Path(context.runs)).log_file(key), world_and_rank()[1])
+    _, rank = world_and_rank()
+    log = RunLog(RunsFolder(Path(context.runs)).log_file(key), rank)
     with log.copy_output():
         try:
             return _start_and_execute(key, context, companions, stop_requested, log)
@@ -75,7 +76,8 @@ def _start_and_execute(
     torch.set_num_threads(context.threads)
     reset_checksum_cache()
     register_custom_datasets(Path(context.data))
-    runs, group = RunsFolder(Path(context.runs)), list[ActiveRun]()
+    runs = RunsFolder(Path(context.runs))
+    group: list[ActiveRun] = []
     try:
         first = start_run(key, context, stop_requested)
         if first is None:
@@ -85,7 +87,7 @@ def _start_and_execute(
             return first
         group.append(first)
         for companion in companions:
-            started = start_companion(first, companion, stop_requested)
+            started = _start_companion(first, companion, stop_requested)
             if started is not None:
                 group.append(started)
                 log.paths.append(runs.log_file(companion))
@@ -115,10 +117,10 @@ def _execute_group(group: Sequence[ActiveRun], context: RunContext) -> Record:
     except (TakenOverError, Stopped):
         raise
     except Exception as error:
-        full = is_disk_full(error)
+        reason = _disk_full_error(group[0].runs) if is_disk_full(error) else error
         for run in group:
             if run.attempt is not None and run.record.key not in ended:
-                _record_failure(run.attempt, _disk_full_error(run.runs) if full else error)
+                _record_failure(run.attempt, reason)
         raise
     return ended[group[0].record.key]
 
@@ -126,10 +128,12 @@ def _execute_group(group: Sequence[ActiveRun], context: RunContext) -> Record:
 def _pretrain_or_evaluate(group: Sequence[ActiveRun], context: RunContext) -> Iterator[tuple[ActiveRun, Record]]:
     """Yield each run with its final record as soon as the run has ended."""
     first = group[0]
-    prepare_device(run_precision(first.spec), torch.device(context.device))
-    if is_accelerator(torch.device(context.device)):  # an accelerator also compiles the colour operations
+    device = torch.device(context.device)
+    prepare_device(run_precision(first.spec), device)
+    if is_accelerator(device):  # an accelerator also compiles the colour operations
         torch.compiler.set_stance("force_eager" if context.compiles is False else "default")
-    if context.scratch and world_and_rank()[0] > 1:
+    world, _ = world_and_rank()
+    if context.scratch and world > 1:
         copy_on_every_node(first.dataset, first.training_spec.training_split)
         if first.spec.is_scored:
             copy_on_every_node(first.dataset, "test")
@@ -138,9 +142,10 @@ def _pretrain_or_evaluate(group: Sequence[ActiveRun], context: RunContext) -> It
         return
     spec = first.spec
     try:
-        yield first, pretrain(first, spec) if isinstance(spec, PretrainSpec) else RUNNERS[spec.kind](first, spec)
+        record = pretrain(first, spec) if isinstance(spec, PretrainSpec) else RUNNERS[spec.kind](first, spec)
     except Diverged as divergence:
-        yield first, first.diverged_record(divergence)
+        record = first.diverged_record(divergence)
+    yield first, record
 
 
 @contextmanager
@@ -161,9 +166,8 @@ def _blame_custom_code(runs: RunsFolder) -> Iterator[None]:
     except (UserError, BdbQuit, torch.distributed.DistError):
         raise
     except Exception as error:
-        frames = [
-            one for one in traceback.extract_tb(error.__traceback__) if Path(one.filename).is_relative_to(runs.path)
-        ]
+        stack = traceback.extract_tb(error.__traceback__)
+        frames = [frame for frame in stack if Path(frame.filename).is_relative_to(runs.path)]
         if not frames or classify_custom_error(error) is not CustomCodeError:
             raise
         where = f"{frames[-1].filename}:{frames[-1].lineno}"
@@ -179,7 +183,10 @@ def _record_failure(attempt: Attempt, error: Exception) -> None:
         attempt.end(attempt.record.with_end("failed", time.time(), error=f"{type(error).__name__}: {error}"))
 
 
-def start_companion(leader: ActiveRun, key: str, stop_requested: Callable[[], bool]) -> ActiveRun | None:
+# Companions
+
+
+def _start_companion(leader: ActiveRun, key: str, stop_requested: Callable[[], bool]) -> ActiveRun | None:
     """If the run `key` can be trained together with `leader`, begin the run and return it; otherwise return None.
 
     A run can be trained together with `leader` if it uses the same features, has not ended, and no other process works
@@ -195,8 +202,10 @@ def start_companion(leader: ActiveRun, key: str, stop_requested: Callable[[], bo
 def _can_accompany(leader: ActiveRun, key: str) -> bool:
     runs = leader.runs
     try:
-        record, spec = runs.read(key), read_spec(runs, key, RunSpec)
-        record = None if record is None or must_start_again(record, read_inputs(runs, spec)) else record
+        record = runs.read(key)
+        spec = read_spec(runs, key, RunSpec)
+        if record is not None and must_start_again(record, read_inputs(runs, spec)):
+            record = None
     except RecordError:  # the user has to look at the damaged record first
         return False
     if record is not None and record.state in FINISHED_STATES:
@@ -207,23 +216,30 @@ def _can_accompany(leader: ActiveRun, key: str) -> bool:
 
 def _resume_step(folder: Path) -> int:
     """Return the number of the update from which a run would continue."""
-    saved = Checkpoints(folder / "checkpoints", warn=_ignore_warning).latest()
+    # the run warns of a damaged checkpoint itself when it continues
+    saved = Checkpoints(folder / CHECKPOINTS_FOLDER, warn=lambda _: None).latest()
     return 0 if saved is None else saved[0]
 
 
-def _ignore_warning(_line: str) -> None:
-    """Ignore the warning about a damaged checkpoint, because it is given again when the run continues."""
+# The log
 
 
 class RunLog:
-    """Appends whole lines to the logs of runs that are trained together; ranks after the first name themselves."""
+    """Keeps what a run prints, and its tracebacks, in one file for all its attempts and ranks.
+
+    It appends whole lines to each of `paths`, the logs of the runs that are trained together.
+    """
 
     def __init__(self, path: Path, rank: int) -> None:
-        self.paths, self._prefix, self._unfinished = [path], f"[rank {rank}] " if rank else "", ""
+        self.paths = [path]
+        self._prefix = f"[rank {rank}] " if rank else ""
+        self._unfinished = ""  # the text after the last line break
 
     def write(self, text: str) -> None:
         *lines, self._unfinished = (self._unfinished + text).split("\n")
-        for path in self.paths if lines else ():
+        if not lines:
+            return
+        for path in self.paths:
             # The file is opened every time, because only then does NFS see what other nodes have appended.
             # No run fails because of its log.
             with suppress(OSError), path.open("a", encoding="utf-8", errors="backslashreplace") as file:
@@ -245,7 +261,8 @@ class _Tee:
     """A stream that also writes to a log."""
 
     def __init__(self, stream: TextIO, log: RunLog) -> None:
-        self._stream, self._log = stream, log
+        self._stream = stream
+        self._log = log
 
     def write(self, text: str) -> int:
         self._log.write(text)

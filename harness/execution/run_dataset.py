@@ -32,13 +32,24 @@ from harness.tracking.inputs import DATASET_FIELDS, dataset_digests, inputs_diff
 from harness.tracking.records import Record
 from harness.training.distributed import gather_objects
 
-REMEDY = "repeat the command to use the dataset as it is now"
+CHUNK_BYTES = 1 << 24  # number of bytes to copy before checking again whether a stop was requested
+WAIT_SECONDS = 0.5  # seconds to wait before looking again whether a copy is complete
+MAX_BYTES_IN_MEMORY = 10**9  # larger files are not copied to a folder that is kept in memory, as /tmp often is
+
+
+def open_run_dataset(name: str, context: RunContext, observer: RunObserver) -> Dataset:
+    """Open a prepared dataset; if context.scratch is set, read its files from copies in this folder."""
+    dataset = open_dataset(name, Path(context.data))
+    if not context.scratch:
+        return dataset
+    return replace(dataset, local_copy=LocalCopies(dataset.manifest, Path(context.scratch), observer).nearest)
 
 
 def check_opened_dataset(dataset: Dataset, spec: RunSpec, record: Record) -> None:
     """Raise DataError unless a dataset is the one that the spec names, with the content that the record names."""
     for name in DATASET_FIELDS:
-        actual, planned = getattr(dataset.manifest, name), getattr(spec.data, name)
+        actual = getattr(dataset.manifest, name)
+        planned = getattr(spec.data, name)
         if actual != planned:
             problem = f"{dataset.folder} is not the dataset for which this run was planned"
             remedy = "prepare the earlier images again, or plan the run again for the present ones"
@@ -48,30 +59,18 @@ def check_opened_dataset(dataset: Dataset, spec: RunSpec, record: Record) -> Non
 
 def check_dataset_unchanged(datasets: Path, spec: RunSpec, record: Record) -> None:
     """Raise DataError if the dataset was replaced during a run, which opens the test images only at its end."""
-    if digests := read_dataset_digests(datasets, spec.data.dataset):
+    digests = read_dataset_digests(datasets, spec.data.dataset)
+    if digests:
         _check_digests(datasets / spec.data.dataset, digests, record)
 
 
 def _check_digests(folder: Path, digests: dict[str, str], record: Record) -> None:
     if digests.keys().isdisjoint(record.inputs) or inputs_differ(record.inputs, digests):
-        raise DataError(f"{folder} was prepared again after this run had begun", REMEDY)
+        remedy = "repeat the command to use the dataset as it is now"
+        raise DataError(f"{folder} was prepared again after this run had begun", remedy)
 
 
-CHUNK_BYTES = 1 << 24  # number of bytes to copy before checking again whether a stop was requested
-WAIT_SECONDS = 0.5  # seconds to wait before looking again whether a copy is complete
-MAX_BYTES_IN_MEMORY = 10**9  # larger files are not copied to a folder that is kept in memory, as /tmp often is
-
-
-class NoCopyError(Exception):
-    """Raised when a file cannot be copied to the node's disk; the message says why."""
-
-
-def open_run_dataset(name: str, context: RunContext, observer: RunObserver) -> Dataset:
-    """Open a prepared dataset; if context.scratch is set, read its files from copies in this folder."""
-    dataset = open_dataset(name, Path(context.data))
-    if not context.scratch:
-        return dataset
-    return replace(dataset, local_copy=LocalCopies(dataset.manifest, Path(context.scratch), observer).nearest)
+# Copies on the node's own disk
 
 
 def copy_on_every_node(dataset: Dataset, split: str) -> None:
@@ -93,6 +92,10 @@ def discard_copy(path: Path | None, context: RunContext) -> None:
         path.unlink(missing_ok=True)
 
 
+class NoCopyError(Exception):
+    """Raised when a file cannot be copied to the node's disk; the message says why."""
+
+
 class LocalCopies:
     """Copies of a dataset's files on the node's own disk.
 
@@ -104,7 +107,9 @@ class LocalCopies:
     """
 
     def __init__(self, manifest: Manifest, scratch: Path, observer: RunObserver) -> None:
-        self._manifest, self._scratch, self._observer = manifest, scratch, observer
+        self._manifest = manifest
+        self._scratch = scratch
+        self._observer = observer
         self._read_paths: dict[Path, Path] = {}
 
     def nearest(self, file: Path) -> Path:
@@ -135,7 +140,10 @@ class LocalCopies:
         with (copy.parent / ".lock").open("w") as lock:
             if not self._wait_for_lock(lock):
                 return file
-            return copy if _is_complete(copy, entry) or self._make_copy(file, copy, entry) else file
+            if _is_complete(copy, entry):  # the process that had the lock has made it
+                return copy
+            is_made = self._make_copy(file, copy, entry)
+            return copy if is_made else file
 
     def _wait_for_lock(self, lock: IO[str]) -> bool:
         """Wait while another process makes the copy; return False if a stop is requested first."""
@@ -212,12 +220,15 @@ def _private_folder(scratch: Path) -> Path:
         if not _is_private(created):
             created.rmdir()
             raise NoCopyError("new folders there are open to other users")
-    if not (folders := list_folders()):
+    folders = list_folders()
+    if not folders:
         raise NoCopyError("its folders cannot be listed")
     with ExitStack() as locks:
         for folder in folders:
-            fcntl.flock(locks.enter_context((folder / ".lock").open("w")), fcntl.LOCK_EX)
-        chosen = next((folder for folder in list_folders() if (folder / ".chosen").exists()), folders[0])
+            lock = locks.enter_context((folder / ".lock").open("w"))
+            fcntl.flock(lock, fcntl.LOCK_EX)
+        marked = [folder for folder in list_folders() if (folder / ".chosen").exists()]
+        chosen = marked[0] if marked else folders[0]
         (chosen / ".chosen").mkdir(exist_ok=True)
     return chosen
 

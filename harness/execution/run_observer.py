@@ -18,13 +18,14 @@ from harness.execution.context import KILLED_FILE
 from harness.execution.progress_file import read_progress
 from harness.specs.base import REHEARSED_UPDATES
 from harness.specs.diagnosis import Diagnosis, diagnose_pretraining
-from harness.tracking.records import SPOOL_FILE, MetricLog
+from harness.tracking.records import METRICS_FILE, PROGRESS_FILE, MetricLog
 from harness.training.distributed import world_and_rank
 from harness.training.loop import Task, TrainingProgress
 
 FILE_INTERVAL_S = 1.0
 # the speed of a run counts as known after this many seconds and updates, not counting its first update
-STEADY_AFTER_S, STEADY_AFTER_UPDATES = 10.0, 10
+STEADY_AFTER_S = 10.0
+STEADY_AFTER_UPDATES = 10
 
 
 def never_stop() -> bool:
@@ -49,24 +50,30 @@ class RunObserver:
         guard: Callable[[], None],
         stop_requested: Callable[[], bool] = never_stop,
     ) -> None:
-        self.guard = guard
+        self._guard = guard
         self._stop_requested = stop_requested
         self._stopping = False
-        self._spool = MetricLog(folder / SPOOL_FILE)
-        self._path = folder / "progress.json"
-        before = read_progress(folder)
-        self._spent_s, self._companions_s = (before.spent_s, before.companions_s) if before else (0.0, 0.0)
-        self._run_count = 1
+        self.notes: list[str] = []
+
+        self._metric_log = MetricLog(folder / METRICS_FILE)
+        self.reports: list[dict[str, float]] = []
+        self._loss: float | None = None
+        self._diagnoses: dict[str, Diagnosis | None] = {}  # of the present reports, by the state of the run
+
+        self._progress_file = folder / PROGRESS_FILE
         self._progress_written_at = 0.0
-        self._first: float | None = None
         self._first_progress: TrainingProgress | None = None
         self._last_progress = TrainingProgress(done=0, total=0, seconds=0.0, resumed_at=0)
         self.meter = WorkMeter(self._report_phase)
-        self._loss: float | None = None
-        self.reports: list[dict[str, float]] = []
-        self._diagnoses: dict[str, Diagnosis | None] = {}  # of the present reports, by the state of the run
-        self._began = self._since = time.monotonic()
-        self.notes: list[str] = []
+
+        before = read_progress(folder)
+        self._began_at = time.monotonic()
+        self._first_update_at: float | None = None
+        # the time up to `_counted_until` is in these two sums; the time since is divided among `_run_count` runs
+        self._spent_s = before.spent_s if before else 0.0
+        self._companions_s = before.companions_s if before else 0.0
+        self._counted_until = self._began_at
+        self._run_count = 1
 
     def note(self, line: str) -> None:
         """Add a message for the user to the run's record, and say it at once.
@@ -79,34 +86,35 @@ class RunObserver:
 
     def has_reported(self) -> bool:
         """Return whether the run has reported any metrics, also before an interruption."""
-        return bool(self._spool.read())
+        return bool(self._metric_log.read())
 
     def resumed(self, step: int) -> None:
-        self.guard()
-        self._spool.drop_after(step)
-        self.reports = [point.metrics for point in self._spool.read() if not point.is_brief]
+        self._guard()
+        self._metric_log.drop_after(step)
+        self.reports = [point.metrics for point in self._metric_log.read() if not point.is_brief]
         self._diagnoses.clear()
 
     def report(self, step: int, metrics: dict[str, float]) -> None:
-        self.guard()
-        self._spool.append(step, metrics)
+        self._guard()
+        self._metric_log.append(step, metrics)
         self.reports.append(metrics)
         self._diagnoses.clear()
         self._keep_loss(metrics)
 
     def log(self, step: int, metrics: dict[str, float]) -> None:
-        self.guard()
-        self._spool.append(step, metrics, is_brief=True)
+        self._guard()
+        self._metric_log.append(step, metrics, is_brief=True)
         self._keep_loss(metrics)
 
     def _keep_loss(self, metrics: dict[str, float]) -> None:
-        self._loss = next((value for name, value in metrics.items() if name.endswith(".loss")), self._loss)
+        for name, value in metrics.items():
+            if name.endswith(".loss"):
+                self._loss = value
+                return
 
     def progress(self, progress: TrainingProgress) -> None:
-        now = time.monotonic()
-        if self._first is None:
-            self._first = now
         if self._first_progress is None:
+            self._first_update_at = time.monotonic()
             self._first_progress = progress
         self._last_progress = progress
         self.meter.count_updates(progress.done, progress.total)
@@ -115,18 +123,21 @@ class RunObserver:
     def _report_phase(self) -> None:
         """Write the progress of a pass over images, which every process counts, but only the first reports."""
         phase = self.meter.phase
-        if phase is not None and world_and_rank()[1] == 0:
+        _, rank = world_and_rank()
+        if phase is not None and rank == 0:
             self._write_progress(at_once=phase.done in (0, phase.total))
 
     def _write_progress(self, at_once: bool) -> None:
-        now, progress, meter = time.monotonic(), self._last_progress, self.meter
+        now = time.monotonic()
         if now - self._progress_written_at < FILE_INTERVAL_S and not at_once:
             return
         self._progress_written_at = now
-        self.guard()
+        self._guard()
+        progress = self._last_progress
         rate = (progress.done - progress.resumed_at) / max(progress.seconds, 1e-9)
         first = self._first_progress or progress
-        updates, seconds = progress.done - first.done, progress.seconds - first.seconds
+        updates = progress.done - first.done
+        seconds = progress.seconds - first.seconds
         is_steady = updates >= STEADY_AFTER_UPDATES and seconds >= STEADY_AFTER_S
         content = {
             "done": progress.done,
@@ -139,12 +150,15 @@ class RunObserver:
             "steady_updates_per_s": updates / seconds if is_steady else None,
             "loss": self._loss,
         }
-        if diagnosis := self._diagnose("done" if progress.done == progress.total else "running"):
+        diagnosis = self._diagnose("done" if progress.done == progress.total else "running")
+        if diagnosis:
             content |= {"diagnosis": asdict(diagnosis)}
+        meter = self.meter
         if meter.counts_images:
-            phase = None if meter.phase is None else asdict(meter.phase) | {"images_per_s": meter.phase_images_per_s}
-            content |= {"share": meter.share, "left_s": meter.left_s, "phase": phase}
-        write_atomically(self._path, json.dumps(content).encode())
+            content |= {"share": meter.share, "left_s": meter.left_s, "phase": None}
+            if meter.phase is not None:
+                content |= {"phase": asdict(meter.phase) | {"images_per_s": meter.phase_images_per_s}}
+        write_atomically(self._progress_file, json.dumps(content).encode())
 
     def _diagnose(self, run_state: str) -> Diagnosis | None:
         """Return the diagnosis, which takes a pass over all reports; progress is written far more often than these."""
@@ -159,13 +173,15 @@ class RunObserver:
 
     def share_time(self, run_count: int) -> None:
         """From now on, count only 1 / `run_count` of the elapsed time as the cost of this run."""
-        self._spent_s, self._companions_s = self.spent_s, self.companions_s
-        self._since, self._run_count = time.monotonic(), run_count
+        self._spent_s = self.spent_s
+        self._companions_s = self.companions_s
+        self._counted_until = time.monotonic()
+        self._run_count = run_count
 
     @property
     def spent_s(self) -> float:
         """Return the seconds that this run has taken so far, including the time before an interruption."""
-        return self._spent_s + (time.monotonic() - self._since) / self._run_count
+        return self._spent_s + (time.monotonic() - self._counted_until) / self._run_count
 
     @property
     def companions_s(self) -> float:
@@ -173,12 +189,12 @@ class RunObserver:
 
         If this run were trained alone, it would take `spent_s` + `companions_s` seconds.
         """
-        return self._companions_s + (time.monotonic() - self._since) * (self._run_count - 1) / self._run_count
+        return self._companions_s + (time.monotonic() - self._counted_until) * (self._run_count - 1) / self._run_count
 
     @property
     def first_update_s(self) -> float:
         """Return the seconds from the start of the run to the end of its first update, including compilation."""
-        return (self._first or time.monotonic()) - self._began
+        return (self._first_update_at or time.monotonic()) - self._began_at
 
 
 class CheckpointLostError(RuntimeError):
@@ -205,10 +221,12 @@ class RehearsalObserver(RunObserver):
         interrupts: bool,
     ) -> None:
         super().__init__(folder, guard, stop_requested)
-        self._interrupted, self._interrupts = folder.parent / "interrupted", interrupts
-        self._killed = folder.parents[2] / KILLED_FILE
+        self._interrupts = interrupts
+        self._interrupted = folder.parent / "interrupted"  # in the folder of the run
+        self._killed = folder.parents[2] / KILLED_FILE  # in the folder of the rehearsal
         self._task: Task | None = None
-        self._timed_since, self._has_updated = 0.0, False
+        self._timed_since = 0.0
+        self._has_updated = False
         self.mean_durations: dict[str, float] = {}
 
     def time_updates(self, task: Task) -> None:
@@ -236,7 +254,8 @@ class RehearsalObserver(RunObserver):
         if self._task is None or first >= last or progress.done not in (first, last):
             return
         wait_for_gpu()
-        now, stalled_ms = time.monotonic(), self._task.stalled_ms()
+        now = time.monotonic()
+        stalled_ms = self._task.stalled_ms()
         if progress.done == first:
             self._timed_since = now
             return
@@ -256,7 +275,8 @@ class RehearsalObserver(RunObserver):
                 if self._claim_kill():
                     self._interrupted.touch()
                     os.kill(os.getpid(), signal.SIGKILL)
-                if world_and_rank()[0] == 1:
+                world, _ = world_and_rank()
+                if world == 1:
                     self._interrupted.touch()
                     return True
         return super().stopping()

@@ -34,7 +34,7 @@ from harness.launch.plan import describe_stop
 from harness.launch.train import Report, RunInterruptedError, train_with_workers
 from harness.tracking.attempts import RunBusyError, attempt_seems_over, end_idle_run
 from harness.tracking.code_version import current_commit
-from harness.tracking.records import SPOOL_FILE, MetricLog, MetricPoint, RecordError, RunsFolder
+from harness.tracking.records import METRICS_FILE, MetricLog, MetricPoint, RecordError, RunsFolder
 from harness.training.loop import Stopped
 
 STOP_FILE_INTERVAL_S = 1.0
@@ -91,7 +91,7 @@ def _report_while_working(work: Callable[[], Report], config: dict[str, Any], ru
         has_ended = outcome.done()
         with suppress(OSError, RecordError):  # the run itself fails if this lasts
             folder = runs.attempt_folder(config["key"])
-            spool = MetricLog(folder / SPOOL_FILE)
+            spool = MetricLog(folder / METRICS_FILE)
             if reported is None and not attempt_seems_over(folder):
                 tune.report({"state": "running"})
                 points, offsets[folder] = spool.read_from(0)

@@ -40,9 +40,11 @@ from harness.core.files import (
 from harness.core.lease import Heartbeat, find_abandoned, is_abandoned, read_lease, seems_abandoned, write_lease
 from harness.tracking.inputs import inputs_differ
 from harness.tracking.records import (
+    CHECKPOINTS_FOLDER,
     FINISHED_STATES,
+    METRICS_FILE,
+    PROGRESS_FILE,
     RECORD_FILE,
-    SPOOL_FILE,
     STARTED_FILE,
     Record,
     RunsFolder,
@@ -53,7 +55,7 @@ from harness.tracking.records import (
 
 # A new attempt gets these files from the previous attempt. Checkpoints are copied before the log of metrics, so that
 # the copied log contains all metrics up to the copied checkpoint.
-INHERITED_FILES = ("checkpoints", "selection.json", "progress.json", SPOOL_FILE)
+INHERITED_FILES = (CHECKPOINTS_FOLDER, "selection.json", PROGRESS_FILE, METRICS_FILE)
 MAX_DEATHS_IN_A_ROW = 20  # a run fails after this many processes in a row have died without saving a new checkpoint
 
 
@@ -69,53 +71,54 @@ class Attempt:
     """An attempt of this process to execute a run; `record` is the record with which the attempt began."""
 
     def __init__(self, folder: Path, record: Record) -> None:
-        self.folder, self.record = folder, record
+        self.folder = folder
+        self.record = record
         self._heartbeat = Heartbeat(folder)
 
     def raise_if_taken_over(self) -> None:
         """Raise TakenOverError if another process has taken over the run, because further work would be useless."""
         with suppress(OSError):  # shared storage fails now and then
             if is_listed(self.folder / RECORD_FILE):
-                raise self._lost()
+                raise self._taken_over_error()
 
     def end(self, record: Record) -> None:
         """Write the final record; if another process has taken over the run, write nothing and raise TakenOverError."""
         if not create_json_once(self.folder / RECORD_FILE, add_checksum(record)):
-            raise self._lost()
+            raise self._taken_over_error()
 
     def release(self) -> None:
         """Delete the lease, so that another process can continue the run if it has not ended."""
         self._heartbeat.stop()
 
-    def _lost(self) -> TakenOverError:
+    def _taken_over_error(self) -> TakenOverError:
         return TakenOverError(f"{self.folder} was taken over by another process; this process stops")
 
 
 def begin_attempt(
-    runs: RunsFolder, key: str, started: Callable[[Record | None], Record], inputs: Mapping[str, str] | None = None
+    runs: RunsFolder, key: str, first_record: Callable[[Record | None], Record], inputs: Mapping[str, str] | None = None
 ) -> Attempt | Record | None:
     """Begin the next attempt at a run and return it.
 
-    If the run has already ended, return its record instead; if another process is working on the run, return None. The
-    function `started` is called with the record from which the run continues, or None, and returns the first record of
-    the new attempt. A run starts from the beginning if it was retired, or if the digests of its `inputs` are not those
-    of its last attempt, which then keeps all its files.
+    If the run has already ended, return its record instead; if another process is working on the run, return None.
+    `first_record` is called with the record from which the run continues, or None, and returns the record with which
+    the new attempt begins. A run starts from the beginning if it was retired, or if the digests of its `inputs` are not
+    those of its last attempt, which then keeps all its files.
     """
-    run_folder, previous_folder = runs.run_folder(key), runs.attempt_folder(key)
+    run_folder = runs.run_folder(key)
+    previous_folder = runs.attempt_folder(key)
     if not end_dead_attempt(previous_folder):
         return None
     previous = runs.read(key)
     continues = previous is None or not must_start_again(previous, inputs or {})
-    previous = previous if continues else None
+    if not continues:
+        previous = None
     if previous is not None and previous.state in FINISHED_STATES:
         return previous
-    record = replace(started(previous), deaths_in_a_row=_count_deaths(previous_folder, previous))
-    for stale in (*stale_temporary_files(run_folder), *stale_temporary_files(previous_folder)):
-        shutil.rmtree(stale) if stale.is_dir() else stale.unlink(missing_ok=True)
-    prepared, folder = (
-        temporary_path(run_folder / uuid.uuid4().hex),
-        run_folder / f"attempt-{attempt_number(previous_folder) + 1}",
-    )
+    record = replace(first_record(previous), deaths_in_a_row=_count_deaths(previous_folder, previous))
+    _delete_stale_files(run_folder, previous_folder)
+
+    prepared = temporary_path(run_folder / uuid.uuid4().hex)
+    folder = run_folder / f"attempt-{attempt_number(previous_folder) + 1}"
     try:
         prepared.mkdir(parents=True)
         if continues:
@@ -128,7 +131,8 @@ def begin_attempt(
     finally:
         shutil.rmtree(prepared, ignore_errors=True)
     if continues:  # the old checkpoints can be deleted, because the new attempt has its own links or copies
-        shutil.rmtree(previous_folder / "checkpoints", ignore_errors=True)
+        shutil.rmtree(previous_folder / CHECKPOINTS_FOLDER, ignore_errors=True)
+
     attempt = Attempt(folder, record)
     if record.deaths_in_a_row < MAX_DEATHS_IN_A_ROW:
         return attempt
@@ -162,7 +166,7 @@ def end_dead_attempt(folder: Path) -> bool:
 def find_busy_attempts(folders: Iterable[Path]) -> set[Path]:
     """Return the folders of attempts on which a process still works; finding out can take LEASE_TIMEOUT_SECONDS."""
     unknown = {folder for folder in folders if not attempt_is_over(folder)}
-    find_abandoned(unknown)
+    find_abandoned(unknown)  # waits until each lease is renewed or has expired
     return {folder for folder in unknown if not attempt_is_over(folder)}
 
 
@@ -186,25 +190,39 @@ def _has_ended(folder: Path) -> bool:
     return not attempt_number(folder) or shared_path_exists(folder / RECORD_FILE)
 
 
+def _delete_stale_files(run_folder: Path, previous_folder: Path) -> None:
+    for stale in (*stale_temporary_files(run_folder), *stale_temporary_files(previous_folder)):
+        if stale.is_dir():
+            shutil.rmtree(stale)
+        else:
+            stale.unlink(missing_ok=True)
+
+
 def _inherit_files(previous_folder: Path, folder: Path) -> None:
     """Give a new attempt the files from which it continues; files that are never changed are linked, not copied."""
     for name in INHERITED_FILES:
-        if not shared_path_exists(previous_folder / name):
+        source = previous_folder / name
+        if not shared_path_exists(source):
             continue
-        files = [previous_folder / name]
-        if path_exists(f"{files[0]}/"):  # a folder; `is_dir` may hide a failure of the storage
-            files = [file for file in list_folder(files[0]) if not file.name.startswith(".")]
+        if path_exists(f"{source}/"):  # a folder; `is_dir` may hide a failure of the storage
+            files = [file for file in list_folder(source) if not file.name.startswith(".")]
             (folder / name).mkdir()
+        else:
+            files = [source]
         for file in files:
+            target = folder / file.relative_to(previous_folder)
             # a file is missing if the earlier attempt's process is still alive and deleted it
             with suppress(FileNotFoundError):
-                (_copy_file if name == SPOOL_FILE else _link)(file, folder / file.relative_to(previous_folder))
-    for path in (folder / "checkpoints", folder):
+                if name == METRICS_FILE:
+                    _copy_file(file, target)
+                else:
+                    _link_file(file, target)
+    for path in (folder / CHECKPOINTS_FOLDER, folder):
         if path.is_dir():
             fsync_folder(path)
 
 
-def _link(file: Path, name: Path) -> None:
+def _link_file(file: Path, name: Path) -> None:
     try:
         os.link(file, name)
     except FileNotFoundError:
@@ -226,7 +244,7 @@ def _count_deaths(previous_folder: Path, previous: Record | None) -> int:
     if previous is None or previous.state != "running" or read_lease(previous_folder) is None:
         return 0
     started_ns = (previous_folder / STARTED_FILE).stat().st_mtime_ns
-    if any(path.stat().st_mtime_ns > started_ns for path in previous_folder.glob("checkpoints/*")):
+    if any(path.stat().st_mtime_ns > started_ns for path in previous_folder.glob(f"{CHECKPOINTS_FOLDER}/*")):
         return 0
     return previous.deaths_in_a_row + 1
 

@@ -7,15 +7,17 @@ from __future__ import annotations
 
 import shutil
 from collections.abc import Collection, Iterable, Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import NamedTuple
 
 from harness.core.errors import ConfigError
 from harness.core.files import list_folder, stale_temporary_files, write_json
 from harness.core.lease import find_abandoned
 from harness.tracking.attempts import find_busy_attempts
 from harness.tracking.records import (
+    CHECKPOINTS_FOLDER,
     FEATURES_FOLDER,
     FINISHED_STATES,
     NETWORK_FILE,
@@ -33,23 +35,23 @@ FINISHED_FILE = "before_retirement.json"  # in the folder of an attempt, the rec
 WRITE_REMEDY = "run this command as a user, and on a machine, that can write there"
 
 
+# Retiring
+
+
 def retire_run(runs: RunsFolder, key: str, reason: str) -> list[Record]:
     """Retire a run, and all runs that evaluate it or compare it with other candidates; return their new records."""
     if runs.read(key) is None:
         raise ConfigError(f"there is no run {key} in {runs.path}")
-    records = [record for other_key in runs.keys() if (record := _read_if_valid(runs, other_key)) is not None]  # noqa: SIM118
-    chosen = [record for record in records if record.key == key or key in _input_keys(record)]
+    chosen = [record for record in _read_valid_records(runs) if key in (record.key, *_list_input_keys(record))]
     retired = [replace(record, state="retired", error=reason) for record in chosen]
-    try:
-        for folder in find_busy_attempts(runs.attempt_folder(record.key) for record in chosen):
-            raise ConfigError(f"{folder.parent.name} is running; stop its sweep first")
-        for record in (record for record in chosen if record.state in FINISHED_STATES):
-            write_json(runs.attempt_folder(record.key) / FINISHED_FILE, add_checksum(record))
+    with _explain_write_error(runs):
+        _refuse_busy_runs(runs, chosen)
+        for record in chosen:
+            if record.state in FINISHED_STATES:
+                write_json(runs.attempt_folder(record.key) / FINISHED_FILE, add_checksum(record))
         for record in retired:
             _delete_features(runs, record)
             runs.write(record)
-    except OSError as error:
-        raise ConfigError(f"{runs.path} cannot be written ({error.strerror}); {WRITE_REMEDY}") from None
     return retired
 
 
@@ -58,38 +60,81 @@ def restore_runs(runs: RunsFolder, keys: Collection[str]) -> list[Record]:
 
     A repetition that has begun since is set aside, and one that has finished stays.
     """
-    found: dict[str, tuple[Path, Record, str | None]] = {}
-    for key, present in runs.read_all(runs.keys()).items():
-        folder = runs.run_folder(key)
-        for attempt in (
-            () if present.state in FINISHED_STATES else (folder, *sorted(folder.glob("attempt-*"), key=attempt_number))
-        ):
-            if (finished := read_record_file(attempt / FINISHED_FILE)) and (
-                retired := read_record_file(attempt / RECORD_FILE)
-            ):
-                found[key] = attempt, finished, retired.error
-    reasons = {key: reason for key, (_, _, reason) in found.items() if key in keys}
-    chosen = [
-        (attempt, record)
-        for attempt, record, reason in found.values()
-        if any(reasons.get(str(key)) == reason for key in (record.key, *_input_keys(record)) if key in reasons)
-    ]
-    try:
-        for folder in find_busy_attempts(runs.attempt_folder(record.key) for _, record in chosen):
-            raise ConfigError(f"{folder.parent.name} is running; stop its sweep first")
-        for attempt, record in chosen:
-            if attempt != (last := runs.attempt_folder(record.key)):  # the last attempt is the one that counts
+    retirements = _find_retirements(runs)
+    reasons = {one.finished.key: one.reason for one in retirements if one.finished.key in keys}
+    chosen = []
+    for retirement in retirements:
+        # an evaluation that was retired for another reason than its encoder was retired by itself
+        related = [retirement.finished.key, *_list_input_keys(retirement.finished)]
+        if retirement.reason in [reasons[key] for key in related if key in reasons]:
+            chosen.append(retirement)
+    restored = [retirement.finished for retirement in chosen]
+    with _explain_write_error(runs):
+        _refuse_busy_runs(runs, restored)
+        for attempt, record, _ in chosen:
+            last = runs.attempt_folder(record.key)
+            if attempt != last:  # the last attempt is the one that counts
                 attempt.rename(last.with_name(f"attempt-{attempt_number(last) + 1}"))
             runs.write(record)
             (runs.attempt_folder(record.key) / FINISHED_FILE).unlink()
+    return restored
+
+
+class _Retirement(NamedTuple):
+    """An attempt that was retired, and the record with which it had finished."""
+
+    attempt: Path
+    finished: Record
+    reason: str | None
+
+
+def _find_retirements(runs: RunsFolder) -> list[_Retirement]:
+    """Return the last retirement of each run that has not finished again since."""
+    last: dict[str, _Retirement] = {}
+    for key, present in runs.read_all(runs.keys()).items():
+        if present.state in FINISHED_STATES:
+            continue
+        folder = runs.run_folder(key)
+        for attempt in (folder, *sorted(folder.glob("attempt-*"), key=attempt_number)):
+            finished = read_record_file(attempt / FINISHED_FILE)
+            if finished is None:
+                continue
+            retired = read_record_file(attempt / RECORD_FILE)
+            if retired is not None:
+                last[key] = _Retirement(attempt, finished, retired.error)
+    return list(last.values())
+
+
+def _read_valid_records(runs: RunsFolder) -> list[Record]:
+    """Return all records that are not damaged; unlike `read_all`, raise a failure of the storage."""
+    keys = runs.keys()
+    records = []
+    for key in keys:
+        with suppress(RecordError):
+            records.append(runs.read(key))
+    return [record for record in records if record is not None]
+
+
+def _list_input_keys(record: Record) -> list[str]:
+    """Return the keys of the encoder that a run evaluates, and of the candidates from which it chooses the best."""
+    keys = list(record.spec.get("candidates", ()))
+    if "subject" in record.spec:
+        keys.append(record.spec["subject"])
+    return keys
+
+
+def _refuse_busy_runs(runs: RunsFolder, records: Iterable[Record]) -> None:
+    busy = find_busy_attempts(runs.attempt_folder(record.key) for record in records)
+    if busy:
+        raise ConfigError(f"{min(busy).parent.name} is running; stop its sweep first")
+
+
+@contextmanager
+def _explain_write_error(runs: RunsFolder) -> Iterator[None]:
+    try:
+        yield
     except OSError as error:
         raise ConfigError(f"{runs.path} cannot be written ({error.strerror}); {WRITE_REMEDY}") from None
-    return [record for _, record in chosen]
-
-
-def _input_keys(record: Record) -> set[object]:
-    """Return the keys of the encoder that a run evaluates, and of the candidates from which it chooses the best."""
-    return {record.spec.get("subject"), *record.spec.get("candidates", ())}
 
 
 def _delete_features(runs: RunsFolder, record: Record) -> None:
@@ -100,11 +145,7 @@ def _delete_features(runs: RunsFolder, record: Record) -> None:
             file.unlink(missing_ok=True)
 
 
-def _read_if_valid(runs: RunsFolder, key: str) -> Record | None:
-    try:
-        return runs.read(key)
-    except RecordError:
-        return None
+# Files that can be deleted
 
 
 @dataclass(frozen=True)
@@ -123,7 +164,8 @@ class Garbage:
 
 
 def measure_garbage(path: Path, why: str) -> Garbage:
-    return Garbage(path, why, sum(file.stat().st_size for file in (path, *path.rglob("*")) if file.is_file()))
+    files = [file for file in (path, *path.rglob("*")) if file.is_file()]
+    return Garbage(path, why, sum(file.stat().st_size for file in files))
 
 
 def find_garbage(runs: RunsFolder, ray_folder: Path) -> Iterator[Garbage]:
@@ -175,15 +217,12 @@ def _find_leftovers(runs: RunsFolder, key: str, record: Record | None) -> Iterat
     last_attempt = runs.attempt_folder(key)
     for path in sorted({*stale_temporary_files(folder), *stale_temporary_files(last_attempt)}):
         yield measure_garbage(path, "half-written by a process that was killed")
-    for path in sorted(folder.glob("attempt-*/checkpoints")):
+    for path in sorted(folder.glob(f"attempt-*/{CHECKPOINTS_FOLDER}")):
         if path.parent != last_attempt:
             yield measure_garbage(path, "checkpoints of an earlier attempt")
-    if (
-        record is not None
-        and record.state in ("done", "stopped", "retired")
-        and (last_attempt / "checkpoints").is_dir()
-    ):
-        yield measure_garbage(last_attempt / "checkpoints", f"the run is {record.state}")
+    checkpoints = last_attempt / CHECKPOINTS_FOLDER
+    if record is not None and record.state in ("done", "stopped", "retired") and checkpoints.is_dir():
+        yield measure_garbage(checkpoints, f"the run is {record.state}")
 
 
 def _find_caches(runs: RunsFolder, records: dict[str, Record | None]) -> Iterator[Garbage]:

@@ -59,11 +59,6 @@ MOST_NAMED_FILES = 8
 
 
 @cache
-def _installed_files() -> dict[str, str]:
-    return hash_files(PACKAGE_FOLDER)
-
-
-@cache
 def code_digest() -> str:
     """Return the digest of the installed code."""
     return hashlib.sha256(json.dumps(_installed_files()).encode()).hexdigest()[:16]
@@ -72,7 +67,8 @@ def code_digest() -> str:
 def remember_code(runs: RunsFolder) -> None:
     """Keep the digests of the installed files in the home; without them, only the list of changed files is lost."""
     with suppress(OSError):
-        if not (file := _code_file(runs, code_digest())).exists():
+        file = _code_file(runs, code_digest())
+        if not file.exists():
             write_json(file, _installed_files())
 
 
@@ -102,26 +98,6 @@ def name_files(files: Iterable[str]) -> str:
     return join_words(names)
 
 
-def _code_file(runs: RunsFolder, digest: str) -> Path:
-    return runs.path.parent / CODE_FOLDER / f"{Path(digest).name}.json"
-
-
-@cache  # the name of the file is the hash of its content
-def _read_hashes(file: Path) -> dict[str, str]:
-    return from_dict(dict[str, str], json.loads(file.read_bytes()))
-
-
-def hash_files(root: Path) -> dict[str, str]:
-    """Return a hash of the syntax tree of each of the ARITHMETIC_FILES in the folder `root`, by its path."""
-    hashes = {}
-    for pattern in ARITHMETIC_FILES:
-        for file in sorted(root.glob(pattern)):
-            path = file.relative_to(root)
-            if all(part.isidentifier() for part in path.with_suffix("").parts):  # editors leave .#loop.py
-                hashes[str(path)] = hash_syntax(file.read_bytes())[:16]
-    return hashes
-
-
 def current_commit() -> str:
     """Return the commit of the imported code; if files were changed since, "+changes" is added.
 
@@ -135,15 +111,43 @@ def current_commit() -> str:
 
 def _checkout_commit(root: Path) -> str:
     """Return the commit of the repository that contains this folder, or an empty text if there is none."""
-    checkout = next((folder for folder in (root, *root.parents) if (folder / ".git").exists()), root)
+    repositories = [folder for folder in (root, *root.parents) if (folder / ".git").exists()]
+    checkout = repositories[0] if repositories else root
     # The checkout may belong to another user, as in a container. Git refuses to read another user's repository,
     # except if --git-dir names the repository. Git before 2.38 ignores the option `-c safe.directory`.
     git = ["git", f"--git-dir={checkout / '.git'}", f"--work-tree={checkout}"]
+
+    def run_git(*arguments: str) -> str:
+        return subprocess.run([*git, *arguments], cwd=root, capture_output=True, text=True, check=True).stdout.strip()
+
     try:
-        head, changed = (
-            subprocess.run([*git, *arguments], cwd=root, capture_output=True, text=True, check=True).stdout.strip()
-            for arguments in (["rev-parse", "HEAD"], ["status", "--porcelain", "--untracked-files=no"])
-        )
+        head = run_git("rev-parse", "HEAD")
+        changes = run_git("status", "--porcelain", "--untracked-files=no")
     except (subprocess.CalledProcessError, FileNotFoundError):
         return ""
-    return head + ("+changes" if changed else "")
+    return f"{head}+changes" if changes else head
+
+
+@cache
+def _installed_files() -> dict[str, str]:
+    return hash_files(PACKAGE_FOLDER)
+
+
+def hash_files(root: Path) -> dict[str, str]:
+    """Return a hash of the syntax tree of each of the ARITHMETIC_FILES in the folder `root`, by its path."""
+    hashes = {}
+    for pattern in ARITHMETIC_FILES:
+        for file in sorted(root.glob(pattern)):
+            path = file.relative_to(root)
+            if all(part.isidentifier() for part in path.with_suffix("").parts):  # editors leave .#loop.py
+                hashes[str(path)] = hash_syntax(file.read_bytes())[:16]
+    return hashes
+
+
+def _code_file(runs: RunsFolder, digest: str) -> Path:
+    return runs.path.parent / CODE_FOLDER / f"{Path(digest).name}.json"
+
+
+@cache  # the name of the file is the hash of its content
+def _read_hashes(file: Path) -> dict[str, str]:
+    return from_dict(dict[str, str], json.loads(file.read_bytes()))

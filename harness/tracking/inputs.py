@@ -28,7 +28,7 @@ from harness.specs.base import EncoderSpec, RunSpec, find_encoder_key
 from harness.specs.datasets import MANIFEST
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
-from harness.tracking.records import FINISHED_STATES, Record, RunsFolder, read_spec
+from harness.tracking.records import FINISHED_STATES, SPEC_FILE, Record, RunsFolder, read_spec
 
 # the state in which a finished run is shown if its inputs have changed; no record has this state
 OUTDATED: Final = "outdated"
@@ -40,15 +40,19 @@ _DATASET_INPUT = re.compile(r"dataset:([\w.-]+):.*")
 
 def read_inputs(runs: RunsFolder, spec: RunSpec) -> dict[str, str]:
     """Return the digest of each input of a run as it is now; a dataset that is not prepared is left out."""
-    parts = ["train", spec.training_split, *([] if isinstance(spec, PretrainSpec) else ["test"])]
+    parts = ["train", spec.training_split]
+    if not isinstance(spec, PretrainSpec):
+        parts.append("test")
     names = [_name_dataset_part(vars(spec.data), part) for part in parts]
     prepared = read_dataset_digests(runs.datasets, spec.data.dataset)
     inputs = {name: prepared[name] for name in names if name in prepared}
+
     if isinstance(spec, PretrainSpec) and spec.objective.method is not None:
         inputs["method"] = spec.objective.method.sha256
+
     encoder_key = find_encoder_key(spec)
     keys = [key for key in spec.needs if key != encoder_key]
-    if encoder_key is not None and path_exists(runs.run_folder(encoder_key) / "spec.json"):
+    if encoder_key is not None and path_exists(runs.run_folder(encoder_key) / SPEC_FILE):
         encoder = read_spec(runs, encoder_key, EncoderSpec)
         if isinstance(encoder, ImportedEncoderSpec):
             inputs["imported"] = encoder.tensors_sha256
@@ -67,8 +71,10 @@ def inputs_differ(recorded: Mapping[str, str], current: Mapping[str, str]) -> bo
 
 def read_dataset_digests(datasets: Path | None, name: str) -> dict[str, str]:
     """Return the digests of a dataset in the folder `datasets`; none if the dataset is missing or damaged."""
+    if datasets is None:
+        return {}
     try:
-        return {} if datasets is None else dataset_digests(json.loads(read_file(datasets / name / MANIFEST)))
+        return dataset_digests(json.loads(read_file(datasets / name / MANIFEST)))
     except (OSError, ValueError, LookupError, TypeError, AttributeError) as error:
         if is_storage_failure(error):
             raise
@@ -94,9 +100,14 @@ def _name_dataset_part(fields: Mapping[str, Any], part: str) -> str:
 
 def find_usual_splits(inputs: Iterable[str]) -> dict[str, str]:
     """Return for each dataset the `split_id` that is most frequent among these names of inputs."""
-    parts = (re.match(r"dataset:([^:]+):[^:]+:([^:]+):", name) for name in inputs)
-    counts = Counter((part[1], part[2]) for part in parts if part)
-    return dict(sorted(counts, key=counts.__getitem__))
+    counts: Counter[tuple[str, str]] = Counter()
+    for name in inputs:
+        match = re.match(r"dataset:([^:]+):[^:]+:([^:]+):", name)
+        if match:
+            dataset, split_id = match.groups()
+            counts[dataset, split_id] += 1
+    rarest_first = sorted(counts, key=lambda pair: counts[pair])
+    return dict(rarest_first)  # of the pairs of a dataset, the last one stays
 
 
 def output_digest(record: Record) -> str:
@@ -109,11 +120,6 @@ def output_digest(record: Record) -> str:
     return _digest([record.state, record.results, record.output])
 
 
-def input_keys(run: Record) -> list[str]:
-    """Return the keys of the runs from which a run was made."""
-    return [match[1] for name in run.inputs if (match := _RUN_INPUT.fullmatch(name))]
-
-
 class InputCheck:
     """Finds the finished runs that are outdated; it reads each run and each dataset only once.
 
@@ -123,17 +129,23 @@ class InputCheck:
     """
 
     def __init__(self, find_run: Callable[[str], Record | None], datasets: Path | None) -> None:
-        self._find_run, self._datasets = find_run, datasets
+        self._find_run = find_run
+        self._datasets = datasets
         self._outputs: dict[str, str | None] = {}
         self._dataset_digests: dict[str, dict[str, str]] = {}
 
     def is_outdated(self, run: Record) -> bool:
         if run.state not in FINISHED_STATES:
             return False
-        if any(self._current_output(key) != run.inputs[f"run:{key}"] for key in input_keys(run)):
-            return True
-        datasets = {match[1] for name in run.inputs if (match := _DATASET_INPUT.fullmatch(name))}
-        return any(inputs_differ(run.inputs, self._current_digests(dataset)) for dataset in datasets)
+        for name, digest in run.inputs.items():
+            match = _RUN_INPUT.fullmatch(name)
+            if match and self._current_output(match[1]) != digest:
+                return True
+        for name in run.inputs:
+            match = _DATASET_INPUT.fullmatch(name)
+            if match and inputs_differ(run.inputs, self._current_digests(match[1])):
+                return True
+        return False
 
     def _current_output(self, key: str) -> str | None:
         """Return the output of a run; None if the run is not finished, or is outdated."""

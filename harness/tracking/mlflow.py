@@ -121,7 +121,9 @@ class Mlflow:
         self._is_server = uri.startswith(("http://", "https://"))
         self._file = find_sqlite_file(uri)
         self._artifacts = (self._file.parent if self._file else home) / ARTIFACTS_FOLDER
-        self._owner = "" if self._file else owner or _find_user()
+        self._owner = ""
+        if self._file is None:
+            self._owner = owner or _find_user()
         self._client: MlflowClient | None = None
 
     # Sending
@@ -143,12 +145,14 @@ class Mlflow:
                 stored[run.data.tags.get(ROW_TAG, "")].append(run)
 
         copies: dict[str, Copy] = {}
-        elsewhere, due = [], []
+        only_copies = []
+        due = []
         for replicate in expansion.replicates:
             runs = stored[name_row(replicate)]
             with _skip_faulty_row(warn):
-                if kept := [run for run in runs if is_only_copy(run, replicate, results)]:
-                    elsewhere += kept
+                kept = [run for run in runs if is_only_copy(run, replicate, results)]
+                if kept:
+                    only_copies += kept
                     continue
                 row = build_row(expansion, replicate, results)
                 if row is None:
@@ -161,18 +165,7 @@ class Mlflow:
         if len(due) >= ROWS_TO_ANNOUNCE and time.monotonic() < deadline:
             warn(f"sending {len(due)} rows of {expansion.name} to MLflow")
         synced = self._send_until(deadline, experiment_id, due, warn)
-        return replace(synced, copies=self._parse_rows(elsewhere, warn) | copies | synced.copies)
-
-    def _send_until(self, deadline: float, experiment_id: str, rows: Sequence[Row], warn: Warn) -> Synced:
-        synced = Synced({})
-        for row in rows:
-            if time.monotonic() >= deadline:
-                synced.postponed += 1
-                continue
-            with _skip_faulty_row(warn):
-                synced.copies |= row.list_copies(experiment_id, self._send_row(experiment_id, row))
-                synced.sent += 1
-        return synced
+        return replace(synced, copies=self._parse_rows(only_copies, warn) | copies | synced.copies)
 
     def send_rows(
         self, expansion: ExpandedTable, replicates: Sequence[CellReplicate], results: Results, warn: Warn
@@ -187,33 +180,6 @@ class Mlflow:
                 runs = self._search_runs(experiment_id, f"tags.`{ROW_TAG}` = '{row.name}'")
                 if not any(is_only_copy(run, replicate, results) for run in runs):
                     self._send_row(experiment_id, row)
-
-    def _send_row(self, experiment_id: str, row: Row) -> str:
-        versions, curves = read_curves(row)
-        parameters = row.parameters | versions
-
-        def send(client: MlflowClient) -> str:
-            run = _find_only_run(client, experiment_id, row.name)
-            if run and not can_be_completed(run, row, parameters, curves):
-                client.delete_run(run.info.run_id)
-                run = None
-            run = run or _create_run(client, experiment_id, row.name, row.started_unix_ms)
-            run_id: str = run.info.run_id
-            if is_complete(run, row):
-                return run_id
-            client.log_batch(run_id, params=[Param(*item) for item in parameters.items() - run.data.params.items()])
-            # MLflow ignores a point that it has already, with the same time, update and value
-            client.log_batch(run_id, metrics=[*list_unsent(run, curves), *row.scores.values()])
-            if row.status in ("RUNNING", "SCHEDULED"):
-                client.update_run(run_id, row.status)
-            else:
-                client.set_terminated(run_id, row.status, row.ended_unix_ms)
-            counts = {f"{POINTS_TAG}.{role}": str(len(metrics)) for role, metrics in curves.items()}
-            tags = {"harness.sent": str(time.time_ns()), **counts, **row.tags}
-            client.log_batch(run_id, tags=[RunTag(*item) for item in tags.items()])
-            return run_id
-
-        return self._repeat_on_conflict(row.name, send)
 
     def send_files(self, expansion: ExpandedTable, files: Mapping[str, bytes]) -> None:
         """Make files the artifacts of an experiment, by their names, unless MLflow has no row of it."""
@@ -234,7 +200,7 @@ class Mlflow:
                     write_atomically(folder / name, content)
                 if self._is_server:
                     self._open_served_artifacts(run).log_artifacts(temporary)
-            client.log_batch(run_id, tags=[RunTag(*item) for item in digests.items()])
+            client.log_batch(run_id, tags=[RunTag(name, value) for name, value in digests.items()])
             return run_id
 
         self._repeat_on_conflict(FILES_ROW, send)
@@ -246,6 +212,46 @@ class Mlflow:
                 if run.data.params.get("encoder_key") in keys or run.data.params.get("evaluation_key") in keys:
                     with self._connect(writes=True) as client:
                         client.delete_run(run.info.run_id)
+
+    def _send_until(self, deadline: float, experiment_id: str, rows: Sequence[Row], warn: Warn) -> Synced:
+        synced = Synced({})
+        for row in rows:
+            if time.monotonic() >= deadline:
+                synced.postponed += 1
+                continue
+            with _skip_faulty_row(warn):
+                synced.copies |= row.list_copies(experiment_id, self._send_row(experiment_id, row))
+                synced.sent += 1
+        return synced
+
+    def _send_row(self, experiment_id: str, row: Row) -> str:
+        versions, curves = read_curves(row)
+        parameters = row.parameters | versions
+
+        def send(client: MlflowClient) -> str:
+            run = _find_only_run(client, experiment_id, row.name)
+            if run and not can_be_completed(run, row, parameters, curves):
+                client.delete_run(run.info.run_id)
+                run = None
+            if run is None:
+                run = _create_run(client, experiment_id, row.name, row.started_unix_ms)
+            run_id: str = run.info.run_id
+            if is_complete(run, row):
+                return run_id
+            missing = parameters.items() - run.data.params.items()
+            client.log_batch(run_id, params=[Param(name, value) for name, value in missing])
+            # MLflow ignores a point that it has already, with the same time, update and value
+            client.log_batch(run_id, metrics=[*list_unsent(run, curves), *row.scores.values()])
+            if row.status in ("RUNNING", "SCHEDULED"):
+                client.update_run(run_id, row.status)
+            else:
+                client.set_terminated(run_id, row.status, row.ended_unix_ms)
+            counts = {f"{POINTS_TAG}.{role}": str(len(metrics)) for role, metrics in curves.items()}
+            tags = {"harness.sent": str(time.time_ns()), **counts, **row.tags}
+            client.log_batch(run_id, tags=[RunTag(name, value) for name, value in tags.items()])
+            return run_id
+
+        return self._repeat_on_conflict(row.name, send)
 
     def _repeat_on_conflict(self, name: str, send: Callable[[MlflowClient], str]) -> str:
         """Send a row; try again if another command has deleted it or has set its parameters meanwhile."""
@@ -345,7 +351,9 @@ class Mlflow:
         with self._connect(), tempfile.TemporaryDirectory() as temporary:
             if self._is_server:
                 self._open_served_artifacts(run).download_artifacts(name, temporary)
-            folder = Path(temporary) if self._is_server else self._find_local_artifacts(run)
+                folder = Path(temporary)
+            else:
+                folder = self._find_local_artifacts(run)
             if not shared_path_exists(folder / name):
                 raise TrackingError(f"{self._artifacts} lacks the artifacts of MLflow at {mask_secrets(self.uri)}")
             return (folder / name).read_text(encoding="utf-8", errors="replace")
@@ -399,14 +407,14 @@ class Mlflow:
         return [one for one in found if "harness.name" in one.tags and one.tags.get("harness.owner", "") == self._owner]
 
     def _search_runs(self, experiment_id: str, condition: str = "") -> list[Run]:
-        return self._read_pages(
-            lambda client, token: client.search_runs(
-                [experiment_id], condition, max_results=RUNS_PER_PAGE, page_token=token
-            )
-        )
+        def search(client: MlflowClient, token: str | None) -> PagedList[Run]:
+            return client.search_runs([experiment_id], condition, max_results=RUNS_PER_PAGE, page_token=token)
+
+        return self._read_pages(search)
 
     def _read_pages(self, search: Callable[[MlflowClient, str | None], PagedList[Item]]) -> list[Item]:
-        items, token = [], None
+        items = []
+        token = None
         while True:
             with self._connect() as client:
                 page = search(client, token)

@@ -15,7 +15,7 @@ import math
 import os
 import re
 import sys
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import asdict, dataclass, replace
 
 from mlflow.entities import Metric, Run
@@ -74,13 +74,11 @@ class Row:
 
 def build_row(expansion: ExpandedTable, replicate: CellReplicate, results: Results) -> Row | None:
     """Return the row of a cell and seed; None if none of its runs has begun here, or if a record cannot be read."""
-    records = {record.key: record for record in filter(None, map(results.record, replicate.keys))}
+    records = {record.key: record for record in results.list_records(replicate.keys)}
     if results.runs is None or not results.has_begun(replicate) or not results.unreadable.isdisjoint(replicate.keys):
         return None
-    state = results.seed_state(replicate)
-    for unfinished in ("retired", "running"):
-        if state == "pending" and unfinished in map(results.state, records):
-            state = unfinished
+    name = name_row(replicate)
+    state = _find_row_state(replicate, results)
 
     logs = {}
     if replicate.encoder_key in records:
@@ -88,17 +86,13 @@ def build_row(expansion: ExpandedTable, replicate: CellReplicate, results: Resul
     if replicate.evaluation_key in records and replicate.evaluation_key != replicate.encoder_key:
         logs["evaluation"] = records[replicate.evaluation_key], results.runs.metric_log(replicate.evaluation_key)
     finished = results.finished(record.key for record, _ in logs.values())
-    scores = {}
-    for record in finished:
-        ended_unix_ms = round(1000 * (record.ended_unix_s or record.started_unix_s))
-        for metric, value in list_scores(record).items():
-            if not (is_test_metric(metric) and _hides_test_results(expansion)):
-                column = re.sub(r"^pretrain\.", "final.", _name_metric(metric))  # its curve has the name already
-                scores[column] = Metric(column, value, ended_unix_ms, 0)
+    scores = _collect_scores(finished, expansion)
 
     settings = {**expansion.cell_settings[replicate.cell], "cell": replicate.cell, "seed": replicate.seed}
     settings |= {"encoder_key": replicate.encoder_key, "evaluation_key": replicate.evaluation_key}
-    name = name_row(replicate)
+    parameters = {setting: str(value)[:CHARACTERS_PER_PARAMETER] for setting, value in settings.items()}
+
+    log_sizes = [_measure_log(log) for _, log in logs.values()]
     tags = {
         ROW_TAG: name,
         "state": state,
@@ -107,14 +101,40 @@ def build_row(expansion: ExpandedTable, replicate: CellReplicate, results: Resul
         OUTDATED_TAG: " ".join(key for key in records if results.state(key) == OUTDATED),
         **_pack_records(records.values()),
         # changes with new points, and is sent last, so that it shows that everything else has arrived
-        "harness.stamp": short_digest(repr((sorted(scores), [_measure_log(log) for _, log in logs.values()])).encode()),
+        "harness.stamp": short_digest(repr((sorted(scores), log_sizes)).encode()),
     }
-    parameters = {setting: str(value)[:CHARACTERS_PER_PARAMETER] for setting, value in settings.items()}
     return Row(name, STATUS_BY_STATE[state], records, logs, parameters, scores, tags)
 
 
 def name_row(replicate: CellReplicate) -> str:
     return f"{replicate.cell}/seed{replicate.seed}"
+
+
+def short_digest(content: bytes) -> str:
+    return hashlib.sha256(content).hexdigest()[:16]
+
+
+def _find_row_state(replicate: CellReplicate, results: Results) -> str:
+    """Return the state of a cell's seed; unlike a table, a row tells retired and running from pending."""
+    state = results.seed_state(replicate)
+    if state != "pending":
+        return state
+    states = [results.state(key) for key in replicate.keys]
+    if "retired" in states:
+        return "retired"
+    return "running" if "running" in states else "pending"
+
+
+def _collect_scores(finished: Iterable[Record], expansion: ExpandedTable) -> dict[str, Metric]:
+    scores = {}
+    for record in finished:
+        ended_unix_ms = round(1000 * (record.ended_unix_s or record.started_unix_s))
+        for metric, value in list_scores(record).items():
+            if is_test_metric(metric) and _hides_test_results(expansion):
+                continue
+            column = re.sub(r"^pretrain\.", "final.", _name_metric(metric))  # its curve has the name already
+            scores[column] = Metric(column, value, ended_unix_ms, 0)
+    return scores
 
 
 def _name_metric(name: str) -> str:
@@ -169,6 +189,9 @@ def read_curves(row: Row) -> tuple[dict[str, str], dict[str, list[Metric]]]:
     return versions, metrics
 
 
+# Comparing with what MLflow has
+
+
 def list_unsent(run: Run, curves: Mapping[str, list[Metric]]) -> list[Metric]:
     """Return the points that a row may lack; to send all again would take ever longer in a long training."""
     unsent = []
@@ -179,6 +202,7 @@ def list_unsent(run: Run, curves: Mapping[str, list[Metric]]) -> list[Metric]:
 
 
 def is_complete(run: Run, row: Row) -> bool:
+    """Return whether MLflow has everything of a row."""
     return (
         run.info.status == row.status
         and row.tags.items() <= run.data.tags.items()
@@ -214,6 +238,7 @@ def _list_sent_runs(run: Run) -> set[str]:
 
 
 def can_be_completed(run: Run, row: Row, parameters: Mapping[str, str], curves: Mapping[str, list[Metric]]) -> bool:
+    """Return whether a run has no wrong score or parameter, which MLflow could not take back."""
     scores = set(run.data.metrics)
     for metrics in curves.values():
         scores -= {metric.key for metric in metrics}
@@ -234,16 +259,21 @@ def restore_infinity(value: float) -> float:
     return math.copysign(math.inf, value) if abs(value) >= sys.float_info.max else value
 
 
+# The page of an experiment
+
+
 def describe_view(expansion: ExpandedTable) -> str:
     """Return an experiment's page as MLflow's button `Share` saves it.
 
     Its first column is the validation result, and its first charts plot this against each swept setting.
     """
-    replicates = {replicate.cell: replicate for replicate in expansion.replicates}.values()
+    replicates = {replicate.cell: replicate for replicate in expansion.replicates}.values()  # one for each cell
     metrics = [replicate.validation_metric for replicate in replicates]
     if not _hides_test_results(expansion):
         metrics += [replicate.test_metric for replicate in replicates]
-    metrics = [metric for metric in dict.fromkeys(metrics) if metric] or ["pretrain.loss"]
+    metrics = [metric for metric in dict.fromkeys(metrics) if metric]
+    if not metrics:
+        metrics = ["pretrain.loss"]
     swept = expansion.experiment.varied
 
     columns = [f"metrics.`{metric}`" for metric in metrics]
@@ -265,7 +295,3 @@ def describe_view(expansion: ExpandedTable) -> str:
         "compareRunCharts": [chart | {"metricSectionId": "charts"} for chart in charts],
     }
     return json.dumps(view)
-
-
-def short_digest(content: bytes) -> str:
-    return hashlib.sha256(content).hexdigest()[:16]

@@ -36,7 +36,7 @@ from harness.core.files import (
     write_json,
 )
 from harness.core.from_dict import from_dict
-from harness.specs.base import Spec
+from harness.specs.base import RunSpec, Spec
 from harness.specs.kinds import parse_spec
 from harness.specs.metrics import DirectionCounts
 from harness.specs.pretraining import PretrainSpec
@@ -46,15 +46,32 @@ from harness.specs.run_key import run_key, to_json_value
 RunState = Literal["running", "done", "failed", "diverged", "stopped", "retired"]
 FINISHED_STATES: tuple[RunState, ...] = ("done", "diverged")
 CHECKSUM_FIELD = "checksum"
+_KEY = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
+S = TypeVar("S")
+
+# In the folder of a run
+SPEC_FILE = "spec.json"
+LOG_FILE = "run.log"
+
+# In the folder of an attempt
+STARTED_FILE = "started.json"
+RECORD_FILE = "record.json"
+METRICS_FILE = "spool.jsonl"
+PROGRESS_FILE = "progress.json"
+CHECKPOINTS_FOLDER = "checkpoints"
+STATE_FILE = "method.pt"  # the last state of a pretraining: all networks and buffers of its method
+PICTURE_FILE = "neighbours.jpg"  # a few images of a pretraining, with their views and their nearest neighbours
+NETWORK_FILE = "network.safetensors"  # a fine-tuned encoder and its classifier
+FEATURES_FOLDER = "features"  # the features that an encoder has computed for its evaluations
+
+# In HARNESS_HOME
+COMPILE_CHECKS_FOLDER = "compile_checks"  # whether compiled code gives the numbers of plain torch
+METHOD_CHECKS_FOLDER = "method_checks"  # a file for each custom method that has passed the method check
+REHEARSAL_FOLDER = "rehearsal"  # the short runs of `harness rehearse`
 
 
 class RecordError(ConfigError):
     """Raised if a record cannot be read or is invalid; the message names the file and says what to do."""
-
-
-def permission_message(path: Path) -> str:
-    """Return an error message for a file in a run's folder that this user may not read."""
-    return f"{path} cannot be read by this user; ask its owner to run `chmod -R a+rX {path.parent}`"
 
 
 @dataclass(frozen=True)
@@ -78,7 +95,7 @@ class Record:
         inputs: a digest of everything from which the run was made, by the names that tracking/inputs.py explains.
         output: a digest of what the run has made, which other runs record among their inputs.
         results: the results of the run by the name of the metric; accuracies are in percent.
-        directions: how the representations of a pretraining were spread, for Figure 3 of the RAFT paper.
+        directions: histograms of the directions of a pretraining's representations, for Figure 3 of the RAFT paper.
         cost: what the run has cost, such as seconds and updates.
         notes: messages that the user should see, for example that a damaged checkpoint was skipped.
         caveats: what the notes on every table say about a row with this run, such as the assumptions of an import.
@@ -135,74 +152,6 @@ class Record:
         return replace(self, state=state, ended_unix_s=ended_unix_s, **changes)
 
 
-def add_checksum(record: Record) -> dict[str, Any]:
-    """Return the content of a record's file."""
-    values = json.loads(json.dumps(asdict(record)))  # as a reader will find them: all keys are text, and sort as text
-    return {**values, CHECKSUM_FIELD: _compute_checksum(values)}
-
-
-def parse_record(values: object) -> Record:
-    """Convert JSON data to a record; earlier versions wrote `deaths_in_a_row` as `losses`."""
-    if isinstance(values, dict):
-        values = {"deaths_in_a_row" if name == "losses" else name: value for name, value in values.items()}
-    return from_dict(Record, values)
-
-
-def read_record_file(path: Path) -> Record | None:
-    """Return the record in a file, or None if there is no such file; raise RecordError if the file is damaged.
-
-    Records of earlier versions have no checksum, and are accepted. Damage to the checksum's name cannot make a record
-    look like one of them, because unknown fields are refused.
-    """
-    try:
-        content = read_file(path)
-    except FileNotFoundError:
-        return None
-    except PermissionError:
-        raise RecordError(permission_message(path)) from None
-    try:
-        values = json.loads(content)
-        checksum = values.pop(CHECKSUM_FIELD, None) if isinstance(values, dict) else None
-        record = parse_record(values)
-        if checksum is not None and checksum != _compute_checksum(values):
-            raise ValueError("it has changed since it was written")
-    except (RecursionError, ValueError) as error:  # the file is not text, not JSON, or not a valid record
-        raise RecordError(
-            f"{path} is not a valid record ({error})",
-            "restore it from a backup, or delete this file to run it again, from its last checkpoint if it has one",
-        ) from None
-    return record
-
-
-def _compute_checksum(values: dict[str, Any]) -> str:
-    """Return a hash of the values in a file, so that fields which are added to `Record` later do not change it."""
-    return hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:16]
-
-
-_KEY = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]*")
-# The following constants are names of files and folders.
-# the file in an attempt's folder that contains the record with which the attempt began
-STARTED_FILE = "started.json"
-# the file in an attempt's folder that contains the record with which the attempt ended
-RECORD_FILE = "record.json"
-# the file in an attempt's folder that contains all metrics that the run has reported
-SPOOL_FILE = "spool.jsonl"
-# the file in a fine-tuning run's folder that contains the fine-tuned encoder and its classifier
-NETWORK_FILE = "network.safetensors"
-# the file in a pretraining's folder that contains its last state: all networks and buffers of its method
-STATE_FILE = "method.pt"
-# the file in a pretraining's folder that shows a few images with their views and their nearest neighbours
-PICTURE_FILE = "neighbours.jpg"
-# the folder in HARNESS_HOME for the results of checking that compiled code gives the numbers of plain torch
-COMPILE_CHECKS_FOLDER = "compile_checks"
-# the folder in HARNESS_HOME with a file for each custom method that has passed the method check
-METHOD_CHECKS_FOLDER = "method_checks"
-# the folder in HARNESS_HOME for the runs and results of rehearsals, which are short tests of a table's runs
-REHEARSAL_FOLDER = "rehearsal"
-# the folder in an encoder's run folder for the features that the encoder has computed for evaluations
-FEATURES_FOLDER = "features"
-
-
 class RunsFolder:
     """The folder of all runs, which must be on storage that all nodes share.
 
@@ -211,7 +160,8 @@ class RunsFolder:
     """
 
     def __init__(self, folder: Path, datasets: Path | None = None) -> None:
-        self.path, self.datasets = folder, datasets
+        self.path = folder
+        self.datasets = datasets
 
     @property
     def rehearsed(self) -> RunsFolder:
@@ -228,23 +178,28 @@ class RunsFolder:
         return self.path / key
 
     def attempt_folder(self, key: str) -> Path:
-        """Return the folder of the last attempt at a run, which contains the run's results."""
-        return last_attempt_folder(self.run_folder(key))
+        """Return the folder of the last attempt at a run, which has its results; without any, that of the run."""
+        folder = self.run_folder(key)
+        try:
+            attempts = [path for path in list_folder(folder) if attempt_number(path)]
+        except (NotADirectoryError, PermissionError):
+            return folder  # the caller gets the same error when it opens a file in this folder
+        return max(attempts, key=attempt_number, default=folder)
 
     def record_file(self, key: str) -> Path:
         """Return the path of the last record of a run; this file need not exist."""
         folder = self.attempt_folder(key)
-        return folder / (
-            RECORD_FILE if folder == self.run_folder(key) or shared_path_exists(folder / RECORD_FILE) else STARTED_FILE
-        )
+        if folder == self.run_folder(key) or shared_path_exists(folder / RECORD_FILE):
+            return folder / RECORD_FILE
+        return folder / STARTED_FILE
 
     def log_file(self, key: str) -> Path:
         """Return the file with everything that a run has printed, which exists once an attempt has begun."""
-        return self.run_folder(key) / "run.log"
+        return self.run_folder(key) / LOG_FILE
 
     def metric_log(self, key: str) -> MetricLog:
         """Return the log of the metrics that the last attempt at a run has reported."""
-        return MetricLog(self.attempt_folder(key) / SPOOL_FILE)
+        return MetricLog(self.attempt_folder(key) / METRICS_FILE)
 
     def check_file(self, folder: str, facts: Mapping[str, object]) -> Path:
         """Return the file in a folder of the home that keeps the result of a check, for all runs with these facts."""
@@ -264,7 +219,8 @@ class RunsFolder:
         records = {}
         for key in keys:
             try:
-                if (record := self.read(key)) is not None:
+                record = self.read(key)
+                if record is not None:
                     records[key] = record
             except RecordError as error:
                 warn(str(error))
@@ -273,7 +229,7 @@ class RunsFolder:
         return records
 
     def write(self, record: Record) -> None:
-        """Write the record of a run on which no process works: an imported encoder, or a discarded run."""
+        """Write the record of a run on which no process works: an imported encoder, or a retired run."""
         write_json(self.attempt_folder(record.key) / RECORD_FILE, add_checksum(record))
 
     def keys(self) -> list[str]:
@@ -282,20 +238,117 @@ class RunsFolder:
         return sorted(name for name in names if path_exists(self.record_file(name)))
 
 
-def last_attempt_folder(run_folder: Path) -> Path:
-    """Return the folder of the last attempt at a run, or the folder of the run itself if it contains no attempt."""
-    try:
-        return max(
-            (path for path in list_folder(run_folder) if attempt_number(path)), key=attempt_number, default=run_folder
-        )
-    except (NotADirectoryError, PermissionError):
-        return run_folder  # the caller gets the same error when it opens a file in this folder
-
-
 def attempt_number(folder: Path) -> int:
     """Return the number in the name of an attempt's folder; 0 for any other folder."""
     name, _, number = folder.name.partition("-")
     return int(number) if name == "attempt" and number.isdecimal() else 0
+
+
+# The file of a record
+
+
+def add_checksum(record: Record) -> dict[str, Any]:
+    """Return the content of a record's file."""
+    values = json.loads(json.dumps(asdict(record)))  # as a reader will find them: all keys are text, and sort as text
+    return {**values, CHECKSUM_FIELD: _compute_checksum(values)}
+
+
+def parse_record(values: object) -> Record:
+    """Convert JSON data to a record; earlier versions wrote `deaths_in_a_row` as `losses`."""
+    if isinstance(values, dict) and "losses" in values:
+        values = dict(values)
+        values["deaths_in_a_row"] = values.pop("losses")
+    return from_dict(Record, values)
+
+
+def read_record_file(path: Path) -> Record | None:
+    """Return the record in a file, or None if there is no such file; raise RecordError if the file is damaged.
+
+    Records of earlier versions have no checksum, and are accepted. Damage to the checksum's name cannot make a record
+    look like one of them, because unknown fields are refused.
+    """
+    try:
+        content = read_file(path)
+    except FileNotFoundError:
+        return None
+    except PermissionError:
+        raise RecordError(_describe_forbidden_file(path)) from None
+    try:
+        values = json.loads(content)
+        checksum = values.pop(CHECKSUM_FIELD, None) if isinstance(values, dict) else None
+        record = parse_record(values)
+        if checksum is not None and checksum != _compute_checksum(values):
+            raise ValueError("it has changed since it was written")
+    except (RecursionError, ValueError) as error:  # the file is not text, not JSON, or not a valid record
+        raise RecordError(
+            f"{path} is not a valid record ({error})",
+            "restore it from a backup, or delete this file to run it again, from its last checkpoint if it has one",
+        ) from None
+    return record
+
+
+def _compute_checksum(values: dict[str, Any]) -> str:
+    """Return a hash of the values in a file, so that fields which are added to `Record` later do not change it."""
+    return hashlib.sha256(json.dumps(values, sort_keys=True).encode()).hexdigest()[:16]
+
+
+# The file of a spec
+
+
+def write_spec(runs: RunsFolder, spec: Spec) -> str:
+    """Write a spec to the folder of its run, where the process that executes the run reads it; return the run's key.
+
+    If the run uses a custom method, the folder also gets a copy of the method's file, which this process has read.
+    A damaged spec.json is replaced.
+    """
+    key = run_key(spec)
+    path = runs.run_folder(key) / SPEC_FILE
+    try:
+        _read_verified(path, key)
+    except (FileNotFoundError, RecordError):
+        if isinstance(spec, PretrainSpec) and spec.objective.method is not None:
+            write_atomically(path.with_name(METHOD_COPY_NAME), METHOD_SOURCES[spec.objective.method.sha256])
+        write_json(path, to_json_value(spec))
+    return key
+
+
+def read_spec(runs: RunsFolder, key: str, of: type[S] = Spec) -> S:  # type: ignore[assignment]  # by default, every kind is accepted
+    """Read the spec of a run or encoder; raise an error if it does not belong to the class `of`.
+
+    If spec.json is damaged, return the copy in the run's record; without such a copy, raise RecordError.
+    """
+    try:
+        spec = _read_verified(runs.run_folder(key) / SPEC_FILE, key)
+    except RecordError:
+        record = runs.read(key)
+        if record is None:
+            raise
+        spec = parse_spec(record.spec)
+        if run_key(spec) != key:
+            raise
+    assert isinstance(spec, of), f"{spec.kind} is no {of.__name__}"
+    return spec
+
+
+def read_training_spec(runs: RunsFolder, spec: RunSpec) -> RunSpec:
+    """Return the spec with the settings of a run's training; if a choice trains again, that of a candidate."""
+    return spec.training_spec({key: read_spec(runs, key) for key in spec.retrain_candidates[:1]})
+
+
+def _read_verified(path: Path, key: str) -> Spec:
+    """Return the spec in a file; raise RecordError unless it is the spec of the run `key`."""
+    try:
+        spec: Spec = parse_spec(json.loads(read_file(path)))
+        if run_key(spec) != key:
+            raise ValueError(f"its settings are not those of the run {key}")
+    except (RecursionError, TypeError, UserError, ValueError) as error:
+        raise RecordError(
+            f"{path} is damaged ({first_line(error)})", "repeat the command that made this run, which writes it again"
+        ) from None
+    return spec
+
+
+# The log of metrics
 
 
 @dataclass(frozen=True)
@@ -323,7 +376,9 @@ class MetricLog:
 
     def append(self, step: int, metrics: dict[str, float], *, is_brief: bool = False) -> None:
         raw = {"time_unix_ms": time.time_ns() // 1_000_000, "step": step, "metrics": metrics}
-        self._append(raw | {"brief": True} if is_brief else raw)
+        if is_brief:
+            raw["brief"] = True
+        self._append(raw)
 
     def read(self) -> list[MetricPoint]:
         """Return all valid entries; entries marked as invalid and an incomplete last line are left out."""
@@ -332,11 +387,13 @@ class MetricLog:
     def history(self) -> tuple[list[MetricPoint], int]:
         """Return the valid entries, and how many times earlier entries were marked as invalid."""
         try:
-            lines = read_file(self.path).split(b"\n")[:-1] if shared_path_exists(self.path) else []
+            if not shared_path_exists(self.path):
+                return [], 0
+            *lines, _incomplete = read_file(self.path).split(b"\n")
         except FileNotFoundError:
             return [], 0
         except PermissionError:
-            raise RecordError(permission_message(self.path)) from None
+            raise RecordError(_describe_forbidden_file(self.path)) from None
         return self._parse(lines)
 
     def read_from(self, offset: int) -> tuple[list[MetricPoint], int]:
@@ -347,6 +404,16 @@ class MetricLog:
             file.seek(offset)
             *lines, torn = file.read().split(b"\n")
             return self._parse(lines)[0], file.tell() - len(torn)
+
+    def drop_after(self, step: int) -> None:
+        """Mark entries after update `step` as invalid, because a run that continues from `step` reports them again."""
+        if not path_exists(self.path):
+            return
+        whole, newline, torn = read_file(self.path).rpartition(b"\n")
+        if torn:
+            os.truncate(self.path, len(whole + newline))
+        if any(point.step > step for point in self.read()):
+            self._append({"dropped_after": step})
 
     def _parse(self, lines: list[bytes]) -> tuple[list[MetricPoint], int]:
         points: list[MetricPoint] = []
@@ -364,16 +431,6 @@ class MetricLog:
                 raise RecordError(f"{self.path}:{number} is not a valid metric; delete this line to continue") from None
         return points, drop_count
 
-    def drop_after(self, step: int) -> None:
-        """Mark entries after update `step` as invalid, because a run that continues from `step` reports them again."""
-        if not path_exists(self.path):
-            return
-        whole, newline, torn = read_file(self.path).rpartition(b"\n")
-        if torn:
-            os.truncate(self.path, len(whole + newline))
-        if any(point.step > step for point in self.read()):
-            self._append({"dropped_after": step})
-
     def _append(self, raw: dict[str, Any]) -> None:
         self.path.parent.mkdir(parents=True, exist_ok=True)
         with self.path.open("ab") as file:
@@ -382,49 +439,5 @@ class MetricLog:
             os.fsync(file.fileno())
 
 
-S = TypeVar("S")
-
-
-def write_spec(runs: RunsFolder, spec: Spec) -> str:
-    """Write a spec to the folder of its run, where the process that executes the run reads it; return the run's key.
-
-    If the run uses a custom method, the folder also gets a copy of the method's file, which this process has read.
-    A damaged spec.json is replaced.
-    """
-    key = run_key(spec)
-    path = runs.run_folder(key) / "spec.json"
-    try:
-        _read_verified(path, key)
-    except (FileNotFoundError, RecordError):
-        if isinstance(spec, PretrainSpec) and spec.objective.method is not None:
-            write_atomically(path.with_name(METHOD_COPY_NAME), METHOD_SOURCES[spec.objective.method.sha256])
-        write_json(path, to_json_value(spec))
-    return key
-
-
-def read_spec(runs: RunsFolder, key: str, of: type[S] = Spec) -> S:  # type: ignore[assignment]  # by default, every kind is accepted
-    """Read the spec of a run or encoder; raise an error if it does not belong to the class `of`.
-
-    If spec.json is damaged, return the copy in the run's record; without such a copy, raise RecordError.
-    """
-    try:
-        spec = _read_verified(runs.run_folder(key) / "spec.json", key)
-    except RecordError:
-        record = runs.read(key)
-        if record is None or run_key(spec := parse_spec(record.spec)) != key:
-            raise
-    assert isinstance(spec, of), f"{spec.kind} is no {of.__name__}"
-    return spec
-
-
-def _read_verified(path: Path, key: str) -> Spec:
-    """Return the spec in a file; raise RecordError unless it is the spec of the run `key`."""
-    try:
-        spec: Spec = parse_spec(json.loads(read_file(path)))
-        if run_key(spec) != key:
-            raise ValueError(f"its settings are not those of the run {key}")
-    except (RecursionError, TypeError, UserError, ValueError) as error:
-        raise RecordError(
-            f"{path} is damaged ({first_line(error)})", "repeat the command that made this run, which writes it again"
-        ) from None
-    return spec
+def _describe_forbidden_file(path: Path) -> str:
+    return f"{path} cannot be read by this user; ask its owner to run `chmod -R a+rX {path.parent}`"

@@ -27,12 +27,12 @@ class Copy:
     record: Record
     experiment_id: str
     run_id: str
-    read_curve: Callable[[], list[MetricPoint]] = list  # needed only if the record is not at hand
+    read_curve: Callable[[], list[MetricPoint]] = list  # needed only if the folder of runs lacks the record
     is_outdated: bool = False  # when it was sent
 
 
 class Results:
-    """The results of runs by their keys, from the folder of runs and from MLflow; a record that is at hand wins.
+    """The results of runs by their keys, from the folder of runs and from MLflow; a record in the folder wins.
 
     Each record is read only once, so that all parts of a report agree.
 
@@ -47,26 +47,26 @@ class Results:
         self.copies = dict(copies or {})
         self.uri = uri
         self.unreadable: set[str] = set()
-        self._at_hand: dict[str, Record | None] = {}
+        self._local_records: dict[str, Record | None] = {}
         self._check = InputCheck(self.record, runs.datasets if runs else None)
 
     def with_copies(self, copies: Mapping[str, Copy], uri: str) -> Results:
         """Return these results together with what MLflow has, without reading any record again."""
         joined = Results(self.runs, copies, uri)
-        joined._at_hand = self._at_hand
+        joined._local_records = self._local_records
         joined.unreadable = self.unreadable
         return joined
 
     def read_record(self, key: str, warn: Callable[[str], None] = lambda _: None) -> Record | None:
-        """Return the record of a run if it is at hand."""
+        """Return the record of a run from the folder of runs, without looking at MLflow's copies."""
 
         def note_unreadable(message: str) -> None:
             self.unreadable.add(key)
             warn(message)
 
-        if self.runs and key not in self._at_hand:
-            self._at_hand[key] = self.runs.read_all([key], note_unreadable).get(key)
-        return self._at_hand.get(key)
+        if self.runs and key not in self._local_records:
+            self._local_records[key] = self.runs.read_all([key], note_unreadable).get(key)
+        return self._local_records.get(key)
 
     def record(self, key: str) -> Record | None:
         """Return the record of a run, even of an outdated one; None if it does not exist or cannot be read."""
@@ -74,6 +74,11 @@ class Results:
         if record is None and key in self.copies and key not in self.unreadable:
             return self.copies[key].record
         return record
+
+    def list_records(self, keys: Iterable[str]) -> list[Record]:
+        """Return the records of those of these runs that have one."""
+        records = [self.record(key) for key in keys]
+        return [record for record in records if record is not None]
 
     def state(self, key: str) -> str:
         """Return the state in a run's record; `outdated` if its inputs have changed, and `pending` without a record."""
@@ -86,8 +91,7 @@ class Results:
 
     def finished(self, keys: Iterable[str]) -> list[Record]:
         """Return the records of those of these runs that are done or have diverged, and are not outdated."""
-        records = filter(None, map(self.record, keys))
-        return [record for record in records if self.state(record.key) in FINISHED_STATES]
+        return [record for record in self.list_records(keys) if self.state(record.key) in FINISHED_STATES]
 
     def seed_state(self, replicate: CellReplicate) -> str:
         """Return one state for all runs of a cell's seed: done, diverged, stopped, failed, outdated or pending."""

@@ -51,9 +51,12 @@ class ResultsFile(Results):
 
     def list_inputs(self) -> list[str]:
         """Return the names of the inputs of all runs, without parsing the runs."""
-        records = (self._part(key, "record") for key in self._runs)
-        inputs = (record.get("inputs") for record in records if isinstance(record, dict))
-        return [name for named in inputs if isinstance(named, dict) for name in named]
+        names: list[str] = []
+        for key in self._runs:
+            record = self._part(key, "record")
+            if isinstance(record, dict) and isinstance(record.get("inputs"), dict):
+                names += record["inputs"]
+        return names
 
     def record(self, key: str) -> Record | None:
         data = self._part(key, "record")
@@ -78,7 +81,7 @@ class ResultsFile(Results):
     def curve(self, key: str) -> list[MetricPoint]:
         columns = self._part(key, "curve")
         try:
-            return [] if columns is None else list(_points(columns))
+            return [] if columns is None else list(_columns_to_points(columns))
         except (LookupError, TypeError, ValueError, AttributeError):
             raise ConfigError(
                 f"{display_path(self._path)}: runs.{key}.curve: is not a curve; export the results again"
@@ -95,17 +98,20 @@ def write_results_file(
 
     Return how many runs were written.
     """
-    runs = {record.key: _export_run(record, results) for record in filter(None, map(results.record, sorted(set(keys))))}
+    runs = {record.key: _export_run(record, results) for record in results.list_records(sorted(set(keys)))}
     head = {"form": FORMAT_VERSION, "commit": commit}
     head["definitions"] = {name: _export_definition(name, text) for name, text in (definitions or {}).items()}
 
     def write(file: BinaryIO) -> None:
         zipped = gzip.GzipFile("", "wb", mtime=0, fileobj=file) if path.name.endswith(".gz") else nullcontext(file)
         with zipped as out:
-            out.write(_json(head)[:-1].encode() + b', "runs": {')
-            for number, (key, run) in enumerate(runs.items()):
+            # each run gets a line of its own, so the outer braces are written by hand
+            out.write(_dump_json(head).removesuffix("}").encode() + b', "runs": {')
+            separator = "\n"
+            for key, run in runs.items():
                 run["digest"] = _digest(run)
-                out.write(f"{',' if number else ''}\n{_json(key)}: {_json(run)}".encode())
+                out.write(f"{separator}{_dump_json(key)}: {_dump_json(run)}".encode())
+                separator = ",\n"
             out.write(b"\n}}\n")
 
     write_durably(path, write)
@@ -119,22 +125,28 @@ def _export_definition(name: str, text: str) -> dict[str, str]:
 def _export_run(record: Record, results: Results) -> dict[str, Any]:
     parts = {"stored": {"state": results.state(record.key)}, "record": asdict(record)}
     # the thousands of points between the reports of a long training would be nearly all of the file
-    if reports := [point for point in results.curve(record.key) if not point.is_brief]:
-        parts["curve"] = _columns(reports)
+    reports = [point for point in results.curve(record.key) if not point.is_brief]
+    if reports:
+        parts["curve"] = _points_to_columns(reports)
     return {part: _encode_non_finite(value) for part, value in parts.items()}
 
 
-def _columns(points: list[MetricPoint]) -> dict[str, Any]:
+def _points_to_columns(points: list[MetricPoint]) -> dict[str, Any]:
     """Convert the metrics of a run to one list for each metric, so that names are not repeated; null means missing."""
-    names = sorted({name for point in points for name in point.metrics})
+    names: set[str] = set()
+    for point in points:
+        names.update(point.metrics)
+    metrics = {}
+    for name in sorted(names):
+        metrics[name] = [point.metrics.get(name) for point in points]
     return {
         "time_unix_ms": [point.time_unix_ms for point in points],
         "step": [point.step for point in points],
-        "metrics": {name: [point.metrics.get(name) for point in points] for name in names},
+        "metrics": metrics,
     }
 
 
-def _points(columns: dict[str, Any]) -> Iterator[MetricPoint]:
+def _columns_to_points(columns: dict[str, Any]) -> Iterator[MetricPoint]:
     metrics = columns["metrics"]
     for row, (time_unix_ms, step) in enumerate(zip(columns["time_unix_ms"], columns["step"], strict=True)):
         reported = {name: values[row] for name, values in metrics.items() if values[row] is not None}
@@ -155,17 +167,19 @@ def _encode_non_finite(value: Any) -> Any:
 
 
 def _decode_non_finite(mapping: dict[str, Any]) -> Any:
-    is_number = mapping.keys() == {_NOT_FINITE} and not isinstance(mapping[_NOT_FINITE], dict)  # or a definition's name
-    return float(mapping[_NOT_FINITE]) if is_number else mapping
+    # a dictionary there would be the definition of an experiment that happens to have this name
+    if mapping.keys() == {_NOT_FINITE} and not isinstance(mapping[_NOT_FINITE], dict):
+        return float(mapping[_NOT_FINITE])
+    return mapping
 
 
-def _json(value: Any) -> str:
+def _dump_json(value: Any) -> str:
     return json.dumps(value, sort_keys=True, allow_nan=False)
 
 
 def _digest(run: dict[str, Any]) -> str:
     """Return a hash of everything that the file contains about a run, by which damaged data is recognised."""
-    content = _json(_encode_non_finite({part: run[part] for part in run if part != "digest"}))
+    content = _dump_json(_encode_non_finite({part: run[part] for part in run if part != "digest"}))
     return hashlib.sha256(content.encode()).hexdigest()[:16]
 
 

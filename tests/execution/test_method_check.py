@@ -83,7 +83,7 @@ FAULTS = {
 def check(path: Path, spec: PretrainSpec | None = None, home: Path | None = None) -> None:
     """Check the method in a file; with `home`, as a run does."""
     if home is None:
-        method_check.check_method(spec or custom_method_spec(path), path)
+        method_check.check_method(spec or custom_method_spec(path), path, RunsFolder(path.parent / "runs"))
     else:
         method_check.check_at_first_use(spec or custom_method_spec(path), path, RunsFolder(home / "runs"))
 
@@ -197,26 +197,26 @@ NOISE = "z = z + 0.1 * torch.randn_like(z); "
         "return z.square().sum()",
     ],
 )
-def test_a_loss_that_depends_on_the_processes_is_refused(loss: str, tmp_path: Path) -> None:
+def test_a_loss_that_depends_on_the_processes_is_refused(loss: str, runs: RunsFolder, tmp_path: Path) -> None:
     path = write_module_method(tmp_path, loss=loss)
     check(path)  # one process may train it
     with pytest.raises(MethodRefusedError, match="depends on the number of processes"):
-        method_check.check_shared_batch(custom_method_spec(path), path)
+        method_check.check_shared_batch(custom_method_spec(path), path, runs)
 
 
 @pytest.mark.parametrize(
     "loss", [ALL_NEGATIVES, NOISE + ALL_NEGATIVES, "for _ in range(3): z = (z - self.mean_over_all(z)).tanh()"]
 )
-def test_a_loss_that_gathers_may_share_its_batch(loss: str, tmp_path: Path) -> None:
+def test_a_loss_that_gathers_may_share_its_batch(loss: str, runs: RunsFolder, tmp_path: Path) -> None:
     path = write_module_method(tmp_path, loss=loss)
-    method_check.check_shared_batch(custom_method_spec(path), path)
+    method_check.check_shared_batch(custom_method_spec(path), path, runs)
 
 
 @pytest.mark.variants
 @pytest.mark.parametrize("name", EXAMPLE_METHODS)
-def test_the_examples_may_share_their_batch(name: str) -> None:
+def test_the_examples_may_share_their_batch(name: str, runs: RunsFolder) -> None:
     for spec in (example_spec(name), with_tiny_vit(example_spec(name), drop_path_rate=0.5)):
-        method_check.check_shared_batch(spec, EXAMPLE_METHODS[name])
+        method_check.check_shared_batch(spec, EXAMPLE_METHODS[name], runs)
 
 
 def _end_of_a_rank(_rank: int, key: str, place: RunContext) -> str:

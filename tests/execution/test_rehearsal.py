@@ -93,7 +93,7 @@ def test_a_slow_loader_sets_the_reported_pace(
     loader, batches = SlowLoader(), ViewFeed.batches
     monkeypatch.setattr(ViewFeed, "batches", lambda *given: loader.pace(batches(*given)))
     monkeypatch.setattr(ViewFeed, "stalled_ms", lambda _: loader.stalled_ms())
-    monkeypatch.setattr(run_observer, "time", SimpleNamespace(monotonic=lambda: loader.now))
+    monkeypatch.setattr(run_observer, "time", SimpleNamespace(monotonic=lambda: loader.now, time=time.time))
     with pytest.raises(Stopped):
         execute_run(key, rehearsal)
     evaluation = write_spec(runs, replace(tiny[1], subject=key, batch=32))

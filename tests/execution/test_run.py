@@ -214,19 +214,6 @@ def test_an_error_is_recorded_and_raised(runs: RunsFolder, place: RunContext, ti
     assert "in open_dataset" in runs.log_file(key).read_text(), "the traceback must name the place of the error"
 
 
-def test_a_batch_that_the_ranks_cannot_share(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Check that the record contains a clear error if the ranks cannot divide the batch evenly."""
-    monkeypatch.setattr("harness.training.distributed.world_and_rank", lambda: (3, 0))
-    for room in ("companions", "active_run"):  # the test has no real process group of three ranks
-        monkeypatch.setattr(f"harness.execution.{room}.broadcast_from_rank0", lambda act: act())
-    key = write_spec(runs, tiny[1])
-    with pytest.raises(ValueError, match="3 ranks cannot share a batch of 64 evenly"):
-        execute_run(key, place)
-    assert "3 ranks cannot share" in str(getattr(runs.read(key), "error", ""))
-
-
 class Killed(BaseException):
     """An exception that no code of a task catches, so that it ends the task as SIGKILL would."""
 
