@@ -72,7 +72,8 @@ class _Parser(argparse.ArgumentParser):
     def error(self, message: str) -> NoReturn:
         if wrong := re.search(r"(invalid choice: '(.*)') \(choose from (.*)\)", message):
             near = difflib.get_close_matches(wrong[2], re.findall(r"[\w-]+", wrong[3]), n=1)
-            message = f"{wrong[1]}; did you mean '{near[0]}'?" if near else message
+            if near:
+                message = f"{wrong[1]}; did you mean '{near[0]}'?"
         raise ConfigError(f"{message} (see {self.prog} --help)")
 
 
@@ -88,7 +89,9 @@ def _describe_verbs() -> str:
 
 def add_verb_arguments(verb: str, parser: argparse.ArgumentParser) -> None:
     """Import the file of a verb, and add the verb's arguments to the parser."""
-    module = f"{verb}_" if keyword.iskeyword(verb) else "run" if verb in RUN_ALIASES else verb
+    module = "run" if verb in RUN_ALIASES else verb
+    if keyword.iskeyword(module):
+        module += "_"
     import_module(f"harness.commands.{module}").add_arguments(parser)
 
 
@@ -107,7 +110,8 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     subparsers = parser.add_subparsers(
         required=True, metavar="VERB", help="see below; `harness VERB --help` lists its options"
     )
-    typed_verb = next((word for word in arguments if not word.startswith("-")), "")
+    positional = [word for word in arguments if not word.startswith("-")]
+    typed_verb = positional[0] if positional else ""
     for verb, (summary, example) in VERBS.items():
         subparser = subparsers.add_parser(verb, description=summary, epilog=f"example: harness {verb} {example}")
         if verb == typed_verb:
@@ -116,7 +120,8 @@ def parse_arguments(arguments: Sequence[str]) -> argparse.Namespace:
     if unknown:  # argparse would report them for `harness` as a whole, whose help does not list the verb's options
         subparser = subparsers.choices[typed_verb]
         near = difflib.get_close_matches(unknown[0], re.findall(r"--[\w-]+", subparser.format_usage()), n=1)
-        subparser.error(f"unrecognized arguments: {' '.join(unknown)}" + (f"; did you mean {near[0]}?" if near else ""))
+        hint = f"; did you mean {near[0]}?" if near else ""
+        subparser.error(f"unrecognized arguments: {' '.join(unknown)}{hint}")
     return parsed
 
 

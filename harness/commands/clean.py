@@ -71,7 +71,8 @@ def clean(
     """Delete files, or retire or restore runs."""
     if bool(address) != bool(reason):
         raise ConfigError("--retire and --reason need each other")
-    if sum(map(bool, (names or states, address, restore))) > 1:
+    actions = [action for action in (names or states, address, restore) if action]
+    if len(actions) > 1:
         raise ConfigError("names or --states to delete, --retire and --restore exclude each other")
     site = read_site()
     if address and reason:
@@ -114,7 +115,8 @@ def _find_named_runs(names: Sequence[str], profile: str, site: Site) -> set[str]
 def _spare_shared_runs(keys: set[str], names: Sequence[str], profile: str, site: Site) -> set[str]:
     """Return the keys without the runs that other experiments have too, unless these are named by their keys."""
     named_experiments = {(profile, name.partition(":")[0]) for name in names}
-    named_by_key = {key for key in keys if key.startswith(tuple(filter(KEY_START.fullmatch, names)))}
+    key_starts = tuple(name for name in names if KEY_START.fullmatch(name))
+    named_by_key = {key for key in keys if key.startswith(key_starts)}
     remaining = keys & set(site.runs.keys())
     for (its_profile, experiment), index in read_all_indexes(site.home).items():
         if (its_profile, experiment) in named_experiments:
@@ -137,7 +139,8 @@ def _delete_files(list_files: Callable[[], list[Garbage]], keys: Collection[str]
         print_line(f"nothing was deleted; --yes deletes these {_megabytes(listed)} without asking")
         return
     confirmed = {entry.path for entry in listed}
-    deleted, failures = [], []
+    deleted = []
+    failures = []
     for entry in list_files():  # a sweep may have started while the user was answering
         if entry.path not in confirmed:
             continue

@@ -42,16 +42,18 @@ def add_arguments(verb: ArgumentParser) -> None:
 
 def settings(recipe: str, word: str | None, evaluate: str, profile: str) -> int:
     """Print each setting by the name that sweeps use, with its value at the paper's scale and at the profile."""
-    paper, here = (read_settings(recipe, evaluate, scale) for scale in (PAPER_PROFILE, profile))
+    paper = read_settings(recipe, evaluate, PAPER_PROFILE)
+    here = read_settings(recipe, evaluate, profile)
     names = list(here)
     if word is not None:
-        names = list(dict.fromkeys((*find_settings(word, names), *(name for name in names if word in name))))
+        containing = [name for name in names if word in name]
+        names = list(dict.fromkeys(find_settings(word, names) + containing))
         if not names:
             raise ConfigError(
                 f"no setting of {recipe} matches '{word}'", f"`harness config settings {recipe}` lists all"
             )
-    name_width, value_width = max(map(len, ["setting", *names])), max(len(paper[name][0]) for name in names)
-    value_width = max(value_width, len("paper"))
+    name_width = max(len("setting"), *map(len, names))
+    value_width = max(len("paper"), *(len(paper[name][0]) for name in names))
     print_line(f"{'setting':{name_width}}  {'paper':{value_width}}  {profile}")
     for name in names:
         value, meaning = here[name]
@@ -65,12 +67,14 @@ def read_settings(recipe: str, evaluate: str, profile: str) -> dict[str, tuple[s
     """Return the value, written as it can be typed, and the meaning of each setting by its name."""
     experiment = Experiment(recipe=recipe, evaluate=evaluate, origins={"": "RECIPE", "evaluate": "--evaluate"})
     replicate = expand_experiment(experiment, profile).replicates[0]
-    return {
-        f"{prefix}{name}": (json.dumps(attrgetter(name)(spec), default=vars).replace('"', ""), meaning)
-        for prefix, spec in (("", replicate.encoder), (EVALUATION_PREFIX, replicate.evaluation_config))
-        if spec is not None
-        for name, meaning in list_settings(type(spec)).items()
-    }
+    found = {}
+    for prefix, spec in (("", replicate.encoder), (EVALUATION_PREFIX, replicate.evaluation_config)):
+        if spec is None:
+            continue
+        for name, meaning in list_settings(type(spec)).items():
+            value = json.dumps(attrgetter(name)(spec), default=vars)
+            found[prefix + name] = (value.replace('"', ""), meaning)
+    return found
 
 
 def show_site(key: str | None) -> int:
@@ -78,10 +82,14 @@ def show_site(key: str | None) -> int:
 
     If a key is given, print only the value of that setting, for use in scripts.
     """
-    site, settings_by_name = read_site(), read_site_settings()
+    site = read_site()
+    settings_by_name = read_site_settings()
     if key is not None and key not in SITE_VARIABLES:
         raise ConfigError(unknown_name_message(key, SITE_VARIABLES, "setting"))
-    values = {name: "" if (value := getattr(site, name)) is None else str(value) for name in SITE_VARIABLES}
+    values = {}
+    for name in SITE_VARIABLES:
+        value = getattr(site, name)
+        values[name] = "" if value is None else str(value)
     if key is not None:
         print_line(values[key])
         return 0
@@ -93,7 +101,6 @@ def show_site(key: str | None) -> int:
 
 def trust() -> int:
     """Accept the home and the checkout of the working folder for all later commands."""
-    print_line(
-        f"commands now use the runs and experiments in {trust_output_root()}, and execute the code that they name"
-    )
+    folder = trust_output_root()
+    print_line(f"commands now use the runs and experiments in {folder}, and execute the code that they name")
     return 0

@@ -6,8 +6,8 @@ from argparse import ArgumentParser
 from dataclasses import asdict
 
 from harness.commands.arguments import add_json, add_run_address
-from harness.commands.output import print_json
-from harness.core.text import print_line, print_notice
+from harness.commands.output import print_json, print_lines
+from harness.core.text import print_notice
 from harness.launch.site import read_site
 from harness.reporting.explain import explain_cell, format_explanation, format_tree
 from harness.study.references import is_run_outdated, resolve_cell, resolve_run_key
@@ -32,10 +32,11 @@ def explain(address: str, profile: str, json: bool) -> int:
     else:
         record = site.runs.read(resolve_run_key(address, profile, site.runs))
         assert record is not None, "resolve_run_key has found the record of this run"
-        facts = asdict(record) | ({"state": OUTDATED} if is_run_outdated(record.key, site.runs) else {})
+        facts = asdict(record)
+        if is_run_outdated(record.key, site.runs):
+            facts["state"] = OUTDATED
         text_lines = format_tree(facts, 0)
     if json:
         return print_json(facts)
-    for line in text_lines:
-        print_line(line)
+    print_lines(text_lines)
     return 0

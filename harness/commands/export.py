@@ -57,10 +57,14 @@ def export_encoder(address: str, profile: str, form: str, out: Path | None, seed
     """Write the encoder of a run to a file for use in other projects."""
     from harness.execution import exporting  # noqa: PLC0415  # imports torch
 
-    site, reference = read_site(), address_with_seed(address, seed)
+    site = read_site()
+    reference = address_with_seed(address, seed)
     if names_run(reference):
-        key, size = find_named_run(reference, profile), None
+        key = find_named_run(reference, profile)
+        size = None
     else:
-        _, key, size, _ = resolve_encoder(reference, profile)
+        imported = resolve_encoder(reference, profile)
+        key = imported.key
+        size = imported.image_size
     warn_if_outdated(key, site.runs)
     return exporting.export_encoder(key, form, out, site.runs, print_line, size)

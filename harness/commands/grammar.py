@@ -27,14 +27,17 @@ class _AddRow(Action):
     """Collects methods or encoders, and remembers the last one for a `--label` that follows it."""
 
     def __call__(self, _parser: ArgumentParser, options: Namespace, row: object, _option: str | None = None) -> None:
-        vars(options).update({self.dest: [*(getattr(options, self.dest) or ()), row], "last_row": row})
+        earlier = getattr(options, self.dest) or []
+        setattr(options, self.dest, [*earlier, row])
+        options.last_row = row
 
 
 class _AddLabel(Action):
     def __call__(self, _parser: ArgumentParser, options: Namespace, typed: object, _option: str | None = None) -> None:
         name, equals, text = str(typed).partition("=")
         if not equals:
-            name, text = vars(options).get("last_row", ""), name
+            name = getattr(options, "last_row", "")
+            text = str(typed)
         if not name:
             raise ArgumentError(self, "must be NAME=TEXT, or follow the --encoder or --method whose row it names")
         options.labels = {**(options.labels or {}), name.strip(): text.strip()}
@@ -44,7 +47,8 @@ class _AddSetting(Action):
     """Collects the value of each setting for `--set`, and otherwise its values or a range such as `log:0.01:1:5`."""
 
     def __call__(self, _parser: ArgumentParser, options: Namespace, typed: object, option: str | None = None) -> None:
-        (setting, _, text), known = str(typed).partition("="), getattr(options, self.dest) or {}
+        setting, _, text = str(typed).partition("=")
+        known = getattr(options, self.dest) or {}
         if not (setting and text):
             raise ArgumentError(self, f"must be SETTING=VALUES, such as objective.tau_base=0.9,0.99, not {typed!r}")
         if setting in known:
@@ -53,7 +57,11 @@ class _AddSetting(Action):
             values = [_parse_number(value) for value in yaml.safe_load(f"[{text}]")]
         except yaml.YAMLError:
             raise ConfigError(f"{option} {setting}={text}: must be values separated by commas") from None
-        value = text if ":" in text else values[0] if self.dest == "set" and len(values) == 1 else values
+        value: object = values
+        if ":" in text:  # a range, or the address of a cell
+            value = text
+        elif self.dest == "set" and len(values) == 1:
+            value = values[0]
         setattr(options, self.dest, known | {setting: value})
 
 

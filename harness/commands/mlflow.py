@@ -94,7 +94,8 @@ def _serve(site: Site, port: int, ready: list[str]) -> None:
     """Run MLflow's web interface until Ctrl-C or SIGTERM; print `ready` when the interface can be opened."""
     command = [sys.executable, "-m", "mlflow", "server", "--host", HOST, "--port", str(port), "--workers", "1"]
     command += ["--app-name", "basic-auth"]
-    password, uri = secrets.token_hex(16), site.tracking_uri
+    password = secrets.token_hex(16)
+    uri = site.tracking_uri
     if uri.startswith(SQLITE_PREFIX):
         uri = connection_uri(SQLITE_PREFIX + os.path.abspath(uri.removeprefix(SQLITE_PREFIX)))
     environment = {
@@ -122,7 +123,8 @@ def _serve(site: Site, port: int, ready: list[str]) -> None:
             server.terminate()
             return
         log.seek(0)
-        *_, reason = log.read().decode(errors="replace").splitlines() or ["no reason given"]
+        logged = log.read().decode(errors="replace").splitlines()
+        reason = logged[-1] if logged else "no reason given"
         raise ConfigError(f"MLflow's web interface has ended: {mask_secrets(reason)}")
 
 

@@ -36,15 +36,16 @@ def add_arguments(parser: ArgumentParser) -> None:
 
 
 @postpone_home()
-def plan(json: bool, yaml: bool, runs: bool, details: bool, **arguments: Any) -> int:
+def plan(
+    *, json: bool, yaml: bool, runs: bool, details: bool, gpu: str | None, gpus: int | None, **arguments: Any
+) -> int:
     """Print what the missing runs cost, then the cost of each of several tables, and then the details asked for."""
-    options = {name: arguments.pop(name) for name in ("gpu", "gpus")}
     study = make_study(arguments)
     if yaml:
         files = ({"extends": one.name} if one.is_packaged else one.to_dict() for one in study.experiments)
         print("---\n".join(map(format_yaml, files)), end="")
         return 0
-    estimate = study.plan(**options)
+    estimate = study.plan(gpus=gpus, gpu=gpu)
     if json:
         return print_json(describe_estimate(estimate))
     print_cost(estimate)
@@ -55,7 +56,7 @@ def plan(json: bool, yaml: bool, runs: bool, details: bool, **arguments: Any) ->
         _print_datasets(estimate.plan)
     if runs:
         _print_runs(estimate.plan)
-    print_lines(f"with `run`, {opening}" for opening in study.describe_saving())
+    print_lines(f"with `run`, {effect}" for effect in study.describe_saving())
     advise_on_stand_ins(estimate.plan.expansions, print_line)
     return 0
 
@@ -143,8 +144,8 @@ def describe_estimate(estimate: Estimate) -> dict[str, Any]:
             "assumed_precision": machine.assumed_precision,
         },
         "speeds": [
-            {**form._asdict(), "tflops": speed.tflops, "measured_runs": speed.runs}
-            for form, speed in expected_speeds(plan).items()
+            {**shape._asdict(), "tflops": speed.tflops, "measured_runs": speed.runs}
+            for shape, speed in expected_speeds(plan).items()
         ],
         "pretrainings": pretrainings,
         "evaluations": len(plan.runs) - pretrainings,
@@ -165,19 +166,19 @@ def describe_estimate(estimate: Estimate) -> dict[str, Any]:
     }
 
 
-def _table_json(expansion: ExpandedTable, completion: TableRuns) -> dict[str, Any]:
+def _table_json(expansion: ExpandedTable, of_table: TableRuns) -> dict[str, Any]:
     return {
-        "table": completion.table,
+        "table": of_table.table,
         "cells": len(expansion.cells),
         "seeds": len(expansion.seeds),
-        "runs": len(completion.runs),
-        "done": count_finished(completion.runs),
-        "to_run": len(completion.missing),
-        "gpu_hours": total_device_hours(completion.missing),
-        "kept_bytes": kept_disk_bytes(completion.missing),
-        "beyond_to_run": len(completion.additional),
-        "beyond_gpu_hours": total_device_hours(completion.additional),
-        "beyond_kept_bytes": kept_disk_bytes(completion.additional),
+        "runs": len(of_table.runs),
+        "done": count_finished(of_table.runs),
+        "to_run": len(of_table.missing),
+        "gpu_hours": total_device_hours(of_table.missing),
+        "kept_bytes": kept_disk_bytes(of_table.missing),
+        "beyond_to_run": len(of_table.additional),
+        "beyond_gpu_hours": total_device_hours(of_table.additional),
+        "beyond_kept_bytes": kept_disk_bytes(of_table.additional),
     }
 
 

@@ -84,7 +84,8 @@ def prepare(targets: Sequence[str], profile: str, download: str | None, **option
     from harness.data.preparation import prepare_command  # noqa: PLC0415  # imports the readers
     from harness.data.preparation.download import DownloadCommand  # noqa: PLC0415
 
-    chosen, directory = prepare_command.PrepareOptions(**options), read_site().data
+    chosen = prepare_command.PrepareOptions(**options)
+    directory = read_site().data
     datasets = _list_datasets(targets, profile, download, chosen)
     if download is None or chosen.check:
         return max(prepare_command.run_prepare_command(one, chosen, directory, print_line) for one in datasets)
@@ -99,11 +100,12 @@ def check_job(
     from harness.data.preparation import prepare_command  # noqa: PLC0415  # imports the readers
     from harness.data.preparation.download import DownloadCommand  # noqa: PLC0415
 
-    check_site_writable(site := read_site())
+    site = read_site()
+    check_site_writable(site)
     chosen = prepare_command.PrepareOptions(**options)
-    names = at_hand = [
-        prepare_command.name_dataset(one, chosen) for one in _list_datasets(targets, profile, download, chosen)
-    ]
+    datasets = _list_datasets(targets, profile, download, chosen)
+    names = [prepare_command.name_dataset(one, chosen) for one in datasets]
+    at_hand = names
     if download is not None and not chosen.check:
         at_hand = DownloadCommand(names, download, site.data, print_line).fetch()
     to_do = [
@@ -128,14 +130,16 @@ def _list_datasets(
             datasets.append(target)
     if tables := [target for target in targets if target not in datasets]:
         selection = select_experiments(tables, {}, Importer(profile, print_line))
-        needed = [spec.data.dataset for one in selection.requested for spec in one.runs().values()]
+        needed = []
+        for expansion in selection.requested:
+            needed += [spec.data.dataset for spec in expansion.runs().values()]
         needed += table10_datasets(selection.tables, profile).values()
         if not needed:
             raise ConfigError(f"no dataset is needed for {', '.join(tables)}")
         datasets += needed
-    if len(datasets := list(dict.fromkeys(datasets))) > 1 and (
-        options.lists or (download is None and not options.check)
-    ):
+    datasets = list(dict.fromkeys(datasets))
+    takes_several = not options.lists and (download is not None or options.check)
+    if len(datasets) > 1 and not takes_several:
         problem = f"these are {len(datasets)} datasets ({', '.join(datasets)})"
         raise ConfigError(problem, "name one of them, or give only --download or --check")
     return datasets if datasets else [None]

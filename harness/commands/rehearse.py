@@ -26,9 +26,9 @@ def rehearse(**arguments: Any) -> int:
     study = make_study(arguments, print_line)
     found = study.rehearse()
     _print_speeds(found.plan, found.records, found.gpus.memory_gb)
-    devices = (record.environment["device"] for record in found.records.values() if "device" in record.environment)
+    devices = [record.environment["device"] for record in found.records.values() if "device" in record.environment]
     print_lines(["", "cost of the full runs:"])
-    print_cost(study.plan(gpu=next(devices, None), gpus=found.gpus.count or None))
+    print_cost(study.plan(gpu=devices[0] if devices else None, gpus=found.gpus.count or None))
     print_lines(["", *(f"problem: {problem}" for problem in found.problems)])
     print_line(f"{pluralize(len(found.problems), 'problem')} in {pluralize(len(found.plan.runs), 'form')} of run")
     return 1 if found.problems else 0
@@ -46,7 +46,8 @@ def _print_speeds(plan: Plan, records: dict[str, Record], memory_gb: float | Non
 def _speed_row(run: PlannedRun, record: Record | None) -> list[str]:
     if record is None:
         return ["not tried", *["-"] * 6]
-    cost, seconds = record.cost, record.cost.get("update_s")
+    cost = record.cost
+    seconds = cost.get("update_s")
     schedule = getattr(run.spec, "schedule", run.spec)
     images = getattr(schedule, "update_batch", getattr(schedule, "batch", None))
     return [

@@ -15,7 +15,7 @@ from harness.commands.plan import print_cost
 from harness.commands.submit import JobCommand, Submission, add_submit_arguments
 from harness.core.errors import ConfigError
 from harness.core.text import print_line
-from harness.study.selection import open_job, write_job
+from harness.study.job import open_job, write_job
 from harness.study.study import RunsFailedError, Study
 
 

@@ -12,7 +12,7 @@ from harness.commands.output import print_json, print_table, text_table
 from harness.core.paths import postpone_home
 from harness.core.text import escape_controls, print_line, print_notice
 from harness.execution.progress_file import read_progress
-from harness.launch.progress import count_runs, run_title
+from harness.launch.progress import RunSnapshot, count_runs, run_title
 from harness.launch.site import Site, read_site
 from harness.tracking.attempts import attempt_seems_over
 from harness.tracking.run_index import read_all_indexes
@@ -32,24 +32,23 @@ def status(json: bool, **arguments: Any) -> int:
         return 0
     snapshots = make_study(arguments).status()
     if json:
-        return print_json(
-            [
-                {
-                    "key": snapshot.run.key,
-                    "run": run_title(snapshot.run),
-                    "state": snapshot.status,
-                    "share": snapshot.fraction_done,
-                    "eta_s": snapshot.eta_s,
-                    "phase": snapshot.phase,
-                    "diagnosis": snapshot.diagnosis and asdict(snapshot.diagnosis),
-                }
-                for snapshot in snapshots
-            ]
-        )
+        return print_json([_snapshot_json(snapshot) for snapshot in snapshots])
     for snapshot in snapshots:
         print_line(f"{snapshot.status:12} {snapshot.fraction_done:4.0%}  {snapshot.describe()}")
     print_line(count_runs([snapshot.status for snapshot in snapshots]))
     return 0
+
+
+def _snapshot_json(snapshot: RunSnapshot) -> dict[str, Any]:
+    return {
+        "key": snapshot.run.key,
+        "run": run_title(snapshot.run),
+        "state": snapshot.status,
+        "share": snapshot.fraction_done,
+        "eta_s": snapshot.eta_s,
+        "phase": snapshot.phase,
+        "diagnosis": asdict(snapshot.diagnosis) if snapshot.diagnosis else None,
+    }
 
 
 def print_running(site: Site) -> None:

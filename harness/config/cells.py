@@ -41,7 +41,6 @@ _CELL_ID = re.compile(r"[A-Za-z0-9_.+-]+")
 _RANGE = re.compile(rf"(log|linear):{NUMBER_PATTERN}:{NUMBER_PATTERN}:(\d{{1,4}})")
 MAX_CELLS = 10_000  # a sweep with more cells can only be a typing mistake
 _EVALUATION_DATASET = f"{EVALUATION_PREFIX}data.dataset"
-Combination = dict[str, Any]  # a value for each varied setting
 
 
 class Stated(NamedTuple):
@@ -52,6 +51,7 @@ class Stated(NamedTuple):
 
 
 Layer = dict[str, Stated]  # by dotted key
+Combination = dict[str, Any]  # a value for each varied setting
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -105,13 +105,8 @@ def list_rows(experiment: Experiment) -> Iterator[DeclaredCell]:
         entries += [("encoders", CellEntry(id=short_name(one), imported=one)) for one in experiment.encoders]
     first_use: dict[str, str] = {}
     for key, entry in entries:
-        where, most = experiment.where(key), len(experiment.seeds)
-        changed = [name for name in (*entry.set, *entry.grid) if not name.startswith(EVALUATION_PREFIX)]
-        if entry.seeds is not None and not 1 <= entry.seeds <= most:
-            raise ConfigError(f"{where}: seeds: must be 1 to {most}, as in the table, not {entry.seeds}")
-        if (entry.untrained or entry.imported) and (changed or entry.method):
-            kind = "untrained" if entry.untrained else "imported"
-            raise ConfigError(f"{where}: an {kind} encoder has no settings; name another recipe or imported encoder")
+        where = experiment.where(key)
+        _check_entry(entry, len(experiment.seeds), where)
         for name, combination in _expand_grid(entry, where):
             if not _CELL_ID.fullmatch(name):
                 raise ConfigError(f"{where}: cell id '{name}' may contain only letters, digits and _ . + -")
@@ -123,9 +118,20 @@ def list_rows(experiment: Experiment) -> Iterator[DeclaredCell]:
             yield _declare_cell(experiment, replace(entry, id=name), key, combination)
 
 
+def _check_entry(entry: CellEntry, table_seeds: int, where: str) -> None:
+    if entry.seeds is not None and not 1 <= entry.seeds <= table_seeds:
+        raise ConfigError(f"{where}: seeds: must be 1 to {table_seeds}, as in the table, not {entry.seeds}")
+    changes_training = any(not name.startswith(EVALUATION_PREFIX) for name in (*entry.set, *entry.grid))
+    if (entry.untrained or entry.imported) and (changes_training or entry.method):
+        kind = "untrained" if entry.untrained else "imported"
+        raise ConfigError(f"{where}: an {kind} encoder has no settings; name another recipe or imported encoder")
+
+
 def _declare_cell(experiment: Experiment, entry: CellEntry, key: str, combination: Mapping[str, Any]) -> DeclaredCell:
     """Return the cell for one combination of an entry's own grid; `key` is the entry's place in the experiment."""
-    recipe = entry.recipe or experiment.recipe or ("" if entry.imported else DEFAULT_RECIPE)
+    recipe = entry.recipe or experiment.recipe
+    if not (recipe or entry.imported):
+        recipe = DEFAULT_RECIPE
     recipe_key = f"{key}.recipe" if entry.recipe or entry.imported else "recipe"
     method = None
     if entry.method and is_method_file(entry.method):
@@ -163,13 +169,14 @@ def _expand_grid(entry: CellEntry, where: str) -> Iterator[tuple[str, dict[str, 
 
     In a cell id, `{beta}` stands for the value of the setting whose dotted name ends in `beta`.
     """
-    fixed_keys = {"set": set(entry.set), "evaluate": {f"{EVALUATION_PREFIX}{key}" for key in entry.evaluate}}
+    evaluation_keys = {EVALUATION_PREFIX + key for key in entry.evaluate}
     for key, values in entry.grid.items():
         if not values:
             raise ConfigError(f"{where}: grid: {key}: has no values")
-        for section, keys in fixed_keys.items():
-            if key in keys:
-                raise ConfigError(f"{where}: grid: {key}: is also in `{section}`")
+        if key in entry.set:
+            raise ConfigError(f"{where}: grid: {key}: is also in `set`")
+        if key in evaluation_keys:
+            raise ConfigError(f"{where}: grid: {key}: is also in `evaluate`")
     for chosen in itertools.product(*entry.grid.values()):
         combination = dict(zip(entry.grid, chosen, strict=True))
         by_short_name = {
@@ -200,26 +207,29 @@ def vary_rows(
         if all(reasons):
             raise experiment.error(_find_place(experiment, setting), reasons[0])
 
-    cells, unvaried = [], []
-    idle_everywhere = set(experiment.varied)
+    cells = []
+    unvaried = []
+    effective: set[str] = set()  # the settings that change the runs of some row
     for plain_row in rows:
         row = apply_fixed_values(experiment, plain_row)
-        combinations = list_combinations(experiment, row.name) if row.varied else []
+        combinations = _list_combinations(experiment, row.name) if row.varied else []
         if not any(combinations):
             unvaried.append(row)
             continue
-        idle = [setting for setting in combinations[0] if _is_idle(experiment, row, combinations, setting, find_key)]
-        idle_everywhere -= combinations[0].keys() - idle
-        cells += _repeat_row(experiment, row, combinations, idle)
+        settings = combinations[0].keys()
+        ignored = [setting for setting in settings if _has_no_effect(experiment, row, combinations, setting, find_key)]
+        effective.update(settings - ignored)
+        cells += _repeat_row(experiment, row, combinations, ignored)
     for setting in experiment.varied:
-        if setting in idle_everywhere and cells:
+        if cells and setting not in effective:
             problem = "all its values give the same runs; leave it out, or set what it depends on"
             raise experiment.error(_find_place(experiment, setting), problem)
     varied = sorted((cell for cell in cells if cell.trial), key=lambda cell: cell.trial)
-    return [*varied, *unvaried, *(cell for cell in cells if not cell.trial)]
+    unaffected = [cell for cell in cells if not cell.trial]
+    return [*varied, *unvaried, *unaffected]
 
 
-def _is_idle(
+def _has_no_effect(
     experiment: Experiment,
     row: DeclaredCell,
     combinations: Sequence[Combination],
@@ -240,17 +250,17 @@ def _is_idle(
 
 
 def _repeat_row(
-    experiment: Experiment, row: DeclaredCell, combinations: Sequence[Combination], idle: Sequence[str]
+    experiment: Experiment, row: DeclaredCell, combinations: Sequence[Combination], ignored: Sequence[str]
 ) -> list[DeclaredCell]:
-    """Return a row's cell for each combination; those that differ only in `idle` settings give one cell."""
+    """Return a row's cell for each combination; those that differ only in `ignored` settings give one cell."""
     cells: dict[str, DeclaredCell] = {}
     for trial, combination in enumerate(combinations, 1):
-        effective = {setting: value for setting, value in combination.items() if setting not in idle}
+        effective = {setting: value for setting, value in combination.items() if setting not in ignored}
         name = _name_cell(experiment, row, effective, len(combinations))
         if name not in cells:
             cell = _apply_combination(experiment, row, combination)
             cells[name] = replace(cell, name=name, trial=trial if effective else 0, combination=effective)
-        elif not idle or cells[name].combination != effective:
+        elif not ignored or cells[name].combination != effective:
             place = _find_place(experiment, experiment.varied[0])
             raise experiment.error(place, f"gives the cell {name} twice; list each value once")
     return list(cells.values())
@@ -265,7 +275,8 @@ def _name_cell(experiment: Experiment, row: DeclaredCell, combination: Combinati
     parts = []
     for setting, value in sorted(combination.items()):
         end = setting.rpartition(".")[2]
-        parts.append(f"{end if ends[end] == 1 else setting}{short_name(value)}")
+        label = end if ends[end] == 1 else setting
+        parts.append(label + short_name(value))
     # the cells of the recipe that a sweep begins with are named by their values alone
     is_own_recipe = row.name == short_name(experiment.recipe) and row.recipe == experiment.recipe and not row.method
     return "-".join(parts if is_own_recipe else [row.name, *parts])
@@ -280,9 +291,9 @@ def _find_place(experiment: Experiment, setting: str) -> str:
 
 
 def _apply_combination(experiment: Experiment, row: DeclaredCell, combination: Mapping[str, Any]) -> DeclaredCell:
-    typed = {
-        name: Stated(value, experiment.where(_find_place(experiment, name))) for name, value in combination.items()
-    }
+    typed = {}
+    for name, value in combination.items():
+        typed[name] = Stated(value, experiment.where(_find_place(experiment, name)))
     return _add_typed(row, typed)
 
 
@@ -323,27 +334,36 @@ def _explain_lack(cell: DeclaredCell, setting: str) -> str:
     return ""
 
 
-def list_combinations(experiment: Experiment, row: str = "") -> list[dict[str, Any]]:
+def _list_combinations(experiment: Experiment, row: str) -> list[Combination]:
     """Return all combinations of `grid` with `paired` and with those of `row`."""
-    for setting in experiment.paired.keys() & experiment.grid.keys():
-        raise experiment.error(f"paired.{setting}", "is also in grid; name it once")
-    for setting in experiment.set.keys() & experiment.varied:
-        raise experiment.error(f"set.{setting}", "also has several values; name it once")
-    grid, paired = (
-        {name: _parse_values(values, experiment, f"{key}.{name}") for name, values in getattr(experiment, key).items()}
-        for key in ("grid", "paired")
-    )
-    if len({len(values) for values in paired.values()}) > 1:
-        counts = ", ".join(f"{len(values)} of {setting}" for setting, values in paired.items())
-        raise experiment.error("paired", f"needs the same number of values for each setting, not {counts}")
-    listed = [dict(zip(paired, values, strict=True)) for values in zip(*paired.values(), strict=True)]
-    listed = [*listed, *experiment.row_combinations.get(row, ())] or [{}]
+    if twice := experiment.paired.keys() & experiment.grid.keys():
+        raise experiment.error(f"paired.{min(twice)}", "is also in grid; name it once")
+    if twice := experiment.set.keys() & experiment.varied:
+        raise experiment.error(f"set.{min(twice)}", "also has several values; name it once")
+    grid = {name: _parse_values(values, experiment, f"grid.{name}") for name, values in experiment.grid.items()}
+
+    listed = [*_list_paired(experiment), *experiment.row_combinations.get(row, ())]
+    if not listed:
+        listed = [{}]
     if any(one.keys() != listed[0].keys() or one.keys() & grid.keys() for one in listed):
         raise experiment.error(f"row_combinations.{row}", "must all have the settings of `paired`, and none of `grid`")
     if len(listed) * math.prod(map(len, grid.values())) > MAX_CELLS:
         raise experiment.error("grid", f"has more than {MAX_CELLS} combinations; leave out some values")
-    products = itertools.product(*grid.values(), listed)
-    return [dict(zip(grid, values, strict=True)) | together for *values, together in products]
+
+    combinations = []
+    for values in itertools.product(*grid.values()):
+        of_grid = dict(zip(grid, values, strict=True))
+        combinations += [of_grid | one for one in listed]
+    return combinations
+
+
+def _list_paired(experiment: Experiment) -> list[Combination]:
+    """Return the first values of all paired settings, their second values, and so on."""
+    paired = {name: _parse_values(values, experiment, f"paired.{name}") for name, values in experiment.paired.items()}
+    if len({len(values) for values in paired.values()}) > 1:
+        counts = ", ".join(f"{len(values)} of {setting}" for setting, values in paired.items())
+        raise experiment.error("paired", f"needs the same number of values for each setting, not {counts}")
+    return [dict(zip(paired, values, strict=True)) for values in zip(*paired.values(), strict=True)]
 
 
 def _parse_values(declared: object, experiment: Experiment, key: str) -> Sequence[Any]:
@@ -352,7 +372,9 @@ def _parse_values(declared: object, experiment: Experiment, key: str) -> Sequenc
         return declared
     match = _RANGE.fullmatch(declared) if isinstance(declared, str) else None
     if match is not None:
-        low, high, count = float(match[2]), float(match[3]), int(match[4])
+        low = float(match[2])
+        high = float(match[3])
+        count = int(match[4])
         shares = [step / (count - 1) for step in range(count)] if count > 1 else []
         if shares and match[1] == "linear" and math.isfinite(high - low):
             return [round_to_three_digits(low + (high - low) * share) for share in shares]

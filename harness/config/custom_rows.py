@@ -56,45 +56,73 @@ class CustomCell:
         return f"{self.label}, {self.column}" if self.column else self.label
 
 
+@dataclass(frozen=True)
+class _CustomRow:
+    """An encoder or a method of the user's, as it was named; `CustomCell` explains `method` and `overruled`."""
+
+    reference: str
+    title: str
+    is_imported: bool = False
+    method: MethodFile | None = None
+    overruled: tuple[str, ...] = ()
+
+
 def repeat_cells(experiment: Experiment, cells: Sequence[DeclaredCell]) -> Iterator[tuple[DeclaredCell, CustomCell]]:
     """Yield the cells of the custom rows, the cheapest first; a built-in method that the table has gets none."""
-    methods = [method for method in experiment.methods if not list_cells_of(method, cells)]
-    files = {one: read_method(Path(one)) for one in methods if is_method_file(one)}
-    fixed = (*_FIXED_BY_EVERY_TABLE, *experiment.custom_fixed)
-    rows = [(one, read_description(one, experiment.where("encoders")).title, True) for one in experiment.encoders]
-    rows += [
-        (one, METHOD_TITLES.get(one) or FILE_TITLES.get(short_name(one), short_name(one)), False) for one in methods
-    ]
+    rows = _list_custom_rows(experiment, cells)
     names = set()
     for rank, (pattern, new_id) in enumerate(experiment.custom_cells.items()):
-        for (reference, title, is_imported), cell in itertools.product(rows, cells):
-            if not fnmatchcase(cell.name, pattern):
-                continue
-            row, rest = short_name(reference), cell.name.removeprefix(pattern.removesuffix("*"))
-            name = new_id.replace("*", rest).replace("{custom}", CUSTOM_PREFIX + row)
+        matching = [cell for cell in cells if fnmatchcase(cell.name, pattern)]
+        for row, cell in itertools.product(rows, matching):
+            row_id = short_name(row.reference)
+            column = cell.name.removeprefix(pattern.removesuffix("*"))
+            name = new_id.replace("*", column).replace("{custom}", CUSTOM_PREFIX + row_id)
             if name in names:
-                raise experiment.error("methods", f"two rows would be named {row}; rename a file")
+                raise experiment.error("methods", f"two rows would be named {row_id}; rename a file")
             names.add(name)
-            custom = CustomCell(cell.name, row, experiment.labels.get(row, title), rest, rank == 0)
-            if is_imported:
-                of_evaluation = {key: one for key, one in cell.changes.items() if key.startswith(EVALUATION_PREFIX)}
-                repeated = replace(cell, imported=reference, changes=of_evaluation)
-            elif reference in files:
-                recipe = files[reference].recipe
-                method = replace(files[reference], recipe={key: recipe[key] for key in recipe if key not in fixed})
-                custom = replace(custom, method=method, overruled=tuple(key for key in recipe if key in fixed))
-                repeated = _substitute_method(cell, method)
-            else:
-                repeated = replace(
-                    cell, recipe=find_recipe(reference, cell.recipe), recipe_where=experiment.where("methods")
-                )
-            yield replace(repeated, name=name, row=name), custom
+            label = experiment.labels.get(row_id, row.title)
+            custom = CustomCell(cell.name, row_id, label, column, rank == 0, row.method, row.overruled)
+            yield replace(_repeat_cell(experiment, cell, row), name=name, row=name), custom
+
+
+def _list_custom_rows(experiment: Experiment, cells: Sequence[DeclaredCell]) -> list[_CustomRow]:
+    fixed = (*_FIXED_BY_EVERY_TABLE, *experiment.custom_fixed)
+    method_rows = []
+    for reference in experiment.methods:
+        if list_cells_of(reference, cells):
+            continue
+        row_id = short_name(reference)
+        title = METHOD_TITLES.get(reference) or FILE_TITLES.get(row_id, row_id)
+        if not is_method_file(reference):
+            method_rows.append(_CustomRow(reference, title))
+            continue
+        method = read_method(Path(reference))
+        allowed = {key: value for key, value in method.recipe.items() if key not in fixed}
+        overruled = tuple(key for key in method.recipe if key in fixed)
+        method_rows.append(_CustomRow(reference, title, method=replace(method, recipe=allowed), overruled=overruled))
+    encoder_rows = []
+    for reference in experiment.encoders:
+        title = read_description(reference, experiment.where("encoders")).title
+        encoder_rows.append(_CustomRow(reference, title, is_imported=True))
+    return encoder_rows + method_rows
+
+
+def _repeat_cell(experiment: Experiment, cell: DeclaredCell, row: _CustomRow) -> DeclaredCell:
+    """Return one of BYOL's cells with the encoder or the method of a row in BYOL's place."""
+    if row.is_imported:
+        of_evaluation = {key: one for key, one in cell.changes.items() if key.startswith(EVALUATION_PREFIX)}
+        return replace(cell, imported=row.reference, changes=of_evaluation)
+    if row.method:
+        return _substitute_method(cell, row.method)
+    return replace(cell, recipe=find_recipe(row.reference, cell.recipe), recipe_where=experiment.where("methods"))
 
 
 def list_cells_of(method: str, cells: Iterable[DeclaredCell]) -> list[str]:
     """Return the ids of the cells that train a recipe of a built-in method."""
-    trained = (cell for cell in cells if not (cell.imported or cell.untrained))
-    return [cell.name for cell in trained if method in BUILT_IN_METHODS and cell.recipe.startswith(f"{method}_")]
+    if method not in BUILT_IN_METHODS:
+        return []
+    trained = [cell for cell in cells if not (cell.imported or cell.untrained)]
+    return [cell.name for cell in trained if cell.recipe.startswith(f"{method}_")]
 
 
 def find_own_encoder(method: MethodFile) -> str:
@@ -103,7 +131,6 @@ def find_own_encoder(method: MethodFile) -> str:
 
 
 def _substitute_method(cell: DeclaredCell, method: MethodFile) -> DeclaredCell:
-    """Return one of BYOL's cells with the method in BYOL's place."""
     changes = dict(cell.changes)
     if find_own_encoder(method):  # depths and widths describe the paper's ResNets
         changes = {name: change for name, change in changes.items() if not name.startswith("model.")}
@@ -125,9 +152,14 @@ def _ablate_views(ablation: Stated, method: MethodFile) -> Iterator[tuple[str, A
     if any(value for name, value in settings.items() if name.endswith(".operations")):
         raise ConfigError(f"{method.file}: its views use RandAugment, from which no single augmentation can be removed")
     further = dict.fromkeys(name.rpartition(".")[0] for name in settings if name.startswith(f"{_VIEWS}.further."))
-    before, after = read_views(_UNCHANGED_VIEWS).data, read_views(ablation.value, ablation.where).data
+    before = read_views(_UNCHANGED_VIEWS).data
+    after = read_views(ablation.value, ablation.where).data
     views = ["second"] if before["first"] == after["first"] else ["first", "second"]
     for setting in before["second"]:
-        if any(before[view][setting] != after[view][setting] for view in views):
-            yield from ((f"{_VIEWS}.{view}.{setting}", after[view][setting]) for view in views)
-            yield from ((f"{group}.{setting}", after["first"][setting]) for group in further if "first" in views)
+        if all(before[view][setting] == after[view][setting] for view in views):
+            continue
+        for view in views:
+            yield f"{_VIEWS}.{view}.{setting}", after[view][setting]
+        if "first" in views:
+            for group in further:
+                yield f"{group}.{setting}", after["first"][setting]

@@ -37,7 +37,9 @@ from harness.specs.pretraining_checks import BACKBONE_INITIALISATION, ENCODER_NA
 from harness.specs.run_key import run_key, to_json_value
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.+-]*")
-ENCODER, WEIGHTS, DEFINITION = "model.encoder", "model.weights", "model.definition"
+ENCODER = "model.encoder"
+WEIGHTS = "model.weights"
+DEFINITION = "model.definition"
 CALIBRATE_NORMS = "model.calibrate_norms"
 
 
@@ -62,13 +64,14 @@ def read_description(name: str, where: str | None = None) -> EncoderDescription:
     """Read the description of an imported encoder; `where` is the place that names it."""
     document = read_experiment_file("imported", name, where)
     settings = {"kind": "imported", **document.data}
-    size, source = settings.pop("pretraining_size", None), settings.pop("source", {})
+    size = settings.pop("pretraining_size", None)
+    source = settings.pop("source", {})
     exported_title = settings.pop("title", None)
     if not isinstance(size, int):
         raise document.error("pretraining_size", f"must be a number of pixels, not {size!r}")
     if not isinstance(source, dict):
         raise document.error("source", "must be a mapping, such as {file: resnet50.pth}")
-    spec = document_to_dataclass(ImportedEncoderSpec, type(document)(document.path, settings, document.lines))
+    spec = document_to_dataclass(ImportedEncoderSpec, replace(document, data=settings))
     title = source.get("word", name) if document.path.parent == unnamed_encoders_folder() else name
     return EncoderDescription(spec, size, source, escape_controls(exported_title or title).replace("\n", " "))
 
@@ -117,11 +120,11 @@ def write_description(name: str | None, spec: ImportedEncoderSpec, image_size: i
 def _name_version(reference: str, spec: ImportedEncoderSpec, image_size: int) -> str:
     """Return the name that a file or model got at its first import, with a hash if it gives another encoder now."""
     origin = os.path.abspath(reference) if os.path.exists(reference) else reference
-    note = unnamed_encoders_folder() / "origins" / hashlib.sha256(os.fsencode(origin)).hexdigest()[:32]
-    first = note.read_text(encoding="utf-8") if note.is_file() else ""
+    name_file = unnamed_encoders_folder() / "origins" / hashlib.sha256(os.fsencode(origin)).hexdigest()[:32]
+    first = name_file.read_text(encoding="utf-8") if name_file.is_file() else ""
     if first not in experiment_file_names("imported"):
         first = _claim_name(reference, spec, image_size)
-        write_user_file(note, first.encode(), "set HARNESS_HOME to a writable folder")
+        write_user_file(name_file, first.encode(), "set HARNESS_HOME to a writable folder")
         return first
     described = read_description(first)
     if (described.spec, described.image_size) == (spec, image_size):
@@ -131,10 +134,15 @@ def _name_version(reference: str, spec: ImportedEncoderSpec, image_size: int) ->
 
 def _claim_name(reference: str, spec: ImportedEncoderSpec, image_size: int) -> str:
     """Return the last part of a reference as a name, with a hash if another encoder was first to get this name."""
-    stem = re.sub(r"[^A-Za-z0-9_.+-]+", "-", FILE_ENDINGS.sub("", Path(reference).name)).strip("_.+-")[:40] or "encoder"
-    content, claim = _hash_content(spec, image_size), _claim_path(stem)
-    named = read_description(stem) if (folder_for_kind("imported") / f"{stem}.yaml").exists() else None
-    if stem != UNTRAINED_CELL and (named is None or (named.spec, named.image_size) == (spec, image_size)):
+    stem = FILE_ENDINGS.sub("", Path(reference).name)
+    stem = re.sub(r"[^A-Za-z0-9_.+-]+", "-", stem).strip("_.+-")[:40] or "encoder"
+    content = _hash_content(spec, image_size)
+    is_free = stem != UNTRAINED_CELL
+    if (folder_for_kind("imported") / f"{stem}.yaml").exists():
+        named = read_description(stem)
+        is_free = is_free and (named.spec, named.image_size) == (spec, image_size)
+    if is_free:
+        claim = _claim_path(stem)
         make_folder(claim.parent)
         # several commands may import a `last.ckpt` at the same time
         if create_json_once(claim, content) or json.loads(claim.read_bytes()) == content:
@@ -166,7 +174,8 @@ def resolve_backbone(config: LayeredConfig, changes: Layer) -> LayeredConfig:
     """Return a recipe whose backbone is identified by content; `changes` are the values that its cell has named."""
     if not (config.has(ENCODER) and config.has(WEIGHTS)):  # the later check of all settings reports this
         return config
-    reference, weights = config.get(ENCODER), config.get(WEIGHTS)
+    reference = config.get(ENCODER)
+    weights = config.get(WEIGHTS)
     if weights is None and reference in ENCODER_NAMES:
         return config
     config = config.copy()
@@ -174,16 +183,16 @@ def resolve_backbone(config: LayeredConfig, changes: Layer) -> LayeredConfig:
         if f"model.{name}" not in changes:
             config.set(f"model.{name}", usual, config.where(ENCODER))
     if weights is not None:
-        setting, where = WEIGHTS, config.where(WEIGHTS)
+        where = config.where(WEIGHTS)
         imported = read_description(str(weights), where).spec
+        config.set(WEIGHTS, to_json_value(imported), where)
+        _imply_architecture(config, changes, imported, str(weights), where)
     elif (named := _read_named_import(reference)) is not None:
-        setting, where, imported = DEFINITION, config.where(ENCODER), named
-    else:
-        if isinstance(reference, str) and reference.startswith(TIMM_PREFIX):  # what follows the dot only names weights
-            config.set(ENCODER, reference.partition(".")[0], config.where(ENCODER))
-        return config
-    config.set(setting, to_json_value(imported), where)
-    _imply_architecture(config, changes, imported, str(weights or reference), where)
+        where = config.where(ENCODER)
+        config.set(DEFINITION, to_json_value(named), where)
+        _imply_architecture(config, changes, named, str(reference), where)
+    elif isinstance(reference, str) and reference.startswith(TIMM_PREFIX):  # what follows the dot only names weights
+        config.set(ENCODER, reference.partition(".")[0], config.where(ENCODER))
     return config
 
 

@@ -57,12 +57,16 @@ def expand_experiment(
     builder = SpecBuilder(rules, experiment.has_protocol, not experiment.is_packaged)
 
     def find_key(one: DeclaredCell) -> str:
-        return next(_expand_cell(one, [0], experiment, builder)).evaluation_key
+        (replicate,) = _expand_cell(one, [0], experiment, builder)
+        return replicate.evaluation_key
 
     rows = list(list_rows(experiment))
-    repeated = list(repeat_cells(experiment, rows)) if experiment.custom_cells else []
-    custom = {row.name: facts for row, facts in repeated}
-    cells = vary_rows(experiment, [*rows, *(row for row, _ in repeated)], find_key)
+    custom = {}
+    if experiment.custom_cells:
+        for repeated, facts in repeat_cells(experiment, tuple(rows)):
+            rows.append(repeated)
+            custom[repeated.name] = facts
+    cells = vary_rows(experiment, rows, find_key)
     seeds_declared = max(one.seeds or len(experiment.seeds) for one in cells)
     if experiment.evaluate != NO_EVALUATION and (cell is None or is_before_training(cell)):
         cells += _list_starting_points(experiment, cells, builder, profile_file.untrained)
@@ -81,17 +85,17 @@ def expand_experiment(
     if experiment.values == "recipe":
         note = "The profile changes no setting of these runs."
     return ExpandedTable(
-        experiment,
-        profile,
-        seeds,
-        tuple(one.name for one in cells),
-        tuple(replicates),
-        seeds_declared,
-        {one.name: one for one in cells},
-        profile_file.tuned_on,
-        note,
-        {one.name: custom[one.row] for one in cells if one.row in custom},
-        stops_early,
+        experiment=experiment,
+        profile=profile,
+        seeds=seeds,
+        cells=tuple(one.name for one in cells),
+        replicates=tuple(replicates),
+        seeds_declared=seeds_declared,
+        declared={one.name: one for one in cells},
+        tuned_on=profile_file.tuned_on,
+        note=note,
+        custom_cells={one.name: custom[one.row] for one in cells if one.row in custom},
+        stops_early=stops_early,
     )
 
 
@@ -135,8 +139,10 @@ def _list_starting_points(
         return before
     if experiment.set.get(WEIGHTS) is not None or experiment.values == "recipe":
         return [*before, untrained]
-    if wants_untrained and next(_expand_cell(untrained, [0], experiment, builder)).evaluation.has_untrained_baseline:
-        return [*before, untrained]
+    if wants_untrained:
+        (replicate,) = _expand_cell(untrained, [0], experiment, builder)
+        if replicate.evaluation.has_untrained_baseline:
+            return [*before, untrained]
     return before
 
 
@@ -170,7 +176,8 @@ def _expand_cell(
         if evaluation is None:
             final_run = _training_as_evaluation(seeded, cell)
         else:
-            final_run, candidates = evaluation.runs_for(key, seed if seeds_vary_evaluation or seeded.is_imported else 0)
+            evaluation_seed = seed if seeds_vary_evaluation or seeded.is_imported else 0
+            final_run, candidates = evaluation.runs_for(key, evaluation_seed)
         yield CellReplicate(
             table=experiment.id,
             cell=cell.name,
@@ -239,7 +246,9 @@ class SpecBuilder:
     """
 
     def __init__(self, profile: Profile, has_protocol: bool, is_custom: bool) -> None:
-        self.profile, self.has_protocol, self.is_custom = profile, has_protocol, is_custom
+        self.profile = profile
+        self.has_protocol = has_protocol
+        self.is_custom = is_custom
         self._reader = LayerReader()
         self._usual_evaluations: dict[tuple[str, ImageSizes], CellEvaluation] = {}
 
@@ -259,7 +268,8 @@ class SpecBuilder:
             paper = spec
         sizes = ImageSizes(paper.data.image_size, spec.data.image_size)
         if not cell.untrained:
-            return CellEncoder(spec, sizes, sizes.here, *self._compare(layers, paper, spec))
+            replaced, converted = self._compare(layers, paper, spec)
+            return CellEncoder(spec, sizes, sizes.here, replaced, converted)
         if spec.model.weights is not None:  # the encoder before its training, evaluated exactly as it is afterwards
             return CellEncoder(spec.model.weights, sizes)
         untrained = _before_training(spec)
@@ -292,7 +302,8 @@ class SpecBuilder:
         if sizes.is_imported and layers.base.has(IMAGE_SIZE):
             size = layers.base.get(IMAGE_SIZE)
             protocol_size = sizes.paper if size == ENCODER_IMAGE_SIZE else size
-        return CellEvaluation(config, protocol_size, *self._compare(layers, paper, config, EVALUATION_PREFIX))
+        replaced, converted = self._compare(layers, paper, config, EVALUATION_PREFIX)
+        return CellEvaluation(config, protocol_size, replaced, converted)
 
     def _needs_paper(self, layers: Layers) -> bool:
         """Return whether to build at the paper's scale too; the profile could hide a mistake in a person's file."""

@@ -11,6 +11,7 @@ from harness.config.cells import DeclaredCell, is_before_training
 from harness.config.custom_rows import CustomCell
 from harness.config.experiment import EVALUATION_PREFIX, Experiment
 from harness.config.labels import SettingLabel, name_cells, read_row_values, title_row, value_to_label
+from harness.config.method_file import MethodFile
 from harness.core.text import escape_controls, join_words, pluralize
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
 from harness.specs.datasets import DATASETS, describe_copy_difference
@@ -79,17 +80,17 @@ class CellReplicate:
         """Return the main metric of the evaluation; empty if there is only a training."""
         if self.evaluation_config is None:
             return ""
-        name, kind = (
-            getattr(self.evaluation, "evaluation", self.evaluation.kind),
-            (*self.candidates, self.evaluation)[0].kind,
-        )
-        usual = f"{name}.{_MAIN_SCORES.get(kind) or DATASETS[self.evaluation.data.dataset].metric}"
+        name = getattr(self.evaluation, "evaluation", self.evaluation.kind)
+        kind = self.candidates[0].kind if self.candidates else self.evaluation.kind
+        score = _MAIN_SCORES.get(kind) or DATASETS[self.evaluation.data.dataset].metric
+        usual = f"{name}.{score}"
         return usual if find_metric(usual) else f"{name}.top1"
 
     @property
     def validation_metric(self) -> str:
         """Return the same metric on the validation split; empty if the evaluation has none."""
-        return name if find_metric(name := validation_name(self.test_metric)) else ""
+        name = validation_name(self.test_metric)
+        return name if find_metric(name) else ""
 
     @property
     def at_paper_scale(self) -> bool:
@@ -169,12 +170,14 @@ class ExpandedTable:
     @cached_property
     def cell_settings(self) -> dict[str, dict[str, Any]]:
         """Return the settings that the runs of each cell use."""
-        return {cell: replicate.settings for cell, replicate in {one.cell: one for one in self.replicates}.items()}
+        last_replicates = {one.cell: one for one in self.replicates}
+        return {cell: replicate.settings for cell, replicate in last_replicates.items()}
 
     @cached_property
     def row_values(self) -> dict[str, dict[str, SettingLabel]]:
         """Return the method and the varied values of each cell, except for the encoders before their training."""
-        return read_row_values(self.experiment, map(self.declared.__getitem__, self.cell_settings), self.cell_settings)
+        cells = [self.declared[cell] for cell in self.cell_settings]
+        return read_row_values(self.experiment, cells, self.cell_settings)
 
     @cached_property
     def row_names(self) -> dict[str, str]:
@@ -203,9 +206,17 @@ class ExpandedTable:
 
         Imported and untrained encoders are not included, because nothing is executed for them.
         """
-        specs = {key: spec for replicate in self.replicates for key, spec in replicate.specs.items()}
-        runs = [(key, spec) for key, spec in specs.items() if isinstance(spec, RunSpec)]
-        return dict(sorted(runs, key=lambda run: not run[1].is_pretraining))
+        pretrainings: dict[str, RunSpec] = {}
+        evaluations: dict[str, RunSpec] = {}
+        for replicate in self.replicates:
+            for key, spec in replicate.specs.items():
+                if not isinstance(spec, RunSpec):
+                    continue
+                if spec.is_pretraining:
+                    pretrainings[key] = spec
+                else:
+                    evaluations[key] = spec
+        return pretrainings | evaluations
 
     def with_cells(self, cells: Collection[str]) -> ExpandedTable:
         """Return the table without all other cells."""
@@ -227,17 +238,11 @@ def describe_training(pretrainings: Sequence[PretrainSpec], replicates: Sequence
     epochs = sorted({encoder.schedule.epochs for encoder in pretrainings})
     span = f"{epochs[0]} to {epochs[-1]}" if len(epochs) > 1 else epochs[0]
     datasets = dict.fromkeys(encoder.data.dataset for encoder in pretrainings)
-    evaluation_datasets = dict.fromkeys(
-        replicate.evaluation.data.dataset
-        for replicate in replicates
-        if replicate.evaluation.data.dataset not in datasets
-    )
     description = f"{span} epochs on {' and '.join(datasets)}"
-    return (
-        f"{description}, evaluated on {_abbreviate_names(list(evaluation_datasets))}"
-        if evaluation_datasets
-        else description
-    )
+    evaluated_on = dict.fromkeys(replicate.evaluation.data.dataset for replicate in replicates)
+    if others := [dataset for dataset in evaluated_on if dataset not in datasets]:
+        description += f", evaluated on {_abbreviate_names(others)}"
+    return description
 
 
 def describe_conversions(expansion: ExpandedTable, *, brief: bool = False) -> list[str]:
@@ -245,17 +250,22 @@ def describe_conversions(expansion: ExpandedTable, *, brief: bool = False) -> li
 
     A brief one names only the settings that tell the scale, and those that a cell or a file of the user's states.
     """
-    by_setting: dict[str, dict[str, None]] = {}
+    by_setting: dict[str, list[str]] = {}
     named = set(_SCALE_SETTINGS)
-    for one in (one for replicate in expansion.replicates for one in replicate.converted):
-        by_setting.setdefault(one.setting, {})[f"{value_to_label(one.paper)} by {value_to_label(one.here)}"] = None
-        if one.is_own or not brief:
-            named.add(one.setting)
-    parts = [
-        f"{setting} {', '.join(list(pairs)[:_MOST_CONVERSIONS])}{' and so on' * (len(pairs) > _MOST_CONVERSIONS)}"
-        for setting, pairs in by_setting.items()
-        if setting in named
-    ]
+    for replicate in expansion.replicates:
+        for one in replicate.converted:
+            by_setting.setdefault(one.setting, []).append(f"{value_to_label(one.paper)} by {value_to_label(one.here)}")
+            if one.is_own or not brief:
+                named.add(one.setting)
+    parts = []
+    for setting, conversions in by_setting.items():
+        if setting not in named:
+            continue
+        distinct = list(dict.fromkeys(conversions))
+        part = f"{setting} {', '.join(distinct[:_MOST_CONVERSIONS])}"
+        if len(distinct) > _MOST_CONVERSIONS:
+            part += " and so on"
+        parts.append(part)
     if rest := len(by_setting) - len(parts):
         parts.append(f"{pluralize(rest, 'more setting' if parts else 'setting')}, as the table's notes will say")
     return [f"The profile {expansion.profile} replaces {'; '.join(parts)}."] if parts else []
@@ -263,34 +273,43 @@ def describe_conversions(expansion: ExpandedTable, *, brief: bool = False) -> li
 
 def describe_methods(expansion: ExpandedTable) -> list[str]:
     """Return a line for each custom method with a note, or with another linear probe than BYOL's at this profile."""
+    methods: dict[str, MethodFile] = {}
     by_file: dict[str, list[CellReplicate]] = {}
     for one in expansion.replicates:
-        if one.pretraining and (method := expansion.declared[one.cell].method):
+        method = expansion.declared[one.cell].method
+        if one.pretraining and method:
+            methods.setdefault(method.file, method)
             by_file.setdefault(method.file, []).append(one)
-    lines, custom = [], expansion.custom_cells
-    for replicates in by_file.values():
-        cells = [expansion.declared[one.cell] for one in replicates]
-        labels = {
-            custom[one.name].label if one.name in custom else title_row(expansion.experiment, one) for one in cells
-        }
-        method = cells[0].method
-        assert method is not None, "only cells with a method were collected"
+    lines = []
+    for file, method in methods.items():
+        labels = {_label_row(expansion, one.cell) for one in by_file[file]}
         name = labels.pop() if len(labels) == 1 else method.name
-        probe = ", ".join(dict.fromkeys(_describe_value(each) for one in replicates for each in one.custom_probe))
-        parts = (
-            method.note.removesuffix("."),
-            probe and f"its own linear probe ({probe})",
-        )
-        if any(parts):
-            lines.append(escape_controls(f"{name}: {'; '.join(filter(None, parts))}."))
+        parts = []
+        if note := method.note.removesuffix("."):
+            parts.append(note)
+        if probe := _describe_probe(by_file[file]):
+            parts.append(f"its own linear probe ({probe})")
+        if parts:
+            lines.append(escape_controls(f"{name}: {'; '.join(parts)}."))
     return lines
 
 
-def _describe_value(changed: ReplacedSetting) -> str:
-    value = changed.here
-    if isinstance(value, list):
-        value = " to ".join(f"{end:g}" for end in sorted({min(value), max(value)}))
-    return f"{changed.setting.replace('_', ' ')} {value}"
+def _label_row(expansion: ExpandedTable, cell: str) -> str:
+    if cell in expansion.custom_cells:
+        return expansion.custom_cells[cell].label
+    return title_row(expansion.experiment, expansion.declared[cell])
+
+
+def _describe_probe(replicates: Sequence[CellReplicate]) -> str:
+    """Return the settings in which a method's linear probe differs from BYOL's; of a list, only its range."""
+    parts = []
+    for replicate in replicates:
+        for changed in replicate.custom_probe:
+            value = changed.here
+            if isinstance(value, list):
+                value = " to ".join(f"{end:g}" for end in sorted({min(value), max(value)}))
+            parts.append(f"{changed.setting.replace('_', ' ')} {value}")
+    return ", ".join(dict.fromkeys(parts))
 
 
 def describe_size_differences(expansion: ExpandedTable) -> list[str]:
@@ -300,21 +319,22 @@ def describe_size_differences(expansion: ExpandedTable) -> list[str]:
     """
     names_by_difference: dict[str, list[str]] = {}
     pretrained = {one.cell: one for one in expansion.replicates if not isinstance(one.encoder, UntrainedEncoderSpec)}
-    names = {
-        cell: expansion.row_names.get(cell, cell) if one.encoder.is_imported else cell
-        for cell, one in pretrained.items()
-    }
-    names |= {cell: own.label for cell, own in expansion.custom_cells.items() if cell in names}
     for cell, replicate in pretrained.items():
-        trained, evaluated = replicate.pretraining_size, getattr(replicate.evaluation.data, "image_size", None)
+        name = cell
+        if cell in expansion.custom_cells:
+            name = expansion.custom_cells[cell].label
+        elif replicate.encoder.is_imported:
+            name = expansion.row_names.get(cell, cell)
+        trained = replicate.pretraining_size
+        evaluated = _evaluated_size(replicate)
         if trained and evaluated and trained != evaluated:
             # a checkpoint often does not state its size, which is then assumed at the import
             origin = "Imported for" if replicate.encoder.is_imported else "Pretrained at"
             difference = f"{origin} {trained} px, but evaluated at {evaluated} px"
-            names_by_difference.setdefault(difference, []).append(names[cell])
+            names_by_difference.setdefault(difference, []).append(name)
         if replicate.protocol_size not in (None, evaluated):
             difference = f"Evaluated at {evaluated} px, not at the protocol's {replicate.protocol_size} px"
-            names_by_difference.setdefault(difference, []).append(names[cell])
+            names_by_difference.setdefault(difference, []).append(name)
     sentences = []
     for difference, differing in names_by_difference.items():
         distinct = list(dict.fromkeys(differing))
@@ -325,14 +345,22 @@ def describe_size_differences(expansion: ExpandedTable) -> list[str]:
 
 def _describe_untrained_sizes(expansion: ExpandedTable) -> Iterator[str]:
     """Yield the image size of each encoder before its training, unless all pretrained ones share it for this metric."""
-    cells = {one.cell: one for one in expansion.replicates if hasattr(one.evaluation.data, "image_size")}
+    cells = {one.cell: one for one in expansion.replicates if _evaluated_size(one) is not None}
     for cell, untrained in cells.items():
-        if is_before_training(cell) or isinstance(untrained.encoder, UntrainedEncoderSpec):
-            trained = (one for one in cells.values() if one.pretraining and one.test_metric == untrained.test_metric)
-            size, *others = (vars(one.evaluation.data)["image_size"] for one in (untrained, *trained))
-            if set(others) - {size}:
-                sizes, name = join_words(sorted(set(others))), expansion.row_names.get(cell, cell)
-                yield f"Evaluated at {size} px, but the pretrained encoders at {sizes} px: {name}."
+        if not (is_before_training(cell) or isinstance(untrained.encoder, UntrainedEncoderSpec)):
+            continue
+        size = _evaluated_size(untrained)
+        trained = [one for one in cells.values() if one.pretraining and one.test_metric == untrained.test_metric]
+        trained_sizes = {_evaluated_size(one) for one in trained}
+        if trained_sizes - {size}:
+            name = expansion.row_names.get(cell, cell)
+            sizes = join_words(sorted(trained_sizes))
+            yield f"Evaluated at {size} px, but the pretrained encoders at {sizes} px: {name}."
+
+
+def _evaluated_size(replicate: CellReplicate) -> Any:
+    """Return the side in pixels of the images of the evaluation; None if they have no single size."""
+    return getattr(replicate.evaluation.data, "image_size", None)
 
 
 def _abbreviate_names(names: Sequence[str]) -> str:

@@ -7,6 +7,7 @@ import os
 import re
 from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass, field, fields, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Literal
 
@@ -25,7 +26,7 @@ from harness.config.names import (
 )
 from harness.config.search import SearchConfig, list_trials
 from harness.config.site_settings import data_folder, experiments_folder
-from harness.config.yaml_document import YamlDocument
+from harness.config.yaml_document import YamlDocument, parent_key
 from harness.core.errors import ConfigError
 from harness.core.files import (
     read_file,
@@ -178,8 +179,13 @@ class Experiment:
     @property
     def varied(self) -> tuple[str, ...]:
         """Return the settings that have several values."""
-        of_rows = (name for own in self.row_combinations.values() for combination in own for name in combination)
-        return tuple(dict.fromkeys((*self.grid, *self.paired, *of_rows, *(self.search.over if self.search else ()))))
+        settings = [*self.grid, *self.paired]
+        for combinations in self.row_combinations.values():
+            for combination in combinations:
+                settings += combination
+        if self.search:
+            settings += self.search.over
+        return tuple(dict.fromkeys(settings))
 
     @property
     def trained_methods(self) -> tuple[str, ...]:
@@ -225,7 +231,7 @@ class Experiment:
     def where(self, key: str) -> str:
         """Return the file and line, or the option, of a dotted key or else of the nearest section around it."""
         while key and key not in self.origins:
-            key = key[: max(key.rfind("."), key.rfind("["), 0)]
+            key = parent_key(key)
         return self.origins.get(key, self.name)
 
     def error(self, key: str, problem: str) -> ConfigError:
@@ -238,16 +244,18 @@ class Experiment:
 
         A method or encoder replaces one with the same name, and a setting loses the values that it had before.
         """
-        first = len(self.cells)
-        moved = {re.sub(r"(?<=^cells\[)\d+", lambda n: str(first + int(n[0])), key): at for key, at in origins.items()}
-        blamed, changes = replace(self, origins={**self.origins, **origins}), dict(changes)
+        located = replace(self, origins={**self.origins, **origins})  # its errors name the lines of the changes
         known = [one.name for one in fields(self) if one.compare]
-        for key in (key for key in changes if key not in known):
-            raise blamed.error(str(key), unknown_name_message(key, ["extends", *known]))
+        for key in changes:
+            if key not in known:
+                raise located.error(str(key), unknown_name_message(key, ["extends", *known]))
+
+        changes = dict(changes)
         if type(changes.get("seeds")) is int:
             changes["seeds"] = list(range(min(changes["seeds"], MAX_SEEDS + 1)))
         kept = self._without_settings(_list_settings(changes))
-        if kept.search and isinstance(search := changes.get("search"), dict):
+        search = changes.get("search")
+        if kept.search and isinstance(search, dict):
             over = search.get("over", {})
             changes["search"] = asdict(kept.search) | search
             if isinstance(over, dict):
@@ -255,18 +263,10 @@ class Experiment:
         try:
             parsed = from_dict(Experiment, changes)
         except StructureError as error:
-            raise blamed.error(error.key, error.problem) from None
-        merged = {key: getattr(parsed, key) for key in changes}
-        for key, new in merged.items():
-            old = getattr(kept, key)
-            if isinstance(new, dict):
-                merged[key] = old | new
-            elif key in ("methods", "encoders"):
-                replacing = {short_name(row): row for row in new}
-                merged[key] = tuple(dict.fromkeys((*(replacing.get(short_name(one), one) for one in old), *new)))
-            elif key in ("cells", "legend", "notes"):
-                merged[key] = (*old, *(one for one in new if one not in old))
-        return replace(kept, **merged, origins={**self.origins, **moved})
+            raise located.error(error.key, error.problem) from None
+
+        merged = {key: _merge_values(key, getattr(kept, key), getattr(parsed, key)) for key in changes}
+        return replace(kept, **merged, origins=self.origins | _renumber_cells(origins, len(self.cells)))
 
     def _without_settings(self, sections: Mapping[str, str]) -> Experiment:
         """Return the experiment without the settings that now belong to other sections, such as `grid`."""
@@ -295,9 +295,10 @@ class Experiment:
     def to_dict(self) -> dict[str, Any]:
         """Return the content of the experiment's file, without what is the default or follows from its table."""
         base = find_base(self) or Experiment()
-        data = {"extends": base.name} if base.name else {}
-        cells = [_differences(cell, CellEntry(id="")) for cell in self.cells[len(base.cells) :]]
-        data |= _differences(replace(self, cells=base.cells), base) | ({"cells": cells} if cells else {})
+        data: dict[str, Any] = {"extends": base.name} if base.name else {}
+        data |= _list_changed_fields(replace(self, cells=base.cells), base)
+        if further_cells := self.cells[len(base.cells) :]:
+            data["cells"] = [_list_changed_fields(cell, CellEntry(id="")) for cell in further_cells]
         return dict(json.loads(json.dumps(data, default=asdict)))
 
 
@@ -313,9 +314,35 @@ def _list_settings(changes: Mapping[str, Any]) -> dict[str, str]:
     return found
 
 
-def _differences(value: Any, usual: Any) -> dict[str, Any]:
-    names = (one.name for one in fields(value) if one.compare)
+def _list_changed_fields(value: Any, usual: Any) -> dict[str, Any]:
+    names = [one.name for one in fields(value) if one.compare]
     return {name: getattr(value, name) for name in names if getattr(value, name) != getattr(usual, name)}
+
+
+def _merge_values(key: str, old: Any, new: Any) -> Any:
+    """Return the value of a key that a file gives again after the experiment that it extends."""
+    if isinstance(new, dict):
+        return old | new
+    if key in ("methods", "encoders"):
+        replacing = {short_name(row): row for row in new}
+        rows = [replacing.get(short_name(row), row) for row in old]
+        return tuple(dict.fromkeys((*rows, *new)))
+    if key in ("cells", "legend", "notes"):
+        added = [item for item in new if item not in old]
+        return (*old, *added)
+    return new
+
+
+def _renumber_cells(origins: Mapping[str, str], earlier_cells: int) -> dict[str, str]:
+    """Return the origins of a file's keys, with the numbers that its cells have after those that it extends."""
+    renumbered = {}
+    for key, where in origins.items():
+        if match := re.fullmatch(r"cells\[(\d+)(.*)", key, re.DOTALL):
+            number, rest = match.groups()
+            renumbered[f"cells[{earlier_cells + int(number)}{rest}"] = where
+        else:
+            renumbered[key] = where
+    return renumbered
 
 
 def format_yaml(data: Mapping[str, Any]) -> str:
@@ -324,25 +351,20 @@ def format_yaml(data: Mapping[str, Any]) -> str:
 
 def check_experiment(experiment: Experiment) -> None:
     """Raise ConfigError if keys contradict each other; settings are checked when the runs are derived."""
-    seeds, search = experiment.seeds, experiment.search
+    seeds = experiment.seeds
     if not 1 <= len(seeds) <= MAX_SEEDS or len(set(seeds)) < len(seeds) or min(seeds) < 0:
         raise experiment.error("seeds", "must list one or more distinct whole numbers, each at least 0")
     if not experiment.has_runs:
         raise experiment.error("", "is no experiment; it needs `recipe`, `methods`, `encoders`, `cells` or `extends`")
     if (experiment.table or experiment.custom_cells) and not experiment.cells:
         raise experiment.error("cells", "must declare at least one cell")
-    if experiment.evaluate == NO_EVALUATION and (search or experiment.encoders or experiment.evaluate_on):
+    if experiment.evaluate == NO_EVALUATION and (experiment.search or experiment.encoders or experiment.evaluate_on):
         problem = f"{NO_EVALUATION} leaves no score for a search, for imported encoders or for labelled images"
         raise experiment.error("evaluate", f"{problem}; name an evaluation")
     _check_search(experiment)
     if experiment.published and not experiment.source:
         raise experiment.error("published", "needs `source`, which says where these numbers are printed")
-    texts = {f"labels.{name}": text for name, text in experiment.labels.items()}
-    texts |= {"caption": experiment.caption, "source": experiment.source, "notes": " ".join(experiment.notes)}
-    texts["legend"] = " ".join(experiment.legend)
-    for key, text in (texts | {"methods": " ".join(experiment.methods)}).items():
-        if escape_controls(text) != text or "\n" in text:
-            raise experiment.error(key, "must be one line without control characters")
+    _check_texts(experiment)
 
 
 def _check_search(experiment: Experiment) -> None:
@@ -356,6 +378,18 @@ def _check_search(experiment: Experiment) -> None:
         raise ConfigError(f"{where}: a search has 1 to {MAX_TRIALS} trials, not {experiment.search.trials}")
 
 
+def _check_texts(experiment: Experiment) -> None:
+    texts = {f"labels.{name}": text for name, text in experiment.labels.items()}
+    texts["caption"] = experiment.caption
+    texts["source"] = experiment.source
+    texts["notes"] = " ".join(experiment.notes)
+    texts["legend"] = " ".join(experiment.legend)
+    texts["methods"] = " ".join(experiment.methods)
+    for key, text in texts.items():
+        if escape_controls(text) != text or "\n" in text:
+            raise experiment.error(key, "must be one line without control characters")
+
+
 def check_experiment_name(experiment: Experiment) -> None:
     """Raise ConfigError if the name of a custom experiment cannot be a folder's, or would hide another target."""
     name = experiment.name
@@ -366,12 +400,9 @@ def check_experiment_name(experiment: Experiment) -> None:
 
 
 def _is_reserved(name: str) -> bool:
-    is_id = name.isdigit() or name.partition("-")[0] in table_ids()
-    return (
-        is_id
-        or name.startswith(("table", "figure"))
-        or name in ("results", "findings", *experiment_file_names("recipes"))
-    )
+    if name.isdigit() or name.partition("-")[0] in table_ids():
+        return True
+    return name.startswith(("table", "figure")) or name in ("results", "findings", *experiment_file_names("recipes"))
 
 
 def is_method_file(reference: str) -> bool:
@@ -382,43 +413,52 @@ def find_recipe(method: str, like: str) -> str:
     """Return the recipe of a built-in method that matches the recipe `like`; any other method stays as it is."""
     if method not in BUILT_IN_METHODS:
         return method
-    matching, usual = (f"{method}_{recipe.partition('_')[2]}" for recipe in (like, DEFAULT_RECIPE))
-    return matching if matching in experiment_file_names("recipes") else usual
+    matching = f"{method}_{like.partition('_')[2]}"
+    if matching in experiment_file_names("recipes"):
+        return matching
+    return f"{method}_{DEFAULT_RECIPE.partition('_')[2]}"
 
 
 def read_experiment(path: Path, extending: Collection[Path] = ()) -> Experiment:
     """Read the file of an experiment; `extending` are the files whose `extends` has led to it."""
     document = read_experiment_file("tables", str(path))
-    data, base = dict(document.data), Experiment()
-    if (parent := data.pop("extends", None)) is not None:
-        if not is_file_name(parent):
-            base = read_table(str(parent).removeprefix("table"), document.where("extends"))
-        elif Path(parent) in extending:
-            raise document.error("extends", "the experiment would extend itself")
-        else:
-            base = read_experiment(Path(parent), [*extending, document.path])
-
-    def locate(key: str, word: str) -> str:
-        """Return the path of a file or folder beside the experiment in a spelling that can mean nothing else."""
-        file = document.path.parent / word
-        if not (word and os.path.exists(file)) or (key.endswith("encoder") and word in ENCODER_NAMES):
-            return word
-        where = document.where(next((line for line in document.lines if line.endswith(key)), ""))
-        if key in ("data", "evaluate_on"):
-            check_images_word(word, document.path.parent, where)
-        else:
-            check_encoder_word(word, document.path.parent, where)
-        spelled = display_path(file)
-        is_clear = "/" in spelled or ("." in spelled and file.is_file())
-        return spelled if is_clear else f"./{spelled}"
+    data = dict(document.data)
+    parent = data.pop("extends", None)
+    if parent is None:
+        base = Experiment()
+    elif not is_file_name(parent):
+        base = read_table(str(parent).removeprefix("table"), document.where("extends"))
+    elif Path(parent) in extending:
+        raise document.error("extends", "the experiment would extend itself")
+    else:
+        base = read_experiment(Path(parent), [*extending, document.path])
 
     is_saved = path.parent.parent == experiments_folder()
     if not is_saved:  # a saved experiment has the names of imports and datasets
-        data = map_values(data, (*ENCODER_KEYS, "data", "evaluate_on"), locate)
+        data = map_values(data, (*ENCODER_KEYS, "data", "evaluate_on"), partial(_locate_input, document))
     stem = short_name(path)
-    experiment = _extend_by_file(base, {"name": f"my-{stem}" if _is_reserved(stem) else stem, **data}, document)
+    default_name = f"my-{stem}" if _is_reserved(stem) else stem
+    experiment = _extend_by_file(base, {"name": default_name, **data}, document)
     check_experiment_name(experiment)
-    return experiment if is_saved else replace(experiment, files=(*base.files, str(document.path)))
+    if is_saved:
+        return experiment
+    return replace(experiment, files=(*base.files, str(document.path)))
+
+
+def _locate_input(document: YamlDocument, key: str, word: str) -> str:
+    """Return the path of a file or folder beside an experiment in a spelling that can mean nothing else."""
+    file = document.path.parent / word
+    if not (word and os.path.exists(file)) or (key.endswith("encoder") and word in ENCODER_NAMES):
+        return word
+    full_keys = [name for name in document.lines if name.endswith(key)]
+    where = document.where(full_keys[0] if full_keys else "")
+    if key in ("data", "evaluate_on"):
+        check_images_word(word, document.path.parent, where)
+    else:
+        check_encoder_word(word, document.path.parent, where)
+    spelled = display_path(file)
+    is_clear = "/" in spelled or ("." in spelled and file.is_file())
+    return spelled if is_clear else f"./{spelled}"
 
 
 def read_table(table: str, where: str | None = None) -> Experiment:
@@ -439,11 +479,15 @@ def _extend_by_file(base: Experiment, data: Mapping[str, Any], document: YamlDoc
 
 def find_base(experiment: Experiment) -> Experiment | None:
     """Return the paper's table whose cells, recipe and evaluation an experiment has, perhaps with further cells."""
-    if experiment.is_packaged or not experiment.table:
-        return experiment if experiment.table else None
+    if not experiment.table:
+        return None
+    if experiment.is_packaged:
+        return experiment
     base = read_table(experiment.table, experiment.where("table"))
-    shared = (experiment.cells[: len(base.cells)], experiment.recipe, experiment.evaluate)
-    return base if shared == (base.cells, base.recipe, base.evaluate) else None
+    has_its_cells = experiment.cells[: len(base.cells)] == base.cells
+    if has_its_cells and experiment.recipe == base.recipe and experiment.evaluate == base.evaluate:
+        return base
+    return None
 
 
 def find_experiment(name: str) -> Experiment:

@@ -21,7 +21,12 @@ _MAIN_SETTINGS = ("data.dataset", "model.encoder", "schedule.epochs", "schedule.
 METHOD_TITLES = {"byol": "BYOL", "simclr": "SimCLR", "raft": "BYOL in RAFT's setup", "supervised": "Supervised"}
 # how a paper spells the methods whose files have these names
 FILE_TITLES = {
-    title.lower().replace(" ", "_"): title for title in ("Barlow Twins", "DINO", "LeJEPA", "MoCo", "SimSiam", "VICReg")
+    "barlow_twins": "Barlow Twins",
+    "dino": "DINO",
+    "lejepa": "LeJEPA",
+    "moco": "MoCo",
+    "simsiam": "SimSiam",
+    "vicreg": "VICReg",
 }
 _SCALE_WORD = re.compile(r"r\d+|\d+ep")  # in the name of a recipe, its network or its epochs
 # the settings whose names do not read well as words
@@ -41,10 +46,15 @@ def title_settings(experiment: Experiment, settings: Iterable[str]) -> dict[str,
     """Return a heading for each setting; settings whose headings would be equal keep their full names."""
     derived = {}
     for setting in settings:
-        words = "evaluation " * setting.startswith(EVALUATION_PREFIX) + setting.rpartition(".")[2].replace("_", " ")
+        words = setting.rpartition(".")[2].replace("_", " ")
+        if setting.startswith(EVALUATION_PREFIX):
+            words = f"evaluation {words}"
         derived[setting] = _SETTING_TITLES.get(setting, words[:1].upper() + words[1:])
     uses = Counter(derived.values())
-    return {name: experiment.labels.get(name, title if uses[title] == 1 else name) for name, title in derived.items()}
+    titles = {}
+    for setting, title in derived.items():
+        titles[setting] = experiment.labels.get(setting, title if uses[title] == 1 else setting)
+    return titles
 
 
 def title_row(experiment: Experiment, cell: DeclaredCell) -> str:
@@ -63,23 +73,33 @@ def read_row_values(
     experiment: Experiment, cells: Iterable[DeclaredCell], used: Mapping[str, Mapping[str, Any]]
 ) -> dict[str, dict[str, SettingLabel]]:
     """Return for each cell its method and the values of the varied settings; `used` has the settings of its runs."""
-    labels, cells = experiment.labels, [cell for cell in cells if not is_before_training(cell.name)]
+    cells = [cell for cell in cells if not is_before_training(cell.name)]
     titles = {cell.row: title_row(experiment, cell) for cell in cells}
-    titles |= _tell_methods_apart(experiment, titles, {one.row: used[one.name] for one in cells if not one.imported})
+    trained = {cell.row: used[cell.name] for cell in cells if not cell.imported}
+    titles |= _tell_methods_apart(experiment, titles, trained)
     rows: dict[str, dict[str, SettingLabel]] = {}
     for cell in cells:
-        # a setting that names a file, such as `data.views`, is not among the settings of the runs
-        typed = {name: value for name, value in cell.combination.items() if name in cell.typed}
-        values = {name: value_to_label(used[cell.name].get(name, typed.get(name))) for name in experiment.varied}
-        if ENCODER in typed and f"{DEFINITION}.kind" in used[cell.name]:  # two files may build networks of one class
-            values[ENCODER] = value_to_label(typed[ENCODER])
-        if weights := typed.get(WEIGHTS):
-            values[WEIGHTS] = labels.get(short_name(weights), read_description(str(weights)).title)
-        rows[cell.name] = {
-            METHOD_COLUMN: labels.get(cell.name, titles[cell.row]) if cell.trial else titles[cell.row],
-            **{name: labels.get(value, value) if isinstance(value, str) else value for name, value in values.items()},
-        }
+        method = titles[cell.row]
+        if cell.trial:
+            method = experiment.labels.get(cell.name, method)
+        rows[cell.name] = {METHOD_COLUMN: method, **_label_varied_values(experiment, cell, used[cell.name])}
     return rows
+
+
+def _label_varied_values(
+    experiment: Experiment, cell: DeclaredCell, used: Mapping[str, Any]
+) -> dict[str, SettingLabel]:
+    # a setting that names a file, such as `data.views`, is not among the settings of the runs
+    typed = {name: value for name, value in cell.combination.items() if name in cell.typed}
+    values = {name: value_to_label(used.get(name, typed.get(name))) for name in experiment.varied}
+    if ENCODER in typed and f"{DEFINITION}.kind" in used:  # two files may build networks of one class
+        values[ENCODER] = value_to_label(typed[ENCODER])
+    if weights := typed.get(WEIGHTS):
+        values[WEIGHTS] = experiment.labels.get(short_name(weights), read_description(str(weights)).title)
+    for name, value in values.items():
+        if isinstance(value, str):
+            values[name] = experiment.labels.get(value, value)
+    return values
 
 
 def _tell_methods_apart(
@@ -89,37 +109,51 @@ def _tell_methods_apart(
 
     Equal titles without such a difference get the first of the other settings in which their runs differ.
     """
-    titles = {name: titles[name] for name in settings}
-    names, varied = {}, experiment.varied
-    for name, title in titles.items():
-        own, namesakes = settings[name], [settings[other] for other in titles if titles[other] == title]
-        differing = [key for key in own if key not in varied and any(other.get(key) != own[key] for other in namesakes)]
-        fixed = [key for key in _MAIN_SETTINGS if key in own and key not in varied]
-        main = [key for key in fixed if any(other.get(key) != own[key] for other in settings.values())]
-        shown = title_settings(experiment, (main or differing)[:MAX_DISTINGUISHING_SETTINGS])
-        details = describe_values({heading: value_to_label(own[key]) for key, heading in shown.items()})
-        names[name] = f"{title} ({details})" if details else title
-    uses = Counter(names.values())
-    return {name: title if uses[title] == 1 else f"{titles[name]} ({name})" for name, title in names.items()}
+    varied = experiment.varied
+    detailed = {}
+    for row, own in settings.items():
+        title = titles[row]
+        fixed = [key for key in own if key not in varied]
+        main = [key for key in _MAIN_SETTINGS if key in fixed]
+        differing = [key for key in main if _differs(key, own, settings.values())]
+        if not differing:
+            namesakes = [theirs for other, theirs in settings.items() if titles[other] == title]
+            differing = [key for key in fixed if _differs(key, own, namesakes)]
+        headings = title_settings(experiment, differing[:MAX_DISTINGUISHING_SETTINGS])
+        details = describe_values({heading: value_to_label(own[key]) for key, heading in headings.items()})
+        detailed[row] = f"{title} ({details})" if details else title
+    uses = Counter(detailed.values())
+    return {row: title if uses[title] == 1 else f"{titles[row]} ({row})" for row, title in detailed.items()}
+
+
+def _differs(setting: str, own: Mapping[str, Any], rows: Iterable[Mapping[str, Any]]) -> bool:
+    return any(row.get(setting) != own[setting] for row in rows)
 
 
 def name_cells(
     experiment: Experiment, cells: Sequence[DeclaredCell], rows: Mapping[str, Mapping[str, SettingLabel]]
 ) -> dict[str, str]:
     """Return names that can be understood without the table, such as `BYOL, τ base 0.9`, given `read_row_values`."""
-    titles, names = title_settings(experiment, experiment.varied), {}
-    has_several = len({cell.row for cell in cells if cell.name in rows}) > 1
+    titles = title_settings(experiment, experiment.varied)
+    has_several_rows = len({cell.row for cell in cells if cell.name in rows}) > 1
+    names = {}
     for cell in cells:
-        if row := rows.get(cell.name):
-            is_named = not cell.trial or cell.name in experiment.labels
-            values = "" if is_named else describe_values({title: row[setting] for setting, title in titles.items()})
-            method = row[METHOD_COLUMN] if has_several or cell.imported or not values else ""
-            names[cell.name] = ", ".join(str(part) for part in (method, values) if part)
-        else:
-            weights = cell.find_value(WEIGHTS)
-            title = f"Before: {read_description(str(weights)).title}" if weights else "Untrained encoder"
-            names[cell.name] = experiment.labels.get(cell.name, title)
+        if cell.name not in rows:
+            names[cell.name] = _name_cell_before_training(experiment, cell)
+            continue
+        row = rows[cell.name]
+        values = ""
+        if cell.trial and cell.name not in experiment.labels:
+            values = describe_values({title: row[setting] for setting, title in titles.items()})
+        method = row[METHOD_COLUMN] if has_several_rows or cell.imported or not values else ""
+        names[cell.name] = ", ".join(str(part) for part in (method, values) if part)
     return names
+
+
+def _name_cell_before_training(experiment: Experiment, cell: DeclaredCell) -> str:
+    weights = cell.find_value(WEIGHTS)
+    title = f"Before: {read_description(str(weights)).title}" if weights else "Untrained encoder"
+    return experiment.labels.get(cell.name, title)
 
 
 def describe_values(values: Mapping[str, Any]) -> str:
@@ -127,9 +161,12 @@ def describe_values(values: Mapping[str, Any]) -> str:
     parts = []
     for heading, value in values.items():
         title = lower_heading(heading)
-        parts.append(
-            f"no {title}" if value is None or value is False else title if value is True else f"{title} {value}"
-        )
+        if value is None or value is False:
+            parts.append(f"no {title}")
+        elif value is True:
+            parts.append(title)
+        else:
+            parts.append(f"{title} {value}")
     return ", ".join(parts)
 
 
@@ -155,5 +192,8 @@ def _round_for_label(value: float) -> float:
     exact = float(f"{value:.12g}")  # without the rounding errors of the conversion
     if exact == float(f"{value:.8g}"):
         return exact
-    shorter = (float(f"{value:.{digits}g}") for digits in range(4, 12))
-    return next((short for short in shorter if abs(short - value) <= 0.005 * abs(1 - value)), exact)
+    for digits in range(4, 12):
+        shorter = float(f"{value:.{digits}g}")
+        if abs(shorter - value) <= 0.005 * abs(1 - value):
+            return shorter
+    return exact

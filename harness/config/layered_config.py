@@ -11,7 +11,7 @@ from functools import cache
 from typing import Any, TypeVar, get_type_hints
 
 from harness.config.site_settings import data_folder
-from harness.config.yaml_document import YamlDocument
+from harness.config.yaml_document import YamlDocument, parent_key
 from harness.core.errors import ConfigError
 from harness.core.from_dict import StructureError, UnknownKeyError, from_dict, unknown_name_message
 from harness.specs.custom_method import METHOD_SETTINGS_KEY
@@ -21,24 +21,24 @@ from harness.specs.run_key import flatten_settings
 
 T = TypeVar("T")
 _ASSUMED_SPLITS = ContextVar[Mapping[str, str]]("assumed_splits")
-# usual words, and the last parts of the names of the settings for which they stand
+# the words of other projects, and the last parts of the names of the settings for which they stand
 _USUAL_WORDS = {
-    "lr lrs learning_rate base_lr": ("base_lr", "learning_rate", "learning_rates"),
-    "wd weight_decay l2": ("weight_decay", "weight_decays"),
-    "batch batch_size batchsize bs": ("update_batch", "statistics_batch", "batch"),
-    "epoch epochs num_epochs n_epochs max_epochs": ("epochs",),
-    "steps max_steps iterations": ("steps", "epochs"),
-    "warmup": ("warmup_epochs", "warmup_steps", "warmup_fraction"),
-    "tau ema ema_decay ema_momentum target_decay base_target_ema moving_average_decay": ("tau_base",),
-    "momentum": ("momentum", "tau_base"),
-    "temp": ("temperature",),
-    "arch architecture backbone": ("encoder",),
-    "resolution size img_size input_size crop_size": ("image_size",),
-    "proj_dim projection_dim projection_size hidden_dim hidden_size out_dim": ("projector",),
-    "amp dtype": ("precision",),
-    "color_jitter": ("jitter",),
+    ("lr", "lrs", "learning_rate", "base_lr"): ("base_lr", "learning_rate", "learning_rates"),
+    ("wd", "weight_decay", "l2"): ("weight_decay", "weight_decays"),
+    ("batch", "batch_size", "batchsize", "bs"): ("update_batch", "statistics_batch", "batch"),
+    ("epoch", "epochs", "num_epochs", "n_epochs", "max_epochs"): ("epochs",),
+    ("steps", "max_steps", "iterations"): ("steps", "epochs"),
+    ("warmup",): ("warmup_epochs", "warmup_steps", "warmup_fraction"),
+    ("tau", "ema", "ema_decay", "ema_momentum", "target_decay"): ("tau_base",),
+    ("base_target_ema", "moving_average_decay"): ("tau_base",),
+    ("momentum",): ("momentum", "tau_base"),
+    ("temp",): ("temperature",),
+    ("arch", "architecture", "backbone"): ("encoder",),
+    ("resolution", "size", "img_size", "input_size", "crop_size"): ("image_size",),
+    ("proj_dim", "projection_dim", "projection_size", "hidden_dim", "hidden_size", "out_dim"): ("projector",),
+    ("amp", "dtype"): ("precision",),
+    ("color_jitter",): ("jitter",),
 }
-_ENDINGS = {word: endings for words, endings in _USUAL_WORDS.items() for word in words.split()}
 
 
 class LayeredConfig:
@@ -62,11 +62,12 @@ class LayeredConfig:
         return other
 
     def where(self, key: str) -> str:
-        probe = key
-        while probe:
-            if probe in self._where:
-                return self._where[probe]
-            probe = probe[: max(probe.rfind("."), probe.rfind("["), 0)]
+        """Return the file and line, or the option, that has last set a value or a section around it."""
+        section = key
+        while section:
+            if section in self._where:
+                return self._where[section]
+            section = parent_key(section)
         return self._base.where(key)
 
     def get(self, key: str) -> Any:
@@ -88,7 +89,7 @@ class LayeredConfig:
 
     def suggest(self, key: str) -> str:
         """Return a question that names the settings which an unknown key may mean; empty if there are none."""
-        return suggest_settings(key, self.flatten())
+        return _suggest_settings(key, self.flatten())
 
     def set(self, key: str, value: Any, where: str) -> None:
         """Replace the value of an existing dotted key; raise ConfigError if the key does not exist."""
@@ -109,9 +110,9 @@ class LayeredConfig:
             except StructureError as error:
                 raise ConfigError(f"{where}: {error}") from None
         self._data = _replace_nested(self._data, key.split("."), value)
-        self._where = {k: v for k, v in self._where.items() if k != key and not k.startswith(f"{key}.")}
+        self._where = {name: place for name, place in self._where.items() if not is_within(name, key)}
         self._where[key] = where
-        self.literal = frozenset(one for one in self.literal if not f"{one}.".startswith(f"{key}."))
+        self.literal = frozenset(name for name in self.literal if not is_within(name, key))
 
     def include(self, key: str, document: YamlDocument, part: str = "") -> None:
         """Replace the value of a key by the content of another file, or by a part of it.
@@ -120,8 +121,9 @@ class LayeredConfig:
         """
         self.set(key, document.data[part] if part else document.data, document.where(part))
         prefix = f"{part}." if part else ""
-        below = {child.removeprefix(prefix): child for child in document.lines if child and child.startswith(prefix)}
-        self._where |= {f"{key}.{short}": document.where(child) for short, child in below.items()}
+        for child in document.lines:
+            if child and child.startswith(prefix):
+                self._where[f"{key}.{child.removeprefix(prefix)}"] = document.where(child)
 
     def add(self, key: str, value: Any) -> None:
         """Add a key that no file may set, such as the seed or a property of the dataset."""
@@ -134,22 +136,32 @@ class LayeredConfig:
         self._data = _replace_nested(self._data, key.split("."), value)
 
     def build(self, cls: type[T], check: Callable[[T], None]) -> T:
+        """Return the values as a checked dataclass; an error names the place that has set the wrong value."""
         try:
             built = from_dict(cls, self._data)
             check(built)
-            return built
         except StructureError as error:
-            meant = suggest_settings(error.key, list_settings(cls)) if isinstance(error, UnknownKeyError) else ""
-            problem = f"unknown key '{error.key.rpartition('.')[2]}'; {meant}" if meant else error.problem
+            problem = error.problem
+            if isinstance(error, UnknownKeyError) and (meant := _suggest_settings(error.key, list_settings(cls))):
+                problem = f"unknown key '{error.key.rpartition('.')[2]}'; {meant}"
             # of two values that conflict, the one that was changed last is the cause
-            cause = next((key for key in reversed(self._where) if key in (error.key, error.conflicts_with)), error.key)
+            changed = [key for key in self._where if key in (error.key, error.conflicts_with)]
+            cause = changed[-1] if changed else error.key
             raise ConfigError(f"{self.where(cause)}: {error.key}: {problem}") from None
+        return built
+
+
+def is_within(key: str, section: str) -> bool:
+    """Return whether a dotted key is that of a section, or of a setting inside it."""
+    return key == section or key.startswith(f"{section}.")
 
 
 def _replace_nested(data: Mapping[str, Any], names: Sequence[str], value: Any) -> dict[str, Any]:
     """Return a copy of `data` in which the value at the path `names` is replaced."""
     first, *rest = names
-    return {**data, first: _replace_nested(data[first], rest, value) if rest else value}
+    if rest:
+        value = _replace_nested(data[first], rest, value)
+    return {**data, first: value}
 
 
 def with_defaults(config: LayeredConfig, cls: type) -> LayeredConfig:
@@ -168,7 +180,8 @@ def _default_values(cls: type) -> dict[str, Any]:
     defaults: dict[str, Any] = {}
     hints = get_type_hints(cls)
     for field in fields(cls):
-        if is_dataclass(hint := hints[field.name]) and isinstance(hint, type):
+        hint = hints[field.name]
+        if is_dataclass(hint) and isinstance(hint, type):
             defaults |= {f"{field.name}.{key}": value for key, value in _default_values(hint).items()}
         elif "neutral" in field.metadata:
             defaults[field.name] = field.metadata["neutral"]
@@ -205,20 +218,29 @@ def with_derived_settings(config: LayeredConfig, placeholders: Mapping[str, Any]
 
 
 def find_settings(typed: str, names: Iterable[str]) -> list[str]:
-    """Return the dotted names that end in the last word of `typed`, or in a word for which this one is usual.
+    """Return the dotted names that end in the last word of `typed`, or in ours for that word, as `base_lr` for `lr`.
 
     If some of them are in the section that was typed, the others are left out.
     """
     section, _, word = typed.lower().replace("-", "_").rpartition(".")
     endings = {name: name.rpartition(".")[2] for name in names}
+    usual: dict[str, tuple[str, ...]] = {}
+    for words, ours in _USUAL_WORDS.items():
+        usual |= dict.fromkeys(words, ours)
     if not section:  # within a section, `unknown_name_message` finds typing mistakes
-        word = next(iter(difflib.get_close_matches(word, [*endings.values(), *_ENDINGS], n=1, cutoff=0.85)), word)
-    wanted = dict.fromkeys((word, *_ENDINGS.get(word, ())))
-    found = [name for ending in wanted for name in endings if endings[name] == ending]
-    return [name for name in found if name.startswith(f"{section}.")] or found
+        near = difflib.get_close_matches(word, [*endings.values(), *usual], n=1, cutoff=0.85)
+        word = near[0] if near else word
+    found = []
+    for wanted in dict.fromkeys((word, *usual.get(word, ()))):
+        found += [name for name, ending in endings.items() if ending == wanted]
+    in_section = [name for name in found if name.startswith(f"{section}.")]
+    return in_section or found
 
 
-def suggest_settings(typed: str, names: Iterable[str]) -> str:
+def _suggest_settings(typed: str, names: Iterable[str]) -> str:
     """Return a question that names the settings which `typed` may mean; empty if there are none."""
-    found = " or ".join(f"'{name}'" for name in find_settings(typed, names))
-    return found and f"did you mean {found}? `harness config settings RECIPE` lists all settings"
+    found = find_settings(typed, names)
+    if not found:
+        return ""
+    choices = " or ".join(f"'{name}'" for name in found)
+    return f"did you mean {choices}? `harness config settings RECIPE` lists all settings"

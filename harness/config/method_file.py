@@ -10,8 +10,9 @@ from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from importlib import metadata
 from pathlib import Path
-from typing import Any, Literal
+from typing import Any, Literal, TypeGuard
 
+from harness.config.layered_config import is_within
 from harness.core.custom_code import hash_code, is_saved_copy, read_code
 from harness.core.errors import ConfigError
 from harness.core.files import read_file
@@ -120,24 +121,9 @@ def read_method(path: Path) -> MethodFile:
     except (ValueError, RecursionError) as error:  # the file is not text, or nests too deeply
         raise ConfigError(f"{display_name}: {error}") from None
     sha256 = hash_code(source)
-    METHOD_SOURCES[sha256], METHOD_PATHS[sha256] = source, path
-    ranges = {"bounds": declared.bounds or {}, "loss_range": declared.loss_range}
-    identity = {"interface": METHOD_INTERFACE_VERSION, "name": function.name, "sha256": sha256}
-    form = {"is_class": isinstance(function, ast.ClassDef)}
-    cost = {"symmetric": declared.symmetric, "extra_values": declared.extra_values}
-    objective = {
-        "objective.name": "own",
-        "objective.method": identity | ranges | form | cost,
-        "objective.predictor": declared.predictor,
-        "objective.target": declared.target,
-        # the settings of the built-in losses get the values that have no effect
-        "objective.beta": 0.0,
-        "objective.temperature": None,
-        "objective.normalization": "l2",
-        "objective.scaled": True,
-        "objective.cross_model": None,
-        "objective.tangential": False,
-    }
+    METHOD_SOURCES[sha256] = source
+    METHOD_PATHS[sha256] = path
+    objective = _list_objective_settings(function, declared, sha256)
     line = function.decorator_list[0].lineno
     where = f"{display_name}:{line}"
     recipe = _complete_recipe(declared, [*objective, METHOD_SETTINGS_KEY], where)
@@ -146,7 +132,10 @@ def read_method(path: Path) -> MethodFile:
         if re.search(r"\.ya?ml\b", str(value)):
             problem = f"{where}: recipe: {key}: names a file, which would not be saved with the method"
             raise ConfigError(problem, f"write its settings into the recipe, or give `--set {key}={value}`")
-    probe = {key.removeprefix("linear."): recipe.pop(key) for key in _PROBE_KEYS if key in recipe}
+    probe = {}
+    for key in _PROBE_KEYS:
+        if key in recipe:
+            probe[key.removeprefix("linear.")] = recipe.pop(key)
     return MethodFile(
         file=display_name,
         line=line,
@@ -160,20 +149,48 @@ def read_method(path: Path) -> MethodFile:
     )
 
 
+def _list_objective_settings(function: _Definition, declared: _DecoratorArguments, sha256: str) -> dict[str, Any]:
+    """Return the settings of the objective that follow from a method's code and from its decorator."""
+    return {
+        "objective.name": "own",
+        "objective.method": {
+            "interface": METHOD_INTERFACE_VERSION,
+            "name": function.name,
+            "sha256": sha256,
+            "bounds": declared.bounds or {},
+            "loss_range": declared.loss_range,
+            "is_class": isinstance(function, ast.ClassDef),
+            "symmetric": declared.symmetric,
+            "extra_values": declared.extra_values,
+        },
+        "objective.predictor": declared.predictor,
+        "objective.target": declared.target,
+        # the settings of the built-in losses get the values that have no effect
+        "objective.beta": 0.0,
+        "objective.temperature": None,
+        "objective.normalization": "l2",
+        "objective.scaled": True,
+        "objective.cross_model": None,
+        "objective.tangential": False,
+    }
+
+
 def _complete_recipe(declared: _DecoratorArguments, fixed: Collection[str], where: str) -> dict[str, Any]:
     """Return a method's recipe, with the settings that follow from it; it must leave the settings `fixed` alone."""
-    recipe = {key: list(value) if isinstance(value, tuple) else value for key, value in (declared.recipe or {}).items()}
-    for key in (key for key in recipe if key not in (*_PROBE_KEYS, "note")):
+    recipe: dict[str, Any] = {} if declared.predictor else {"model.predictor": None}
+    for key, value in (declared.recipe or {}).items():
+        recipe[key] = list(value) if isinstance(value, tuple) else value
+        if key in (*_PROBE_KEYS, "note"):
+            continue
         if key.startswith(("linear", "evaluate")):
             raise ConfigError(f"{where}: recipe: {key}: is no setting of its probe", f"use {', '.join(_PROBE_KEYS)}")
         if key.partition(".")[0] not in _RECIPE_SECTIONS or key == "data.dataset":
             raise ConfigError(
                 f"{where}: recipe: {key}: is no setting of a method", "`harness config settings` lists them"
             )
-        if any(f"{key}.".startswith(f"{name}.") or name.startswith(f"{key}.") for name in fixed):
+        if any(is_within(key, name) or is_within(name, key) for name in fixed):
             raise ConfigError(f"{where}: recipe: {key}: follows from the other arguments and from the signature")
-    implied: dict[str, Any] = {} if declared.predictor else {"model.predictor": None}
-    return implied | recipe
+    return recipe
 
 
 def read_method_copy(path: Path, sha256: str) -> bytes:
@@ -192,7 +209,8 @@ def read_method_copy(path: Path, sha256: str) -> bytes:
 
 def check_required_packages(source: bytes, path: Path) -> None:
     """Raise ConfigError unless every package that a method pins is installed here in that version."""
-    for pin in _find_method(ast.parse(source))[1].requires:
+    _, declared = _find_method(ast.parse(source))
+    for pin in declared.requires:
         name, _, version = pin.partition("==")
         installed = next(iter(metadata.distributions(name=name)), None)
         # as for pip, 0.26.0 also stands for builds such as 0.26.0+cpu
@@ -209,29 +227,30 @@ def _check_pins(function: _Definition, declared: _DecoratorArguments) -> None:
 
 def _find_method(tree: ast.Module) -> tuple[_Definition, _DecoratorArguments]:
     """Return the function or class with the decorator `@method(...)`, and the arguments of the decorator."""
-    decorated = [
-        (function, call)
-        for function in tree.body
-        if isinstance(function, _Definition)
-        for call in function.decorator_list
-        if isinstance(call, ast.Call) and isinstance(call.func, ast.Name) and call.func.id == "method"
-    ]
+    decorated = []
+    for node in tree.body:
+        if isinstance(node, _Definition):
+            decorated += [(node, call) for call in node.decorator_list if _is_method_decorator(call)]
     if len(decorated) != 1:
         problem = f"has {len(decorated)} functions or classes with the decorator @method(...), but needs one"
         raise _MethodFileError(tree, problem)
     function, call = decorated[0]
     if call.args:
         raise _MethodFileError(call, "@method takes its arguments by name: predictor=..., target=...")
-    arguments = {str(argument.arg): _literal(argument.value) for argument in call.keywords}
+    arguments = {str(argument.arg): _read_literal(argument.value) for argument in call.keywords}
     declared = _convert_literal(_DecoratorArguments, arguments, call, "")
     if declared.extra_values < 0:
         raise _MethodFileError(call, f"extra_values: must be at least 0, not {declared.extra_values}")
     if isinstance(function, ast.FunctionDef):  # these two decide which tensors a function gets
-        for name in sorted({"predictor", "target"} - arguments.keys()):
-            raise _MethodFileError(call, f"{name}: is missing")
-        for name in sorted({"symmetric", "extra_values"} & arguments.keys()):
-            raise _MethodFileError(call, f"{name}: applies only to a class")
+        if missing := {"predictor", "target"} - arguments.keys():
+            raise _MethodFileError(call, f"{min(missing)}: is missing")
+        if unfit := {"symmetric", "extra_values"} & arguments.keys():
+            raise _MethodFileError(call, f"{min(unfit)}: applies only to a class")
     return function, declared
+
+
+def _is_method_decorator(node: ast.expr) -> TypeGuard[ast.Call]:
+    return isinstance(node, ast.Call) and isinstance(node.func, ast.Name) and node.func.id == "method"
 
 
 def _read_parameters(function: _Definition, declared: _DecoratorArguments) -> Iterator[tuple[str, Any]]:
@@ -242,9 +261,12 @@ def _read_parameters(function: _Definition, declared: _DecoratorArguments) -> It
             if any(ast.unparse(base) != "Method" for base in function.bases):  # it inherits one, as from BYOL
                 return
             raise _MethodFileError(function, f"{function.name} needs `def __init__(self, spec, encoder, ...)`")
-        function, given, wanted = methods["__init__"], 3, "the parameters self, spec and encoder"
+        function = methods["__init__"]
+        given = 3
+        wanted = "the parameters self, spec and encoder"
     else:
-        given, wanted = declared.tensors, f"{declared.tensors} parameters without default for the views"
+        given = declared.tensors
+        wanted = f"{given} parameters without default for the views"
     signature = function.args
     positional = [*signature.posonlyargs, *signature.args]
     tensors = len(positional) - len(signature.defaults)
@@ -256,15 +278,13 @@ def _read_parameters(function: _Definition, declared: _DecoratorArguments) -> It
         kind = parameter.annotation.id if isinstance(parameter.annotation, ast.Name) else ""
         if kind not in _TYPES:
             raise _MethodFileError(parameter, f"{parameter.arg} needs one of the types {', '.join(_TYPES)}")
-        yield parameter.arg, _convert_literal(_TYPES[kind], _literal(default), parameter, parameter.arg)
+        yield parameter.arg, _convert_literal(_TYPES[kind], _read_literal(default), parameter, parameter.arg)
 
 
 def _check_ranges(function: _Definition, declared: _DecoratorArguments, settings: dict[str, Any]) -> None:
     """Check that no range is empty, and that only settings which are numbers have bounds."""
-    numbers, bounds = (
-        [name for name, default in settings.items() if type(default) in (int, float)],
-        declared.bounds or {},
-    )
+    numbers = [name for name, default in settings.items() if type(default) in (int, float)]
+    bounds = declared.bounds or {}
     for name in bounds:
         if name not in numbers:
             raise _MethodFileError(function, f"bounds: {unknown_name_message(name, numbers, 'numeric setting')}")
@@ -274,7 +294,7 @@ def _check_ranges(function: _Definition, declared: _DecoratorArguments, settings
             raise _MethodFileError(function, f"{allowed} must be (lowest, highest), with None for no limit")
 
 
-def _literal(node: ast.expr) -> Any:
+def _read_literal(node: ast.expr) -> Any:
     try:
         return ast.literal_eval(node)
     except ValueError:

@@ -77,42 +77,44 @@ def to_plain(value: Any, key: str) -> Any:
             f"{key}: workers and run keys need a file, not the object {name}",
             f"write {file.format(name)}, and pass its path",
         )
-    value = (
-        os.fspath(value) if isinstance(value, os.PathLike) else value.tolist() if hasattr(value, "tolist") else value
-    )
-    return (
-        [to_plain(item, key) for item in value] if isinstance(value, Iterable) and not isinstance(value, str) else value
-    )
+    if isinstance(value, os.PathLike):
+        return os.fspath(value)
+    if hasattr(value, "tolist"):  # an array or a number of numpy or torch
+        value = value.tolist()
+    if isinstance(value, Iterable) and not isinstance(value, str):
+        return [to_plain(item, key) for item in value]
+    return value
 
 
 def parse_modifiers(modifiers: Mapping[str, Any]) -> dict[str, Any]:
     """Return the modifiers that were given as the keys of an experiment's file, with absolute paths."""
-    for key in (key for key in modifiers if key not in Modifiers.__annotations__):
-        raise ConfigError(unknown_name_message(key, Modifiers.__annotations__, "modifier"))
-    changes = {key: plain for key, value in modifiers.items() if (plain := to_plain(value, key)) not in (None, [], {})}
-    for key in changes.keys() & {"method", "encoder"}:
-        named = changes.pop(key)
-        changes[f"{key}s"] = named if isinstance(named, list) else [named]
+    changes = {}
+    for key, value in modifiers.items():
+        if key not in Modifiers.__annotations__:
+            raise ConfigError(unknown_name_message(key, Modifiers.__annotations__, "modifier"))
+        plain = to_plain(value, key)
+        if plain not in (None, [], {}):
+            changes[key] = plain
+    for key in ("method", "encoder"):
+        if key in changes:
+            named = changes.pop(key)
+            changes[f"{key}s"] = named if isinstance(named, list) else [named]
     known = (*BUILT_IN_METHODS, *experiment_file_names("recipes"))
-    for method in (one for one in changes.get("methods", ()) if not is_file_name(one) and one not in known):
-        raise ConfigError(f"--method: there is no method {method}", "name byol, simclr, a recipe or a .py file")
-    if search := {key: changes.pop(key) for key in _SEARCH_KEYS if key in changes}:
-        changes["search"] = search
+    for method in changes.get("methods", ()):
+        if not is_file_name(method) and method not in known:
+            raise ConfigError(f"--method: there is no method {method}", "name byol, simclr, a recipe or a .py file")
+    for key in _SEARCH_KEYS:
+        if key in changes:
+            changes.setdefault("search", {})[key] = changes.pop(key)
     return dict(locate_files(changes, Path()))
 
 
 def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experiment:
     """Return a target with the result of `parse_modifiers`, under its name if it is saved, and else a new one."""
     changes = dict(changes)
-    count, first_seed = changes.pop("seeds", target.seed_count), changes.pop("first_seed", None)
-    origins = {}
-    for key, value in changes.items():
-        origins[key] = option = _OPTIONS.get(key, f"--{key.replace('_', '-')}")
-        origins |= (
-            {f"{key}.{name}": f"--{name}" if key == "search" else option for name in value}
-            if isinstance(value, dict)
-            else {}
-        )
+    count = changes.pop("seeds", target.seed_count)
+    first_seed = changes.pop("first_seed", None)
+    origins = _name_options(changes)
     if first_seed is not None:
         if first_seed < 0:
             raise ConfigError(f"--first-seed: must be 0 or more, not {first_seed}")
@@ -126,8 +128,10 @@ def modify_experiment(target: Experiment, changes: Mapping[str, Any]) -> Experim
     if search := experiment.search:
         parse_search_space(search.over)
         experiment = replace(experiment, search=replace(search, seeds=count or search.seeds))
-    else:
-        seeds = experiment.seeds if experiment.table else max(experiment.seeds, experiment.select_seeds(count), key=len)
+    elif experiment.table:
+        experiment = replace(experiment, seed_count=count)
+    else:  # more seeds become a part of a custom experiment, whereas fewer hold only for this command
+        seeds = max(experiment.seeds, experiment.select_seeds(count), key=len)
         experiment = replace(experiment, seeds=seeds, seed_count=count)
     if changes.keys() - STATISTICS_KEYS or not target.name:
         check_experiment(experiment)
@@ -142,39 +146,55 @@ def choose_probe(experiment: Experiment) -> Experiment:
     register_custom_datasets(data_folder())
     facts = DATASETS.get(experiment.evaluate_on or experiment.data or "")
     is_named = "evaluate" in experiment.origins or experiment.evaluate != Experiment.evaluate
-    return (
-        replace(experiment, evaluate=CUSTOM_DATA_EVALUATION)
-        if facts and facts.is_custom and not is_named
-        else experiment
-    )
+    if facts and facts.is_custom and not is_named:
+        return replace(experiment, evaluate=CUSTOM_DATA_EVALUATION)
+    return experiment
+
+
+def _name_options(changes: Mapping[str, Any]) -> dict[str, str]:
+    """Return the option of the command line that each dotted key comes from, for error messages."""
+    origins = {}
+    for key, value in changes.items():
+        option = _OPTIONS.get(key, f"--{key.replace('_', '-')}")
+        origins[key] = option
+        if isinstance(value, dict):
+            for name in value:
+                origins[f"{key}.{name}"] = f"--{name}" if key == "search" else option
+    return origins
 
 
 def _name_experiment(target: Experiment, changed: Experiment) -> str:
     """Return the name of a target, followed by what modifiers have changed: `table5b-epochs100`, `table3-with-mine`."""
-    rows = [
-        short_name(one)
-        for one in (*changed.methods, *changed.encoders)
-        if one not in (*target.methods, *target.encoders)
-    ]
-    if len("-and-".join(rows)) > _NAMES_LENGTH and len(rows) > 1:
-        rows = [f"{len(rows)}-{'rows' if changed.methods else 'encoders'}"]
-    if target.name:
-        added = re.sub(r"[^A-Za-z0-9]+", "-", "-and-".join(sorted(rows)))[:_NAMES_LENGTH].strip("-")
-        parts = [target.name, *(["with", added] if rows and target.table else [])]
-    else:
-        parts = [short_name(target.recipe) if target.recipe else "compare" if changed.methods else "evaluate", *rows]
-    parts += [
-        short_name(getattr(changed, key))
-        for key in ("data", "evaluate_on", "evaluate")
-        if getattr(changed, key) != getattr(target, key)
-    ]
-    parts += [
-        short_name(name.rpartition(".")[2]) + "_" * isinstance(new, str) + short_name(new)
-        for name, new in changed.set.items()
-        if (name, new) not in target.set.items()
-    ]
-    parts += [short_name(name.rpartition(".")[2]) for name in changed.varied if name not in target.varied]
-    parts += ["search"] if changed.search and not target.search else []
+    parts = _name_rows(target, changed)
+    for key in ("data", "evaluate_on", "evaluate"):
+        if getattr(changed, key) != getattr(target, key):
+            parts.append(short_name(getattr(changed, key)))
+    for setting, value in changed.set.items():
+        if (setting, value) not in target.set.items():
+            separator = "_" if isinstance(value, str) else ""
+            parts.append(short_name(setting.rpartition(".")[2]) + separator + short_name(value))
+    for setting in changed.varied:
+        if setting not in target.varied:
+            parts.append(short_name(setting.rpartition(".")[2]))
+    if changed.search and not target.search:
+        parts.append("search")
     if len(parts) == 1 and (target.is_packaged or not target.name):  # their own names are taken
         parts.append("changed" if target.name else "run")
     return "-".join(parts)[:MAX_NAME_LENGTH]
+
+
+def _name_rows(target: Experiment, changed: Experiment) -> list[str]:
+    """Return the first parts of an experiment's name: its target, and the methods and encoders that are added."""
+    earlier = (*target.methods, *target.encoders)
+    rows = [short_name(one) for one in (*changed.methods, *changed.encoders) if one not in earlier]
+    if len("-and-".join(rows)) > _NAMES_LENGTH and len(rows) > 1:
+        noun = "rows" if changed.methods else "encoders"
+        rows = [f"{len(rows)}-{noun}"]
+    if target.name and target.table and rows:
+        added = re.sub(r"[^A-Za-z0-9]+", "-", "-and-".join(sorted(rows)))
+        return [target.name, "with", added[:_NAMES_LENGTH].strip("-")]
+    if target.name:
+        return [target.name]
+    if target.recipe:
+        return [short_name(target.recipe), *rows]
+    return ["compare" if changed.methods else "evaluate", *rows]

@@ -61,14 +61,20 @@ def map_values(data: Any, keys: Collection[str], convert: Callable[[str, str], s
         return {name: map_values(value, keys, convert, str(name)) for name, value in data.items()}
     if isinstance(data, list | tuple):
         return [map_values(value, keys, convert, key) for value in data]
-    return convert(key, data) if isinstance(data, str) and key.rpartition(".")[2] in keys else data
+    if isinstance(data, str) and key.rpartition(".")[2] in keys:
+        return convert(key, data)
+    return data
 
 
 def map_files(data: Any, convert: Callable[[Path], object]) -> Any:
     """Return the content of a YAML file with `convert(path)` in place of each file that it names."""
 
     def convert_file(_key: str, text: str) -> str:
-        return f"{convert(Path(file[1]))}{file[2]}" if (file := _FILE.fullmatch(text)) else text
+        match = _FILE.fullmatch(text)
+        if match is None:
+            return text
+        path, part = match.groups()
+        return f"{convert(Path(path))}{part}"
 
     return map_values(data, FILE_KEYS, convert_file)
 
@@ -84,12 +90,15 @@ def folder_for_kind(kind: FileKind) -> Path:
 
 
 def unnamed_encoders_folder() -> Path:
-    """Return the folder in the home that describes the encoders which were imported without `harness import --as`."""
+    """Return the folder in HARNESS_HOME that describes the encoders which were imported without `--as`."""
     return home_folder() / "encoders"
 
 
 def _folders_to_search(kind: FileKind) -> list[Path]:
-    return [folder_for_kind(kind), *([unnamed_encoders_folder()] if kind == "imported" else [])]
+    folders = [folder_for_kind(kind)]
+    if kind == "imported":
+        folders.append(unnamed_encoders_folder())
+    return folders
 
 
 def read_experiment_file(kind: FileKind, name: str, where: str | None = None) -> YamlDocument:
@@ -101,7 +110,8 @@ def read_experiment_file(kind: FileKind, name: str, where: str | None = None) ->
         path = Path(os.path.abspath(name))
         if not os.path.isfile(path) or path.name.endswith(".py"):
             problem = "is no YAML file" if os.path.exists(path) else "does not exist"
-            raise ConfigError(f"{f'{where}: ' if where else ''}{display_path(path)} {problem}")
+            place = f"{where}: " if where else ""
+            raise ConfigError(f"{place}{display_path(path)} {problem}")
         document = read_yaml(path)
         return replace(document, data=locate_files(document.data, path.parent))
     for folder in _folders_to_search(kind):
@@ -124,7 +134,8 @@ def read_with_bases(kind: FileKind, name: str, where: str | None = None) -> tupl
             raise document.error("extends", f"must be the name of one file in experiments/{kind}, not {base!r}")
         if base in chain:
             raise document.error("extends", f"the {_SINGULAR[kind]} '{base}' would extend itself")
-        document = chain[base] = read_experiment_file(kind, base, document.where("extends"))
+        document = read_experiment_file(kind, base, document.where("extends"))
+        chain[base] = document
     return tuple(chain.values())
 
 
@@ -134,7 +145,10 @@ def profile_names() -> list[str]:
 
 def experiment_file_names(kind: FileKind) -> list[str]:
     """Return the names of all files of one kind in experiments/, such as all recipes."""
-    return sorted({path.stem for folder in _folders_to_search(kind) for path in folder.glob("*.yaml")})
+    names: set[str] = set()
+    for folder in _folders_to_search(kind):
+        names.update(path.stem for path in folder.glob("*.yaml"))
+    return sorted(names)
 
 
 def check_images_word(word: str, folder: Path, where: str) -> None:

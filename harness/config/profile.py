@@ -134,7 +134,8 @@ class Profile:
 
     @classmethod
     def read(cls, name: str) -> Profile:
-        return cls(tuple((_parse_profile(document), document) for document in read_with_bases("profiles", name)))
+        documents = read_with_bases("profiles", name)
+        return cls(tuple((_parse_profile(document), document) for document in documents))
 
     def select(self, key: str) -> Profile:
         return replace(self, only=key)
@@ -143,7 +144,8 @@ class Profile:
         """Return the rules for a recipe or an evaluation; in each file, those for this very one come first."""
         rules: Rules = {}
         for file, document in self.files:
-            for section, conversions in ((f"own.{name}", file.own.get(name, {})), (kind, file.section(kind))):
+            sections = {f"own.{name}": file.own.get(name, {}), kind: file.section(kind)}
+            for section, conversions in sections.items():
                 for key, conversion in conversions.items():
                     if self.only in ("", key):
                         rules.setdefault(key, []).append(Rule(conversion, document.where(f"{section}.{key}")))
@@ -162,24 +164,29 @@ def read_profile(name: str) -> tuple[ProfileFile, YamlDocument]:
 def _parse_profile(document: YamlDocument) -> ProfileFile:
     kinds = ("pretrain", *EVALUATION_CONFIGS)
     profile = document_to_dataclass(_profile_class(kinds), document)
-    if profile.seeds is not None and profile.seeds < 1:
-        raise document.error("seeds", f"must be at least 1, not {profile.seeds}")
     sections = {kind: profile.section(kind) for kind in kinds}
     for file_name, conversions in profile.own.items():
-        if file_name not in (known := [*experiment_file_names("recipes"), *experiment_file_names("evaluations")]):
+        known = [*experiment_file_names("recipes"), *experiment_file_names("evaluations")]
+        if file_name not in known:
             raise document.error(f"own.{file_name}", unknown_name_message(file_name, known, "recipe or evaluation"))
         sections[f"own.{file_name}"] = conversions
     for section, conversions in sections.items():
         for key, conversion in conversions.items():
-            options = [option.name for option in fields(conversion) if option.name not in ("floor", "when")]
-            chosen = [name for name in options if getattr(conversion, name) is not None]
-            if len(chosen) != 1 or (conversion.floor is not None and chosen != ["factor"]):
-                problem = f"give exactly one of {join_words(options)}; floor requires factor"
-                raise document.error(f"{section}.{key}", problem)
-            if chosen[0] in LENGTH_RULES and (key != LENGTH_RULES[chosen[0]] or getattr(conversion, chosen[0]) <= 0):
-                problem = f"{chosen[0]} must be above 0, and converts only {LENGTH_RULES[chosen[0]]}"
+            if problem := _find_mistake(conversion, key):
                 raise document.error(f"{section}.{key}", problem)
     return profile
+
+
+def _find_mistake(conversion: SettingConversion, key: str) -> str:
+    """Return what is wrong with the conversion of a setting; empty if nothing is."""
+    options = [option.name for option in fields(conversion) if option.name not in ("floor", "when")]
+    given = [name for name in options if getattr(conversion, name) is not None]
+    if len(given) != 1 or (conversion.floor is not None and given != ["factor"]):
+        return f"give exactly one of {join_words(options)}; floor requires factor"
+    (option,) = given
+    if option in LENGTH_RULES and (key != LENGTH_RULES[option] or getattr(conversion, option) <= 0):
+        return f"{option} must be above 0, and converts only {LENGTH_RULES[option]}"
+    return ""
 
 
 @cache
@@ -220,7 +227,7 @@ def convert_settings(stated: LayeredConfig, base: LayeredConfig, rules: Mapping[
         if conversion.follows_length or (value is None and conversion.value is None):
             continue
         usual = base.get(key) if base.has(key) else None
-        converted.set(key, convert_value(value, usual, conversion, f"{where}: {key}"), where)
+        converted.set(key, _convert_value(value, usual, conversion, f"{where}: {key}"), where)
     return converted
 
 
@@ -240,19 +247,15 @@ def _check_keys(keys: list[str], config: LayeredConfig, unchanged: LayeredConfig
 def _keys_for_every_name(config: LayeredConfig, pattern: str) -> list[str]:
     """Return the keys of `config` that a key such as `data.views.further.*.flip` stands for."""
     section, _, setting = pattern.partition(EVERY_NAME)
-    entries = config.get(section) if config.has(section) else None
-    keys = [f"{section}.{name}.{setting}" for name in entries] if isinstance(entries, Mapping) else []
+    if not (config.has(section) and isinstance(config.get(section), Mapping)):
+        return []
+    keys = [f"{section}.{name}.{setting}" for name in config.get(section)]
     return [key for key in keys if config.has(key)]
-
-
-def read_chosen_precision() -> str:
-    """Return HARNESS_PRECISION; empty if it is not set."""
-    return os.environ.get(PRECISION_VARIABLE, "")
 
 
 def apply_chosen_precision(config: LayeredConfig) -> None:
     """Replace bfloat16 by the precision that HARNESS_PRECISION names; runs that need more bits keep their precision."""
-    chosen = read_chosen_precision()
+    chosen = os.environ.get(PRECISION_VARIABLE)
     if not chosen:  # `make` passes an empty text for each variable that is not set
         return
     if chosen not in SELECTABLE_PRECISIONS:
@@ -261,12 +264,12 @@ def apply_chosen_precision(config: LayeredConfig) -> None:
         config.set("precision", chosen, PRECISION_VARIABLE)
 
 
-def convert_value(value: Any, baseline: Any, conversion: SettingConversion, where: str) -> Any:
+def _convert_value(value: Any, baseline: Any, conversion: SettingConversion, where: str) -> Any:
     """Convert a cell's value to the profile's scale; `baseline` is the recipe's value without the cell's changes."""
     if conversion.value is not None:
         return conversion.value
     if isinstance(value, list):
-        return [convert_value(item, None, conversion, where) for item in value]
+        return [_convert_value(item, None, conversion, where) for item in value]
     if conversion.table is not None:
         if not isinstance(value, Hashable) or value not in conversion.table:
             raise ConfigError(f"{where}: `table` has no entry for {value!r}")
@@ -307,15 +310,16 @@ def adapt_rules(rules: Rules, own: Layer, named: Layer, stated: LayeredConfig, b
     final_optimizer = named[_OPTIMIZER].value if _OPTIMIZER in named else optimizer
     if usual_optimizer not in (optimizer, final_optimizer):
         adapted = _adapt_to_optimizer(adapted, final_optimizer)
-    for key, of_key in adapted.items():
+    for key, key_rules in adapted.items():
         if (is_custom or key in _LENGTHS) and base.has(key) and stated.has(key):
             values = [base.get(key), stated.get(key)]
-            adapted[key] = [Rule(_complete_table(conversion, key, values), where) for conversion, where in of_key]
+            adapted[key] = [Rule(_complete_table(conversion, key, values), where) for conversion, where in key_rules]
     for key in own.keys() & adapted.keys():
-        adapted[key] = [
-            Rule(_adapt_rule(conversion, key, own[key].value, base, where), f"{own[key].where}, converted by {where}")
-            for conversion, where in adapted[key]
-        ]
+        fitted = []
+        for conversion, where in adapted[key]:
+            origin = f"{own[key].where}, converted by {where}"
+            fitted.append(Rule(_adapt_rule(conversion, key, own[key].value, base, where), origin))
+        adapted[key] = fitted
     return adapted
 
 
@@ -325,7 +329,7 @@ def _read_optimizer(settings: LayeredConfig) -> object:
 
 def _adapt_to_optimizer(rules: Rules, optimizer: object) -> Rules:
     """Drop the rules that were written for another optimizer; without a trust, the rate gives the profile's travel."""
-    adapted = {key: of_key for key, of_key in rules.items() if not key.startswith("optimizer.")}
+    adapted = {key: key_rules for key, key_rules in rules.items() if not key.startswith("optimizer.")}
     travels = [rule for rule in rules.get(LENGTH_RULES["travel"], []) if rule.conversion.travel]
     if travels and optimizer != "lars":
         adapted["optimizer.base_lr"] = travels
@@ -345,26 +349,39 @@ def _adapt_probe_rule(rule: SettingConversion, key: str, value: Any) -> SettingC
     if rule.value and key == "learning_rates":
         beyond = [rate for rate in value if not min(rule.value) <= rate <= max(rule.value)]
         return replace(rule, value=[*rule.value, *beyond])
-    return replace(rule, value=min(value, rule.value)) if rule.value and key == "batch" else rule
+    if rule.value and key == "batch":
+        return replace(rule, value=min(value, rule.value))
+    return rule
 
 
 def _adapt_rule(rule: SettingConversion, key: str, value: object, base: LayeredConfig, where: str) -> SettingConversion:
     if key.startswith("schedule.") and isinstance(value, int):
-        most = convert_value(base.get(key), base.get(key), rule, f"{where}: {key}")
+        most = _convert_value(base.get(key), base.get(key), rule, f"{where}: {key}")
         return SettingConversion(value=min(value, most), when=rule.when)
     return _complete_table(rule, key, [value])
 
 
 def _complete_table(rule: SettingConversion, key: str, values: Sequence[object]) -> SettingConversion:
     """Return a rule whose table converts these numbers like the nearest that it has; epochs, by the same ratio."""
-    known = [entry for entry in rule.table or () if isinstance(entry, int) and entry > 0]
-    if rule.table is None or not known:
+    if rule.table is None:
         return rule
-    flat = (one for value in values for one in (value if isinstance(value, list) else [value]))
-    numbers = [one for one in flat if isinstance(one, int) and one > 0]
-    nearest = {one: min((abs(math.log(entry / one)), entry) for entry in known)[1] for one in numbers}
-    added = {
-        one: math.ceil(one * rule.table[entry] / entry) if key in _LENGTHS else rule.table[entry]
-        for one, entry in nearest.items()
-    }
+    known = _list_positive_integers(list(rule.table))
+    if not known:
+        return rule
+    added = {}
+    for number in _list_positive_integers(values):
+        _, nearest = min((abs(math.log(entry / number)), entry) for entry in known)
+        if key in _LENGTHS:
+            added[number] = math.ceil(number * rule.table[nearest] / nearest)
+        else:
+            added[number] = rule.table[nearest]
     return replace(rule, table=added | rule.table)
+
+
+def _list_positive_integers(values: Sequence[object]) -> list[int]:
+    """Return the positive whole numbers among the values, also those inside a list."""
+    numbers = []
+    for value in values:
+        items = value if isinstance(value, list) else [value]
+        numbers += [item for item in items if isinstance(item, int) and item > 0]
+    return numbers

@@ -28,7 +28,8 @@ def shorten_for_rehearsal(expansions: Sequence[ExpandedTable]) -> list[ExpandedT
     def shorten(replicate: CellReplicate) -> CellReplicate:
         encoder = encoders.setdefault(_rehearsal_signature(replicate.encoder), replicate.encoder.for_rehearsal())
         key = run_key(encoder)
-        evaluation, candidates = replicate.evaluation.for_rehearsal(), replicate.candidates
+        evaluation = replicate.evaluation.for_rehearsal()
+        candidates = replicate.candidates
         # in a cell without an evaluation, both keys are the key of the training, whose metrics the cell shows
         if replicate.evaluation_key != replicate.encoder_key:
             signatures = [_rehearsal_signature(run) for run in (replicate.evaluation, *candidates[:1])]
@@ -53,8 +54,10 @@ def map_short_to_full_keys(short: Sequence[ExpandedTable], full: Sequence[Expand
     full_keys: dict[str, str] = {}
     for short_table, full_table in zip(short, full, strict=True):
         for short_runs, full_runs in zip(short_table.replicates, full_table.replicates, strict=True):
-            candidates = dict.fromkeys(short_runs.keys[1:-1], full_runs.keys[min(1, len(full_runs.keys) - 1)])
-            full_keys |= {short_runs.keys[0]: full_runs.keys[0], **candidates, short_runs.keys[-1]: full_runs.keys[-1]}
+            full_keys[short_runs.encoder_key] = full_runs.encoder_key
+            for candidate in short_runs.keys[1:-1]:
+                full_keys[candidate] = full_runs.keys[1]
+            full_keys[short_runs.evaluation_key] = full_runs.evaluation_key
     return full_keys
 
 
@@ -83,6 +86,8 @@ def _short_evaluation(
     An evaluation that chooses the best of several candidates keeps only the first and the last candidate.
     """
     short = replace_settings(evaluation.for_rehearsal(), subject=subject)
-    ends = dict.fromkeys((candidates[0], candidates[-1])) if candidates else ()
+    if not candidates:
+        return short, ()
+    ends = dict.fromkeys((candidates[0], candidates[-1]))
     kept = tuple(replace_settings(run.for_rehearsal(), subject=subject) for run in ends)
-    return (replace_settings(short, candidates=tuple(map(run_key, kept))) if kept else short), kept
+    return replace_settings(short, candidates=tuple(map(run_key, kept))), kept

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from harness.config.cells import DeclaredCell, Layer, Stated
 from harness.config.encoders import calibrate_by_default, resolve_backbone
 from harness.config.experiment import EVALUATION_PREFIX
-from harness.config.layered_config import LayeredConfig, with_defaults, with_derived_settings
+from harness.config.layered_config import LayeredConfig, is_within, with_defaults, with_derived_settings
 from harness.config.names import FileKind, read_with_bases
 from harness.config.profile import (
     Profile,
@@ -66,7 +66,7 @@ class Layers:
     def find_last(self, key: str) -> str:
         """Return the name of the last layer that states a setting, or a whole section around it."""
         for layer in ("typed", "cell", "probe", "own"):
-            if any(f"{key}.".startswith(f"{stated}.") for stated in getattr(self, layer)):
+            if any(is_within(key, stated) for stated in getattr(self, layer)):
                 return layer
         return "base"
 
@@ -101,8 +101,10 @@ def resolve_pretraining(layers: Layers, profile: Profile) -> PretrainSpec:
     _drop_unused_trust(settings, layers)
     spec = settings.build(PretrainSpec, check_pretrain).canonical()
 
-    following = {key: rule.conversion for key, rule in rules.items() if rule.conversion.follows_length}
-    following = {key: conversion for key, conversion in following.items() if layers.find_last(key) != "typed"}
+    following = {}  # the conversions that need the final number of updates
+    for key, rule in rules.items():
+        if rule.conversion.follows_length and layers.find_last(key) != "typed":
+            following[key] = rule.conversion
     if not following:
         return spec
     usual = fold_layers(replace(layers, own={}, cell={}, typed={}), profile.select("optimizer.base_lr"))
@@ -130,7 +132,9 @@ def resolve_evaluation(layers: Layers, profile: Profile, encoder_size: int, keep
             size = ENCODER_IMAGE_SIZE
         elif keeps_size and layers.find_last(IMAGE_SIZE) != "typed":
             size = stated.get(IMAGE_SIZE)
-        settings.set(IMAGE_SIZE, encoder_size if size == ENCODER_IMAGE_SIZE else size, settings.where(IMAGE_SIZE))
+        if size == ENCODER_IMAGE_SIZE:
+            size = encoder_size
+        settings.set(IMAGE_SIZE, size, settings.where(IMAGE_SIZE))
     return settings.build(config_class, config_class.check).canonical()
 
 
@@ -157,7 +161,8 @@ def _choose_rules(layers: Layers, stated: LayeredConfig, profile: Profile) -> di
 
 def _shorten_warmup(settings: LayeredConfig, layers: Layers, profile: Profile) -> None:
     """Limit a warm-up that was chosen for a longer training than the user or the profile has asked for."""
-    epochs_key, warmup_key = "schedule.epochs", "schedule.warmup_epochs"
+    epochs_key = "schedule.epochs"
+    warmup_key = "schedule.warmup_epochs"
     if not (settings.has(epochs_key) and settings.has(warmup_key)):
         return  # the check of all settings reports this
     epochs = settings.get(epochs_key)
@@ -176,7 +181,8 @@ def _shorten_warmup(settings: LayeredConfig, layers: Layers, profile: Profile) -
 def _drop_unused_trust(settings: LayeredConfig, layers: Layers) -> None:
     """Remove the trust of LARS if a later layer has chosen another optimizer."""
     order = ("base", "own", "cell", "typed")
-    name_key, trust_key = "optimizer.name", "optimizer.trust"
+    name_key = "optimizer.name"
+    trust_key = "optimizer.trust"
     is_chosen_later = order.index(layers.find_last(name_key)) > order.index(layers.find_last(trust_key))
     if is_chosen_later and settings.has(trust_key) and settings.get(name_key) != "lars":
         settings.set(trust_key, None, settings.where(name_key))
@@ -193,14 +199,14 @@ class LayerReader:
         own = layers.own
         of_cell = _select(cell.changes, of_evaluation=False)
         if method := cell.method:
-            own = own | _state(method.recipe, method.where)
-            of_cell = _state(method.fixed, method.file) | of_cell
+            own = own | _make_layer(method.recipe, method.where)
+            of_cell = _make_layer(method.fixed, method.file) | of_cell
         return replace(layers, own=own, cell=of_cell, typed=_select(cell.typed, of_evaluation=False))
 
     def read_evaluation(self, cell: DeclaredCell) -> Layers:
         layers = self._read_file("evaluations", cell.evaluation_name, cell.evaluation_where)
         if cell.method and not cell.untrained and cell.evaluation_name in BYOLS_PROBES:
-            layers = replace(layers, probe=_state(cell.method.probe, cell.method.where))
+            layers = replace(layers, probe=_make_layer(cell.method.probe, cell.method.where))
         return replace(
             layers, cell=_select(cell.changes, of_evaluation=True), typed=_select(cell.typed, of_evaluation=True)
         )
@@ -227,7 +233,8 @@ def _read_layers(file_kind: FileKind, name: str, where: str) -> Layers:
     else:
         kind = _read_kind(base)
         base = with_defaults(base, EVALUATION_CONFIGS[kind])
-    return Layers(kind, extending[-1].data["extends"] if extending else name, base, own, {}, {}, {})
+    root_name = extending[-1].data["extends"] if extending else name
+    return Layers(kind, root_name, base, own, probe={}, cell={}, typed={})
 
 
 def _read_kind(evaluation: LayeredConfig) -> str:
@@ -240,7 +247,7 @@ def _read_kind(evaluation: LayeredConfig) -> str:
     return kind
 
 
-def _state(values: Mapping[str, Any], where: str) -> Layer:
+def _make_layer(values: Mapping[str, Any], where: str) -> Layer:
     return {key: Stated(value, where) for key, value in values.items()}
 
 

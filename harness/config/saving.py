@@ -6,7 +6,6 @@ Runs are found by their keys, so a new definition takes the place of the old one
 from __future__ import annotations
 
 import hashlib
-import itertools
 import json
 import os
 from collections.abc import Sequence
@@ -124,7 +123,8 @@ def list_changes(experiment: Experiment) -> list[str] | None:
 
 def is_superseded(experiment: Experiment) -> bool:
     """Return whether the name of an experiment means other runs than it has."""
-    return bool(set(list_changes(experiment) or ()) - _WORDING_KEYS)
+    changes = list_changes(experiment) or []
+    return any(key not in _WORDING_KEYS for key in changes)
 
 
 def describe_saving(experiment: Experiment) -> str:
@@ -162,8 +162,10 @@ def save_experiment(experiment: Experiment, expansion: ExpandedTable) -> Path | 
 
 def _keep_earlier_definition(folder: Path) -> Path:
     """Copy the definition to a file beside it, where the paths of its copies still hold; `harness run` takes it."""
-    files = (folder / f"earlier-{number}.yaml" for number in itertools.count(1))
-    file = next(file for file in files if not shared_path_exists(file))
+    number = 1
+    while shared_path_exists(folder / f"earlier-{number}.yaml"):
+        number += 1
+    file = folder / f"earlier-{number}.yaml"
     write_user_file(file, read_file(folder / EXPERIMENT_FILE), _REMEDY)
     return file
 

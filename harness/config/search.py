@@ -111,9 +111,10 @@ def _parse_dimension(setting: str, values: Any) -> SearchRange | list[Any]:
         return values
     match = _RANGE.fullmatch(values) if isinstance(values, str) else None
     if match is not None:
-        low, high = float(match[3]), float(match[4])
-        if low < high and (low > 0 or match[2] != "log"):
-            return SearchRange(match[2], low, high, complement=match[1] is not None)
+        complement, distribution, low, high = match.groups()
+        parsed = SearchRange(distribution, float(low), float(high), complement=complement is not None)
+        if parsed.low < parsed.high and (parsed.low > 0 or distribution != "log"):
+            return parsed
     typed = ",".join(map(str, values)) if isinstance(values, list) else values
     forms = "log:0.05:1, linear:0:0.5, int:2:8 or 1-log:0.001:0.1, or several values separated by commas"
     raise ConfigError(f"--over {setting}={typed}: must be a range with the lower end first, such as {forms}")

@@ -107,13 +107,13 @@ def _substitute_variables(document: YamlDocument, key: str, text: str) -> str:
     if "$" in _VARIABLE_REFERENCE.sub("", text):
         raise document.error(key, "a $ must start a variable in braces, such as ${USER}")
 
-    def value(match: re.Match[str]) -> str:
+    def read_variable(match: re.Match[str]) -> str:
         name = match[1]
         if not os.environ.get(name):
             raise document.error(key, f"{name} is not set in the environment")
         return os.environ[name]
 
-    return _VARIABLE_REFERENCE.sub(value, text)
+    return _VARIABLE_REFERENCE.sub(read_variable, text)
 
 
 def _holds_password(uri: str) -> bool:
@@ -126,20 +126,20 @@ def _holds_password(uri: str) -> bool:
 
 def home_folder() -> Path:
     """Return HARNESS_HOME, the folder that contains all runs and results."""
-    return resolve_folder(read_site_settings().get("home")) or default_home()
+    return _resolve_folder(read_site_settings().get("home")) or default_home()
 
 
 def data_folder() -> Path:
     """Return HARNESS_DATA, the folder that contains the prepared datasets."""
-    return resolve_folder(read_site_settings().get("data")) or (home_folder() / "data").resolve()
+    return _resolve_folder(read_site_settings().get("data")) or (home_folder() / "data").resolve()
 
 
 def experiments_folder() -> Path:
     """Return HARNESS_EXPERIMENTS, the folder that contains custom experiments."""
-    return resolve_folder(read_site_settings().get("experiments")) or home_folder() / "experiments"
+    return _resolve_folder(read_site_settings().get("experiments")) or home_folder() / "experiments"
 
 
-def resolve_folder(setting: SiteSetting | None) -> Path | None:
+def _resolve_folder(setting: SiteSetting | None) -> Path | None:
     """Return the folder that a setting names; None if the setting was not made."""
     if setting is None:
         return None

@@ -21,7 +21,10 @@ class _ExtendedDocument(YamlDocument):
 
     def where(self, key: str) -> str:
         """Return the line of the first file in the chain that sets the value, because this is the value in use."""
-        return next((document for document in self.chain if key in document.lines), self.chain[0]).where(key)
+        for document in self.chain:
+            if key in document.lines:
+                return document.where(key)
+        return self.chain[0].where(key)
 
 
 def read_views(name: str, where: str | None = None) -> _ExtendedDocument:
@@ -31,14 +34,18 @@ def read_views(name: str, where: str | None = None) -> _ExtendedDocument:
     """
     chain = read_with_bases("views", name, where)
     views: dict[str, Any] = {}
+    lines: dict[str, int] = {}
     for document in reversed(chain):
         views = _merge_settings(views, document.data)
+        lines |= document.lines
     views.pop("extends", None)
-    lines = {key: line for document in reversed(chain) for key, line in document.lines.items()}
+
     own_keys: set[str] = set()
-    for reference, document in zip((name, *(one.data.get("extends") for one in chain)), chain, strict=False):
+    reference: object = name
+    for document in chain:
         if is_file_name(reference):
             own_keys.update(key for key, _ in flatten_settings(document.data))
+        reference = document.data.get("extends")
     return _ExtendedDocument(chain[0].path, views, lines, chain, frozenset(own_keys))
 
 
@@ -50,22 +57,26 @@ def _merge_settings(inherited: Any, own: Any) -> Any:
 
 def resolve_pretraining_views(config: LayeredConfig) -> None:
     """Replace the name of a file, as in `views: byol`, by the settings in the file, so that the spec contains them."""
-    if config.has("data.views") and isinstance(name := config.get("data.views"), str):
-        document = read_views(name, config.where("data.views"))
-        config.include("data.views", document)
-        config.literal |= {f"data.views.{key}" for key in document.own_keys}
-        if not config.has("data.views.further"):  # so that a later change can set it
-            config.add("data.views.further", {})
+    name = config.get("data.views") if config.has("data.views") else None
+    if not isinstance(name, str):
+        return
+    document = read_views(name, config.where("data.views"))
+    config.include("data.views", document)
+    config.literal |= {f"data.views.{key}" for key in document.own_keys}
+    if not config.has("data.views.further"):  # so that a later change can set it
+        config.add("data.views.further", {})
 
 
 def resolve_evaluation_view(config: LayeredConfig) -> None:
     """Replace a name such as `byol.first` by the settings under `first` in the file experiments/views/byol.yaml."""
-    if isinstance(text := config.get("data.view"), str):
-        where = config.where("data.view")
-        name, _, part = text.rpartition(".") if "." in text else (text, "", "")
-        document = read_views(name, where)
-        if part not in document.data:
-            raise ConfigError(f"{where}: data.view: must be {name}.first or {name}.second, not '{text}'")
-        config.include("data.view", document, part)
-        own_keys = [key for key in document.own_keys if key.startswith(f"{part}.")]
-        config.literal |= {f"data.view{key.removeprefix(part)}" for key in own_keys}
+    text = config.get("data.view")
+    if not isinstance(text, str):
+        return
+    where = config.where("data.view")
+    name, part = text.rsplit(".", 1) if "." in text else (text, "")
+    document = read_views(name, where)
+    if part not in document.data:
+        raise ConfigError(f"{where}: data.view: must be {name}.first or {name}.second, not '{text}'")
+    config.include("data.view", document, part)
+    own_keys = [key for key in document.own_keys if key.startswith(f"{part}.")]
+    config.literal |= {f"data.view{key.removeprefix(part)}" for key in own_keys}

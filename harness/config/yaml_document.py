@@ -15,6 +15,8 @@ from harness.core.files import read_file
 from harness.core.from_dict import StructureError, from_dict
 from harness.core.paths import display_path
 
+T = TypeVar("T")
+
 # the largest allowed number of values in a file; values that are used again through an alias count each time
 _MAX_VALUES = 100_000
 # the deepest allowed nesting; some tens of thousands of levels would crash PyYAML's C code
@@ -45,21 +47,25 @@ class YamlDocument:
         If the file does not contain the value, return the line of the nearest section in which the value would be.
         """
         while key and key not in self.lines:
-            key = key[: max(key.rfind("."), key.rfind("["), 0)]
+            key = parent_key(key)
         return f"{display_path(self.path)}:{self.lines.get(key, 1)}"
 
     def error(self, key: str, problem: str) -> ConfigError:
         return ConfigError(f"{self.where(key)}: {key}: {problem}" if key else f"{self.where(key)}: {problem}")
 
 
-def read_yaml(path: Path, text: str | None = None) -> YamlDocument:
+def parent_key(key: str) -> str:
+    """Return the section around a dotted key: `cells[0]` for `cells[0].id`, `cells` for that, and then nothing."""
+    return key[: max(key.rfind("."), key.rfind("["), 0)]
+
+
+def read_yaml(path: Path) -> YamlDocument:
     """Read a YAML file that contains a mapping; raise ConfigError if the file is missing or invalid.
 
-    If `text` is given, it is used as the content of the file, which need not exist. A key that occurs twice is an
-    error, whereas PyYAML would silently keep the last value.
+    A key that occurs twice is an error, whereas PyYAML would silently keep the last value.
     """
     try:
-        return _parse_yaml(path, read_file(path).decode("utf-8") if text is None else text)
+        return _parse_yaml(path, read_file(path).decode("utf-8"))
     except FileNotFoundError:
         raise ConfigError(f"{display_path(path)} does not exist") from None
     except yaml.MarkedYAMLError as error:
@@ -72,6 +78,14 @@ def read_yaml(path: Path, text: str | None = None) -> YamlDocument:
         raise ConfigError(f"{display_path(path)}: nests too deeply") from None
 
 
+def document_to_dataclass(cls: type[T], document: YamlDocument) -> T:
+    """Convert the content of a YAML file to a dataclass; errors name the file and line."""
+    try:
+        return from_dict(cls, document.data)
+    except StructureError as error:
+        raise document.error(error.key, error.problem) from None
+
+
 @lru_cache(maxsize=256)  # room for all YAML files of the project, because many cells read the same files
 def _parse_yaml(path: Path, text: str) -> YamlDocument:
     _check_nesting(text)
@@ -79,7 +93,7 @@ def _parse_yaml(path: Path, text: str) -> YamlDocument:
     if not isinstance(node, yaml.MappingNode):
         raise ConfigError(f"{display_path(path)}:1: must hold a mapping of keys to values")
     lines: dict[str, int] = {}
-    data = _NodeConverter(path, lines).plain(node, "")
+    data = _NodeConverter(path, lines).convert(node, "")
     return YamlDocument(path, data, lines)
 
 
@@ -104,7 +118,7 @@ class _NodeConverter:
         self._loader = yaml.SafeLoader("")
         self._values = 0
 
-    def plain(self, node: yaml.Node, key: str) -> Any:
+    def convert(self, node: yaml.Node, key: str) -> Any:
         self._values += 1
         if self._values > _MAX_VALUES:
             raise self._error(node, f"holds more than {_MAX_VALUES} values; shorten it, or use fewer aliases")
@@ -112,25 +126,25 @@ class _NodeConverter:
         if not isinstance(node, yaml.ScalarNode) and node.tag not in _COLLECTION_TAGS:
             raise self._error(node, f"{key}: must not have the tag {node.tag}")
         if isinstance(node, yaml.MappingNode):
-            return self._mapping(node, key)
+            return self._convert_mapping(node, key)
         if isinstance(node, yaml.SequenceNode):
-            return [self.plain(item, f"{key}[{i}]") for i, item in enumerate(node.value)]
-        return self._scalar(node, key)
+            return [self.convert(item, f"{key}[{i}]") for i, item in enumerate(node.value)]
+        return self._convert_scalar(node, key)
 
-    def _mapping(self, node: yaml.MappingNode, key: str) -> dict[Any, Any]:
+    def _convert_mapping(self, node: yaml.MappingNode, key: str) -> dict[Any, Any]:
         result: dict[Any, Any] = {}
         for name_node, value_node in node.value:
             if not isinstance(name_node, yaml.ScalarNode):
                 raise self._error(name_node, "a key must be a name or a number")
-            name = self._scalar(name_node, key)
+            name = self._convert_scalar(name_node, key)
             if name in result:
                 raise self._error(name_node, f"'{name}' is repeated in this mapping")
             child = f"{key}.{name}" if key else str(name)
             self._lines[child] = name_node.start_mark.line + 1
-            result[name] = self.plain(value_node, child)
+            result[name] = self.convert(value_node, child)
         return result
 
-    def _scalar(self, node: yaml.Node, key: str) -> Any:
+    def _convert_scalar(self, node: yaml.Node, key: str) -> Any:
         if len(node.value) > _MAX_NUMBER_CHARS and node.tag != yaml.resolver.Resolver.DEFAULT_SCALAR_TAG:
             raise self._error(node, f"{key}: is too long for a number; quote it if it is text")
         try:
@@ -143,14 +157,3 @@ class _NodeConverter:
 
     def _error(self, node: yaml.Node, problem: str) -> ConfigError:
         return ConfigError(f"{display_path(self._path)}:{node.start_mark.line + 1}: {problem}")
-
-
-T = TypeVar("T")
-
-
-def document_to_dataclass(cls: type[T], document: YamlDocument) -> T:
-    """Convert the content of a YAML file to a dataclass; errors name the file and line."""
-    try:
-        return from_dict(cls, document.data)
-    except StructureError as error:
-        raise document.error(error.key, error.problem) from None

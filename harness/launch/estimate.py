@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from decimal import Decimal
 from functools import cached_property
 from importlib.util import find_spec
+from itertools import chain
 
 from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_conversions, describe_size_differences
 from harness.config.names import PAPER_PROFILE
@@ -93,7 +94,10 @@ class Estimate:
                 line += f"; a first whole table after {_format_time_range(self.first_table_hours, plan)}"
             lines.append(line)
         if memory_gb := plan.speeds.machine.memory_gb:
-            lines.append(describe_widths(self.resources.values()) if self.gpus else _describe_fewest(plan, memory_gb))
+            if self.gpus:
+                lines.append(describe_widths(self.resources.values()))
+            else:
+                lines.append(_describe_fewest(plan, memory_gb))
         lines.append(_describe_disk(self.schedule))
         return "\n".join(lines)
 
@@ -109,7 +113,7 @@ def plan_runs(
     file, document = read_profile(profile)
     machine = find_gpu(gpu, site.runs) if gpu else find_machine(file.machine, document.where("machine"))
     if not gpu and expansions and all(expansion.ignores_profile for expansion in expansions):
-        machine = find_real_machine(site)
+        machine = _find_real_machine(site)
     speeds = measured_speeds(site.runs, machine) if measured else {}
     cores = site.threads or DEFAULT_CORES_A_GPU
     loader_speed = 1.0 if find_spec("ffcv") else SPEED_WITHOUT_FFCV
@@ -120,9 +124,10 @@ def plan_runs(
     return plan
 
 
-def find_real_machine(site: Site) -> Machine:
+def _find_real_machine(site: Site) -> Machine:
     """Return the GPU or CPU that executes the runs of a site; an A100 stands for a GPU whose type is not known."""
-    return (find_local_machine() if site.is_local else None) or find_machine("a100", "the default GPU")
+    local = find_local_machine() if site.is_local else None
+    return local or find_machine("a100", "the default GPU")
 
 
 def price_on_machine(plan: Plan, machine: Machine, site: Site) -> Plan:
@@ -138,7 +143,7 @@ def warn_of_changed_code(plan: Plan) -> None:
     """Name the finished runs that were computed by code that has changed since, and the changed files."""
     changed = [run for run in plan.runs if run.changed_files]
     if changed:
-        files = name_files(file for run in changed for file in run.changed_files)
+        files = name_files(chain.from_iterable(run.changed_files for run in changed))
         problem = f"computed by code that has changed since ({files})"
         print_notice(f"{name_runs(changed)}: {problem}; if this moves numbers, `run --redo-changed` repeats the runs")
 
@@ -246,16 +251,17 @@ def format_hours(value: float) -> str:
 def suggest_bfloat16(plan: Plan, site: Site, say: Say) -> None:
     """Say if this CPU could compute faster. The precision is part of a run's key, so only the user changes it."""
     slow = [run for run in plan.list_full_size_runs() if getattr(run.spec, "precision", None) == "float32"]
-    if slow and has_bfloat16_cpu() and find_real_machine(site).memory_gb is None:
+    if slow and has_bfloat16_cpu() and _find_real_machine(site).memory_gb is None:
         setting = "precision" if any(run.spec.is_pretraining for run in slow) else "evaluate.precision"
         say(f"this CPU has bfloat16: --set {setting}=bfloat16 may be about twice as fast, and starts a new run")
 
 
 def advise_on_stand_ins(expansions: Sequence[ExpandedTable], say: Say) -> None:
     """Say how custom rows get numbers on real data."""
-    has_methods = any(cell.method for expansion in expansions for cell in expansion.custom_cells.values())
-    subject = "a method" if has_methods else "an encoder"
-    if any(one.evaluation.data.stand_in for table in expansions if table.custom_cells for one in table.replicates):
+    custom_cells = chain.from_iterable(expansion.custom_cells.values() for expansion in expansions)
+    subject = "a method" if any(cell.method for cell in custom_cells) else "an encoder"
+    replicates = chain.from_iterable(table.replicates for table in expansions if table.custom_cells)
+    if any(one.evaluation.data.stand_in for one in replicates):
         say(
             f"stand-in data: the profile {expansions[0].profile} uses small generated stand-ins, whose numbers say "
             f"nothing about {subject}. For the real datasets that you have prepared, add --profile {PAPER_PROFILE}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
+from itertools import chain
 
 from harness.config.profile import read_profile
 from harness.core.errors import DataError
@@ -16,8 +17,11 @@ from harness.specs.datasets import DATASETS, MANIFEST, STAND_IN_SUFFIX, register
 
 def table10_datasets(tables: Iterable[str], profile: str) -> dict[str, str]:
     """Map each cell of Table 10 to the dataset whose images it counts; return {} if Table 10 is not requested."""
-    ending = STAND_IN_SUFFIX if read_profile(profile)[0].stand_ins else ""
-    return {name: name + ending for name in COUNTED_DATASETS} if IMAGE_COUNT_TABLE in tables else {}
+    if IMAGE_COUNT_TABLE not in tables:
+        return {}
+    file, _ = read_profile(profile)
+    ending = STAND_IN_SUFFIX if file.stand_ins else ""
+    return {name: name + ending for name in COUNTED_DATASETS}
 
 
 def inspect_datasets(tables: Iterable[str], profile: str, site: Site, plan: Plan | None) -> PreparedDatasets:
@@ -42,11 +46,14 @@ def inspect_datasets(tables: Iterable[str], profile: str, site: Site, plan: Plan
             commands[IMAGE_COUNT_TABLE, cell] = (command_to_prepare(name),)
     lacking = inventory.find_missing_datasets({run.dataset for run in missing}, site.data)
     for run in missing:
-        for name in run.cells if run.dataset in lacking else ():
+        if run.dataset not in lacking:
+            continue
+        for name in run.cells:
             table, _, cell = name.removeprefix("table").partition(":")
             known = commands.get((table, cell), ())
             commands[table, cell] = tuple(dict.fromkeys((*known, command_to_prepare(run.dataset))))
-    return PreparedDatasets(counts, any(name.endswith(STAND_IN_SUFFIX) for name in counted.values()), commands)
+    counts_stand_ins = any(name.endswith(STAND_IN_SUFFIX) for name in counted.values())
+    return PreparedDatasets(counts, counts_stand_ins, commands)
 
 
 def join_commands(commands: Collection[str]) -> str:
@@ -58,7 +65,7 @@ def warn_of_missing_datasets(plan: Plan, site: Site) -> None:
     """Tell the user how many cells of a plan wait for datasets, and which commands prepare these datasets."""
     waiting = inspect_datasets((), plan.profile, site, plan).commands
     if waiting:
-        commands = join_commands({command for commands in waiting.values() for command in commands})
+        commands = join_commands(set(chain.from_iterable(waiting.values())))
         print_notice(f"the data of {pluralize(len(waiting), 'cell')} is not prepared here; run {commands}")
 
 

@@ -92,19 +92,23 @@ class Importer:
 
     def _prepare_images(self, data: Mapping[str, Any]) -> dict[str, str]:
         """Return the datasets for the keys `data` and `evaluate_on`, as far as these are given."""
-        words = {key: data[key] for key in ("data", "evaluate_on") if data.get(key)}
-        for key, word in words.items():
-            check_images_word(word, Path(), f"--{key.replace('_', '-')}")
-        if not any(os.path.isdir(word) or "/" in word or word.endswith(".parquet") for word in words.values()):
-            return {key: word.removeprefix(DATASET_PREFIX) for key, word in words.items()}
+        sources = {key: data[key] for key in ("data", "evaluate_on") if data.get(key)}
+        for key, source in sources.items():
+            check_images_word(source, Path(), f"--{key.replace('_', '-')}")
+        if not any(_is_path(source) for source in sources.values()):
+            return {key: source.removeprefix(DATASET_PREFIX) for key, source in sources.items()}
 
-        images = words.get("data") or words["evaluate_on"]
-        labelled = words.get("evaluate_on")
+        images = sources.get("data") or sources["evaluate_on"]
+        labelled = sources.get("evaluate_on")
         if labelled is None and data.get("evaluate") != NO_EVALUATION:
             labelled = images
-        prepared = prepare_images(images, labelled, data_folder(), self.say)
+        prepared = _prepare_folders(images, labelled, data_folder(), self.say)
         datasets = {"data": prepared.dataset, "evaluate_on": str(prepared.labelled)}
-        return {key: datasets[key] for key in words}
+        return {key: datasets[key] for key in sources}
+
+
+def _is_path(source: str) -> bool:
+    return os.path.isdir(source) or "/" in source or source.endswith(".parquet")
 
 
 def _name_rows(data: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, Any]:
@@ -139,13 +143,12 @@ class PreparedImages(NamedTuple):
     labelled: str | None
 
 
-def prepare_images(images: str, labelled: str | None, directory: Path, say: Say) -> PreparedImages:
+def _prepare_folders(images: str, labelled: str | None, directory: Path, say: Say) -> PreparedImages:
     """Prepare both sets of images; if they are the same, the test images are left out of the pretraining."""
     register_custom_datasets(directory)
     for source in filter(None, (images, labelled)):
-        if not (
-            os.path.isdir(source) or source.endswith(".parquet") or source.removeprefix(DATASET_PREFIX) in DATASETS
-        ):
+        is_dataset = source.removeprefix(DATASET_PREFIX) in DATASETS
+        if not (is_dataset or os.path.isdir(source) or source.endswith(".parquet")):
             remedy = "name a folder of images, parquet files, or a dataset that `harness prepare` lists"
             raise DataError(f"there is no folder and no dataset {source}", remedy)
     tested = _open_images(labelled, directory, say, no_labels=False) if labelled else None
@@ -154,14 +157,15 @@ def prepare_images(images: str, labelled: str | None, directory: Path, say: Say)
             f"{labelled}: these images have no labels to evaluate on",
             "put them in a folder for each class, name others with --evaluate-on, or evaluate nothing",
         )
-    if tested and labelled and os.path.realpath(labelled) == os.path.realpath(images):
-        trained = tested
-    else:
-        trained = _open_images(images, directory, say, no_labels=True)
-    if tested and tested is not trained and (seen := tested.count_test_images_in(trained, "train+valid")):
+    if tested is None:
+        return PreparedImages(_open_images(images, directory, say, no_labels=True).manifest.dataset, None)
+    if labelled and os.path.realpath(labelled) == os.path.realpath(images):
+        return PreparedImages(tested.manifest.dataset, tested.manifest.dataset)
+    trained = _open_images(images, directory, say, no_labels=True)
+    if seen := tested.count_test_images_in(trained, "train+valid"):
         problem = f"{seen} test images of {labelled} are also in {images}, so the encoder sees them, without labels"
         print_notice(f"{problem}; name the same folder twice to leave them out")
-    return PreparedImages(trained.manifest.dataset, tested.manifest.dataset if tested else None)
+    return PreparedImages(trained.manifest.dataset, tested.manifest.dataset)
 
 
 def _open_images(source: str, directory: Path, say: Say, no_labels: bool) -> Dataset:
@@ -170,7 +174,8 @@ def _open_images(source: str, directory: Path, say: Say, no_labels: bool) -> Dat
     from harness.data.storage.prepared_dataset import open_dataset  # noqa: PLC0415  # imports numpy
 
     is_folder = os.path.isdir(source)
-    if not is_folder and (name := source.removeprefix(DATASET_PREFIX)) in DATASETS:
+    name = source.removeprefix(DATASET_PREFIX)
+    if not is_folder and name in DATASETS:
         prepare_command.generate_missing_datasets([name], directory, say)
         return open_dataset(name, directory)
     options = prepare_command.PrepareOptions(

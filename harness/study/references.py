@@ -11,7 +11,6 @@ import hashlib
 import os
 import re
 import tempfile
-from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -38,7 +37,7 @@ from harness.core.files import (
     write_user_file,
 )
 from harness.core.from_dict import unknown_name_message
-from harness.core.text import print_notice
+from harness.core.text import Say, print_notice
 from harness.launch.site import read_site
 from harness.models.interop.hub import (
     HUB_NAME,
@@ -85,10 +84,8 @@ def address_with_seed(address: str, seed: int | None) -> str:
 def resolve_cell(address: str, profile: str) -> ExpandedTable:
     """Return the runs of a table cell, for all seeds (address `table5b:byol`) or for one seed (`table5b:byol:1`)."""
     table, *rest = address.split(":")
-    name, known_names = (
-        table.removeprefix("table"),
-        [*table_ids(), *(one.removeprefix("table") for one in saved_names())],
-    )
+    name = table.removeprefix("table")
+    known_names = table_ids() + [saved.removeprefix("table") for saved in saved_names()]
     if len(rest) not in (1, 2) or not all(rest):
         raise ConfigError(f"'{address}': name a run by its key, or by table and cell, such as table5b:byol")
     if name not in (*known_names, *table_layout_ids()):
@@ -98,14 +95,15 @@ def resolve_cell(address: str, profile: str) -> ExpandedTable:
     cell = rest[0]
     if cell == BEST_CELL or find_experiment(name).varied:
         whole = expand_table(name, profile)
-        if cell not in whole.cells and cell in (BEST_CELL, *(one.row for one in whole.declared.values())):
+        rows = {one.row for one in whole.declared.values()}
+        if cell not in whole.cells and (cell == BEST_CELL or cell in rows):
             cell = find_best_cell(whole, cell, read_results(read_site().runs, (), warn=print_notice))
     if len(rest) == 1:
-        return expand_table(name, profile, None, cell)
+        return expand_table(name, profile, cell=cell)
     if not rest[1].isdigit():
         raise ConfigError(f"'{address}': the seed must be a number, such as table5b:byol:1")
     seed = int(rest[1])
-    expansion = expand_table(name, profile, None, cell, also=(seed,))
+    expansion = expand_table(name, profile, cell=cell, also=(seed,))
     replicates = tuple(replicate for replicate in expansion.replicates if replicate.seed == seed)
     if not replicates:
         known = ", ".join(str(replicate.seed) for replicate in expansion.replicates)
@@ -130,7 +128,7 @@ def resolve_run_key(address: str, profile: str, runs: RunsFolder) -> str:
     """
     if ":" in address:
         return resolve_cell(address, profile).replicates[0].encoder_key
-    matches = [key for key in runs.keys() if key.startswith(address)]  # noqa: SIM118  # Runs is not a mapping
+    matches = [key for key in runs.keys() if key.startswith(address)]  # noqa: SIM118  # it is no mapping
     if address in matches:
         return address
     if len(matches) == 1:
@@ -151,9 +149,12 @@ def suggest_missing_run(address: str, profile: str) -> str:
     if ":" not in address:
         return "`harness status` shows its progress"
     table, cell, *seed = address.split(":")
-    # the seeds of a sweep need not begin at 0
-    count = int(seed[0]) + 1 - resolve_cell(f"{table}:{cell}", profile).seeds[0] if seed else 0
-    seeds = f" --seeds {count}" if count > 0 else ""
+    seeds = ""
+    if seed:
+        first_seed = resolve_cell(f"{table}:{cell}", profile).seeds[0]  # the seeds of a sweep need not begin at 0
+        count = int(seed[0]) + 1 - first_seed
+        if count > 0:
+            seeds = f" --seeds {count}"
     return f"`harness run {table} --cell {cell}{seeds} --profile {profile}` executes its runs"
 
 
@@ -193,26 +194,27 @@ class NamedEncoder(NamedTuple):
 def resolve_encoder(reference: str, profile: str) -> NamedEncoder:
     """Return the encoder that a reference names, after importing it if necessary; `profile` is that of a cell.
 
-    The home remembers which encoder a model of the hub, or files with a certain content, have given.
+    A cache in HARNESS_HOME says which encoder a model of the hub, or files with a certain content, have given.
     """
     check_encoder_word(reference, Path(), "ENCODER")
     if _names_import(reference):
         name = reference.removeprefix(IMPORT_PREFIX)
         warn_if_source_changed(name)
     else:
-        note = _find_note(reference, profile)
-        name = _read_note(note)
+        cache_file = _find_cache_file(reference, profile)
+        name = _read_cached_name(cache_file)
         if not name:
             name = import_reference(reference, None, profile, NO_OPTIONS, print_notice)
-            if note is not None and note == _find_note(reference, profile):  # a training may be writing the file
-                write_user_file(note, name.encode(), "set HARNESS_HOME to a writable folder")
+            # a training may have written to the file meanwhile
+            if cache_file is not None and cache_file == _find_cache_file(reference, profile):
+                write_user_file(cache_file, name.encode(), "set HARNESS_HOME to a writable folder")
     described = read_description(name)
     return NamedEncoder(name, run_key(described.spec), described.image_size, described.title)
 
 
 def recall_python_encoder(reference: str) -> str:
     """Return the name of the last import of a Python file with its present content, without executing it."""
-    name = _read_note(_python_note(Path(reference)))
+    name = _read_cached_name(_python_cache_file(Path(reference)))
     if not name:
         problem = f"{reference} has not been imported as it is now, and this command executes no code"
         raise NotImportedError(problem, "if you trust the file, `harness run` executes it")
@@ -236,19 +238,18 @@ def _names_import(reference: str) -> bool:
 
 
 def _has_form_of_run(reference: str) -> bool:
-    return (
-        (":" in reference and "/" not in reference) or reference in saved_names() or bool(_RUN_KEY.fullmatch(reference))
-    )
+    is_cell = ":" in reference and "/" not in reference
+    return is_cell or reference in saved_names() or bool(_RUN_KEY.fullmatch(reference))
 
 
 def find_named_run(reference: str, profile: str) -> str:
     """Return the key of the run that a cell, a sweep of one cell, or the beginning of a key names."""
-    return resolve_run_key(
-        address_only_cell(reference, profile) if reference in saved_names() else reference, profile, read_site().runs
-    )
+    if reference in saved_names():
+        reference = _address_only_cell(reference, profile)
+    return resolve_run_key(reference, profile, read_site().runs)
 
 
-def address_only_cell(sweep: str, profile: str) -> str:
+def _address_only_cell(sweep: str, profile: str) -> str:
     """Return the address of a sweep's cell; raise ConfigError if it has several."""
     first, *others = (cell for cell in expand_table(sweep, profile).cells if not is_before_training(cell))
     if others:
@@ -259,18 +260,16 @@ def address_only_cell(sweep: str, profile: str) -> str:
     return f"{sweep}:{first}"
 
 
-def import_reference(
-    reference: str, name: str | None, profile: str, options: ImportOptions, say: Callable[[str], None]
-) -> str:
+def import_reference(reference: str, name: str | None, profile: str, options: ImportOptions, say: Say) -> str:
     """Import what a reference names now, and return the name of its description; without `name`, the home has it."""
     path = with_its_folder(Path(reference))
     if names_run(reference):
         return _import_run(reference, name, profile, options, say)
     if path_exists(path):
         imported = _import_path(path, name, options, say, reference)
-        if path.suffix == ".py":  # commands that execute nothing find it by this note
-            note = _python_note(path)
-            write_user_file(note, imported.encode(), "set HARNESS_HOME to a writable folder")
+        if path.suffix == ".py":  # commands that execute nothing find it in the cache
+            cache_file = _python_cache_file(path)
+            write_user_file(cache_file, imported.encode(), "set HARNESS_HOME to a writable folder")
         return imported
     if not has_form_of_hub_name(reference):
         raise _unknown_reference(reference)
@@ -281,37 +280,37 @@ def import_reference(
         return _import_path(fetched, name, options, say, reference)
 
 
-def _import_path(
-    path: Path, name: str | None, options: ImportOptions, say: Callable[[str], None], reference: str
-) -> str:
+def _import_path(path: Path, name: str | None, options: ImportOptions, say: Say, reference: str) -> str:
     from harness.execution import importing  # noqa: PLC0415  # imports torch
 
     return importing.import_encoder(path, name, read_site().runs, current_commit(), say, options, reference)
 
 
-def _import_run(
-    reference: str, name: str | None, profile: str, options: ImportOptions, say: Callable[[str], None]
-) -> str:
+def _import_run(reference: str, name: str | None, profile: str, options: ImportOptions, say: Say) -> str:
     """Import a copy of the encoder of one of our runs, which stays as it is if that run is retired or repeated."""
     from harness.execution import importing  # noqa: PLC0415  # imports torch
     from harness.execution.encoders import load_encoder  # noqa: PLC0415  # imports torch
 
     if replace(options, image_size=None) != NO_OPTIONS:
         raise ConfigError(f"{reference} is a run of this project", "leave out all options but --image-size")
-    runs, key = read_site().runs, _find_run_encoder(reference, profile)
-    spec, state = read_spec(runs, key, EncoderSpec), load_encoder(runs, key).state_dict()
+    runs = read_site().runs
+    key = _find_run_encoder(reference, profile)
+    spec = read_spec(runs, key, EncoderSpec)
+    state = load_encoder(runs, key).state_dict()
     size = spec.data.image_size if isinstance(spec, PretrainSpec) else None
     if isinstance(spec, ImportedEncoderSpec):
         size = find_image_size(spec)
     copy = importing.copy_run_encoder(spec, state, options.image_size or size, runs)
-    copy = replace(copy, notes=record.caveats if (record := runs.read(key)) else ())
+    record = runs.read(key)
+    copy = replace(copy, notes=record.caveats if record else ())
     source = {"file": key, "origin": "run", "sha256": copy.spec.tensors_sha256}
     return importing.store_encoder(copy, source, name, reference, runs, current_commit(), say)
 
 
 def _find_run_encoder(reference: str, profile: str) -> str:
     """Return the key of the encoder of one of our runs; raise ConfigError if it does not exist yet."""
-    runs, key = read_site().runs, find_named_run(reference, profile)
+    runs = read_site().runs
+    key = find_named_run(reference, profile)
     if (runs.run_folder(key) / "spec.json").exists():
         key = find_encoder_key(read_spec(runs, key)) or key
         is_untrained = read_spec(runs, key, EncoderSpec).initial_seed is not None
@@ -322,39 +321,44 @@ def _find_run_encoder(reference: str, profile: str) -> str:
     )
 
 
-def _find_note(reference: str, profile: str) -> Path | None:
-    """Return the file that names the encoder of a reference's present content; None if none can tell."""
+def _find_cache_file(reference: str, profile: str) -> Path | None:
+    """Return the file that caches which import a reference's present content has given; None if none can tell."""
     if names_run(reference):
-        runs, key = read_site().runs, _find_run_encoder(reference, profile)
+        runs = read_site().runs
+        key = _find_run_encoder(reference, profile)
         warn_if_outdated(key, runs)
         record = runs.read(key)
-        content: str | None = f"{key} {record.output if record else ''}"
-    elif path_exists(path := with_its_folder(Path(reference))):
-        # a Python file may load its weights from anywhere
-        content = None if path.suffix == ".py" else _content_sha256(path, reference)
-    else:
-        content = "hub" if HUB_NAME.fullmatch(reference) else None
-    return None if content is None else _note_file(reference, content)
+        output = record.output if record else ""
+        return _cache_file(reference, f"{key} {output}")
+    path = with_its_folder(Path(reference))
+    if not path_exists(path):
+        return _cache_file(reference, "hub") if HUB_NAME.fullmatch(reference) else None
+    if path.suffix == ".py":  # it may load its weights from anywhere
+        return None
+    sha256 = _content_sha256(path, reference)
+    return None if sha256 is None else _cache_file(reference, sha256)
 
 
-def _note_file(reference: str, content: str) -> Path:
+def _cache_file(reference: str, content: str) -> Path:
     return unnamed_encoders_folder() / "words" / hashlib.sha256(os.fsencode(f"{reference} {content}")).hexdigest()[:32]
 
 
-def _read_note(note: Path | None) -> str:
-    """Return the name of the import that a note has; empty if there is no note, or the import is gone."""
-    name = note.read_text(encoding="utf-8") if note is not None and note.is_file() else ""
+def _read_cached_name(cache_file: Path | None) -> str:
+    """Return the name of the import in a file of the cache; empty if there is no file, or the import is gone."""
+    if cache_file is None or not cache_file.is_file():
+        return ""
+    name = cache_file.read_text(encoding="utf-8")
     is_there = name in experiment_file_names("imported") and _is_stored(read_description(name).spec)
     return name if is_there else ""
 
 
 def _recall_spec(path: Path) -> ImportedEncoderSpec | None:
-    name = _read_note(_python_note(path))
+    name = _read_cached_name(_python_cache_file(path))
     return read_description(name).spec if name else None
 
 
-def _python_note(path: Path) -> Path:
-    return _note_file(os.path.abspath(path), hash_code(read_code(path, str(path))))
+def _python_cache_file(path: Path) -> Path:
+    return _cache_file(os.path.abspath(path), hash_code(read_code(path, str(path))))
 
 
 def _content_sha256(path: Path, reference: str) -> str | None:
@@ -365,7 +369,8 @@ def _content_sha256(path: Path, reference: str) -> str | None:
 
 
 def _is_stored(spec: ImportedEncoderSpec) -> bool:
-    runs, key = read_site().runs, run_key(spec)
+    runs = read_site().runs
+    key = run_key(spec)
     record = runs.read(key)
     return record is not None and record.state == "done" and shared_path_exists(runs.attempt_folder(key) / ENCODER_FILE)
 
@@ -376,7 +381,7 @@ def warn_if_source_changed(name: str) -> None:
     reference = str(source.get("word", ""))
     with suppress(UserError):  # the encoder does not need its source any more
         path = with_its_folder(Path(reference))
-        if path.suffix == ".py":  # the note also depends on the modules that it imports
+        if path.suffix == ".py":  # its file in the cache also depends on the modules that it imports
             has_changed = path.exists() and read_description(name).spec != _recall_spec(path)
         else:
             has_changed = bool(reference) and _content_sha256(path, reference) not in (None, source.get("sha256"))
@@ -387,8 +392,8 @@ def warn_if_source_changed(name: str) -> None:
 
 def _unknown_reference(reference: str) -> ConfigError:
     """Return the error for a reference that names nothing, with the nearest references that do."""
-    names, folder = experiment_file_names("imported"), Path(reference).parent
-    known = [read_description(name).title for name in names] + saved_names()
+    folder = Path(reference).parent
+    known = [read_description(name).title for name in experiment_file_names("imported")] + saved_names()
     with suppress(OSError):
         known += [str(path) for path in folder.iterdir() if FILE_ENDINGS.search(path.name) or is_model_folder(path)]
     near = difflib.get_close_matches(reference, dict.fromkeys(known))
@@ -423,7 +428,8 @@ def load_named_method(reference: str, profile: str) -> Method:
 
     if not names_run(reference):
         raise ConfigError(f"{reference} is no cell and no run key", "`harness.load_encoder` loads other encoders")
-    runs, key = read_site().runs, find_named_run(reference, profile)
+    runs = read_site().runs
+    key = find_named_run(reference, profile)
     if shared_path_exists(runs.run_folder(key) / "spec.json"):
         key = find_encoder_key(read_spec(runs, key)) or key
         if not isinstance(read_spec(runs, key), PretrainSpec):

@@ -16,7 +16,7 @@ from harness.execution.context import KILLED_FILE
 from harness.launch.estimate import plan_runs
 from harness.launch.gpus import ClusterGpus
 from harness.launch.plan import Plan
-from harness.launch.progress import describe_notes, run_title
+from harness.launch.progress import run_title
 from harness.launch.rehearse import RehearsedRuns
 from harness.launch.site import Site, check_site_writable, check_tables_writable
 from harness.reporting.table import build_table
@@ -24,7 +24,7 @@ from harness.reporting.table_files import write_table
 from harness.specs.encoders import find_import_key
 from harness.study.datasets import ensure_datasets
 from harness.study.report import report_folder
-from harness.study.running import check_custom_methods, describe_failures
+from harness.study.running import check_custom_methods, describe_failures, describe_run_notes
 from harness.study.selection import Selection
 from harness.study.sync import sync_results
 from harness.tracking.records import FEATURES_FOLDER, RECORD_FILE, Record, RunsFolder
@@ -42,7 +42,9 @@ class Rehearsal:
 
 def rehearse_runs(selection: Selection, real: Site, say: Say) -> Rehearsal:
     """Execute short runs with the resources of the full ones, in a home of their own, and write their tables."""
-    profile, site, folder = selection.profile, real.rehearsal, report_folder(f"{selection.profile}-rehearsal")
+    profile = selection.profile
+    site = real.rehearsal
+    folder = report_folder(f"{profile}-rehearsal")
     check_site_writable(real)
     check_tables_writable(folder)
     once = [one.with_first_seeds(1) for one in selection.requested]
@@ -54,8 +56,9 @@ def rehearse_runs(selection: Selection, real: Site, say: Say) -> Rehearsal:
         runs = RehearsedRuns(plan_runs(selection.requested, profile, real), map_short_to_full_keys(short, once))
         problems, gpus = _execute_short_runs(plan, runs, site, say)
         results = sync_results(plan, site)
-        for expansion in (one for one in short if one.table in selection.tables):
-            write_table(build_table(selection.layouts[expansion.table], expansion, results), folder)
+        for expansion in short:
+            if expansion.table in selection.tables:
+                write_table(build_table(selection.layouts[expansion.table], expansion, results), folder)
         records = site.runs.read_all(run.key for run in plan.runs)
         for key in records:
             _delete_large_files(site.runs, key)
@@ -73,7 +76,8 @@ def _reset_and_plan(short: Sequence[ExpandedTable], profile: str, site: Site, re
         shutil.rmtree(site.runs.run_folder(key), ignore_errors=True)
     for file in (*site.home.glob("mlflow.db*"), site.home / KILLED_FILE):
         file.unlink(missing_ok=True)
-    for key in filter(None, {find_import_key(encoder) for encoder in plan.encoders.values()}):
+    import_keys = {find_import_key(encoder) for encoder in plan.encoders.values()}
+    for key in filter(None, import_keys):
         if real.attempt_folder(key).is_dir():
             shutil.rmtree(site.runs.run_folder(key), ignore_errors=True)
             site.runs.attempt_folder(key).mkdir(parents=True)
@@ -97,9 +101,11 @@ def _execute_short_runs(plan: Plan, runs: RehearsedRuns, site: Site, say: Say) -
     outcome = execute_plan(ready, site, say, runs)
     records = site.runs.read_all(run.key for run in ready.missing)
     problems += describe_failures(ready, outcome, records, site)
-    recorded = [(run, records[run.key]) for run in ready.missing if run.key in records]
-    problems += describe_notes((run, note) for run, record in recorded for note in record.notes)
-    problems += [f"{run_title(run)}: {record.error}" for run, record in recorded if record.state == "diverged"]
+    problems += describe_run_notes(ready, records)
+    for run in ready.missing:
+        record = records.get(run.key)
+        if record and record.state == "diverged":
+            problems.append(f"{run_title(run)}: {record.error}")
     return problems, outcome.gpus
 
 

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from harness.config.custom_rows import CustomCell
 from harness.config.expanded_table import ExpandedTable
 from harness.config.saving import experiment_folder, is_superseded
 from harness.config.site_settings import home_folder
@@ -16,7 +17,7 @@ from harness.launch.site import check_tables_writable
 from harness.reporting.figures.papers import PaperFigure
 from harness.reporting.findings import Judgement, judge_findings, render_findings_markdown, write_findings
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
-from harness.reporting.layouts.table_layout import cells_by_group
+from harness.reporting.layouts.table_layout import TableLayout, cells_by_group
 from harness.reporting.markdown import render_markdown
 from harness.reporting.notes import compare_collapses, list_warnings
 from harness.reporting.page import Page, write_page
@@ -49,15 +50,21 @@ class Report:
 
     def add_files(self, what: str, paths: Sequence[Path]) -> None:
         """Add files and a line that names them; those that differ only in their endings read `table5b.{csv,md}`."""
-        root, endings = output_root(), dict[str, list[str]]()
+        if not paths:
+            return
+        root = output_root()
+        endings: dict[str, list[str]] = {}
         for path in paths:
             # both a name and an ending may contain dots, as in resnet50.tv_in1k.numbers.tex
             stem = min((other.stem for other in paths if path.name.startswith(f"{other.stem}.")), key=len)
             folder = path.parent.relative_to(root) if path.is_relative_to(root) else path.parent
             endings.setdefault(str(folder / stem), []).append(path.name.removeprefix(f"{stem}."))
-        names = (f"{stem}.{{{','.join(ends)}}}" if ends[1:] else f"{stem}.{ends[0]}" for stem, ends in endings.items())
+        names = []
+        for stem, ends in endings.items():
+            ending = ends[0] if len(ends) == 1 else "{" + ",".join(ends) + "}"
+            names.append(f"{stem}.{ending}")
         self.files += paths
-        self.lines += [f"{what}: {', '.join(names)}"] if paths else []
+        self.lines.append(f"{what}: {', '.join(names)}")
 
 
 def report_folder(name: str) -> Path:
@@ -87,19 +94,26 @@ def build_tables(
         expansion = expansions.get(name)
         shown = layout
         if expansion and (expansion.experiment.methods or expansion.experiment.encoders):
-            cells = (cell for row in layout.rows for cell in cells_by_group(row).values())
-            shown = replace(
-                layout, quoted=tuple(cell for cell in cells if cell not in {*expansion.cells, *layout.custom_rows})
-            )
+            shown = _quote_other_cells(layout, expansion)
         tables[name] = replace(build_table(shown, expansion, results, selection.profile, prepared), origin=origin)
     return tables
+
+
+def _quote_other_cells(layout: TableLayout, expansion: ExpandedTable) -> TableLayout:
+    """Return a layout that shows only the paper's numbers for the cells that are not run."""
+    ours = {*expansion.cells, *layout.custom_rows}
+    quoted = []
+    for row in layout.rows:
+        quoted += [cell for cell in cells_by_group(row).values() if cell not in ours]
+    return replace(layout, quoted=tuple(quoted))
 
 
 def _shown_runs(selection: Selection, results: Results) -> dict[str, ExpandedTable]:
     """Return the experiments without those cells that nobody has asked for, and for which we have no result."""
     shown = {one.table: resolve_best_baseline(one, results) for one in selection.expansions}
     for name, expansion in shown.items():
-        if len(cells := list_requested_cells(expansion)) < len(expansion.cells):
+        cells = list_requested_cells(expansion)
+        if len(cells) < len(expansion.cells):
             cells += [one.cell for one in expansion.replicates if results.seed_state(one) in FINISHED_STATES]
             shown[name] = expansion.with_cells(cells)
     return shown
@@ -120,7 +134,8 @@ def write_report(
     """
     for folder in set(folders.values()):
         check_tables_writable(folder)
-    report, expansions = Report({name: tables[name] for name in selection.tables}), _shown_runs(selection, results)
+    report = Report({name: tables[name] for name in selection.tables})
+    expansions = _shown_runs(selection, results)
     # the tables come first, so that they do not depend on the drawing of a figure
     written = {name: write_table(table, folders[name]) for name, table in report.tables.items() if name not in kept}
     report.lines += [
@@ -222,7 +237,10 @@ def _write_custom_page(page: Page, folder: Path) -> Iterator[Path]:
 
 def _list_table_files(report: Report, table: Table, paths: Sequence[Path]) -> None:
     """Add the lines below a table: how to prepare the data that it lacks, and its files."""
-    if commands := dict.fromkeys(one for number in table.numbers.values() for one in number.commands):
+    commands: set[str] = set()
+    for number in table.numbers.values():
+        commands.update(number.commands)
+    if commands:
         report.lines.append(f"to prepare the missing data, run {join_commands(commands)}")
     notes = [path for path in paths if path.name == f"{table.layout.name}.{NOTES_SUFFIX}"]
     report.add_files("written", [path for path in paths if path not in notes])
@@ -239,19 +257,28 @@ def _conclude_table(report: Report, table: Table) -> None:
 
 def _describe_custom_numbers(table: Table, expansion: ExpandedTable) -> Iterator[str]:
     """Yield the few results of unfinished custom rows in a wide table, and how to get BYOL's numbers beside them."""
-    layout, custom = table.layout, expansion.custom_cells
-    for row in layout.rows if layout.metrics_in_footer else ():
-        cells, results = {group: cell for group, cell in cells_by_group(row).items() if cell in custom}, []
+    layout = table.layout
+    custom = expansion.custom_cells
+    if layout.metrics_in_footer:
+        yield from _describe_unfinished_rows(table, custom)
+    if table.scale_note and any(cell.method and cell.repeats in layout.quoted for cell in custom.values()):
+        yield f"the paper's numbers are not at the scale of {layout.name}; --method byol also trains BYOL at this scale"
+
+
+def _describe_unfinished_rows(table: Table, custom: Mapping[str, CustomCell]) -> Iterator[str]:
+    layout = table.layout
+    for row in layout.rows:
+        cells = {group: cell for group, cell in cells_by_group(row).items() if cell in custom}
+        results = []
         for group, cell in cells.items():
             (metric,) = layout.group_metrics(group)
-            ours, byol = table.numbers[cell, metric], table.numbers[custom[cell].repeats, metric]
+            ours = table.numbers[cell, metric]
+            byol = table.numbers[custom[cell].repeats, metric]
             if ours.ours is not None and ours.at_paper_scale and not ours.stand_in:
                 published = f"BYOL in the paper: {format_paper_number(byol)}"
                 results.append(f"{layout.groups[group].title} {format_our_number(ours)} ({published})")
         if 0 < len(results) < len(cells):
             yield f"{layout.row_name(row)}: {', '.join(results)}"
-    if table.scale_note and any(cell.method and cell.repeats in layout.quoted for cell in custom.values()):
-        yield f"the paper's numbers are not at the scale of {layout.name}; --method byol also trains BYOL at this scale"
 
 
 def write_paper(
@@ -289,9 +316,7 @@ def write_paper(
     drawings = [paper_figure.draw_paper_figure(figure, tables, selection.expansions, results) for figure in figures]
     drawings += map(sweeps.draw_sweep_figure, shown)
 
-    custom = (one for one in selection.experiments.values() if not one.is_packaged)  # they spare the papers' file
-    ending = next((f"-{one.id.removeprefix(f'{one.table}-')}" for one in custom), "")
-    folder = parent / f"paper{ending}{'-two-columns' if two_columns else ''}"
+    folder = parent / _name_paper_folder(selection, two_columns)
     check_tables_writable(folder)
     content = paper.Paper(
         profile=profile,
@@ -309,6 +334,16 @@ def write_paper(
     else:
         report.add_files("paper", [paper.compile_pdf(source)])
     return report
+
+
+def _name_paper_folder(selection: Selection, two_columns: bool) -> str:
+    """Return a name that includes the first custom experiment, whose report so spares that of the papers' tables."""
+    parts = ["paper"]
+    if custom := [one for one in selection.experiments.values() if not one.is_packaged]:
+        parts.append(custom[0].id.removeprefix(f"{custom[0].table}-"))
+    if two_columns:
+        parts.append("two-columns")
+    return "-".join(parts)
 
 
 def _is_figure_finished(figure: PaperFigure, tables: Mapping[str, Table]) -> bool:

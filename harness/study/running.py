@@ -41,6 +41,24 @@ from harness.tracking.records import Record, RecordError
 from harness.tracking.results import read_results
 
 
+def plan_execution(selection: Selection, site: Site, say: Say) -> Plan:
+    """Plan the requested runs. Without a GPU, custom rows get only their cheapest cells, unless cells are named."""
+    plan = plan_runs(selection.requested, selection.profile, site)
+    local = _find_other_machine(plan, site)
+    if local is None or local.memory_gb or selection.patterns:
+        return plan
+    affordable = []
+    for expansion in selection.requested:
+        expensive = {name for name, cell in expansion.custom_cells.items() if not cell.is_cheapest}
+        if expensive:
+            problem = f"no GPU here, so {len(expensive)} cells that train the whole encoder are left out"
+            say(f"{expansion.name}: {problem}; --cell '*' (CELL='*') includes them")
+        affordable.append(expansion.with_cells(set(expansion.cells) - expensive))
+    if affordable == selection.requested:
+        return plan
+    return plan_runs(affordable, selection.profile, site)
+
+
 def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, debug: bool) -> list[str]:
     """Prepare the datasets and execute the missing runs; return a sentence for each run that has not finished."""
     profile = selection.profile
@@ -71,17 +89,13 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
         problems.append(f"{run_title(run)} has finished, but this host does not see its record; repeat the command")
         print_notice(problems[-1])
     records = _read_records(ready, site)
-    notes = describe_notes(
-        (run, note) for run in ready.missing if run.key in records for note in records[run.key].notes
-    )
     failures = describe_failures(ready, outcome, records, site)
-    for line in (*failures, *notes):
+    for line in (*failures, *describe_run_notes(ready, records)):
         print_notice(line)
     say(f"the runs took {format_duration(time.monotonic() - started)}")
-    return [
-        *problems,
-        *(failures or (f"{run_title(run)} has no readable result" for run in ready.missing if _has_failed(run, site))),
-    ]
+    if not failures:
+        failures = [f"{run_title(run)} has no readable result" for run in ready.missing if _has_failed(run, site)]
+    return problems + failures
 
 
 def _execute_here(plan: Plan, site: Site, say: Say, on_result: Callable[[], None]) -> Outcome:
@@ -140,14 +154,17 @@ def wait_for_records(finished: list[PlannedRun], site: Site) -> list[PlannedRun]
         return record is None or record.state == "running"
 
     deadline = time.monotonic() + CLIENT_CACHE_S
-    while (finished := list(filter(is_hidden, finished))) and time.monotonic() < deadline:
+    while True:
+        finished = [run for run in finished if is_hidden(run)]
+        if not finished or time.monotonic() >= deadline:
+            return finished
         time.sleep(CACHE_POLL_S)
-    return finished
 
 
 def _read_records(plan: Plan, site: Site) -> dict[str, Record]:
     """Return the records of the runs that were just executed, by run key; warn once if some records cannot be read."""
-    records, errors = {}, []
+    records = {}
+    errors = []
     for run in plan.missing:
         try:
             record = site.runs.read(run.key)
@@ -172,7 +189,8 @@ def _has_failed(run: PlannedRun, site: Site) -> bool:
 
 def describe_failures(plan: Plan, outcome: Outcome, records: Mapping[str, Record], site: Site) -> list[str]:
     """Return why each run has failed, with the path of its log, and which runs were skipped for that."""
-    failed, skipped = [], []
+    failed = []
+    skipped = []
     for run in plan.missing:
         status = outcome.statuses.get(run.key)
         if status == "skipped":
@@ -186,17 +204,13 @@ def describe_failures(plan: Plan, outcome: Outcome, records: Mapping[str, Record
     return failed + skipped
 
 
-def plan_execution(selection: Selection, site: Site, say: Say) -> Plan:
-    """Plan the requested runs. Without a GPU, custom rows get only their cheapest cells, unless cells are named."""
-    chosen = list(selection.requested)
-    plan = plan_runs(chosen, selection.profile, site)
-    local = _find_other_machine(plan, site)
-    for number, expansion in enumerate(chosen if local and not local.memory_gb and not selection.patterns else ()):
-        if dear := {name for name, cell in expansion.custom_cells.items() if not cell.is_cheapest}:
-            problem = f"no GPU here, so {len(dear)} cells that train the whole encoder are left out"
-            say(f"{expansion.name}: {problem}; --cell '*' (CELL='*') includes them")
-            chosen[number] = expansion.with_cells(set(expansion.cells) - dear)
-    return plan if chosen == selection.requested else plan_runs(chosen, selection.profile, site)
+def describe_run_notes(plan: Plan, records: Mapping[str, Record]) -> list[str]:
+    """Return what the records of the executed runs have noted, such as a slow loader."""
+    notes = []
+    for run in plan.missing:
+        if run.key in records:
+            notes += [(run, note) for note in records[run.key].notes]
+    return describe_notes(notes)
 
 
 def _find_other_machine(plan: Plan, site: Site) -> Machine | None:
@@ -248,7 +262,8 @@ def _has_packages(sha256: str) -> bool:
 def retire_changed_runs(plan: Plan, site: Site, say: Say, confirm: Callable[[], bool]) -> None:
     """Say what it costs to repeat the runs whose code has changed, and retire them if the user agrees."""
     changed = {run.key for run in plan.runs if run.changed_files}
-    if not (again := [run for run in plan.runs if run.finished and changed & {run.key, *run.spec.needs}]):
+    again = [run for run in plan.runs if run.finished and changed & {run.key, *run.spec.needs}]
+    if not again:
         return
     hours = f"{format_hours(total_device_hours(again))} {plan.speeds.machine.device} hours"
     say(f"to be repeated: {name_runs(again)}, for about {hours}; other tables lose their evaluations of these runs too")

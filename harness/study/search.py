@@ -28,7 +28,8 @@ def declare_best(experiment: Experiment, trials: ExpandedTable, results: Results
     winners = _choose_winners(trials, results)
     combinations = {row: dict(trials.declared[cell].combination) for row, cell in winners.items()}
     # the other labels name columns and rows that only the table of the trials has
-    labelled = {*experiment.varied, *experiment.set, *(cell.row for cell in trials.declared.values())}
+    labelled = {*experiment.varied, *experiment.set}
+    labelled.update(cell.row for cell in trials.declared.values())
     for combination in combinations.values():
         labelled.update(map(short_name, combination.values()))
     baseline = trials.declared.get(experiment.baseline)
@@ -93,7 +94,8 @@ def _describe_ranges(space: Mapping[str, SearchRange | list[Any]], titles: Mappi
 def describe_winners(best: ExpandedTable) -> str:
     """Return the line that announces the test of a search's winners."""
     names = [name for cell, name in best.row_names.items() if best.declared[cell].trial]
-    test = f"{best.name} tests {'them' if names[1:] else 'it'} with {pluralize(len(best.seeds), 'other seed')}"
+    pronoun = "them" if len(names) > 1 else "it"
+    test = f"{best.name} tests {pronoun} with {pluralize(len(best.seeds), 'other seed')}"
     return f"best on the validation split: {'; '.join(names)}; {test}"
 
 

@@ -1,18 +1,10 @@
-"""Find the experiments and figures that targets and modifiers stand for. No name is looked up after this.
-
-A queued job gets a copy of the request, so that it runs the same whenever it starts or is requeued.
-"""
+"""Find the experiments and figures that targets and modifiers stand for. No name is looked up after this."""
 
 from __future__ import annotations
 
 import fnmatch
-import json
 import os
-import shutil
-import time
-import uuid
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass, replace
 from functools import cached_property
 from pathlib import Path
@@ -52,11 +44,9 @@ from harness.config.names import (
     read_experiment_file,
     short_name,
 )
-from harness.config.saving import FileCopies, warn_of_changed_files
+from harness.config.saving import warn_of_changed_files
 from harness.core.errors import ConfigError
-from harness.core.files import read_file, write_json
 from harness.core.from_dict import from_dict, unknown_name_message
-from harness.core.paths import definitions_root, use_definitions
 from harness.core.text import join_words, pluralize, print_notice
 from harness.reporting.baseline import match_baseline_rows
 from harness.reporting.figures.papers import FIGURES, PaperFigure
@@ -72,9 +62,7 @@ from harness.study.sharing import Source
 from harness.tracking.results import Results
 
 Target = Reference | Experiment
-
-JOBS_FOLDER = "jobs"  # in HARNESS_HOME
-JOB_FILE = "job.json"
+Refusals = dict[str, list[str]]  # for each reason, the targets that are left out for it
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -133,16 +121,10 @@ class Selection:
     def requested(self) -> list[ExpandedTable]:
         """Return the experiments with only those cells that are to be executed."""
         expansions = [one.with_cells(list_requested_cells(one)) for one in self.expansions]
-        known, kept = dict.fromkeys(cell for one in expansions for cell in one.cells), set()
-        if self.patterns and not known:
-            raise ConfigError(
-                "--cell: no runs are declared for the requested names, so there are no cells to choose from"
-            )
-        for pattern in self.patterns:
-            if not (matches := fnmatch.filter(known, pattern)):
-                raise ConfigError(f"--cell: {unknown_name_message(pattern, known, 'cell')}")
-            kept.update(matches)
-        return [some for one in expansions if (some := one.with_cells(kept) if self.patterns else one).cells]
+        if self.patterns:
+            matching = _match_cells(self.patterns, expansions)
+            expansions = [one.with_cells(matching) for one in expansions]
+        return [one for one in expansions if one.cells]
 
     def with_definition(self, experiment: Experiment) -> Selection:
         """Return the selection with another definition of an experiment that gives the same runs."""
@@ -158,13 +140,32 @@ class Selection:
         return replace(self, request=request, expansions=tuple(expansions.values()))
 
 
+def _match_cells(patterns: Sequence[str], expansions: Sequence[ExpandedTable]) -> set[str]:
+    """Return the cells that match any pattern; raise ConfigError if a pattern matches none."""
+    known: dict[str, None] = {}
+    for expansion in expansions:
+        known |= dict.fromkeys(expansion.cells)
+    if not known:
+        raise ConfigError("--cell: no runs are declared for the requested names, so there are no cells to choose from")
+    matching = set()
+    for pattern in patterns:
+        matches = fnmatch.filter(known, pattern)
+        if not matches:
+            raise ConfigError(f"--cell: {unknown_name_message(pattern, known, 'cell')}")
+        matching.update(matches)
+    return matching
+
+
 def list_requested_cells(expansion: ExpandedTable) -> list[str]:
     """Return all cells; but of a paper's table with methods or encoders, only those of the rows that the user named."""
-    experiment, cells = expansion.experiment, expansion.declared
+    experiment = expansion.experiment
+    cells = expansion.declared
     if not (experiment.table and (experiment.methods or experiment.encoders)):
         return list(expansion.cells)
     papers = {*declared_cell_ids(experiment.table), UNTRAINED_CELL}
-    named = {name for method in experiment.methods for name in list_cells_of(method, cells.values())}
+    named = set()
+    for method in experiment.methods:
+        named.update(list_cells_of(method, cells.values()))
     return [name for name in expansion.cells if name in named or cells[name].row not in papers]
 
 
@@ -194,20 +195,18 @@ def select_experiments(
     if not targets and changes.keys() & {"methods", "encoders"}:
         targets = [Experiment()]
     named, figure_names, everything = read_targets(targets, importer, source)
-    is_modified, refusals = bool(changes.keys() - {"seeds", *STATISTICS_KEYS}), dict[str, list[str]]()
+    is_modified = _changes_runs(changes)
+    refusals: Refusals = {}
     figures = _read_figures(figure_names, changes, refusals)
-    of_figures = [
-        _read_papers_table(name) for name in dict.fromkeys(name for one in figures for name in one.table_ids())
-    ]
-    bases = [*named, *(base for base in of_figures if base not in named)]
+    bases = named + [base for base in _read_tables_of_figures(figures) if base not in named]
     bases += [base for base in _read_tables_of_findings(targets, is_modified) if base not in bases]
     if "name" in changes and len(bases) > 1:
         raise ConfigError(f"--name: names one experiment, but these targets are {len(bases)}", "leave it out")
 
-    # imports can take minutes, so they wait until it is clear that some target can use them
-    fitting = [(base, keys) for base in bases if (keys := _list_fitting_keys(base, changes, refusals)) is not None]
-    refusals = {} if everything else refusals
-    if fitting:
+    fitting = _list_fitting_targets(bases, changes, refusals)
+    if everything:  # nobody has named the tables that are left out
+        refusals.clear()
+    if fitting:  # imports can take minutes, so they wait until it is clear that some target can use them
         changes = importer.import_inputs(changes)
     made: list[tuple[Experiment, Experiment]] = []  # each target, and what the modifiers have made of it
     expansions = {}
@@ -223,11 +222,10 @@ def select_experiments(
             refusals.setdefault(str(error), []).append(base.name)
     _say_refusals(refusals, is_any_left=bool(made))
     _check_baselines(list(expansions.values()))
-    for _, experiment in made:
-        if experiment.was_saved and not (source and experiment.name in source.unpacked):
-            _warn_of_changed_inputs(experiment)
+    experiments = [experiment for _, experiment in made]
+    _warn_of_changed_inputs(experiments, source)
     request = Request(
-        experiments=_drop_repetitions([experiment for _, experiment in made]),
+        experiments=_drop_repetitions(experiments),
         tables=tuple(dict.fromkeys(experiment.id for base, experiment in made if base in named)),
         figures=tuple(figure.figure for figure in figures),
         drawn=tuple(experiment.id for base, experiment in made if base.is_packaged and experiment.has_runs),
@@ -235,6 +233,18 @@ def select_experiments(
         everything=everything and not is_modified,
     )
     return _add_figures(request, expansions, importer.profile)
+
+
+def _changes_runs(changes: Mapping[str, Any]) -> bool:
+    """Return whether modifiers do more than to choose the number of seeds and the statistics."""
+    return bool(changes.keys() - {"seeds", *STATISTICS_KEYS})
+
+
+def _read_tables_of_figures(figures: Sequence[PaperFigure]) -> list[Experiment]:
+    tables: dict[str, None] = {}
+    for figure in figures:
+        tables |= dict.fromkeys(figure.table_ids())
+    return [_read_papers_table(table) for table in tables]
 
 
 def _read_tables_of_findings(targets: Sequence[Target], is_modified: bool) -> list[Experiment]:
@@ -247,7 +257,7 @@ def _read_tables_of_findings(targets: Sequence[Target], is_modified: bool) -> li
     return [read_table(table) for table in tables]
 
 
-def _say_refusals(refusals: Mapping[str, list[str]], is_any_left: bool) -> None:
+def _say_refusals(refusals: Refusals, is_any_left: bool) -> None:
     """Say which targets are left out for each reason; raise ConfigError if no target is left."""
     sentences = [f"{', '.join(names)}: {reason}" for reason, names in refusals.items()]
     if sentences and not is_any_left:
@@ -296,16 +306,20 @@ def _list_drawn_cells(expansion: ExpandedTable, figures: Sequence[PaperFigure]) 
     return cells | {name for name, custom in expansion.custom_cells.items() if custom.repeats in cells}
 
 
-def _warn_of_changed_inputs(experiment: Experiment) -> None:
-    warn_of_changed_files(experiment)
+def _warn_of_changed_inputs(experiments: Sequence[Experiment], source: Source | None) -> None:
+    """Name the files and encoders that have changed since an experiment was saved here."""
     imports = experiment_file_names("imported")
 
-    def check_import(_key: str, word: str) -> str:
-        if word not in ENCODER_NAMES and (name := word.removeprefix(IMPORT_PREFIX)) in imports:
+    def check_import(_key: str, reference: str) -> str:
+        name = reference.removeprefix(IMPORT_PREFIX)
+        if reference not in ENCODER_NAMES and name in imports:
             warn_if_source_changed(name)
-        return word
+        return reference
 
-    map_values(experiment.to_dict(), ENCODER_KEYS, check_import)
+    for experiment in experiments:
+        if experiment.was_saved and not (source and experiment.name in source.unpacked):
+            warn_of_changed_files(experiment)
+            map_values(experiment.to_dict(), ENCODER_KEYS, check_import)
 
 
 def read_targets(
@@ -318,59 +332,83 @@ def read_targets(
     """
     custom = [*saved_names(), *(source.definitions if source else ())]
     named = [one if isinstance(one, Experiment) else str(to_plain(one, "target")) for one in targets]
-    exclusions = [
-        one
-        for one in named
-        if isinstance(one, str) and one.startswith("no-") and one not in custom and not is_file_name(one)
-    ]
+    exclusions = [str(one) for one in named if _is_exclusion(one, custom)]
     named = [one for one in named if one not in exclusions] or ["tables"]
-    found, figures = list[Experiment](), list[str]()
+    found: list[Experiment] = []
+    figures: list[str] = []
     for target in named:
-        if target == "findings":  # it shows no table of its own
-            continue
         if isinstance(target, Experiment):
             found.append(target)
-        elif target in ("tables", "figures"):
-            found += map(_read_papers_table, table_layout_ids() if target == "tables" else ())
-            figures += FIGURES
-        elif name := next((name for name in (target, f"table{target}") if name in custom), None):
-            found.append(source.unpack(name) if source and name in source.definitions else find_experiment(name))
-        elif is_file_name(target):
-            found.append(_read_target_file(target, importer))
-        elif target in experiment_file_names("recipes"):
-            found.append(Experiment(recipe=target))
-        elif target.startswith("figure"):
-            figures += _match_ids(target.removeprefix("figure"), list(FIGURES), "figure", custom)
         else:
-            found += map(
-                _read_papers_table, _match_ids(target.removeprefix("table"), table_layout_ids(), "table", custom)
-            )
-    for target in exclusions:
-        left_out = _match_ids(target.removeprefix("no-").removeprefix("table"), table_layout_ids(), "table", ())
+            its_experiments, its_figures = _read_target(target, custom, importer, source)
+            found += its_experiments
+            figures += its_figures
+    for exclusion in exclusions:
+        left_out = _match_ids(exclusion.removeprefix("no-").removeprefix("table"), table_layout_ids(), "table", ())
         found = [one for one in found if one.id not in left_out]
         figures = [one for one in figures if FIGURES[one].cells.keys().isdisjoint(left_out)]
     distinct = [one for number, one in enumerate(found) if one not in found[:number]]
     return distinct, list(dict.fromkeys(figures)), "tables" in named and not exclusions
 
 
+def _read_target(
+    target: str, custom: Sequence[str], importer: Importer, source: Source | None
+) -> tuple[list[Experiment], list[str]]:
+    """Return the experiments and the ids of the figures that one target names."""
+    experiments = []
+    figures = []
+    if target == "tables":
+        experiments = [_read_papers_table(table) for table in table_layout_ids()]
+        figures = list(FIGURES)
+    elif target == "figures":
+        figures = list(FIGURES)
+    elif target == "findings":
+        pass  # it shows no table of its own
+    elif target in custom or f"table{target}" in custom:
+        experiments = [_read_custom(target if target in custom else f"table{target}", source)]
+    elif is_file_name(target):
+        experiments = [_read_target_file(target, importer)]
+    elif target in experiment_file_names("recipes"):
+        experiments = [Experiment(recipe=target)]
+    elif target.startswith("figure"):
+        figures = _match_ids(target.removeprefix("figure"), list(FIGURES), "figure", custom)
+    else:
+        tables = _match_ids(target.removeprefix("table"), table_layout_ids(), "table", custom)
+        experiments = [_read_papers_table(table) for table in tables]
+    return experiments, figures
+
+
 def _read_target_file(path: str, importer: Importer) -> Experiment:
     """Return the experiment in a YAML file, or one that trains the recipe in this file."""
     if is_method_file(path):
         raise ConfigError(f"{path} is no target", "name it with --method or --encoder")
-    *_, root = documents = [read_experiment_file("recipes", path)]
-    while is_file_name(base := root.data.get("extends")) and all(str(one.path) != base for one in documents):
-        documents.append(root := read_experiment_file("recipes", str(base), root.where("extends")))
+    root = read_experiment_file("recipes", path)  # in the end, the last of the user's files that it extends
+    seen = {str(root.path)}
+    base = root.data.get("extends")
+    while is_file_name(base) and base not in seen:
+        root = read_experiment_file("recipes", str(base), root.where("extends"))
+        seen.add(str(root.path))
+        base = root.data.get("extends")
     if root.data.keys() & {"recipe_version", "objective"} or base in experiment_file_names("recipes"):
         return Experiment(recipe=os.path.abspath(path))
     if not root.data.keys() & {"extends", "recipe", "methods", "encoders", "cells"}:
-        raise root.error(
-            "", "is no experiment and no recipe; it needs `recipe`, `methods`, `encoders`, `cells` or `extends`"
-        )
+        problem = "is no experiment and no recipe; it needs `recipe`, `methods`, `encoders`, `cells` or `extends`"
+        raise root.error("", problem)
     experiment = read_experiment(Path(path))
     if not experiment.files:  # an earlier definition of a saved experiment, whose inputs were imported then
         return experiment
     imported = importer.import_inputs(asdict(replace(experiment, origins={})))
     return choose_probe(replace(from_dict(Experiment, imported), origins=experiment.origins))
+
+
+def _is_exclusion(target: Target, custom: Sequence[str]) -> bool:
+    return isinstance(target, str) and target.startswith("no-") and target not in custom and not is_file_name(target)
+
+
+def _read_custom(name: str, source: Source | None) -> Experiment:
+    if source and name in source.definitions:
+        return source.unpack(name)
+    return find_experiment(name)
 
 
 def _read_papers_table(table: str) -> Experiment:
@@ -381,20 +419,20 @@ def _read_papers_table(table: str) -> Experiment:
 def _match_ids(name: str, known: Sequence[str], noun: str, custom: Sequence[str]) -> list[str]:
     if parts := [one for one in known if one == name or (one[:-1] == name and one[-1].isalpha())]:
         return parts
-    papers = [*(f"table{one}" for one in table_layout_ids()), *(f"figure{one}" for one in FIGURES)]
+    papers = [f"table{one}" for one in table_layout_ids()] + [f"figure{one}" for one in FIGURES]
     others = ["tables", "figures", "findings", *papers, *experiment_file_names("recipes"), *custom]
     what = noun if noun == "figure" or name[:1].isdigit() else "target"
     raise ConfigError(f"{unknown_name_message(name, known, what, also=others)} (`harness list` says what each is)")
 
 
-def _read_figures(
-    names: Sequence[str], changes: Mapping[str, Any], refusals: dict[str, list[str]]
-) -> list[PaperFigure]:
+def _read_figures(names: Sequence[str], changes: Mapping[str, Any], refusals: Refusals) -> list[PaperFigure]:
     """Return the figures that can be drawn with these modifiers, and note why the others cannot."""
     figures = []
     for name in names:
         figure = FIGURES[name]
-        unfit = {"grid", "paired", "search", "evaluate", *(() if figure.takes_rows else ("methods", "encoders"))}
+        unfit = {"grid", "paired", "search", "evaluate"}
+        if not figure.takes_rows:
+            unfit |= {"methods", "encoders"}
         if keys := sorted(unfit & changes.keys()):
             reason = f"the paper's figure has no place for {join_words(keys)}; name a table instead"
             refusals.setdefault(reason, []).append(f"figure{name}")
@@ -409,44 +447,51 @@ def _adapt_figures(
     """Return the figures that draw what modifiers have made of their tables; custom rows bring their table's figure."""
     pairs = [(figure, by_table) for figure in figures]
     for expansion in shown:
-        if not (expansion.custom_cells and find_base(expansion.experiment)) or expansion.experiment.varied:
-            continue
-        pairs += [(one, {expansion.experiment.table: expansion}) for one in FIGURES.values() if one.takes_rows]
-    adapted = {}
-    for papers, tables in pairs:
-        if not tables.keys() >= set(papers.table_ids()):
-            continue
-        figure, first = papers, tables[papers.table_ids()[0]]
-        if not first.experiment.is_packaged:
-            changes, ending = describe_changes(first.experiment), first.table.removeprefix(f"{first.experiment.table}-")
-            figure = replace(
-                papers,
-                experiments={name: expansion.table for name, expansion in tables.items()},
-                figure=f"{figure.figure}-{ending}",
-                caption=figure.caption + (changes and f", changed to {changes}"),
-            )
-        adapted[figure.figure] = figure
-    return tuple(adapted.values())
+        if expansion.custom_cells and find_base(expansion.experiment) and not expansion.experiment.varied:
+            own_table = {expansion.experiment.table: expansion}
+            pairs += [(figure, own_table) for figure in FIGURES.values() if figure.takes_rows]
+    adapted = [_adapt_figure(figure, tables) for figure, tables in pairs if tables.keys() >= set(figure.table_ids())]
+    by_id = {figure.figure: figure for figure in adapted}
+    return tuple(by_id.values())
 
 
-def _list_fitting_keys(
-    base: Experiment, changes: Mapping[str, Any], refusals: dict[str, list[str]]
-) -> list[str] | None:
-    """Return the modifiers that apply to a target, and note why others do not; None if the target is left out."""
-    if base.table and not base.has_runs and changes.keys() - {"seeds", *STATISTICS_KEYS}:
-        refusals.setdefault("no runs are declared that could be changed", []).append(base.name)
-        return None
+def _adapt_figure(figure: PaperFigure, tables: Mapping[str, ExpandedTable]) -> PaperFigure:
+    """Return a figure that draws these experiments in place of the papers' tables, and says so in id and caption."""
+    experiment = tables[figure.table_ids()[0]].experiment
+    if experiment.is_packaged:
+        return figure
+    caption = figure.caption
+    if changes := describe_changes(experiment):
+        caption += f", changed to {changes}"
+    ending = experiment.id.removeprefix(f"{experiment.table}-")
+    experiments = {name: expansion.table for name, expansion in tables.items()}
+    return replace(figure, experiments=experiments, figure=f"{figure.figure}-{ending}", caption=caption)
 
-    def takes(table: Experiment, key: str) -> bool:
-        return bool(table.custom_cells) and (key == "methods" or not table.custom_needs_method)
 
+def _list_fitting_targets(
+    bases: Sequence[Experiment], changes: Mapping[str, Any], refusals: Refusals
+) -> list[tuple[Experiment, list[str]]]:
+    """Return the targets that are kept, each with the modifiers that apply to it, and note why others do not."""
     rows = [key for key in ("methods", "encoders") if key in changes]
-    unfit = [key for key in rows if base.table and not takes(base, key)]
-    for key in unfit:
-        suited = ", ".join(table for table in table_ids() if takes(read_table(table), key))
-        reason = f"--{key[:-1]} adds no row where the papers study parts and settings of their own trainings"
-        refusals.setdefault(f"{reason}; choose among the tables {suited}", []).append(base.name)
-    return None if unfit and unfit == rows else [key for key in changes if key not in unfit]
+    fitting = []
+    for base in bases:
+        if base.table and not base.has_runs and _changes_runs(changes):
+            refusals.setdefault("no runs are declared that could be changed", []).append(base.name)
+            continue
+        unfit = [key for key in rows if base.table and not _takes_rows(base, key)]
+        for key in unfit:
+            suited = ", ".join(table for table in table_ids() if _takes_rows(read_table(table), key))
+            option = f"--{key.removesuffix('s')}"
+            reason = f"{option} adds no row where the papers study parts and settings of their own trainings"
+            refusals.setdefault(f"{reason}; choose among the tables {suited}", []).append(base.name)
+        if not unfit or unfit != rows:
+            fitting.append((base, [key for key in changes if key not in unfit]))
+    return fitting
+
+
+def _takes_rows(table: Experiment, key: str) -> bool:
+    """Return whether a table of the papers can get rows for `methods`, or for `encoders`."""
+    return bool(table.custom_cells) and (key == "methods" or not table.custom_needs_method)
 
 
 def _fit_encoders(base: Experiment, changes: dict[str, Any]) -> dict[str, Any]:
@@ -456,10 +501,8 @@ def _fit_encoders(base: Experiment, changes: dict[str, Any]) -> dict[str, Any]:
     kept = [name for name in encoders if name not in lacking]
     if not lacking or not (kept or "methods" in changes):
         return changes
-    if not any(
-        one.evaluation_config and one.evaluation_config.needs_feature_maps
-        for one in expand_experiment(base, PAPER_PROFILE).replicates
-    ):
+    evaluations = [one.evaluation_config for one in expand_experiment(base, PAPER_PROFILE).replicates]
+    if not any(evaluation and evaluation.needs_feature_maps for evaluation in evaluations):
         return changes
     print_notice(f"no row for {join_words(lacking)} in {base.name}: the dense tasks need the feature maps of a ResNet")
     labels = {name: text for name, text in changes.get("labels", {}).items() if name not in map(short_name, lacking)}
@@ -494,13 +537,14 @@ def _check_baselines(expansions: Sequence[ExpandedTable]) -> None:
 
 def _check_batches(expansion: ExpandedTable) -> None:
     """Raise ConfigError if a batch would hold images twice."""
-    for spec in (replicate.pretraining for replicate in expansion.replicates):
+    for replicate in expansion.replicates:
+        spec = replicate.pretraining
         if spec is not None and DATASETS[spec.data.dataset].is_custom and spec.images < spec.update_batch:
             problem = f"{spec.data.dataset} has {pluralize(spec.images, 'image')} to train on"
-            smaller = f", or use a batch of at most {spec.images} (--set schedule.update_batch)"
-            raise ConfigError(
-                f"{problem}, fewer than a batch of {spec.update_batch}", f"add images{smaller * (spec.images > 1)}"
-            )
+            remedy = "add images"
+            if spec.images > 1:
+                remedy += f", or use a batch of at most {spec.images} (--set schedule.update_batch)"
+            raise ConfigError(f"{problem}, fewer than a batch of {spec.update_batch}", remedy)
 
 
 def _refuse_equal_cells(expansion: ExpandedTable) -> None:
@@ -517,41 +561,3 @@ def _refuse_equal_cells(expansion: ExpandedTable) -> None:
                 place = "grid" if experiment.grid else "paired"
             problem = f"{first} and {cell.name} are the same run at the profile {expansion.profile}"
             raise experiment.error(place, f"{problem}; leave one out, or list the combinations with --paired")
-
-
-@dataclass(frozen=True)
-class Job:
-    """The arguments of the `Study` that a job runs."""
-
-    request: Request
-    profile: str
-    cells: tuple[str, ...]
-
-
-def write_job(selection: Selection, home: Path) -> Path:
-    """Write the folder of a new job, and return it."""
-    folder = home / JOBS_FOLDER / f"{time.strftime('%Y%m%d-%H%M%S')}-{uuid.uuid4().hex[:4]}"
-    copies = FileCopies()
-    experiments = tuple(copies.refer_to_copies(one, folder) for one in selection.request.experiments)
-    job = Job(replace(selection.request, experiments=experiments), selection.profile, selection.patterns)
-    copies.write(folder)
-    for name in ("experiments", "tables"):
-        shutil.copytree(
-            definitions_root() / name,
-            folder / name,
-            ignore=shutil.ignore_patterns("built"),
-            copy_function=shutil.copyfile,
-        )
-    write_json(folder / JOB_FILE, asdict(job))
-    return folder
-
-
-@contextmanager
-def open_job(folder: Path) -> Iterator[Job]:
-    """Yield the job in a folder; until the `with` block ends, its recipes, profiles and tables are used."""
-    try:
-        job = from_dict(Job, json.loads(read_file(folder / JOB_FILE)))
-    except (FileNotFoundError, NotADirectoryError, ValueError) as error:
-        raise ConfigError(f"--job: {folder} holds no job ({error})", "submit the command again") from None
-    with use_definitions(folder):
-        yield job

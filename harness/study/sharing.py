@@ -61,11 +61,14 @@ _NAMED_FILE = re.compile(r"(.+\.(?:ya?ml|py))(\.[^.]*)?")  # the name of any par
 def export_results(file: Path) -> int:
     """Write all runs of the home to one file, with the definitions of custom experiments; return their number."""
     site = read_site()
-    if not (keys := site.runs.keys()):
+    keys = site.runs.keys()
+    if not keys:
         raise ConfigError(f"{site.home} has no runs to export", "set HARNESS_HOME to the home that has them")
     definitions = pack_definitions(saved_names())
     results = read_results(site.runs, keys, warn=print_notice)
-    for key in (key for key in keys if results.record(key) is None):
+    for key in keys:
+        if results.record(key) is not None:
+            continue
         with suppress(RecordError):  # damage has been warned of, and would never pass
             if site.runs.read(key):
                 raise ConfigError(f"the record of {key} could not be read, so nothing was exported", "try again")
@@ -189,7 +192,8 @@ class Source:
         if "://" in address:
             from harness.tracking.mlflow import Mlflow  # noqa: PLC0415  # MLflow takes seconds to import
 
-            owner = "" if address.startswith(SQLITE_PREFIX) else "".join(_OWNER.findall(address))
+            match = _OWNER.search(address)
+            owner = match[1] if match and not address.startswith(SQLITE_PREFIX) else ""
             mlflow = Mlflow(address.removesuffix(f"#{owner}"), home_folder(), owner)
             self.results = Results(None, mlflow.read_copies(print_notice), mlflow.uri)
             self.definitions = mlflow.read_definitions(profile, print_notice)
@@ -197,7 +201,8 @@ class Source:
             self.origin = f"Our numbers come from MLflow at {mask_secrets(address)}."
         else:
             file = Path(address)
-            self.results = results = ResultsFile(file)
+            results = ResultsFile(file)
+            self.results = results
             self.splits = find_usual_splits(results.list_inputs())
             self.name = file.name.removesuffix(".gz").removesuffix(".json")
             self.origin = escape_controls(f"Our numbers come from {file.name}, written at commit {results.commit[:7]}.")

@@ -79,8 +79,12 @@ class RunsFailedError(RuntimeError):
     """Raised if some runs have failed or lack their data; `report` has been written from all others."""
 
     def __init__(self, problems: Sequence[str], report: Report) -> None:
-        super().__init__(problems[0] + (f"; and {len(problems) - 1} more" if problems[1:] else ""))
-        self.problems, self.report = list(problems), report
+        message = problems[0]
+        if len(problems) > 1:
+            message += f"; and {len(problems) - 1} more"
+        super().__init__(message)
+        self.problems = list(problems)
+        self.report = report
 
 
 class Study:
@@ -111,12 +115,16 @@ class Study:
         say: Say = print_line,
         **modifiers: Unpack[Modifiers],
     ) -> None:
-        self.profile, self._say, self._modifiers = profile, say, modifiers
-        self._request = targets if isinstance(targets, Request) else None
+        self.profile = profile
+        self._say = say
+        self._modifiers = modifiers
+        self._request: Request | None = None
         self._targets: list[Target] = []
-        if isinstance(targets, Sequence) and not isinstance(targets, str):
+        if isinstance(targets, Request):
+            self._request = targets
+        elif isinstance(targets, Sequence) and not isinstance(targets, str):
             self._targets = list(targets)
-        elif not isinstance(targets, Request):
+        else:
             self._targets = [targets]
         self._patterns = (cell,) if isinstance(cell, str) else tuple(cell)
         self._source = None if source is None else Source(os.fspath(source), profile)
@@ -237,8 +245,8 @@ class Study:
         unchanged = [one for one in plan.expansions if not list_changes(self.selection.experiments[one.table])]
         warn_of_other_results(replace(plan, expansions=unchanged), self.site)  # `save` tells of the others
         folders = find_folders(self.selection, self.profile)
-        for folder in {folders[name] for name in self.selection.layouts} & {report_folder(self.profile)}:
-            check_tables_writable(folder)  # that of a custom experiment is checked when it is saved
+        if report_folder(self.profile) in folders.values():  # that of a custom experiment is checked when it is saved
+            check_tables_writable(report_folder(self.profile))
         return plan
 
     @hide_working_folder()
@@ -277,8 +285,11 @@ class Study:
                 problems = self._execute(plan_execution(self.selection, self.site, self._say), debug)
             report = self.report()
         advise_on_stand_ins(plan.expansions, report.lines.append)
-        counted = report.tables[IMAGE_COUNT_TABLE].numbers.values() if IMAGE_COUNT_TABLE in report.tables else ()
-        if problems := [*problems, *dict.fromkeys(f"{one.cell} is not prepared" for one in counted if one.commands)]:
+        if IMAGE_COUNT_TABLE in report.tables:
+            counts = report.tables[IMAGE_COUNT_TABLE].numbers.values()
+            unprepared = dict.fromkeys(count.cell for count in counts if count.commands)
+            problems = problems + [f"{cell} is not prepared" for cell in unprepared]
+        if problems:
             raise RunsFailedError(problems, report)
         return report
 
@@ -320,11 +331,15 @@ class Study:
             columns: its columns of text, 1 or 2.
 
         """
-        selection, source, plan = self.selection, self._source, None
-        if source:  # a folder of its own spares the tables of the user's runs
-            results, variant = source.results, f"{self.profile}-from-{source.name}"
+        selection = self.selection
+        source = self._source
+        if source:
+            plan = None
+            results = source.results
+            variant = f"{self.profile}-from-{source.name}"  # a folder of its own spares the tables of the user's runs
         else:
-            (plan, results), variant = self._read_home(), self.profile
+            plan, results = self._read_home()
+            variant = self.profile
         prepared = inspect_datasets(selection.tables, self.profile, self.site, plan)
         tables = build_tables(selection, results, prepared, source.origin if source else "")
         others = warn_of_other_results(plan, self.site) if plan else set()
@@ -335,7 +350,8 @@ class Study:
         if pdf:
             return write_paper(selection, tables, results, report_folder(variant), two_columns=columns == 2)
         progress = _running_progress(plan, self.site) if plan else {}
-        report = write_report(selection, tables, results, find_folders(selection, variant), progress, empty & others)
+        folders = find_folders(selection, variant)
+        report = write_report(selection, tables, results, folders, progress, kept=empty & others)
         if not source and results.uri:
             send_files(selection.expansions, report.files, self.site)
         return report

@@ -45,7 +45,7 @@ def sync_results(plan: Plan, site: Site) -> Results:
     """Send MLflow what is new, and return its results; if it does not answer, those of the records, with a notice."""
     results = _read_planned(plan, site)
     expansions = _list_named(plan.expansions)
-    has_begun = any(any(map(results.has_begun, expansion.replicates)) for expansion in expansions)
+    has_begun = any(_has_begun(expansion, results) for expansion in expansions)
     if not expansions or (_is_empty(site) and not has_begun):
         return results
     mlflow = open_mlflow(site)
@@ -115,10 +115,14 @@ def sync_home(site: Site) -> int:
     mlflow = open_mlflow(site)
     keys = site.runs.keys()
     results = read_results(site.runs, keys, warn=print_notice)
-    records = list(filter(None, map(results.record, keys)))
+    unknown = set()  # the runs that belong to no experiment
+    for key in keys:
+        record = results.record(key)
+        if record and record.kind != "imported":
+            unknown.add(record.key)
     indexes = read_all_indexes(site.home)
-    unknown = {record.key for record in records if record.kind != "imported"}
-    unknown = unknown.difference(*map(list_keys, indexes.values()))
+    for index in indexes.values():
+        unknown -= list_keys(index)
 
     total = 0
     for profile, name in sorted({*indexes, *mlflow.list_experiments()}):
@@ -126,12 +130,11 @@ def sync_home(site: Site) -> int:
             experiment = find_experiment(name)
             # a command may have asked for more seeds; lower ones may be those with which a search has chosen
             seeds = list_seeds(indexes.get((profile, name), {}))
-            expansion = expand_experiment(
-                experiment, profile, also=[one for one in seeds if one > max(experiment.seeds)]
-            )
+            later_seeds = [seed for seed in seeds if seed > max(experiment.seeds)]
+            expansion = expand_experiment(experiment, profile, also=later_seeds)
         except ConfigError:  # it was never saved here, has been deleted, or no longer fits this profile
             continue
-        if any(map(results.has_begun, expansion.replicates)):
+        if _has_begun(expansion, results):
             synced = mlflow.sync_experiment(expansion, results, print_notice)
             send_files([expansion], list(list_folder(experiment_folder(experiment, profile))), site)
             total += synced.sent
@@ -149,6 +152,10 @@ def delete_rows(keys: Collection[str], site: Site) -> None:
             open_mlflow(site).delete_rows(keys)
     except TrackingError as error:
         print_notice(f"{error}; delete the rows of these runs there, or tables will go on showing them")
+
+
+def _has_begun(expansion: ExpandedTable, results: Results) -> bool:
+    return any(results.has_begun(replicate) for replicate in expansion.replicates)
 
 
 def _is_empty(site: Site) -> bool:

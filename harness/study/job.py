@@ -1,0 +1,63 @@
+"""Give a queued job a copy of what was submitted, so that it runs the same whenever it starts or is requeued.
+
+The folder of a job has its request, copies of the files that this names, and copies of experiments/ and tables/.
+"""
+
+from __future__ import annotations
+
+import json
+import shutil
+import time
+import uuid
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import asdict, dataclass, replace
+from pathlib import Path
+
+from harness.config.saving import FileCopies
+from harness.core.errors import ConfigError
+from harness.core.files import read_file, write_json
+from harness.core.from_dict import from_dict
+from harness.core.paths import definitions_root, use_definitions
+from harness.study.selection import Request, Selection
+
+JOBS_FOLDER = "jobs"  # in HARNESS_HOME
+JOB_FILE = "job.json"
+
+
+@dataclass(frozen=True)
+class Job:
+    """The arguments of the `Study` that a job runs."""
+
+    request: Request
+    profile: str
+    cells: tuple[str, ...]
+
+
+def write_job(selection: Selection, home: Path) -> Path:
+    """Write the folder of a new job, and return it."""
+    folder = home / JOBS_FOLDER / f"{time.strftime('%Y%m%d-%H%M%S')}-{uuid.uuid4().hex[:4]}"
+    copies = FileCopies()
+    experiments = tuple(copies.refer_to_copies(one, folder) for one in selection.request.experiments)
+    job = Job(replace(selection.request, experiments=experiments), selection.profile, selection.patterns)
+    copies.write(folder)
+    for name in ("experiments", "tables"):
+        shutil.copytree(
+            definitions_root() / name,
+            folder / name,
+            ignore=shutil.ignore_patterns("built"),
+            copy_function=shutil.copyfile,
+        )
+    write_json(folder / JOB_FILE, asdict(job))
+    return folder
+
+
+@contextmanager
+def open_job(folder: Path) -> Iterator[Job]:
+    """Yield the job in a folder; until the `with` block ends, its recipes, profiles and tables are used."""
+    try:
+        job = from_dict(Job, json.loads(read_file(folder / JOB_FILE)))
+    except (FileNotFoundError, NotADirectoryError, ValueError) as error:
+        raise ConfigError(f"--job: {folder} holds no job ({error})", "submit the command again") from None
+    with use_definitions(folder):
+        yield job
