@@ -37,11 +37,12 @@ def match_baseline_rows(expansion: ExpandedTable) -> dict[str, str]:
             return {row: whole for row in rows if row != whole}
 
     word = re.compile(rf"(.*_|)(?:custom\.)?{re.escape(name)}(?:_repro)?(_.*|)")
-    matches = list(filter(None, map(word.fullmatch, rows)))
+    matches = filter(None, map(word.fullmatch, rows))
     partners = {}
     for match in sorted(matches, key=lambda match: len(match[2])):  # the longest rest wins
+        before, after = match.groups()
         for row in rows:
-            if row.startswith(match[1]) and row.endswith(match[2]) and not word.fullmatch(row):
+            if row.startswith(before) and row.endswith(after) and not word.fullmatch(row):
                 partners[row] = match[0]
     return partners
 
@@ -73,7 +74,8 @@ def compare_with_baseline(expansion: ExpandedTable, numbers: Mapping[Place, Cell
                 is_trained = not (cell.imported and cells[other.cell].imported)
                 repeats_training = is_trained and experiment.seeds_of == "encoder"
                 differences.append(Difference(number, other, repeats_training=repeats_training))
-    return [one for one in differences if is_test_metric(one.number.metric)] or differences
+    on_test_split = [one for one in differences if is_test_metric(one.number.metric)]
+    return on_test_split or differences
 
 
 def _shares_values(cell: DeclaredCell, baseline: DeclaredCell) -> bool:
@@ -95,7 +97,8 @@ def tabulate_differences(expansions: Iterable[ExpandedTable], frame: pd.DataFram
     for experiment, cell, metric, seed in frame[["experiment", "cell", "metric", "seed"]].itertuples(index=False):
         values: list[object] = [None] * len(FRAME_COLUMNS)
         if found := differences.get((experiment, cell, metric)):
-            values = [found.baseline.cell, found.by_seed.get(seed), found.ours, *(found.interval or (None, None))]
+            low, high = found.interval or (None, None)
+            values = [found.baseline.cell, found.by_seed.get(seed), found.ours, low, high]
         for name, value in zip(FRAME_COLUMNS, values, strict=True):
             columns[name].append(value)
     return frame.assign(**columns).astype(dict.fromkeys(FRAME_COLUMNS[1:], float))

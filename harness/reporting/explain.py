@@ -16,7 +16,6 @@ from harness.reporting.frame import (
     tabulate_results,
     tabulate_seed,
 )
-from harness.specs.base import Spec
 from harness.specs.datasets import DATASETS
 from harness.specs.metrics import find_metric, is_test_metric
 from harness.tracking.inputs import OUTDATED
@@ -27,25 +26,24 @@ RECORD_FACTS = ("caveats", "selection", "commit", "code", "inputs", "output", "e
 
 def explain_cell(expansion: ExpandedTable, cell: str, results: Results) -> dict[str, Any]:
     """Return the specs and runs that produced the numbers of a cell, without test results that its table hides."""
-    whole = expand_experiment(expansion.experiment, expansion.profile) if expansion.experiment.varied else expansion
+    whole = expansion
+    if expansion.experiment.varied:  # only all its rivals tell whether the cell has won
+        whole = expand_experiment(expansion.experiment, expansion.profile)
     is_hidden = cell in list_hidden_cells(whole, tabulate_results(whole, results))
+    replicates = expansion.with_cells([cell]).replicates
     seeds = []
-    for replicate in expansion.with_cells([cell]).replicates:
+    for replicate in replicates:
         runs = {"encoder": _describe_run(replicate.encoder_key, results, is_hidden)}
         if replicate.evaluation_key != replicate.encoder_key:  # or the cell shows metrics of its pretraining
             runs["evaluation"] = _describe_run(replicate.evaluation_key, results, is_hidden)
         marks = _list_marks(replicate, results)
         seeds.append({"seed": replicate.seed, "state": results.seed_state(replicate), "marks": marks, "runs": runs})
-    replicate = next(candidate for candidate in expansion.replicates if candidate.cell == cell)
-    specs: dict[str, Spec] = {"encoder": replicate.encoder}
-    if replicate.evaluation_key != replicate.encoder_key:
-        specs["evaluation"] = replicate.evaluation
-    return {
-        "cell": f"{expansion.name}:{cell}",
-        "profile": expansion.profile,
-        **{role: asdict(spec) for role, spec in specs.items()},
-        "seeds": seeds,
-    }
+
+    first = replicates[0]
+    specs = {"encoder": asdict(first.encoder)}
+    if first.evaluation_key != first.encoder_key:
+        specs["evaluation"] = asdict(first.evaluation)
+    return {"cell": f"{expansion.name}:{cell}", "profile": expansion.profile, **specs, "seeds": seeds}
 
 
 def _list_marks(replicate: CellReplicate, results: Results) -> list[str]:
@@ -89,7 +87,8 @@ def format_explanation(explained: dict[str, Any]) -> Iterator[str]:
             yield from format_tree(explained[part], 1)
     for seed in explained["seeds"]:
         yield ""
-        yield f"seed {seed['seed']}: {', '.join(dict.fromkeys([seed['state'], *seed['marks']]))}"
+        state_and_marks = dict.fromkeys([seed["state"], *seed["marks"]])
+        yield f"seed {seed['seed']}: {', '.join(state_and_marks)}"
         for role, run in seed["runs"].items():
             yield f"  {role}"
             yield from format_tree(run, 2)
@@ -97,10 +96,14 @@ def format_explanation(explained: dict[str, Any]) -> Iterator[str]:
 
 def format_tree(value: dict[str, Any], depth: int) -> Iterator[str]:
     """Yield a line for each value of nested data; lines are indented below the name to which they belong."""
+    indent = "  " * depth
     for name, item in value.items():
         if isinstance(item, dict):
-            yield f"{'  ' * depth}{name}"
+            yield f"{indent}{name}"
             yield from format_tree(item, depth + 1)
+        elif isinstance(item, float):
+            yield f"{indent}{name}: {item:g}"
+        elif item is None:
+            yield f"{indent}{name}: -"
         else:
-            shown = "-" if item is None else f"{item:g}" if isinstance(item, float) else item
-            yield f"{'  ' * depth}{name}: {shown}"
+            yield f"{indent}{name}: {item}"

@@ -31,7 +31,7 @@ LEGEND = (
 
 @dataclass(frozen=True, kw_only=True)
 class Finding:
-    """A statement of a paper about cells of one table; tables/findings.yaml explains its forms."""
+    """A statement of a paper about cells of one table; tables/findings.yaml explains its kinds."""
 
     text: str
     table: str
@@ -46,6 +46,15 @@ class Finding:
         if self.above:
             return (*self.above, *self.by_more_than)
         return (self.collapses or self.learns,)
+
+    @property
+    def is_valid(self) -> bool:
+        """Return whether it states exactly one thing: a difference, a difference of differences, or a diagnosis."""
+        if self.collapses and self.learns:
+            return False
+        if self.collapses or self.learns:
+            return not (self.above or self.by_more_than)
+        return len(self.above) == 2 and len(self.by_more_than) in (0, 2)
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -82,8 +91,7 @@ def read_findings() -> tuple[Finding, ...]:
     document = read_yaml(definitions_root() / "tables" / "findings.yaml")
     findings = document_to_dataclass(FindingsFile, document).findings
     for place, finding in enumerate(findings):
-        form = (len(finding.above), len(finding.by_more_than), bool(finding.collapses) + bool(finding.learns))
-        if form not in ((2, 0, 0), (2, 2, 0), (0, 0, 1)):
+        if not finding.is_valid:
             problem = "give two cells as `above` (and two as `by_more_than`), or one as `collapses` or `learns`"
             raise document.error(f"findings[{place}]", problem)
     return findings
@@ -171,7 +179,8 @@ def write_findings(judgements: Sequence[Judgement], profile: str, folder: Path) 
 
 
 def caption_findings(profile: str) -> str:
-    return f"Ours at the profile {profile} ({read_profile(profile)[0].description}), beside the published findings."
+    description = read_profile(profile)[0].description
+    return f"Ours at the profile {profile} ({description}), beside the published findings."
 
 
 def number_in_paper(name: str) -> str:

@@ -44,13 +44,17 @@ def tabulate_results(
     rows = []
     for cell, seeds in seeds_by_cell.items():
         names = [seeds[0].validation_metric, seeds[0].test_metric or "pretrain.loss"]
-        names += metrics.get(cell, ()) if metrics else list_reported_metrics(seeds, results)
+        if metrics:
+            names += metrics.get(cell, ())
+        else:
+            names += list_reported_metrics(seeds, results)
         names = [name for name in dict.fromkeys(names) if name]
         for replicate in seeds:
             rows += [{"experiment": expansion.name, **row} for row in tabulate_seed(replicate, results, names)]
     frame = pd.DataFrame(rows, columns=COLUMNS).astype({"value": float})
     if hidden := list_hidden_cells(expansion, frame):
-        frame = frame[~(frame["cell"].isin(hidden) & frame["metric"].map(is_test_metric))].reset_index(drop=True)
+        is_hidden = frame["cell"].isin(hidden) & frame["metric"].map(is_test_metric)
+        frame = frame[~is_hidden].reset_index(drop=True)
     return frame
 
 
@@ -148,8 +152,11 @@ def score_cells(expansion: ExpandedTable, frame: pd.DataFrame) -> dict[str, floa
     A trial that was stopped early has lost, and scores minus infinity.
     """
     metrics = {replicate.cell: replicate.validation_metric for replicate in expansion.replicates}
-    scores = frame[frame["metric"] == frame["cell"].map(metrics)].groupby("cell")["value"]
-    means = {str(cell): mean(values) for cell, values in scores if all(map(math.isfinite, values))}
+    is_score = frame["metric"] == frame["cell"].map(metrics)
+    means = {}
+    for cell, values in frame[is_score].groupby("cell")["value"]:
+        if all(map(math.isfinite, values)):
+            means[str(cell)] = mean(values)
     if expansion.stops_early:
         means |= dict.fromkeys(frame["cell"][frame["state"] == "stopped"], -math.inf)
     return means

@@ -150,7 +150,8 @@ def _render_cells(column: Column, alignment: str) -> list[str]:
     digits = [len(split_at_point(entry.text)[0]) for entry in column.entries]
     cells = []
     for entry, own_digits in zip(column.entries, digits, strict=True):
-        cell = "" if entry.repeated else escape_latex(entry.text).replace(" $\\pm$ ", "\\,$\\pm$\\,")
+        text = "" if entry.repeated else entry.text
+        cell = escape_latex(text).replace(" $\\pm$ ", "\\,$\\pm$\\,")
         if entry.bold:
             cell = f"\\textbf{{{cell}}}"
         if column.metric and alignment == "l" and 0 < own_digits < max(digits):

@@ -18,6 +18,7 @@ from harness.reporting.frame import NO_METRIC, count_marks, tabulate_seed
 from harness.reporting.layouts.table_layout import cells_by_group
 from harness.reporting.table import Table
 from harness.reporting.text_table import format_signs
+from harness.specs.base import Spec
 from harness.specs.custom_method import TERM_PREFIX
 from harness.specs.datasets import DATASETS
 from harness.specs.diagnosis import Diagnosis, diagnose_pretraining, list_values
@@ -30,6 +31,13 @@ from harness.tracking.results import Results
 HOST_PATTERN = re.compile(r"[A-Za-z0-9.:_-]+")
 # settings that differ between the runs of a cell, and are therefore shown for each run
 PER_RUN_SETTINGS = ("seed", "subject", "candidates")
+# the metrics beside a diagnosis, with their headings and the formats of their values
+SHOWN_METRICS = {
+    "loss": ("Loss", ".4g"),
+    "spread": ("Spread", ".2f"),
+    "effective_rank": ("Effective rank", ".1f"),
+    "knn_valid": ("kNN accuracy (%)", ".1f"),
+}
 # the metrics that a plot offers, with the titles of their axes; it begins with the first one that its cells have
 CURVE_TITLES = {
     "pretrain.knn_valid": "kNN accuracy (%)",
@@ -41,6 +49,9 @@ CURVE_TITLES = {
 MAX_CURVE_POINTS = 60  # longer curves are thinned out, because curves are a large part of the page's size
 
 
+# The runs behind each number
+
+
 def collect_provenance(
     tables: Sequence[Table], expansions: Sequence[ExpandedTable], results: Results, run_progress: Mapping[str, float]
 ) -> dict[str, Any]:
@@ -48,32 +59,36 @@ def collect_provenance(
 
     `run_progress` maps the key of each run that is being executed to its progress, from 0 to 1.
     """
-    replicates = [replicate for expansion in expansions for replicate in expansion.replicates]
-    specs = {key: spec for replicate in replicates for key, spec in replicate.specs.items()}
+    specs: dict[str, Spec] = {}
+    cells: dict[str, list[dict[str, Any]]] = {}
+    for expansion in expansions:
+        for replicate in expansion.replicates:
+            specs |= replicate.specs
+            seed = {"seed": replicate.seed, "encoder": replicate.encoder_key, "evaluation": replicate.evaluation_key}
+            cells.setdefault(f"{replicate.table}:{replicate.cell}", []).append(seed)
+
     distinct: dict[str, int] = {}  # maps each spec, as JSON text, to its position in the list of specs
     runs = {}
     for key, spec in specs.items():
         shared = {name: value for name, value in to_json_value(spec).items() if name not in PER_RUN_SETTINGS}
-        place = distinct.setdefault(json.dumps(shared, sort_keys=True), len(distinct))
-        state = "needs no run" if getattr(spec, "initial_seed", None) is not None else "pending"
-        facts = {"kind": spec.kind, "spec": place, "state": state, "share": run_progress.get(key)}
-        facts["candidates"] = getattr(spec, "candidates", None)
-        runs[key] = _without_empty_values(facts | _mlflow_facts(key, results) | _record_facts(key, results))
-    cells: dict[str, list[dict[str, Any]]] = {}
-    for replicate in replicates:
-        seed_keys = {"seed": replicate.seed, "encoder": replicate.encoder_key, "evaluation": replicate.evaluation_key}
-        cells.setdefault(f"{replicate.table}:{replicate.cell}", []).append(seed_keys)
-    values = {
-        f"{table.layout.table}:{cell}:{metric}": {str(seed): f"{value:.6g}" for seed, value in number.values.items()}
-        for table in tables
-        for (cell, metric), number in table.numbers.items()
-        if number.values
-    }
+        facts = {
+            "kind": spec.kind,
+            "spec": distinct.setdefault(json.dumps(shared, sort_keys=True), len(distinct)),
+            "state": "pending" if getattr(spec, "initial_seed", None) is None else "needs no run",
+            "share": run_progress.get(key),
+            "candidates": getattr(spec, "candidates", None),
+        }
+        facts |= _mlflow_facts(key, results)
+        facts |= _record_facts(key, results)
+        runs[key] = {name: value for name, value in facts.items() if value not in (None, "", ())}
+
+    values = {}
+    for table in tables:
+        for (cell, metric), number in table.numbers.items():
+            if number.values:
+                by_seed = {str(seed): f"{value:.6g}" for seed, value in number.values.items()}
+                values[f"{table.layout.table}:{cell}:{metric}"] = by_seed
     return {"cells": cells, "runs": runs, "specs": [json.loads(text) for text in distinct], "values": values}
-
-
-def _without_empty_values(facts: dict[str, Any]) -> dict[str, Any]:
-    return {name: value for name, value in facts.items() if value not in (None, "", ())}
 
 
 def _mlflow_facts(key: str, results: Results) -> dict[str, str]:
@@ -95,32 +110,29 @@ def _record_facts(key: str, results: Results) -> dict[str, Any]:
         "state": results.state(key),
         "commit": ", ".join(dict.fromkeys(origin.commit for origin in record.code_versions)),
         "chosen": record.selection.get("chosen"),
-        "hardware": describe_hardware(record),
-        "cost": f"{cost[0]:.3g} {cost[1]}" if (cost := cost_in_hours(record)) else "",
+        "hardware": _describe_hardware(record),
+        "cost": _describe_cost(record),
         "error": record.error,
         "notes": record.notes,
     }
 
 
-def describe_hardware(record: Record) -> str:
-    device, world = record.environment.get("device", ""), record.environment.get("world", 1)
+def _describe_hardware(record: Record) -> str:
+    device = record.environment.get("device", "")
     if device == "cpu":
         device = f"CPU, threads: {record.environment.get('threads', 1)}"
-    return f"{world} x {device}" if world != 1 else str(device)
+    workers = record.environment.get("world", 1)
+    return str(device) if workers == 1 else f"{workers} x {device}"
 
 
-def cost_in_hours(record: Record) -> tuple[float, str] | None:
-    """Return the cost of a run in hours, summed over all workers, and the unit of these hours; None if unknown.
-
-    An hour on half a GPU counts as half a GPU-hour.
-    """
-    if "worker_s" not in record.cost:
-        return None
-    unit = "hours on a CPU" if record.environment.get("device") == "cpu" else "GPU-hours"
+def _describe_cost(record: Record) -> str:
+    """Return the hours of all workers of a run, of which one on half a GPU counts half; empty if they are unknown."""
     share = record.environment.get("gpu_share", 1.0)
-    if not isinstance(share, int | float):  # a results file may contain any value for `gpu_share`
-        return None
-    return record.cost["worker_s"] * share / 3600, unit
+    if "worker_s" not in record.cost or not isinstance(share, int | float):  # a results file may hold any value
+        return ""
+    hours = record.cost["worker_s"] * share / 3600
+    unit = "hours on a CPU" if record.environment.get("device") == "cpu" else "GPU-hours"
+    return f"{hours:.3g} {unit}"
 
 
 def server_address(uri: str) -> str:
@@ -139,13 +151,7 @@ def server_address(uri: str) -> str:
     return f"{parts.scheme}://{host}{port}{quote(parts.path, safe='/%')}"
 
 
-# the metrics beside a diagnosis, with their headings and the formats of their values
-SHOWN_METRICS = {
-    "loss": ("Loss", ".4g"),
-    "spread": ("Spread", ".2f"),
-    "effective_rank": ("Effective rank", ".1f"),
-    "knn_valid": ("kNN accuracy (%)", ".1f"),
-}
+# Whether a pretraining is learning
 
 
 @dataclass(frozen=True)
@@ -163,17 +169,25 @@ def summarize_learning(key: str, results: Results) -> LearningSummary | None:
     if state not in ("running", "done", "diverged"):
         return None
     reports = [point.metrics for point in results.curve(key) if not point.is_brief]
-    if (diagnosis := diagnose_pretraining(reports, state)) is None:
+    diagnosis = diagnose_pretraining(reports, state)
+    if diagnosis is None:
         return None
-    record, folder = results.record(key), results.folder(key)
+    record = results.record(key)
     if record and state == "done" and "collapsed" in record.flags:  # a results file may lack some of the reports
         diagnosis = replace(diagnosis, state="collapsed" if record.flags["collapsed"] else "learning")
-    changes = {
-        heading: f"{values[0]:{form}} → {values[-1]:{form}}" if len(values) > 1 else f"{values[0]:{form}}"
-        for metric, (heading, form) in SHOWN_METRICS.items()
-        if (values := list_values(reports, metric))
-    }
-    picture = folder / PICTURE_FILE if folder and os.access(folder / PICTURE_FILE, os.R_OK) else None
+
+    changes = {}
+    for metric, (heading, number_format) in SHOWN_METRICS.items():
+        values = list_values(reports, metric)
+        if values:
+            changes[heading] = format(values[0], number_format)
+        if len(values) > 1:
+            changes[heading] += f" → {values[-1]:{number_format}}"
+
+    picture = None
+    folder = results.folder(key)
+    if folder and os.access(folder / PICTURE_FILE, os.R_OK):
+        picture = folder / PICTURE_FILE
     return LearningSummary(diagnosis, changes, picture)
 
 
@@ -188,7 +202,14 @@ def summarize_custom_pretrainings(
             if replicate.pretraining and replicate.cell in expansion.row_names:
                 name = names.get(expansion.table, {}).get(replicate.cell, replicate.cell)
                 labels.setdefault(replicate.encoder_key, (name, replicate.pretraining.seed))
-    return [(*label, summary) for key, label in labels.items() if (summary := summarize_learning(key, results))]
+    summaries = []
+    for key, (name, seed) in labels.items():
+        if summary := summarize_learning(key, results):
+            summaries.append((name, seed, summary))
+    return summaries
+
+
+# Learning curves
 
 
 def collect_curves(tables: Sequence[Table], expansions: Sequence[ExpandedTable], results: Results) -> dict[str, Any]:

@@ -92,7 +92,10 @@ def _input_float(kind: str, name: str, file: str, further: Iterator[int]) -> str
 
 
 def find_missing_program() -> str | None:
-    return next((program for program in ("pdflatex", "bibtex") if shutil.which(program) is None), None)
+    for program in ("pdflatex", "bibtex"):
+        if shutil.which(program) is None:
+            return program
+    return None
 
 
 def compile_pdf(source: Path) -> Path:

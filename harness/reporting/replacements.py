@@ -21,7 +21,8 @@ def notable_replacements_by_method(
     groups: defaultdict[str, list[CellReplicate]] = defaultdict(list)
     for replicate in replicates:
         own = custom_cells.get(replicate.cell)
-        groups[own.row if own and own.method else ""].append(replicate)
+        method = own.row if own and own.method else ""
+        groups[method].append(replicate)
     notable: dict[str, tuple[ReplacedSetting, ...]] = {}
     for group in groups.values():
         notable |= notable_replacements(group)
@@ -100,9 +101,7 @@ def describe_scale(replicates: Sequence[CellReplicate]) -> str:
 
     If data and epochs are the same as in the paper, describe all settings that differ from the paper's.
     """
-    pretrainings = [
-        replicate.pretraining for replicate in replicates if replicate.pretraining and not replicate.at_paper_scale
-    ]
+    pretrainings = [one.pretraining for one in replicates if one.pretraining and not one.at_paper_scale]
     if not pretrainings:
         return ""
     changed = defaultdict[str, set[str]](set)

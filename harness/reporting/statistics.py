@@ -190,10 +190,6 @@ class Verdict:
     def detail(self) -> str:
         return f"{self.difference:+.2f}, {INTERVAL_NAME} {self.low:+.2f} to {self.high:+.2f}"
 
-    @property
-    def text(self) -> str:
-        return f"{self.name} ({self.detail})"
-
 
 def judge_number(ours: Collection[float], paper: PaperNumber) -> Verdict:
     """Compare our seeds with the paper's three by Student's two-sample t-test, which pools the variances."""
@@ -203,7 +199,9 @@ def judge_number(ours: Collection[float], paper: PaperNumber) -> Verdict:
     paper_part = estimate_paper_spread(paper) * math.sqrt(PAPER_SEEDS - 1)
     pooled = math.hypot(our_part, paper_part) / math.sqrt(freedom)
     difference = mean(ours) - paper.mean
-    return Verdict(difference, *_t_interval(difference, pooled * math.sqrt(1 / seeds + 1 / PAPER_SEEDS), freedom))
+    error = pooled * math.sqrt(1 / seeds + 1 / PAPER_SEEDS)
+    low, high = _t_interval(difference, error, freedom)
+    return Verdict(difference, low, high)
 
 
 def estimate_paper_spread(paper: PaperNumber) -> float:
@@ -280,7 +278,10 @@ class Difference:
             "from one pretraining": not self.repeats_training,
             "from seeds that all give the same difference": self.interval is None,
         }
-        return next((words for words, applies in obstacles.items() if applies), "")
+        for words, applies in obstacles.items():
+            if applies:
+                return words
+        return ""
 
     @property
     def verdict(self) -> str:

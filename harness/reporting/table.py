@@ -155,9 +155,8 @@ class Table:
     def find_hidden_replacements(self, cell: str) -> dict[str, str]:
         """Return our values of those settings that the profile changed, and that no label of the cell's row shows."""
         shown = {path.partition("[")[0] for path in self.layout.shown_settings(cell).values()}
-        return {
-            one.setting: format_setting(one.here) for one in self.replaced.get(cell, ()) if one.setting not in shown
-        }
+        hidden = [replaced for replaced in self.replaced.get(cell, ()) if replaced.setting not in shown]
+        return {replaced.setting: format_setting(replaced.here) for replaced in hidden}
 
 
 def format_setting(value: object) -> str:
@@ -245,7 +244,9 @@ def build_table(
 
     table = _add_settings(Table(layout, expansion.profile, numbers, untrained), expansion)
     table = _add_runs(table, expansion, results)
-    return _add_differences(table, expansion) if expansion.experiment.baseline else table
+    if expansion.experiment.baseline:
+        table = _add_differences(table, expansion)
+    return table
 
 
 def _add_scale(numbers: Mapping[Place, CellNumber], expansion: ExpandedTable) -> dict[Place, CellNumber]:
@@ -391,8 +392,8 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
         *describe_conversions(expansion),
     ]
     if changed_code:
-        cells = "; ".join(f"{cell} seed {', '.join(map(str, seeds))}" for cell, seeds in changed_code.items())
-        notes.append(f"Computed by code that has changed since ({name_files(changed_files)}): {cells}.")
+        cells = [f"{cell} seed {', '.join(map(str, seeds))}" for cell, seeds in changed_code.items()]
+        notes.append(f"Computed by code that has changed since ({name_files(changed_files)}): {'; '.join(cells)}.")
     legend = (*layout.legend, *describe_methods(expansion), *_describe_small_sets(table, expansion.replicates))
     layout = replace(layout, notes=tuple(filter(None, notes)), legend=legend)
     return replace(table, layout=layout, caveats=dict(caveats), changed_code=dict(changed_code))
@@ -459,7 +460,8 @@ def _add_differences(table: Table, expansion: ExpandedTable) -> Table:
     conclusions = []
     if len(main) <= MAX_CONCLUSIONS:
         compared = {*main, *(difference.baseline.cell for difference in main.values())}
-        subjects = methods if len({methods[cell] for cell in compared}) == len(compared) else names
+        has_distinct_methods = len({methods[cell] for cell in compared}) == len(compared)
+        subjects = methods if has_distinct_methods else names
         conclusions = [one.describe(subjects[cell], which_simclr) for cell, one in main.items() if one.ours is not None]
     return replace(
         table, differences=differences, shows_differences=experiment.differences, conclusions=tuple(conclusions)

@@ -247,10 +247,11 @@ def _format_entry(table: Table, number: CellNumber, side: Side) -> str:
 def _head_column(table: Table, column: NumberColumn, side: Side) -> tuple[str, ...]:
     """Return the headings of a column; the last says whose numbers these are, and on which data if that differs."""
     headings = list(column.headings)
-    whose, _, is_difference = side.partition(" ")
-    if is_difference:
+    whose = side.removesuffix(" difference")
+    if side.endswith(" difference"):
         names = {difference.baseline_name for difference in table.differences.values()}
-        headings[-1] += f" vs {names.pop() if len(names) == 1 else 'baseline'}"
+        baseline = names.pop() if len(names) == 1 else "baseline"
+        headings[-1] += f" vs {baseline}"
     if not (table.datasets or any(number.paper for number in table.numbers.values())):
         return tuple(headings)
     if dataset := _name_dataset(table, column, whose):
@@ -324,9 +325,8 @@ def legend_lines(table: Table) -> list[str]:
     layout = table.layout
     lines = [*_name_metrics(table), *_explain_signs(table), *_explain_differences(table)]
     if any(map(layout.is_diagnostic, layout.metrics)):
-        lines.append(
-            f"Spread: of the projections, from 0 (all equal) to 1; below {COLLAPSED_BELOW_SPREAD} is a collapse."
-        )
+        limit = COLLAPSED_BELOW_SPREAD
+        lines.append(f"Spread: of the projections, from 0 (all equal) to 1; below {limit} is a collapse.")
     if layout.has_paper:  # the caption of a sweep says that its encoders are imported
         names = layout.name_encoders(table.imported_cells)
         lines += [f"{name}: an imported encoder, not trained here." for name in names]
@@ -340,7 +340,7 @@ def legend_lines(table: Table) -> list[str]:
 
 def _name_metrics(table: Table) -> Iterator[str]:
     """Yield the metric of each column, if the headings do not name it."""
-    if not table.layout.metrics_in_footer:
+    if not table.layout.metrics_in_legend:
         return
     groups_by_metric = defaultdict[str, list[str]](list)
     for group in table.layout.groups.values():

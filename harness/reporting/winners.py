@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from typing import Any
 
 from harness.config.cells import BEST_CELL, is_before_training
 from harness.config.expanded_table import ExpandedTable
@@ -14,6 +15,7 @@ from harness.tracking.results import Results
 
 
 def read_scores(expansion: ExpandedTable, results: Results) -> dict[str, float]:
+    """Return the mean on the validation split of each cell in which every seed has such a score."""
     return score_cells(expansion, tabulate_results(expansion, results))
 
 
@@ -41,25 +43,31 @@ def resolve_best_baseline(expansion: ExpandedTable, results: Results) -> Expande
 
 def describe_edges(expansion: ExpandedTable, winners: Mapping[str, str]) -> list[str]:
     """Return a line for each row whose winner has the smallest or the largest value that was tried for a setting."""
-    experiment, lines = expansion.experiment, []
+    experiment = expansion.experiment
     titles = title_settings(experiment, experiment.varied)
+    lines = []
     for names in expansion.group_cells_by_row():
         cells = [expansion.declared[name] for name in names]
         if cells[0].row not in winners:
             continue
+        winner = expansion.declared[winners[cells[0].row]]
         edges = []
-        for setting, value in expansion.declared[winners[cells[0].row]].combination.items():
+        for setting, value in winner.combination.items():
             tried = [cell.combination[setting] for cell in cells]
-            if all(type(one) in (int, float) for one in tried) and (edge := _name_edge(value, tried)):
+            if edge := _name_edge(value, tried):
                 edges.append(f"the {edge} {lower_heading(titles[setting])}")
         if edges:
             lines.append(f"{title_row(experiment, cells[0])} is best at {join_words(edges)} tried.")
     return lines
 
 
-def _name_edge(value: float, tried: list[float]) -> str:
-    if min(tried) == max(tried):
+def _name_edge(value: object, tried: Sequence[Any]) -> str:
+    """Return `largest` or `smallest` if a better value may lie beyond those that were tried; otherwise empty."""
+    are_numbers = all(type(one) in (int, float) for one in tried)  # `isinstance` would accept True and False
+    if not are_numbers or min(tried) == max(tried):
         return ""
     if value == max(tried):
         return "largest"
-    return "smallest" if value == min(tried) and value != 0 else ""  # no setting goes below 0
+    if value == min(tried) and value != 0:  # no setting goes below 0
+        return "smallest"
+    return ""

@@ -259,7 +259,7 @@ def _describe_custom_numbers(table: Table, expansion: ExpandedTable) -> Iterator
     """Yield the few results of unfinished custom rows in a wide table, and how to get BYOL's numbers beside them."""
     layout = table.layout
     custom = expansion.custom_cells
-    if layout.metrics_in_footer:
+    if layout.metrics_in_legend:
         yield from _describe_unfinished_rows(table, custom)
     if table.scale_note and any(cell.method and cell.repeats in layout.quoted for cell in custom.values()):
         yield f"the paper's numbers are not at the scale of {layout.name}; --method byol also trains BYOL at this scale"

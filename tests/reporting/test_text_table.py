@@ -45,7 +45,7 @@ def test_every_table_is_short_and_explains_its_marks(example: Build, state: str,
             assert explained == bool(re.search(pattern, rows)), (name, mark)
         # inside somebody's own paper, "the paper" would be theirs
         assert "the paper" not in " ".join((made.caption, *legend, made.layout.source)), name
-        assert all(len(line.split()) <= 14 for line in legend[made.layout.metrics_in_footer :]), name
+        assert all(len(line.split()) <= 14 for line in legend[made.layout.metrics_in_legend :]), name
 
 
 def test_the_caption_names_scale_and_seeds(table: Build, example: Build) -> None:

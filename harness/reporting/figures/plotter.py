@@ -243,4 +243,6 @@ def _plot_points(axes: Axes, points: pd.DataFrame, style: dict[str, Any]) -> Non
     is_ours = points["of"].iloc[0] == "ours"
     axes.vlines(points["x"], points["low"], points["high"], style["color"], linewidth=0.8 if is_ours else 0.4)
     # The paper's markers are larger, so that they can be seen behind ours if the values are equal.
-    axes.plot(points["x"], points["y"], **style, **({} if is_ours else PAPER_STYLE))
+    if not is_ours:
+        style = style | PAPER_STYLE
+    axes.plot(points["x"], points["y"], **style)

@@ -42,7 +42,8 @@ def draw_sweep_figure(table: Table) -> Drawing | None:
     varied = cells[~cells["is_baseline"]]
     baselines = scored[scored["is_baseline"]]
     explanation = ""
-    if not any(varied[axis].nunique(dropna=False) > 1 for axis in layout.axes if axis != METHOD_COLUMN):
+    settings = [axis for axis in layout.axes if axis != METHOD_COLUMN]
+    if not any(varied[setting].nunique(dropna=False) > 1 for setting in settings):
         if len(scored) < 2:
             return None
         picture = draw_ranking(layout, scored)
@@ -141,7 +142,8 @@ def draw_main_effects(layout: TableLayout, cells: pd.DataFrame, baselines: pd.Da
             style = {"color": own["colour"].iloc[0], "marker": marker}
             means = own.groupby("x")["y"].mean()
             linestyle = "-" if _are_numbers(own[setting]) else ""
-            (legend[method],) = axes.plot(means.index, means, label=method, linestyle=linestyle, **style)
+            (line,) = axes.plot(means.index, means, label=method, linestyle=linestyle, **style)
+            legend[method] = line
             _plot_cells(axes, own.assign(plus_minus=math.nan), linestyle="", markersize=1.5, **style)
         baseline_lines = _plot_baselines(axes, baselines)
     add_legend(figure, [*legend.values(), *baseline_lines])

@@ -1,1 +1,1 @@
-"""Read the files in tables/, which describe the content and appearance of the paper's tables."""
+"""Decide the caption, rows and columns of a table: from its file in tables/, or from an experiment."""

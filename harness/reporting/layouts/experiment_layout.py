@@ -1,14 +1,15 @@
-"""Lay out the table of an experiment: in the form of the paper's table, or else by its methods and varied settings."""
+"""Lay out the table of an experiment: like the paper's table, or else by its methods and varied settings."""
 
 from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
+from itertools import chain
 from typing import TYPE_CHECKING
 
-from harness.config.cells import UNTRAINED_CELL, is_before_training
+from harness.config.cells import UNTRAINED_CELL, DeclaredCell, is_before_training
 from harness.config.encoders import read_description
 from harness.config.expand import declared_cell_ids
 from harness.config.expanded_table import CellReplicate, ExpandedTable, describe_training
@@ -49,9 +50,17 @@ RELEASED_ENCODER_CELLS = {
     "pretrain_res50x1.pkl": ("1a", "byol"),
     "pretrain_res200x2.pkl": ("1b", "byol_200x2"),
     "res50x1_baseline.pkl": ("16", "byol_4096"),
-    **{f"res50x1_batchsize_{size}.pkl": ("16", f"byol_{size}") for size in (2048, 1024, 512, 256, 128, 64)},
-    **{f"res50x1_no_{step}.pkl": ("17", f"byol_remove_{step}") for step in ("grayscale", "color")},
-    **{f"res50x1_{kept}_only.pkl": ("17", f"byol_{kept}_only") for kept in ("crop", "crop_and_blur", "crop_and_color")},
+    "res50x1_batchsize_2048.pkl": ("16", "byol_2048"),
+    "res50x1_batchsize_1024.pkl": ("16", "byol_1024"),
+    "res50x1_batchsize_512.pkl": ("16", "byol_512"),
+    "res50x1_batchsize_256.pkl": ("16", "byol_256"),
+    "res50x1_batchsize_128.pkl": ("16", "byol_128"),
+    "res50x1_batchsize_64.pkl": ("16", "byol_64"),
+    "res50x1_no_grayscale.pkl": ("17", "byol_remove_grayscale"),
+    "res50x1_no_color.pkl": ("17", "byol_remove_color"),
+    "res50x1_crop_only.pkl": ("17", "byol_crop_only"),
+    "res50x1_crop_and_blur_only.pkl": ("17", "byol_crop_and_blur_only"),
+    "res50x1_crop_and_color_only.pkl": ("17", "byol_crop_and_color_only"),
 }
 # what captions call the evaluations, by their names or by the first part of the names of their metrics
 _EVALUATION_TITLES = {
@@ -75,24 +84,17 @@ _EXPECTED_DIFFERENCES = ("objective.", "recipe_version", "seed")
 
 def build_layout(expansion: ExpandedTable) -> TableLayout:
     """Return the layout of an experiment's table; raise ConfigError if a label or a published number has no place."""
-    experiment, labels = expansion.experiment, expansion.experiment.labels
+    experiment = expansion.experiment
     layout = adapt_papers_layout(expansion) or _derive_layout(expansion)
-    cells = expansion.declared.values()
-    texts = [value_to_label(value) for cell in cells for value in cell.combination.values() if isinstance(value, str)]
-    rows = [
-        *expansion.cells,
-        *(cell.row for cell in cells),
-        *map(short_name, (*experiment.methods, *experiment.encoders)),
-    ]
-    known = dict.fromkeys([*layout.columns, *experiment.set, *layout.metrics, *texts, *rows, UNTRAINED_CELL])
-    for section, names in (("labels", known), ("published", {cell.row for cell in cells})):
-        for name in (name for name in getattr(experiment, section) if name not in names):
-            raise experiment.error(f"{section}.{name}", unknown_name_message(name, names, "name"))
-    published = {
-        one.cell: {one.test_metric: PaperNumber(mean=experiment.published[one.cell])}
-        for one in expansion.replicates
-        if one.cell in experiment.published and experiment.has_protocol
-    }
+    _check_names(experiment, "labels", experiment.labels, _list_labelled_names(layout, expansion))
+    _check_names(experiment, "published", experiment.published, {cell.row for cell in expansion.declared.values()})
+
+    published = {}
+    for replicate in expansion.replicates:
+        if replicate.cell in experiment.published and experiment.has_protocol:
+            published[replicate.cell] = {replicate.test_metric: PaperNumber(mean=experiment.published[replicate.cell])}
+    sources = [layout.source, experiment.source] if published else [layout.source]
+    labels = experiment.labels
     return replace(
         layout,
         table=experiment.id,
@@ -100,90 +102,10 @@ def build_layout(expansion: ExpandedTable) -> TableLayout:
         columns={column: labels.get(column, title) for column, title in layout.columns.items()},
         metric_titles=layout.metric_titles | {metric: labels[metric] for metric in layout.metrics if metric in labels},
         paper=layout.paper | published,
-        source="; ".join(filter(None, (layout.source, experiment.source if published else ""))),
-        legend=(*layout.legend, *describe_method_differences(expansion), *experiment.legend),
+        source="; ".join(filter(None, sources)),
+        legend=(*layout.legend, *_describe_method_differences(expansion), *experiment.legend),
         notes=(*layout.notes, *experiment.notes, *_describe_exceptions(expansion)),
     )
-
-
-def _describe_exceptions(expansion: ExpandedTable) -> Iterator[str]:
-    """Yield the trained rows that lack a setting which the caption states for the whole table."""
-    trained = [cell for cell in expansion.declared.values() if not (cell.imported or cell.untrained)]
-    for setting in (name for name in expansion.experiment.set if not name.startswith(EVALUATION_PREFIX)):
-        if rows := dict.fromkeys(cell.row for cell in trained if setting not in cell.typed):
-            yield f"The value of {setting} does not apply to {join_words(rows)}."
-
-
-def _derive_layout(expansion: ExpandedTable) -> TableLayout:
-    """Return a layout with a row for each cell, whose labels are the values that the runs really use."""
-    experiment, values = expansion.experiment, expansion.row_values
-    has_trials = experiment.test == "none"
-    cells, titles = [expansion.declared[cell] for cell in values], title_settings(experiment, experiment.varied)
-    # a table needs at least one column with labels
-    if len({cell.row for cell in cells}) > 1 or cells[0].imported or not titles or experiment.labels.keys() & values:
-        titles = {METHOD_COLUMN: "Encoder" if all(cell.imported for cell in cells) else "Method", **titles}
-    rows: list[Row] = [{"cell": cell, **row} for cell, row in values.items()]
-    axes = (*experiment.grid, *list(experiment.paired)[:1])
-    varies_several = len(expansion.group_cells_by_row()) > 1
-    if has_trials:
-        for row, cell in zip(rows, cells, strict=True):
-            row[TRIAL_COLUMN] = cell.trial or None
-            row[GROUP_KEY] = cell.row if varies_several else None
-        axes = experiment.varied
-        titles = {TRIAL_COLUMN: "Trial", **titles}
-    elif varies_several and axes:
-        axes = (METHOD_COLUMN, *axes)
-    names, untrained = expansion.name_all_cells(), tuple(filter(is_before_training, expansion.cells))
-    rows += [{"cell": cell, next(iter(titles)): names[cell]} for cell in untrained]
-
-    of_cells = {replicate.cell: _choose_metrics(experiment, replicate) for replicate in expansion.replicates}
-    metrics = tuple(dict.fromkeys(metric for of_cell in of_cells.values() for metric in of_cell))
-    validated = [metric for metric in metrics if ".valid." in metric]
-    paper, source = _find_released_numbers(expansion)
-    kind = "Sweep" if axes else "Experiment"
-    if has_trials:
-        kind = "Trials of"
-    return TableLayout(
-        table=experiment.id,
-        title=f"{kind} {experiment.name}",
-        caption=_write_caption(expansion),
-        metrics=metrics,
-        columns=titles,
-        rows=tuple(rows),
-        paper=paper,
-        source=source,
-        bold=BoldRule(within=GROUP_KEY if has_trials else None),
-        row_names=names,
-        metric_titles={
-            one: f"{METRICS[one].title}, test"
-            for one in metrics
-            if (validated or _has_chosen_values(experiment)) and is_test_metric(one)
-        },
-        cell_metrics={cell: of_cell for cell, of_cell in of_cells.items() if of_cell != metrics},
-        axes=axes,
-        baseline_cells=(*(cell.name for cell in cells if axes and not cell.trial), *untrained),
-        validation_metric=validated[0] if len(validated) == 1 else "",
-    )
-
-
-def _has_chosen_values(experiment: Experiment) -> bool:
-    """Return whether each row has one combination of its own, so that nothing is left to choose."""
-    counts = {len(own) for own in experiment.row_combinations.values()}
-    return counts == {1} and not (experiment.grid or experiment.paired)
-
-
-def _choose_metrics(experiment: Experiment, replicate: CellReplicate) -> tuple[str, ...]:
-    """Return the metrics that a cell shows. Listed cells and winners are not ranked by a validation score."""
-    validated, tested = replicate.validation_metric, replicate.test_metric
-    if not tested:
-        is_supervised = replicate.pretraining and replicate.pretraining.objective.name == "supervised"
-        return TRAINING_METRICS[-1:] if is_supervised else TRAINING_METRICS
-    if not validated and experiment.varied and experiment.test != "all":
-        problem = f"{tested} has no score on a validation split, so there is nothing to choose by"
-        raise experiment.error("evaluate", f"{problem}; show all test results of a grid with --test all")
-    if not validated or _has_chosen_values(experiment) or (experiment.cells and not experiment.varied):
-        return (tested,)
-    return (validated,) if experiment.test == "none" else (validated, tested)
 
 
 def rank_rows(layout: TableLayout, expansion: ExpandedTable, frame: pd.DataFrame) -> TableLayout:
@@ -196,107 +118,313 @@ def rank_rows(layout: TableLayout, expansion: ExpandedTable, frame: pd.DataFrame
     untrained = [row for row in layout.rows if is_before_training(row["cell"])]
     rows = [row for row in layout.rows if row not in untrained]
     groups = list(dict.fromkeys(row.get(GROUP_KEY) for row in rows))
-    rows.sort(key=lambda row: (groups.index(row.get(GROUP_KEY)), -scores.get(str(row["cell"]), -math.inf)))
+
+    def rank(row: Row) -> tuple[int, float]:
+        score = scores.get(str(row["cell"]), -math.inf)
+        return groups.index(row.get(GROUP_KEY)), -score
+
+    rows.sort(key=rank)
     winners = find_winners(expansion, scores)
     legend = (*layout.legend, *describe_edges(expansion, winners))
     return replace(layout, rows=(*rows, *untrained), winners=winners, legend=legend)
 
 
+def _list_labelled_names(layout: TableLayout, expansion: ExpandedTable) -> list[str]:
+    """Return all that a user can give a label: columns, settings, metrics, values that are texts, cells and rows."""
+    experiment = expansion.experiment
+    names = [*layout.columns, *experiment.set, *layout.metrics]
+    for cell in expansion.declared.values():
+        names += [str(value_to_label(value)) for value in cell.combination.values() if isinstance(value, str)]
+    names += expansion.cells
+    names += [cell.row for cell in expansion.declared.values()]
+    names += [short_name(name) for name in (*experiment.methods, *experiment.encoders)]
+    names.append(UNTRAINED_CELL)
+    return list(dict.fromkeys(names))
+
+
+def _check_names(experiment: Experiment, section: str, names: Iterable[str], known: Collection[str]) -> None:
+    for name in names:
+        if name not in known:
+            raise experiment.error(f"{section}.{name}", unknown_name_message(name, known, "name"))
+
+
+def _describe_method_differences(expansion: ExpandedTable) -> Iterator[str]:
+    """Yield a line with the settings, besides objective and grid, in which compared methods differ."""
+    experiment = expansion.experiment
+    if experiment.cells:  # such a table says itself what its rows change
+        return
+    settings_by_row = {}
+    for replicate in expansion.replicates:
+        row = expansion.declared[replicate.cell].row
+        if replicate.pretraining and row not in settings_by_row:
+            settings_by_row[row] = dict(flatten_settings(to_json_value(replicate.pretraining)))
+
+    differing = set()
+    for name in set().union(*settings_by_row.values()):
+        if name.startswith(_EXPECTED_DIFFERENCES) or name in experiment.varied:
+            continue
+        values = {repr(settings.get(name)) for settings in settings_by_row.values()}
+        if len(values) > 1:
+            differing.add(".".join(name.split(".")[:2]))  # all settings of the views count as one
+    if differing:
+        yield f"The methods also differ in {join_words(sorted(differing))}."
+
+
+def _describe_exceptions(expansion: ExpandedTable) -> Iterator[str]:
+    """Yield the trained rows that lack a setting which the caption states for the whole table."""
+    trained = [cell for cell in expansion.declared.values() if not (cell.imported or cell.untrained)]
+    for setting in expansion.experiment.set:
+        rows = dict.fromkeys(cell.row for cell in trained if setting not in cell.typed)
+        if rows and not setting.startswith(EVALUATION_PREFIX):
+            yield f"The value of {setting} does not apply to {join_words(rows)}."
+
+
+# A table that no paper has
+
+
+def _derive_layout(expansion: ExpandedTable) -> TableLayout:
+    """Return a layout with a row for each cell, whose labels are the values that the runs really use."""
+    experiment = expansion.experiment
+    names = expansion.name_all_cells()
+    columns = _choose_label_columns(expansion)
+    first_column, *_ = columns
+    untrained = [cell for cell in expansion.cells if is_before_training(cell)]
+    rows = _list_rows(expansion)
+    rows += [{"cell": cell, first_column: names[cell]} for cell in untrained]
+
+    metrics_by_cell = {replicate.cell: _choose_metrics(experiment, replicate) for replicate in expansion.replicates}
+    metrics = tuple(dict.fromkeys(chain.from_iterable(metrics_by_cell.values())))
+    validated = [metric for metric in metrics if ".valid." in metric]
+    metric_titles = {}
+    if validated or _has_chosen_values(experiment):
+        metric_titles = {metric: f"{METRICS[metric].title}, test" for metric in metrics if is_test_metric(metric)}
+
+    axes = _list_axes(expansion)
+    unvaried = []
+    if axes:
+        unvaried = [cell.name for cell in _list_cells(expansion) if not cell.trial]
+    kind = "Sweep" if axes else "Experiment"
+    if _shows_trials(experiment):
+        kind = "Trials of"
+    paper, source = _find_released_numbers(expansion)
+    return TableLayout(
+        table=experiment.id,
+        title=f"{kind} {experiment.name}",
+        caption=_write_caption(expansion),
+        metrics=metrics,
+        columns=columns,
+        rows=tuple(rows),
+        paper=paper,
+        source=source,
+        bold=BoldRule(within=GROUP_KEY if _shows_trials(experiment) else None),
+        row_names=names,
+        metric_titles=metric_titles,
+        cell_metrics={cell: own for cell, own in metrics_by_cell.items() if own != metrics},
+        axes=axes,
+        baseline_cells=(*unvaried, *untrained),
+        validation_metric=validated[0] if len(validated) == 1 else "",
+    )
+
+
+def _list_cells(expansion: ExpandedTable) -> list[DeclaredCell]:
+    """Return the cells of an experiment, except for the encoders before their training."""
+    return [expansion.declared[cell] for cell in expansion.row_values]
+
+
+def _shows_trials(experiment: Experiment) -> bool:
+    """Return whether the cells are the trials of a search, which have no test results."""
+    return experiment.test == "none"
+
+
+def _has_chosen_values(experiment: Experiment) -> bool:
+    """Return whether each row has one combination of its own, so that nothing is left to choose."""
+    counts = {len(own) for own in experiment.row_combinations.values()}
+    return counts == {1} and not (experiment.grid or experiment.paired)
+
+
+def _choose_label_columns(expansion: ExpandedTable) -> dict[str, str]:
+    """Return the headings of the columns with labels, of which there is at least one."""
+    experiment = expansion.experiment
+    cells = _list_cells(expansion)
+    columns = {}
+    if _shows_trials(experiment):
+        columns[TRIAL_COLUMN] = "Trial"
+    has_several_rows = len({cell.row for cell in cells}) > 1
+    has_labelled_cell = any(cell.name in experiment.labels for cell in cells)
+    if has_several_rows or has_labelled_cell or cells[0].imported or not experiment.varied:
+        columns[METHOD_COLUMN] = "Encoder" if all(cell.imported for cell in cells) else "Method"
+    return columns | title_settings(experiment, experiment.varied)
+
+
+def _list_rows(expansion: ExpandedTable) -> list[Row]:
+    varies_several_rows = len(expansion.group_cells_by_row()) > 1
+    rows = []
+    for cell in _list_cells(expansion):
+        row: Row = {"cell": cell.name, **expansion.row_values[cell.name]}
+        if _shows_trials(expansion.experiment):
+            row[TRIAL_COLUMN] = cell.trial or None
+            row[GROUP_KEY] = cell.row if varies_several_rows else None
+        rows.append(row)
+    return rows
+
+
+def _list_axes(expansion: ExpandedTable) -> tuple[str, ...]:
+    """Return the settings that vary independently of each other; of those that vary together, only the first."""
+    experiment = expansion.experiment
+    if _shows_trials(experiment):
+        return experiment.varied
+    axes = (*experiment.grid, *list(experiment.paired)[:1])
+    if axes and len(expansion.group_cells_by_row()) > 1:
+        return (METHOD_COLUMN, *axes)
+    return axes
+
+
+def _choose_metrics(experiment: Experiment, replicate: CellReplicate) -> tuple[str, ...]:
+    """Return the metrics that a cell shows."""
+    tested = replicate.test_metric
+    if not tested:
+        is_supervised = replicate.pretraining and replicate.pretraining.objective.name == "supervised"
+        return TRAINING_METRICS[-1:] if is_supervised else TRAINING_METRICS
+
+    validated = replicate.validation_metric
+    if not validated and experiment.varied and experiment.test != "all":
+        problem = f"{tested} has no score on a validation split, so there is nothing to choose by"
+        raise experiment.error("evaluate", f"{problem}; show all test results of a grid with --test all")
+    # listed cells and the winners of a search are not ranked by a validation score
+    is_listed = bool(experiment.cells) and not experiment.varied
+    if not validated or is_listed or _has_chosen_values(experiment):
+        return (tested,)
+    if _shows_trials(experiment):
+        return (validated,)
+    return (validated, tested)
+
+
 def _find_released_numbers(expansion: ExpandedTable) -> tuple[dict[str, dict[str, PaperNumber]], str]:
     """Return the paper's numbers for released encoders whose evaluation is the paper's, and where they are printed."""
-    paper, sources = {}, []
-    for cell in expansion.declared.values() if expansion.experiment.has_protocol else ():
-        file = read_description(cell.imported).source.get("file") if cell.imported else None
-        table, of_paper = RELEASED_ENCODER_CELLS.get(file or "", ("", ""))
-        if table and read_table(table).evaluate == cell.evaluation_name and not (cell.changes or cell.typed):
+    if not expansion.experiment.has_protocol:
+        return {}, ""
+    paper = {}
+    sources = []
+    for cell in expansion.declared.values():
+        if not cell.imported or cell.changes or cell.typed:
+            continue
+        file = read_description(cell.imported).source.get("file", "")
+        if file not in RELEASED_ENCODER_CELLS:
+            continue
+        table, papers_cell = RELEASED_ENCODER_CELLS[file]
+        if read_table(table).evaluate == cell.evaluation_name:
             layout = read_table_layout(table, declared_cell_ids(table))
-            paper[cell.name] = layout.paper[of_paper]
+            paper[cell.name] = layout.paper[papers_cell]
             sources.append(layout.source)
     return paper, "; ".join(dict.fromkeys(sources))
 
 
+# Its caption
+
+
 def _write_caption(expansion: ExpandedTable) -> str:
     """Return what is compared, followed by the training and the evaluation, which a user's caption cannot hide."""
-    experiment, fixed, used = expansion.experiment, expansion.experiment.set, expansion.cell_settings
-    cells = [expansion.declared[cell] for cell in expansion.row_values]
+    experiment = expansion.experiment
     replicates = [one for one in expansion.replicates if not is_before_training(one.cell)]
-    evaluations = {expansion.declared[one.cell].evaluation_name: one.test_metric or "pretrain" for one in replicates}
-    evaluation = join_words(
-        _EVALUATION_TITLES.get(name)
-        or _EVALUATION_TITLES.get(re.split("[_.]", metric)[0], short_name(name).replace("_", " "))
-        for name, metric in evaluations.items()
-    )
-    if pretrainings := [replicate.pretraining for replicate in replicates if replicate.pretraining]:
-        setup = [_describe_encoders(experiment, pretrainings), describe_training(pretrainings, replicates), evaluation]
+    pretrainings = [replicate.pretraining for replicate in replicates if replicate.pretraining]
+    evaluations = _name_evaluations(expansion, replicates)
+    if pretrainings:
+        setup = [_describe_encoders(experiment, pretrainings), describe_training(pretrainings, replicates), evaluations]
     else:
-        setup = [f"{evaluation} on {replicates[0].evaluation.data.dataset}"]
-    repeated = [name for name, other in _USUALLY_EQUAL.items() if fixed.get(name) == fixed.get(other)]
-    changed = title_settings(experiment, (name for name in fixed if name not in (*_STATED_SETTINGS, *repeated)))
-    setup.append(
-        describe_values(
-            {title: value_to_label(used[cells[0].name].get(name, fixed[name])) for name, title in changed.items()}
-        )
-    )
-    # the profile varies these together with the length of the trainings, which no column shows
-    followers = []
-    for setting in ("optimizer.base_lr", *LENGTH_RULES.values()):
-        if any(f"{setting}.".startswith(f"{name}.") for name in experiment.varied):
-            continue
-        for row in expansion.group_cells_by_row():
-            values = {used[cell].get(setting) for cell in row} - {None}
-            if len(values) > 1:
-                followers.append(setting)
-                break
-    if followers:
-        setup.append(f"{_join_titles(experiment, followers)} adapted to the number of updates")
+        setup = [f"{evaluations} on {replicates[0].evaluation.data.dataset}"]
+    if fixed := _describe_fixed_settings(expansion):
+        setup.append(fixed)
+    if adapted := _list_adapted_settings(expansion):
+        setup.append(f"{_join_titles(experiment, adapted)} adapted to the number of updates")
+    topic = experiment.caption.rstrip(". ") or _describe_topic(expansion)
+    return f"{topic} ({', '.join(setup)})"
 
+
+def _describe_topic(expansion: ExpandedTable) -> str:
+    """Return what an experiment compares, such as `Effect of τ base on BYOL, compared with SimCLR`."""
+    experiment = expansion.experiment
+    cells = _list_cells(expansion)
     titles = {cell.row: "imported encoders" if cell.imported else title_row(experiment, cell) for cell in cells}
-    main = dict.fromkeys(titles[cell.row] for cell in [cell for cell in cells if cell.trial] or cells[:1])
-    subject = f"the cells of {_read_title(experiment.table)}" if experiment.table else join_words(main)
+    main_cells = [cell for cell in cells if cell.trial] or cells[:1]
+    main = dict.fromkeys(titles[cell.row] for cell in main_cells)
+    if experiment.table:
+        base = read_table_layout(experiment.table, declared_cell_ids(experiment.table))
+        subject = f"the cells of {base.title}"
+    else:
+        subject = join_words(main)
+
     varied = _join_titles(experiment, experiment.varied)
-    if experiment.test == "none":
+    if _shows_trials(experiment):
         topic = f"Trials of {varied} for {subject}"
     elif _has_chosen_values(experiment):
         topic = f"{subject} with tuned {varied}"
+    elif varied:
+        topic = f"Effect of {varied} on {subject}"
     else:
-        topic = f"Effect of {varied} on {subject}" if varied else subject
-    if not experiment.table and (others := dict.fromkeys(title for title in titles.values() if title not in main)):
-        topic += f"{',' * bool(varied)} compared with {join_words(others)}"
-    topic = topic[0].upper() + topic[1:] if cells[0].imported or experiment.table else topic
-    return f"{experiment.caption.rstrip('. ') or topic} ({', '.join(filter(None, setup))})"
+        topic = subject
+
+    others = dict.fromkeys(title for title in titles.values() if title not in main)
+    if others and not experiment.table:
+        comma = "," if varied else ""
+        topic += f"{comma} compared with {join_words(others)}"
+    if cells[0].imported or experiment.table:  # the name of a method keeps its spelling
+        topic = topic[0].upper() + topic[1:]
+    return topic
 
 
-def _read_title(table: str) -> str:
-    return read_table_layout(table, declared_cell_ids(table)).title
-
-
-def _join_titles(experiment: Experiment, settings: Iterable[str]) -> str:
-    return join_words(map(lower_heading, title_settings(experiment, settings).values()))
+def _name_evaluations(expansion: ExpandedTable, replicates: Sequence[CellReplicate]) -> str:
+    metrics = {expansion.declared[one.cell].evaluation_name: one.test_metric or "pretrain" for one in replicates}
+    titles = []
+    for name, metric in metrics.items():
+        first_word = re.split("[_.]", metric)[0]
+        if name in _EVALUATION_TITLES:
+            titles.append(_EVALUATION_TITLES[name])
+        elif first_word in _EVALUATION_TITLES:
+            titles.append(_EVALUATION_TITLES[first_word])
+        else:
+            titles.append(short_name(name).replace("_", " "))
+    return join_words(titles)
 
 
 def _describe_encoders(experiment: Experiment, pretrainings: Sequence[PretrainSpec]) -> str:
     """Return the networks and image sizes that are really trained, which a profile may have replaced."""
-    models = [spec.model for spec in pretrainings]
-    encoders = dict.fromkeys(model.encoder + f" x{model.width}" * (model.width > 1) for model in models)
+    encoders = []
+    for spec in pretrainings:
+        model = spec.model
+        encoders.append(f"{model.encoder} x{model.width}" if model.width > 1 else model.encoder)
+    text = join_words(dict.fromkeys(encoders))
+    if weights := experiment.set.get("model.weights"):
+        text += f" continued from {read_description(str(weights)).title}"
     sizes = sorted({spec.data.image_size for spec in pretrainings})
-    weights = experiment.set.get("model.weights")
-    start = f" continued from {read_description(str(weights)).title}" if weights else ""
-    return f"{join_words(encoders)}{start} at {join_words([str(size) for size in sizes])} px"
+    return f"{text} at {join_words(sizes)} px"
 
 
-def describe_method_differences(expansion: ExpandedTable) -> list[str]:
-    """Return a line with the settings, besides objective and grid, in which compared methods differ."""
+def _describe_fixed_settings(expansion: ExpandedTable) -> str:
+    """Return what an experiment sets in all its cells, as far as the rest of the caption does not tell it."""
     experiment = expansion.experiment
-    if experiment.cells:  # such a table says itself what its rows change
-        return []
-    by_row = {}
-    for replicate in expansion.replicates:
-        row = expansion.declared[replicate.cell].row
-        if replicate.pretraining and row not in by_row:
-            by_row[row] = dict(flatten_settings(to_json_value(replicate.pretraining)))
-    differing = set()
-    for name in set().union(*by_row.values()):
-        is_expected = name.startswith(_EXPECTED_DIFFERENCES) or name in experiment.varied
-        if not is_expected and len({repr(settings.get(name)) for settings in by_row.values()}) > 1:
-            differing.add(".".join(name.split(".")[:2]))  # all settings of the views count as one
-    return [f"The methods also differ in {join_words(sorted(differing))}."] if differing else []
+    fixed = experiment.set
+    repeated = [name for name, other in _USUALLY_EQUAL.items() if fixed.get(name) == fixed.get(other)]
+    untold = [name for name in fixed if name not in _STATED_SETTINGS and name not in repeated]
+    used = expansion.cell_settings[_list_cells(expansion)[0].name]
+    values = {}
+    for name, title in title_settings(experiment, untold).items():
+        values[title] = value_to_label(used.get(name, fixed[name]))
+    return describe_values(values)
+
+
+def _list_adapted_settings(expansion: ExpandedTable) -> list[str]:
+    """Return the settings that the profile varies together with the length of the trainings, and no column shows."""
+    adapted = []
+    for setting in ("optimizer.base_lr", *LENGTH_RULES.values()):
+        if any(f"{setting}.".startswith(f"{name}.") for name in expansion.experiment.varied):
+            continue
+        for cells in expansion.group_cells_by_row():
+            values = {expansion.cell_settings[cell].get(setting) for cell in cells} - {None}
+            if len(values) > 1:
+                adapted.append(setting)
+                break
+    return adapted
+
+
+def _join_titles(experiment: Experiment, settings: Iterable[str]) -> str:
+    return join_words(map(lower_heading, title_settings(experiment, settings).values()))

@@ -7,7 +7,6 @@ from dataclasses import dataclass, field, fields
 
 from harness.config.expand import expand_table
 from harness.config.names import PAPER_PROFILE
-from harness.specs.views import ViewSpec
 
 ProtocolNumbers = dict[tuple[str, str], float]  # our numbers, by cell and metric
 
@@ -54,31 +53,30 @@ def protocol_cells(table: str) -> tuple[str, ...]:
     """Return the cells of Table 6 or 10, whose numbers do not come from runs; return () for every other table."""
     if table == IMAGE_COUNT_TABLE:
         return COUNTED_DATASETS
-    return tuple(dict.fromkeys(cell for cell, _ in _augmentation_numbers())) if table == AUGMENTATION_TABLE else ()
+    if table == AUGMENTATION_TABLE:
+        return tuple(dict.fromkeys(cell for cell, _ in _list_augmentations(PAPER_PROFILE)))
+    return ()
 
 
 def protocol_numbers(table: str, profile: str, prepared: PreparedDatasets) -> ProtocolNumbers:
     """Return our numbers for Table 6 or 10; return an empty dictionary for all other tables."""
     if table == IMAGE_COUNT_TABLE:
         return dict(prepared.counts)
-    return _augmentation_numbers(profile) if table == AUGMENTATION_TABLE else {}
+    if table == AUGMENTATION_TABLE:
+        return _list_augmentations(profile)
+    return {}
 
 
-def _augmentation_numbers(profile: str = PAPER_PROFILE) -> ProtocolNumbers:
-    """Return the settings of the two views with which BYOL is pretrained.
-
-    Every view is cropped, so Table 6 shows a probability of 1 for the crop.
-    """
-    subject = expand_table("1a", profile, seeds=1, cell="byol").replicates[0].pretraining
-    assert subject is not None
-    views = subject.data.views
-    return {
-        (name, metric): value
-        for metric, view in (("views.t", views.first), ("views.t_prime", views.second))
-        for name, value in {"crop": 1.0, **_float_settings(view)}.items()
-    }
-
-
-def _float_settings(view: ViewSpec) -> dict[str, float]:
-    values = {field.name: getattr(view, field.name) for field in fields(view)}
-    return {name: value for name, value in values.items() if isinstance(value, float)}
+def _list_augmentations(profile: str) -> ProtocolNumbers:
+    """Return the probabilities and intensities of the two views with which BYOL is pretrained."""
+    pretraining = expand_table("1a", profile, seeds=1, cell="byol").replicates[0].pretraining
+    assert pretraining is not None
+    views = pretraining.data.views
+    numbers = {}
+    for metric, view in (("views.t", views.first), ("views.t_prime", views.second)):
+        numbers["crop", metric] = 1.0  # every view is cropped
+        for setting in fields(view):
+            value = getattr(view, setting.name)
+            if isinstance(value, float):
+                numbers[setting.name, metric] = value
+    return numbers

@@ -118,7 +118,7 @@ class TableLayout:
             spread of the projections and a row for the untrained encoder.
         title: what readers call the table, if not `Table` and its number.
         name: what commands and files call the table. No file sets this and the following.
-        paper_table: the id of the paper's table whose form this one has, if any.
+        paper_table: the id of the paper's table whose layout this one has, if any.
         custom_rows: the label of the custom method or encoder in each cell that repeats one of BYOL's.
         row_names, metric_titles: names for cells and headings for metrics that take the place of the usual ones.
         cell_metrics: the metrics of those cells that do not have all of the table.
@@ -172,22 +172,32 @@ class TableLayout:
         """Return whether our numbers stand beside the paper's, as they also do for released encoders."""
         return self.has_paper or bool(self.paper)
 
+    @property
+    def first_column(self) -> str:
+        return next(iter(self.columns), "")
+
+    @property
+    def metrics_in_legend(self) -> bool:
+        """Return whether each group declares one metric, which then stands below the table, as in the paper."""
+        return bool(self.groups) and all(len(group.metrics) == 1 for group in self.groups.values())
+
     def is_diagnostic(self, metric: str) -> bool:
         """Return whether a column only explains the scores beside it, and so has no ±, marks or published numbers."""
         return self.shows_collapse and metric == COLLAPSE_METRIC
 
     def shows_result(self, cell: str, metric: str) -> bool:
         """Return whether the table shows our result for a cell and one of its metrics."""
-        return metric in self.cell_metrics.get(cell, [metric]) and not (
-            cell in self.hidden_cells and is_test_metric(metric)
-        )
+        if cell in self.cell_metrics and metric not in self.cell_metrics[cell]:
+            return False
+        return not (cell in self.hidden_cells and is_test_metric(metric))
 
     def metric_title(self, metric: str) -> str:
         return self.metric_titles[metric] if metric in self.metric_titles else METRICS[metric].title
 
     def group_metrics(self, group: str) -> tuple[str, ...]:
-        own = self.groups[group].metrics if group in self.groups else ()
-        return own or self.metrics
+        if group in self.groups and self.groups[group].metrics:
+            return self.groups[group].metrics
+        return self.metrics
 
     def number_columns(self) -> list[NumberColumn]:
         """Return the columns of numbers.
@@ -197,19 +207,18 @@ class TableLayout:
         """
         if not self.groups:
             return [NumberColumn(NO_GROUP, metric, (self.metric_title(metric),)) for metric in self.metrics]
-        titles = {name: group.title for name, group in self.groups.items()}
+        columns = []
         if not any(group.metrics for group in self.groups.values()):
-            return [
-                NumberColumn(name, metric, tuple(filter(None, (self.metric_title(metric), title))))
-                for metric in self.metrics
-                for name, title in titles.items()
-            ]
-        plain = self.metrics_in_footer
-        return [
-            NumberColumn(name, metric, (title,) if plain else (title, self.metric_title(metric)))
-            for name, title in titles.items()
-            for metric in self.group_metrics(name)
-        ]
+            for metric in self.metrics:
+                for name, group in self.groups.items():
+                    headings = tuple(filter(None, (self.metric_title(metric), group.title)))
+                    columns.append(NumberColumn(name, metric, headings))
+            return columns
+        for name, group in self.groups.items():
+            for metric in self.group_metrics(name):
+                headings = (group.title,) if self.metrics_in_legend else (group.title, self.metric_title(metric))
+                columns.append(NumberColumn(name, metric, headings))
+        return columns
 
     def shown_settings(self, cell: str) -> dict[str, str]:
         """Return those entries of `settings` for whose column the row of a cell has a label."""
@@ -228,11 +237,12 @@ class TableLayout:
 
     def cell_names(self) -> dict[str, str]:
         """Return a readable name for each cell: the name of its row, followed by its group if the table has groups."""
-        return {
-            cell: f"{self.row_name(row)}, {self.groups[group].title}" if group in self.groups else self.row_name(row)
-            for row in self.rows
-            for group, cell in cells_by_group(row).items()
-        }
+        names = {}
+        for cell, (row, group) in self.locate_cells().items():
+            names[cell] = self.row_name(row)
+            if group in self.groups:
+                names[cell] += f", {self.groups[group].title}"
+        return names
 
     def short_names(self, cells: Collection[str]) -> list[str]:
         """Return readable names for the given cells; if all cells of a row are given, return the row's name once."""
@@ -241,13 +251,17 @@ class TableLayout:
         for row in self.rows:
             all_cells = list(cells_by_group(row).values())
             given_cells = [cell for cell in all_cells if cell in cells]
-            short_names += [self.row_name(row)] if given_cells == all_cells else [names[cell] for cell in given_cells]
+            if given_cells == all_cells:
+                short_names.append(self.row_name(row))
+            else:
+                short_names += [names[cell] for cell in given_cells]
         return short_names
 
     def name_encoders(self, cells: Collection[str]) -> list[str]:
         """Return readable names for the encoders of the given cells; a custom one is named once for all its rows."""
         custom = dict.fromkeys(self.custom_rows[cell] for cell in cells if cell in self.custom_rows)
-        return [*self.short_names([cell for cell in cells if cell not in self.custom_rows]), *custom]
+        others = [cell for cell in cells if cell not in self.custom_rows]
+        return [*self.short_names(others), *custom]
 
     def row_name(self, row: Row) -> str:
         """Return a readable name for a row, such as `BYOL` or `no predictor, target network, β 1`.
@@ -257,21 +271,15 @@ class TableLayout:
         """
         if name := self.row_names.get(str(row.get("cell"))):
             return name
-        first = next(iter(self.columns), "")
-        label = row.get(first)
-        if isinstance(label, str) and [other_row.get(first) for other_row in self.rows].count(label) == 1:
+        first_labels = [other.get(self.first_column) for other in self.rows]
+        label = row.get(self.first_column)
+        if isinstance(label, str) and first_labels.count(label) == 1:
             return label
-        labels = (_label_in_words(title, row.get(column)) for column, title in self.columns.items())
-        return ", ".join(filter(None, labels)) or next(iter(cells_by_group(row).values()))
-
-    @property
-    def metrics_in_footer(self) -> bool:
-        """Return whether the table has groups, and declares exactly one metric for each group.
-
-        If each group declares one metric, the metrics are named in the legend below the table instead of its headings,
-        as in the paper.
-        """
-        return bool(self.groups) and all(len(group.metrics) == 1 for group in self.groups.values())
+        labels = [_label_in_words(title, row.get(column)) for column, title in self.columns.items()]
+        if any(labels):
+            return ", ".join(filter(None, labels))
+        first_cell, *_ = cells_by_group(row).values()
+        return first_cell
 
 
 def _label_in_words(title: str, value: LabelValue | dict[str, str]) -> str:
@@ -282,15 +290,19 @@ def _label_in_words(title: str, value: LabelValue | dict[str, str]) -> str:
 
 
 def cells_by_group(row: Row) -> dict[str, str]:
-    """Return a dictionary from groups to the cells of a row; in a table without groups, its only key is NO_GROUP."""
+    """Return the cells of a row by their groups; in a table without groups, the only key is NO_GROUP."""
     cells = row.get("cells")
     return cells if isinstance(cells, dict) else {NO_GROUP: str(row["cell"])}
+
+
+# Reading tables/table<ID>.yaml
 
 
 def table_layout_ids() -> list[str]:
     """Return the ids of all tables that can be printed, in the paper's order."""
     folder = definitions_root() / "tables"
-    return sorted((path.stem.removeprefix("table") for path in folder.glob("table*.yaml")), key=table_sort_key)
+    ids = [path.stem.removeprefix("table") for path in folder.glob("table*.yaml")]
+    return sorted(ids, key=table_sort_key)
 
 
 def read_table_layout(table: str, cells: tuple[str, ...]) -> TableLayout:
@@ -303,13 +315,16 @@ def read_table_layout(table: str, cells: tuple[str, ...]) -> TableLayout:
     layout = document_to_dataclass(TableLayout, document)
     if layout.table != table:
         raise document.error("table", f"is '{layout.table}' in the file of table {table}")
+    quoted: list[str] = []
+    for pattern in layout.quoted:
+        quoted += _expand_group_pattern(layout, pattern).values()
     layout = replace(
         layout,
         name=f"table{table}",
         title=layout.title or f"Table {table}",
         paper_table=table,
         rows=tuple(_expand_rows(layout, document)),
-        quoted=tuple(cell for pattern in layout.quoted for cell in _expand_group_pattern(layout, pattern).values()),
+        quoted=tuple(quoted),
     )
     _check_rows(layout, document, cells)
     _check_metrics(layout, document)
@@ -332,9 +347,8 @@ def _expand_rows(layout: TableLayout, document: YamlDocument) -> Iterator[Row]:
             continue
         cells = declared if isinstance(declared, dict) else _expand_group_pattern(layout, str(declared))
         if NO_GROUP in cells:
-            raise document.error(
-                where, f"cells: '{declared}' needs a {{group}}, which stands for {', '.join(layout.groups)}"
-            )
+            problem = f"cells: '{declared}' needs a {{group}}, which stands for {', '.join(layout.groups)}"
+            raise document.error(where, problem)
         for group in cells:
             _check_known(group, layout.groups, "group", document, f"{where}.cells")
         yield {**row, "cells": cells}
@@ -356,39 +370,46 @@ def _check_rows(layout: TableLayout, document: YamlDocument, declared: tuple[str
             problem = f"'{cell}' has runs: experiments/tables/table{layout.table}.yaml declares them"
             raise document.error("quoted", problem)
     cells = (*declared, *layout.quoted, *protocol_cells(layout.table))
-    shown = [(number, cell) for number, row in enumerate(layout.rows) for cell in cells_by_group(row).values()]
-    for number, cell in shown:
-        _check_known(cell, cells, "cell", document, f"rows[{number}]")
-    once = {cell for _, cell in shown}
-    if missing := [cell for cell in cells if cell not in once]:
+    shown = []
+    for number, row in enumerate(layout.rows):
+        for cell in cells_by_group(row).values():
+            _check_known(cell, cells, "cell", document, f"rows[{number}]")
+            shown.append(cell)
+    if missing := [cell for cell in cells if cell not in shown]:
         raise document.error("rows", f"has no row for {', '.join(missing)}")
-    if len(once) != len(shown):
+    if len(set(shown)) != len(shown):
         raise document.error("rows", "shows a cell twice")
     for cell in layout.paper:
         _check_known(cell, cells, "cell", document, f"paper.{cell}")
 
 
 def _check_metrics(layout: TableLayout, document: YamlDocument) -> None:
-    groups = {cell: group for row in layout.rows for group, cell in cells_by_group(row).items()}
-    for group in layout.groups or (NO_GROUP,):
-        own = bool(layout.groups) and bool(layout.groups[group].metrics)
-        key = f"groups.{group}.metrics" if own else "metrics"
-        if not layout.group_metrics(group):
-            raise document.error(f"groups.{group}" if layout.groups else "metrics", "names no metric")
-        for metric in layout.group_metrics(group):
-            _check_known(metric, METRICS, "metric", document, key)
+    if not layout.groups and not layout.metrics:
+        raise document.error("metrics", "names no metric")
+    for metric in layout.metrics:
+        _check_known(metric, METRICS, "metric", document, "metrics")
+    for name, group in layout.groups.items():
+        if not layout.group_metrics(name):
+            raise document.error(f"groups.{name}", "names no metric")
+        for metric in group.metrics:
+            _check_known(metric, METRICS, "metric", document, f"groups.{name}.metrics")
+
+    places = layout.locate_cells()
     for cell, numbers in layout.paper.items():
+        _, group_name = places[cell]
         for metric in numbers:
             _check_known(metric, METRICS, "metric", document, f"paper.{cell}")
-            if metric not in layout.group_metrics(groups[cell]):
+            if metric not in layout.group_metrics(group_name):
                 raise document.error(f"paper.{cell}", f"'{metric}' has no column in this table")
 
 
 def _check_columns(layout: TableLayout, document: YamlDocument) -> None:
-    within = () if layout.bold.within is None else (layout.bold.within,)
-    for key, names in (("merged", layout.merged), ("settings", layout.settings), ("bold.within", within)):
-        for name in names:
-            _check_known(name, layout.columns, "column", document, key)
+    for name in layout.merged:
+        _check_known(name, layout.columns, "column", document, "merged")
+    for name in layout.settings:
+        _check_known(name, layout.columns, "column", document, "settings")
+    if layout.bold.within is not None:
+        _check_known(layout.bold.within, layout.columns, "column", document, "bold.within")
     for name in (*layout.split.beside_paper, *layout.split.alone):
         _check_known(name, [*layout.groups, *layout.metrics], "group or metric", document, "split")
     for name, setting in layout.settings.items():
