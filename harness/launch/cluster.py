@@ -46,7 +46,8 @@ def connect_to_ray(address: str | None) -> Iterator[None]:
     logging.getLogger("ray.tune").setLevel(logging.CRITICAL)  # the harness reports each failure in one line
     with ExitStack() as stack:
         # Ray puts the working folder on the module path of its workers, which would then execute a downloaded folder.
-        with chdir(os.curdir if runs_from_working_folder() else sys.prefix):
+        folder = os.curdir if runs_from_working_folder() else sys.prefix
+        with chdir(folder):
             if address is None or address == "local":
                 _start_local_ray(stack.enter_context(_private_ray_folder()))
             else:

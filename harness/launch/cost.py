@@ -23,7 +23,7 @@ from harness.core.errors import ConfigError
 from harness.core.files import write_atomically
 from harness.core.from_dict import StructureError, from_dict
 from harness.core.paths import project_root
-from harness.launch.machines import Machine, find_machine, find_machine_name, read_machines
+from harness.launch.machines import Machine, find_machine, find_machine_name, index_by_device, read_machines
 from harness.specs.base import EndToEndSpec, RunSpec, Spec, find_encoder_key
 from harness.specs.costs import CostTable, DenseNetworkCost, EncoderCost, Workload, WorkloadShape
 from harness.specs.kinds import parse_spec
@@ -32,7 +32,8 @@ from harness.tracking.records import Record, RecordError, RunsFolder, read_spec
 DEFAULT_CORES_A_GPU = 12  # ASSUMED if the site does not say how many CPU cores each GPU has
 # MEASURED by `python -m bench.step_host` on one idle core of a Xeon with 2.0 GHz: seconds of Python in an update of
 # BYOL with SyncBatchNorm, if the compiled graphs cost nothing (docs/benchmarks.md).
-RESNET18_HOST_S, RESNET50_HOST_S = 0.0225, 0.0432
+RESNET18_HOST_S = 0.0225
+RESNET50_HOST_S = 0.0432
 # ASSUMED: the time for launching the kernels of these graphs; bench/step_cost.py counts 1,216 of 4 microseconds each.
 LAUNCH_S = 0.005
 # A run may take this many times as long as its assumed speed says. The lowest published speed of an H100 is half of
@@ -196,7 +197,7 @@ class CountingCostTable(CostTable):
 
 
 def _read_or_count(cost_class: type[C], encoder: str, height: int, width: int, task: str | None = None) -> C:
-    """Return the cost of an encoder, or of the network of a dense task, from the home; count it if it is not there."""
+    """Return the cost of an encoder, or of the network of a dense task, from its file; count it if it is not there."""
     home = home_folder()
     digest = hashlib.sha256(json.dumps([COUNTER_VERSION, encoder]).encode()).hexdigest()
     path = home / COSTS_FOLDER / f"{task or 'encoder'}-{digest[:16]}-{height}x{width}.yaml"
@@ -210,7 +211,7 @@ def _read_or_count(cost_class: type[C], encoder: str, height: int, width: int, t
         counted = asdict(cost_counter.count_encoder(runs, encoder, height))
     else:
         counted = asdict(cost_counter.count_dense_network(runs, encoder, task, height, width))
-    with suppress(OSError):  # a plan must also work for a home that the user may only read
+    with suppress(OSError):  # a plan must also work with a HARNESS_HOME that the user may only read
         path.parent.mkdir(parents=True, exist_ok=True)
         write_atomically(path, f"# {encoder}\n{yaml.safe_dump(counted, sort_keys=False)}".encode())
     return from_dict(cost_class, counted)
@@ -234,8 +235,10 @@ def _measure_speeds(
     for key in runs.keys():  # noqa: SIM118  # Runs is not a mapping
         try:
             record = runs.read(key)
-            run_s = time_run(record, machine) if record else 0.0
-            if record is None or run_s <= 0:
+            if record is None:
+                continue
+            run_s = time_run(record, machine)
+            if run_s <= 0:
                 continue
             work = _read_workload(record, runs)
         # The plan reports damaged records elsewhere. A KeyError means that the run's dataset has been deleted.
@@ -313,9 +316,7 @@ def find_gpu(name: str, runs: RunsFolder) -> Machine:
 
 def _list_unlisted_gpus(runs: RunsFolder) -> dict[str, float]:
     """Return the memory in GB of each unlisted GPU that a run or a rehearsal has used; 0 if no record has it."""
-    listed = set[str]()
-    for machine in read_machines().values():
-        listed.update(machine.reported)
+    listed = index_by_device()
     memories_gb: dict[str, float] = {}
     for folder in (runs, runs.rehearsed):
         for record in folder.read_all(folder.keys()).values():

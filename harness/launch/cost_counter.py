@@ -7,6 +7,7 @@ Networks are built on torch's meta device, which computes only the shapes of ten
 from __future__ import annotations
 
 import json
+import math
 from contextlib import suppress
 
 import torch
@@ -61,7 +62,9 @@ def _count_on_device(runs: RunsFolder, name: str, size: int, device: str) -> Enc
         encoder = _build_named_encoder(runs, name, size)
         image_shape = (3, size, size)
         kept = pass_cost.count_activation_bytes(encoder, image_shape, device=device)
-        recomputed = pass_cost.count_checkpointed_bytes(encoder, image_shape) if isinstance(encoder, ResNet) else kept
+        recomputed = kept
+        if isinstance(encoder, ResNet):
+            recomputed = pass_cost.count_checkpointed_bytes(encoder, image_shape)
         return EncoderCost(
             parameters=_count_parameters(encoder),
             features=encoder.features,
@@ -76,7 +79,8 @@ def _count_on_device(runs: RunsFolder, name: str, size: int, device: str) -> Enc
 
 def count_dense_network(runs: RunsFolder, name: str, task: str, height: int, width: int) -> DenseNetworkCost:
     """Return the cost of the network for `segmentation`, `depth` or `detection` that contains a ResNet."""
-    size, region = f"{height}x{width}", 0
+    size = f"{height}x{width}"
+    region = 0
     with torch.device("meta"):
         encoder = _build_named_encoder(runs, name, height)
         assert isinstance(encoder, ResNet), "tables refuse dense tasks for encoders without feature maps"
@@ -88,7 +92,9 @@ def count_dense_network(runs: RunsFolder, name: str, task: str, height: int, wid
         else:
             detector = FasterRCNN(encoder, VOC_CLASSES)
             network = _WholeImagePass(detector)
-            height, width = (-(-side // encoder.stride) * encoder.stride for side in (height, width))  # as it pads
+            # the detector pads its images to a multiple of the stride
+            height = math.ceil(height / encoder.stride) * encoder.stride
+            width = math.ceil(width / encoder.stride) * encoder.stride
             channels = encoder.get_parameter(f"{encoder.stages[-1]}.0.conv1.weight").shape[1]
             region = pass_cost.count_multiply_adds(_RegionPass(detector), (1, channels, ROI_POOL_SIDE, ROI_POOL_SIDE))
     forward = pass_cost.count_multiply_adds(network, (1, 3, height, width))
@@ -97,9 +103,8 @@ def count_dense_network(runs: RunsFolder, name: str, task: str, height: int, wid
 
 def _build_named_encoder(runs: RunsFolder, name: str, size: int) -> Encoder:
     """Build a ResNet from its name and width, a backbone from the JSON in its name, or an import from its key."""
-    _, has_settings, rest = name.partition(SETTINGS_START)
-    if has_settings:
-        settings = json.loads(has_settings + rest)
+    if SETTINGS_START in name:
+        settings = json.loads(name[name.index(SETTINGS_START) :])
         if imported := settings.get("imported"):
             _check_import_exists(runs, imported, name)
             settings["imported"] = to_json_value(read_spec(runs, imported))
@@ -107,12 +112,12 @@ def _build_named_encoder(runs: RunsFolder, name: str, size: int) -> Encoder:
         network = build_backbone(backbone, runs)
         check_arguments(backbone, network, runs, size)
         return network
-    _, is_foreign, key = name.rpartition("@")
-    if not is_foreign:
-        encoder, _, width = name.rpartition("_x")
-        return build_imported_encoder(encoder, int(width))
-    _check_import_exists(runs, key, name)
-    return build_encoder(runs, key)
+    if "@" in name:
+        key = name.rpartition("@")[2]
+        _check_import_exists(runs, key, name)
+        return build_encoder(runs, key)
+    encoder, _, width = name.rpartition("_x")
+    return build_imported_encoder(encoder, int(width))
 
 
 def _check_import_exists(runs: RunsFolder, key: str, name: str) -> None:

@@ -80,4 +80,6 @@ def _execute_group(group: list[PlannedRun], context: RunContext, queue: RunQueue
 
 
 def _has_quit_debugger(error: BaseException | None) -> bool:
-    return error is not None and (isinstance(error, BdbQuit) or _has_quit_debugger(error.__cause__))
+    if error is None:
+        return False
+    return isinstance(error, BdbQuit) or _has_quit_debugger(error.__cause__)

@@ -62,7 +62,9 @@ def check_imported_encoders(plan: Plan, runs: RunsFolder) -> None:
     """Raise ConfigError if the weights of an imported encoder are missing in HARNESS_HOME."""
     for run in plan.missing:
         encoder = plan.encoders.get(find_encoder_key(run.spec) or run.key)
-        key = None if encoder is None else find_import_key(encoder)
+        if encoder is None:
+            continue
+        key = find_import_key(encoder)
         if key and not shared_path_exists(runs.attempt_folder(key) / ENCODER_FILE):
             remedy = "import its file again with `harness import`, under the name that the table uses"
             raise ConfigError(f"{run.cells[0]}: its imported encoder is not in {runs.path}; {remedy}")

@@ -79,11 +79,11 @@ def predict_resources(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, Re
     if not gpus.bfloat16:
         check_no_bfloat16(plan.missing)
     memory_gb = gpus.memory_gb or plan.speeds.machine.memory_gb
-    widths = _choose_widths(plan, site, gpus, memory_gb)
+    counts = _choose_worker_counts(plan, site, gpus, memory_gb)
 
     resources = {}
     for run in plan.missing:
-        workers = widths[run.key]
+        workers = counts[run.key]
         share = 1.0
         if workers == 1 and site.gpu_share:
             share = site.gpu_share
@@ -95,10 +95,10 @@ def predict_resources(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, Re
 
 def describe_widths(resources: Collection[Resources]) -> str:
     """Return a line such as `GPUs a run: 8 for 24 runs, 1 for 3 runs`; an empty text if no run gets a GPU."""
-    runs_by_width = Counter((one.workers * one.gpu, one.recomputes) for one in resources if one.gpu)
+    runs_by_count = Counter((one.workers * one.gpu, one.recomputes) for one in resources if one.gpu)
     parts = []
-    for (width, recomputes), runs in sorted(runs_by_width.items(), reverse=True):
-        part = f"{width:g} for {pluralize(runs, 'run')}"
+    for (count, recomputes), runs in sorted(runs_by_count.items(), reverse=True):
+        part = f"{count:g} for {pluralize(runs, 'run')}"
         if recomputes:
             part += " with activation checkpointing"
         parts.append(part)
@@ -125,29 +125,29 @@ def check_no_bfloat16(todo: Sequence[PlannedRun]) -> None:
 
 def find_fewest_gpus(plan: Plan, run: PlannedRun, memory_gb: float) -> tuple[int, float]:
     """Return the fewest GPUs with this memory on which a run fits, and how many GB it needs on each."""
-    workers = _list_fitting_widths(plan, run, ClusterGpus(MOST_GPUS), memory_gb)[0]
+    workers = _list_fitting_counts(plan, run, ClusterGpus(MOST_GPUS), memory_gb)[0]
     return workers, peak_gpu_bytes(run.spec, plan.specs, workers) / 1e9
 
 
-def _choose_widths(plan: Plan, site: Site, gpus: ClusterGpus, memory_gb: float | None) -> dict[str, int]:
+def _choose_worker_counts(plan: Plan, site: Site, gpus: ClusterGpus, memory_gb: float | None) -> dict[str, int]:
     """Return the number of GPUs of each missing run."""
     if site.workers:
-        return _set_widths(plan, site.workers, memory_gb)
+        return _impose_worker_count(plan, site.workers, memory_gb)
     keys = {run.key for run in plan.missing} | _read_started_keys(plan, site, gpus)
     runs = [run for run in plan.runs if run.key in keys]
-    fitting = {run.key: _list_fitting_widths(plan, run, gpus, memory_gb) for run in runs}
+    fitting = {run.key: _list_fitting_counts(plan, run, gpus, memory_gb) for run in runs}
     busy = _count_busy_gpus(runs, fitting, gpus)
 
-    widths = {}
+    counts = {}
     for run in plan.missing:
         images = run.spec.training_spec(plan.specs).update_batch or INFERENCE_BATCH
         most = min(busy[run.key], images // FEWEST_IMAGES_A_GPU)
-        useful = [width for width in fitting[run.key] if width <= most]
-        widths[run.key] = max(useful, default=fitting[run.key][0])
-        begun = _read_begun_width(run, site)
+        useful = [count for count in fitting[run.key] if count <= most]
+        counts[run.key] = max(useful, default=fitting[run.key][0])
+        begun = _read_begun_count(run, site)
         if begun in fitting[run.key]:  # another number of GPUs would round differently
-            widths[run.key] = begun
-    return widths
+            counts[run.key] = begun
+    return counts
 
 
 def _count_busy_gpus(runs: Sequence[PlannedRun], fitting: Mapping[str, list[int]], gpus: ClusterGpus) -> dict[str, int]:
@@ -155,44 +155,44 @@ def _count_busy_gpus(runs: Sequence[PlannedRun], fitting: Mapping[str, list[int]
 
     GPUs would idle for two reasons. There may be too few runs, so the pretrainings divide the cluster among them, and
     so do the evaluations. And runs start in the order of the plan, in which pretrainings and linear probes alternate:
-    a narrow one would keep a whole node from the next wide one. So these all get the width of the widest, up to a node.
+    a small one would keep a whole node from the next large one. So all get the GPUs of the largest, up to a node.
     """
     pretrainings = [run for run in runs if run.spec.is_pretraining]
-    widest = max((fitting[run.key][0] for run in pretrainings), default=1)
+    largest = max((fitting[run.key][0] for run in pretrainings), default=1)
     busy = {}
     for run in runs:
-        rivals = len(pretrainings) if run.spec.is_pretraining else len(runs) - len(pretrainings)
-        busy[run.key] = gpus.count // rivals
+        peers = len(pretrainings) if run.spec.is_pretraining else len(runs) - len(pretrainings)
+        busy[run.key] = gpus.count // peers
         if run.spec.is_pretraining or run.spec.shared_features is not None:
-            busy[run.key] = max(busy[run.key], min(widest, gpus.per_node))
+            busy[run.key] = max(busy[run.key], min(largest, gpus.per_node))
     return busy
 
 
-def _list_fitting_widths(plan: Plan, run: PlannedRun, gpus: ClusterGpus, memory_gb: float | None) -> list[int]:
+def _list_fitting_counts(plan: Plan, run: PlannedRun, gpus: ClusterGpus, memory_gb: float | None) -> list[int]:
     """Return the numbers of GPUs on which a run fits, in rising order; raise ConfigError if there is none."""
     spec = run.spec.training_spec(plan.specs)
     most = 1 if _is_small(plan, run) else gpus.count
-    widths = _list_even_widths(spec.update_batch or INFERENCE_BATCH, spec.statistics_batch or 1, most)
+    counts = _list_even_counts(spec.update_batch or INFERENCE_BATCH, spec.statistics_batch or 1, most)
     for recomputes in (False, True):
-        fitting = [width for width in widths if _fits(plan, run, width, memory_gb, recomputes)]
+        fitting = [count for count in counts if _fits(plan, run, count, memory_gb, recomputes)]
         if fitting:
-            in_whole_nodes = [width for width in fitting if width <= gpus.per_node or width % gpus.per_node == 0]
+            in_whole_nodes = [count for count in fitting if count <= gpus.per_node or count % gpus.per_node == 0]
             return in_whole_nodes or fitting
     assert memory_gb is not None, "every run fits into an unknown memory"
-    raise _explain_lack_of_memory(plan, run, widths[-1], memory_gb)
+    raise _explain_lack_of_memory(plan, run, counts[-1], memory_gb)
 
 
 @cache
-def _list_even_widths(update_batch: int, statistics_batch: int, most: int) -> tuple[int, ...]:
+def _list_even_counts(update_batch: int, statistics_batch: int, most: int) -> tuple[int, ...]:
     """Return the numbers of GPUs, up to `most`, among which a batch can be divided evenly."""
-    widths = []
-    for width in range(1, most + 1):
+    counts = []
+    for count in range(1, most + 1):
         try:
-            BatchPlan(update_batch, statistics_batch, width)
+            BatchPlan(update_batch, statistics_batch, count)
         except BatchPlanError:
             continue
-        widths.append(width)
-    return tuple(widths)
+        counts.append(count)
+    return tuple(counts)
 
 
 def _fits(plan: Plan, run: PlannedRun, workers: int, memory_gb: float | None, recomputes: bool) -> bool:
@@ -220,7 +220,7 @@ def _is_small(plan: Plan, run: PlannedRun) -> bool:
     return INFERENCE_BATCH * 2 * multiply_adds < SMALL_PASS_FLOPS
 
 
-def _read_begun_width(run: PlannedRun, site: Site) -> int:
+def _read_begun_count(run: PlannedRun, site: Site) -> int:
     """Return the number of GPUs on which a run has begun; 0 if it has not, or if it has failed on them."""
     if run.status not in ("running", "interrupted"):
         return 0
@@ -247,22 +247,23 @@ def _read_started_keys(plan: Plan, site: Site, gpus: ClusterGpus) -> set[str]:
         raise ConfigError(f"{path} is damaged", "delete it") from error
 
 
-def _set_widths(plan: Plan, workers: int, memory_gb: float | None) -> dict[str, int]:
+def _impose_worker_count(plan: Plan, workers: int, memory_gb: float | None) -> dict[str, int]:
     """Give the missing runs the workers that HARNESS_WORKERS asks for, even if these need all of their memory."""
-    widths = {}
+    counts = {}
     for run in plan.missing:
-        width = 1 if _is_small(plan, run) and not run.spec.is_pretraining else workers
-        if memory_gb and peak_gpu_bytes(run.spec, plan.specs, width, recomputes=True) > memory_gb * 1e9:
-            raise _explain_lack_of_memory(plan, run, width, memory_gb)
-        widths[run.key] = width
-    return widths
+        is_small_evaluation = _is_small(plan, run) and not run.spec.is_pretraining
+        count = 1 if is_small_evaluation else workers
+        if memory_gb and peak_gpu_bytes(run.spec, plan.specs, count, recomputes=True) > memory_gb * 1e9:
+            raise _explain_lack_of_memory(plan, run, count, memory_gb)
+        counts[run.key] = count
+    return counts
 
 
 def _assign_cpus(plan: Plan, site: Site, cores: int) -> dict[str, Resources]:
     """Return the resources of the missing runs on a cluster without GPUs."""
     spare_cores = {} if site.threads else _share_spare_cores(plan, site, cores)
     resources = {}
-    for key, workers in _set_widths(plan, site.workers or 1, memory_gb=None).items():
+    for key, workers in _impose_worker_count(plan, site.workers or 1, memory_gb=None).items():
         cpus = site.threads or 1
         if workers == 1:
             cpus = spare_cores.get(key, cpus)
@@ -278,10 +279,10 @@ def _share_spare_cores(plan: Plan, site: Site, cores: int) -> dict[str, int]:
     """
     limit = os.environ.get("OMP_NUM_THREADS", "")
     most = int(limit) if limit.isdecimal() else cores
-    rivals = Counter(run.spec.is_pretraining for run in plan.missing)
+    peers = Counter(run.spec.is_pretraining for run in plan.missing)
     threads = {}
     for run in plan.list_full_size_runs():
-        wanted = max(1, min(most, cores // rivals[run.spec.is_pretraining]))
+        wanted = max(1, min(most, cores // peers[run.spec.is_pretraining]))
         begun = site.runs.read(run.key)
         if begun and begun.environment.get("device") == "cpu":
             wanted = begun.environment.get("threads") or wanted

@@ -21,9 +21,12 @@ DataSheetPrecision = Literal["float32", "tf32", "bf16", "fp16"]
 # OF_TENSOR_PEAK and RESNET50_BYTES_A_FLOP are fitted to 0.85 of the speeds that `python bench/step_cost.py` estimates
 # for a bfloat16 ResNet-50 on six GPUs (docs/benchmarks.md). OF_FLOAT32_PEAK is fitted to the 367 images/s that NVIDIA
 # publishes for supervised training on a V100 (DeepLearningExamples).
-OF_TENSOR_PEAK, OF_FLOAT32_PEAK, OF_CPU_PEAK = 0.52, 0.85, 0.3
+OF_TENSOR_PEAK = 0.52
+OF_FLOAT32_PEAK = 0.85
+OF_CPU_PEAK = 0.3
 RESNET50_BYTES_A_FLOP = 0.01826
 FLOAT32_TRAFFIC = 1.8  # bytes moved in 32 bits as a multiple of those in 16 bits, as bench/step_cost.py counts them
+
 # Two facts that are added to the resources that Ray reports for a node.
 GPU_MEMORY_KEY = "gpu_memory_gb"  # the memory of its smallest GPU
 NO_BFLOAT16_KEY = "gpus_without_bfloat16"
@@ -82,12 +85,16 @@ class MachinesFile:
     machines: dict[str, Machine]
 
 
+def read_machines() -> dict[str, Machine]:
+    return document_to_dataclass(MachinesFile, _read_document()).machines
+
+
 def find_machine(name: str, where: str, unlisted: Collection[str] = ()) -> Machine:
     """Return a machine of experiments/machines.yaml; `where` is the setting that names the machine, for errors.
 
     `unlisted` are further names that the setting accepts, which the error mentions too.
     """
-    document = read_yaml(project_root() / "experiments" / "machines.yaml")
+    document = _read_document()
     known = document_to_dataclass(MachinesFile, document).machines
     _check_machines(known, document)
     if name not in known:
@@ -96,22 +103,31 @@ def find_machine(name: str, where: str, unlisted: Collection[str] = ()) -> Machi
     return known[name]
 
 
-def assumed_tflops_by_device() -> dict[str, float]:
-    """Return the assumed speed of each known GPU in TFLOP/s, by the name under which torch knows it."""
-    return {name: machine.assumed_tflops for machine in read_machines().values() for name in machine.reported}
+def index_by_device() -> dict[str, Machine]:
+    """Return the machines by the names under which torch knows their devices."""
+    machines = {}
+    for machine in read_machines().values():
+        for device in machine.reported:
+            machines[device] = machine
+    return machines
 
 
 def find_machine_name(device: str) -> str | None:
     """Return the machine that torch calls `device`; None if experiments/machines.yaml does not contain it."""
-    return next((name for name, machine in read_machines().items() if device in machine.reported), None)
+    for name, machine in read_machines().items():
+        if device in machine.reported:
+            return name
+    return None
 
 
-def read_machines() -> dict[str, Machine]:
-    return document_to_dataclass(MachinesFile, read_yaml(project_root() / "experiments" / "machines.yaml")).machines
+def _read_document() -> YamlDocument:
+    return read_yaml(project_root() / "experiments" / "machines.yaml")
 
 
 def _check_machines(known: dict[str, Machine], document: YamlDocument) -> None:
-    reported = Counter(name for machine in known.values() for name in machine.reported)
+    reported = Counter[str]()
+    for machine in known.values():
+        reported.update(machine.reported)
     for name, machine in known.items():
         if "float32" not in machine.peak_tflops:
             raise document.error(f"machines.{name}.peak_tflops", "has no float32")
@@ -121,6 +137,9 @@ def _check_machines(known: dict[str, Machine], document: YamlDocument) -> None:
             if reported[device] > 1:
                 problem = f"'{device}' is listed twice; list each name for one machine only"
                 raise document.error(f"machines.{name}.reported", problem)
+
+
+# The devices of this node
 
 
 def list_local_gpus() -> list[tuple[str, int, bool]]:
@@ -144,9 +163,7 @@ def extra_gpu_resources(gpus: Collection[tuple[str, int, bool]]) -> dict[str, fl
     GPUs report slightly more memory than their data sheet states. The smaller number counts, so that a command makes
     the same choice as its plan; it is the reported one for a GPU that is also sold with more memory.
     """
-    data_sheet_gb: dict[str, float | None] = {}
-    for machine in read_machines().values():
-        data_sheet_gb |= dict.fromkeys(machine.reported, machine.memory_gb)
+    data_sheet_gb = {device: machine.memory_gb for device, machine in index_by_device().items()}
     memories_gb = []
     without_bfloat16 = 0
     for name, memory_bytes, has_bfloat16 in gpus:
@@ -168,16 +185,18 @@ def find_local_machine() -> Machine | None:
 
     It asks nvidia-smi, because a command that only schedules runs does not import torch.
     """
-    gpus = [] if os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1") else query_nvidia_smi("name")
-    if gpus is None:
+    names = _ask_for_gpu_names()
+    if names is None:
         return None
-    device = gpus[0] if gpus else "cpu"
-    return next((machine for machine in read_machines().values() if device in machine.reported), None)
+    device = names[0] if names else "cpu"
+    return index_by_device().get(device)
 
 
-def query_nvidia_smi(field: str) -> list[str] | None:
-    """Return a property of each GPU; empty without a working nvidia-smi, and None if it does not answer in time."""
-    command = ["nvidia-smi", f"--query-gpu={field}", "--format=csv,noheader"]
+def _ask_for_gpu_names() -> list[str] | None:
+    """Return the name of each GPU; empty without a working nvidia-smi, and None if it does not answer in time."""
+    if os.environ.get("CUDA_VISIBLE_DEVICES") in ("", "-1"):
+        return []
+    command = ["nvidia-smi", "--query-gpu=name", "--format=csv,noheader"]
     try:
         answer = subprocess.run(command, capture_output=True, text=True, timeout=NVIDIA_SMI_TIMEOUT_S, check=True)
     except subprocess.TimeoutExpired:
@@ -189,4 +208,7 @@ def query_nvidia_smi(field: str) -> list[str] | None:
 
 def has_bfloat16_cpu() -> bool:
     """Return whether this machine's CPU has instructions for bfloat16; without them, it is slower than float32."""
-    return CPU_INFO.exists() and not {"avx512_bf16", "amx_bf16"}.isdisjoint(CPU_INFO.read_text().split())
+    if not CPU_INFO.exists():
+        return False
+    flags = CPU_INFO.read_text().split()
+    return "avx512_bf16" in flags or "amx_bf16" in flags

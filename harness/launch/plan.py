@@ -66,7 +66,9 @@ class PlannedRun:
     def images_per_s(self) -> float:
         """Return how many images per second the run trains on with one device, if it never waits for the loader."""
         cost = self.cost
-        hours = max(cost.compute_hours, cost.host_hours) if cost.loader_hours else cost.device_hours
+        hours = cost.device_hours
+        if cost.loader_hours:
+            hours = max(cost.compute_hours, cost.host_hours)
         return self.spec.updates * self.spec.update_batch / (hours * 3600)
 
     @property
@@ -119,7 +121,8 @@ class Plan:
     @cached_property
     def specs(self) -> dict[str, Spec]:
         """Return the specs of all runs and of the encoders that they evaluate, by key."""
-        return {**self.encoders, **{run.key: run.spec for run in self.runs}}
+        of_runs = {run.key: run.spec for run in self.runs}
+        return {**self.encoders, **of_runs}
 
     def list_full_size_runs(self) -> list[PlannedRun]:
         """Return the missing runs whose networks no profile shrinks: of `values: recipe`, and of imported encoders."""
@@ -167,7 +170,8 @@ class Plan:
     def all_pretrainings_wait_for(self, datasets: Collection[str]) -> bool:
         """Return whether the plan has pretrainings, and all of them are unfinished and use one of these datasets."""
         pretrainings = {run.key for run in self.runs if run.spec.is_pretraining}
-        return bool(pretrainings) and pretrainings <= {run.key for run in self.missing if run.dataset in datasets}
+        waiting = {run.key for run in self.missing if run.dataset in datasets}
+        return bool(pretrainings) and pretrainings <= waiting
 
     def keys(self) -> set[str]:
         """Return the keys of all runs and of the encoders that they evaluate."""
@@ -280,7 +284,8 @@ def read_status(
     count as diverged too, because there is no encoder to evaluate. A finished run is `outdated` if its inputs have
     changed or are gone. A pretraining and its evaluations are `stopped` only among the `rivals` to which it has lost.
     """
-    return _StatusReader(runs, is_free).read(key, spec, rivals)[0]
+    status, _ = _StatusReader(runs, is_free).read(key, spec, rivals)
+    return status
 
 
 class _StatusReader:

@@ -27,20 +27,27 @@ from harness.tracking.records import RecordError, RunsFolder
 POLL_INTERVAL_S = 1.0
 RUNS_PER_SECOND = 8  # the most that are read, because storage that many machines share is easily overloaded
 # A log gets a summary after a twentieth of the elapsed time, within these limits, with a row for a few runs.
-MIN_SUMMARY_S, MAX_SUMMARY_S = 20.0, 600.0
+MIN_SUMMARY_S = 20.0
+MAX_SUMMARY_S = 600.0
 RUNS_IN_SUMMARY = 2
 LOG_COLUMNS = 100
 # After `on_result`, there is a pause of so many times its duration, so that it needs at most 2 % of a core.
-PAUSE_FACTOR, MIN_PAUSE_S = 50, 10.0
+PAUSE_FACTOR = 50
+MIN_PAUSE_S = 10.0
 # The speed counts as known MIN_WATCHED_S after the first progress, if MIN_FRACTION of the work has been done since. A
 # sweep of days needs hours for that, so LONG_WATCHED_S is always enough.
-MIN_WATCHED_S, MIN_FRACTION, LONG_WATCHED_S = 20.0, 0.05, 900.0
+MIN_WATCHED_S = 20.0
+MIN_FRACTION = 0.05
+LONG_WATCHED_S = 900.0
 
 
 def run_title(run: PlannedRun) -> str:
     """Return a title such as `pretrain table5b:byol seed 0`; add how many other table cells need the same run."""
     more = f" (+{len(run.cells) - 1})" if len(run.cells) > 1 else ""
-    cell = f"{run.cells[0].partition(':')[0]} ({run.row_name})" if run.row_name else run.cells[0]
+    cell = run.cells[0]
+    if run.row_name:
+        table = cell.partition(":")[0]
+        cell = f"{table} ({run.row_name})"
     return f"{run.kind} {cell}{more} seed {run.seed}"
 
 
@@ -60,7 +67,8 @@ def describe_notes(notes: Iterable[tuple[PlannedRun, str]]) -> list[str]:
 
 def count_runs(statuses: Sequence[str]) -> str:
     """Return a text such as `3 of 17 runs finished, 1 failed`."""
-    text = f"{sum(status in ENDED_STATUSES for status in statuses)} of {len(statuses)} runs finished"
+    finished = sum(status in ENDED_STATUSES for status in statuses)
+    text = f"{finished} of {len(statuses)} runs finished"
     if failed := statuses.count("failed"):
         text += f", {failed} failed"
     return text
@@ -185,7 +193,8 @@ class RemainingTime:
 
 def _format_row(snapshot: RunSnapshot) -> str:
     """Return a running run in columns, such as ` 42%  loss 1.234  pretrain table5b:byol seed 0  learning`."""
-    loss, remark = "", snapshot.phase or ""
+    loss = ""
+    remark = snapshot.phase or ""
     if snapshot.progress is None:
         remark = "starting"
     elif snapshot.progress.loss is not None:
@@ -205,14 +214,17 @@ class Progress:
     def __init__(
         self, queue: RunQueue, say: Say, on_result: Callable[[], None] | None = None, *, redraws: bool = True
     ) -> None:
-        self._queue, self._say, self._on_result = queue, say, on_result
+        self._queue = queue
+        self._say = say
+        self._on_result = on_result
         self._console = Console(markup=False)
         self._redraws = redraws and self._console.is_terminal
         self._snapshots = {run.key: RunSnapshot(run, run.status, None) for run in queue.plan.runs}
         for run in queue.plan.missing:
             if run.status in ("interrupted", "running"):
                 self._read(run, run.status)
-        self._remaining = RemainingTime(self._count_hours()[0])
+        hours_done, _ = self._count_hours()
+        self._remaining = RemainingTime(hours_done)
         self._started = self._summarized_at = time.monotonic()
         self._last_rows: list[str] = []
         self._said_ends: set[str] = set()
@@ -234,7 +246,7 @@ class Progress:
     def _watch(self) -> None:
         live = Live(console=self._console, transient=True)
         with live if self._redraws else nullcontext():
-            while not self._closed.wait(max(POLL_INTERVAL_S, len(self._queue.list_running()) / RUNS_PER_SECOND)):
+            while not self._closed.wait(self._choose_pause_s()):
                 self._say_ends()
                 running = self._read_running()
                 self._say_notes(running)
@@ -244,6 +256,9 @@ class Progress:
                 else:
                     self._summarize(lines)
                 self._pass_on_results()
+
+    def _choose_pause_s(self) -> float:
+        return max(POLL_INTERVAL_S, len(self._queue.list_running()) / RUNS_PER_SECOND)
 
     def _read(self, run: PlannedRun, status: str) -> RunSnapshot:
         progress = self._snapshots[run.key].progress
@@ -267,7 +282,8 @@ class Progress:
             self._said_ends.add(key)
             run = self._snapshots[key].run
             snapshot = self._read(run, status)
-            self._has_new_result |= not run.spec.is_candidate
+            if not run.spec.is_candidate:
+                self._has_new_result = True
             if snapshot.progress is None and status != "failed" and not snapshot.divergence:  # it was never executed
                 continue
             has_collapsed = snapshot.diagnosis and snapshot.diagnosis.state == "collapsed"
@@ -307,16 +323,18 @@ class Progress:
         own_ends_s = [snapshot.eta_s for snapshot in running if snapshot.eta_s is not None]
         if own_ends_s and len(own_ends_s) == len(self._queue.left):  # the last runs know their ends best
             remaining_s = max(own_ends_s)
-        lines = [f"{count_runs([one.status for one in self._snapshots.values()])} in {format_duration(elapsed_s)}"]
+        statuses = [snapshot.status for snapshot in self._snapshots.values()]
+        summary = f"{count_runs(statuses)} in {format_duration(elapsed_s)}"
         if remaining_s is not None:
-            lines[0] += f", {format_time_left(remaining_s)}"
-        lines += map(_format_row, running)
+            summary += f", {format_time_left(remaining_s)}"
+        lines = [summary, *map(_format_row, running)]
         columns = shutil.get_terminal_size((LOG_COLUMNS, 0)).columns
         return [line if len(line) <= columns else f"{line[: columns - 1]}…" for line in lines]
 
     def _summarize(self, lines: list[str]) -> None:
         now = time.monotonic()
-        if now - self._summarized_at < min(max(MIN_SUMMARY_S, (now - self._started) / 20), MAX_SUMMARY_S):
+        interval_s = min(max(MIN_SUMMARY_S, (now - self._started) / 20), MAX_SUMMARY_S)
+        if now - self._summarized_at < interval_s:
             return
         self._summarized_at = now
         if lines[1:] != self._last_rows:  # as long as a run waits in pdb, nothing disturbs the prompt

@@ -32,7 +32,8 @@ class RunQueue:
     """
 
     def __init__(self, plan: Plan, runs: RunsFolder, begun: set[str] | None = None) -> None:
-        self.plan, self.runs = plan, runs
+        self.plan = plan
+        self.runs = runs
         self.left = {run.key: run for run in plan.missing}
         self.ended: dict[str, str] = {}
         self.errors: dict[str, str] = {}

@@ -18,6 +18,21 @@ START_MINUTES = (2, 4)
 RANK_TIMEOUT_S = 300.0  # for a process that does not answer; full runs wait longer
 
 
+@dataclass(frozen=True)
+class RehearsedRuns:
+    """The full runs that a rehearsal tries in short versions."""
+
+    plan: Plan
+    full_run_keys: Mapping[str, str]  # by the key of the short run
+
+    def choose_resources(self, site: Site, gpus: ClusterGpus) -> dict[str, Resources]:
+        """Return for each short run the resources of its full run; of a finished one, those that it would have had."""
+        unstarted = tuple(replace(run, status="missing") for run in self.plan.runs)
+        of_full_runs = predict_resources(replace(self.plan, runs=unstarted), site, gpus)
+        of_full_runs |= predict_resources(self.plan, site, gpus)
+        return {short: of_full_runs[full] for short, full in self.full_run_keys.items() if full in of_full_runs}
+
+
 def adapt_context(context: RunContext, runs: Sequence[PlannedRun]) -> RunContext:
     """Return the settings with which the short runs are executed."""
     return replace(
@@ -46,29 +61,18 @@ def assign_images(runs: Sequence[PlannedRun]) -> dict[str, int]:
 def describe_duration(runs: Sequence[PlannedRun], demands: Mapping[str, Resources], gpus: int) -> str:
     """Say how often a rehearsal on `gpus` GPUs starts a run, and how many minutes it is predicted to take."""
     pretrainings = [run for run in runs if run.spec.is_pretraining]
-    resumed = [run for run in pretrainings if demands[run.key].workers == 1] or pretrainings[:1]
+    with_one_worker = [run for run in pretrainings if demands[run.key].workers == 1]
+    resumed = with_one_worker or pretrainings[:1]
     starts = [demands[run.key] for run in (*runs, *resumed)]
     # on a cluster of any size, a pretraining starts, starts again, and is then evaluated
-    in_a_row = max(3 if pretrainings else 1, sum(start.workers * start.gpu for start in starts) / gpus)
+    fewest_in_a_row = 3 if pretrainings else 1
+    in_a_row = max(fewest_in_a_row, sum(start.workers * start.gpu for start in starts) / gpus)
+
     device_hours = 0.0
     for run in runs:
         if run.spec.updates:
-            updates = REHEARSED_UPDATES * (REHEARSED_EPOCHS if run.spec.is_pretraining else 1)
+            epochs = REHEARSED_EPOCHS if run.spec.is_pretraining else 1
+            updates = REHEARSED_UPDATES * epochs
             device_hours += run.cost.device_hours * min(1.0, updates / run.spec.updates)
     least, most = (in_a_row * minutes + 60 * device_hours / gpus for minutes in START_MINUTES)
     return f"predicted {least:.0f} to {most:.0f} minutes, most of them to start and compile runs {len(starts)} times"
-
-
-@dataclass(frozen=True)
-class RehearsedRuns:
-    """The full runs that a rehearsal tries in short versions."""
-
-    plan: Plan
-    full_run_keys: Mapping[str, str]  # by the key of the short run
-
-    def choose_resources(self, site: Site, gpus: ClusterGpus) -> dict[str, Resources]:
-        """Return for each short run the resources of its full run; of a finished one, those that it would have had."""
-        unstarted = tuple(replace(run, status="missing") for run in self.plan.runs)
-        of_full_runs = predict_resources(replace(self.plan, runs=unstarted), site, gpus)
-        of_full_runs |= predict_resources(self.plan, site, gpus)
-        return {short: of_full_runs[full] for short, full in self.full_run_keys.items() if full in of_full_runs}

@@ -39,7 +39,8 @@ from harness.training.loop import Stopped
 
 STOP_FILE_INTERVAL_S = 1.0
 # A trial looks for new metrics after a hundredth of its age, within these limits, to spare the shared storage.
-MIN_POLL_S, MAX_POLL_S = 0.25, 30.0
+MIN_POLL_S = 0.25
+MAX_POLL_S = 30.0
 # of the code that this process has imported; the checkout may have moved on since the driver started
 _OWN_COMMIT = current_commit()
 

@@ -147,7 +147,8 @@ def _check_compiled_code(plan: Plan, context: RunContext, gpus: ClusterGpus, say
     count = min(len(keys), gpus.count)
     notes = []
     try:
-        for own_notes in ray.get([check.remote(keys[first::count], context) for first in range(count)]):
+        answers = [check.remote(keys[first::count], context) for first in range(count)]
+        for own_notes in ray.get(answers):
             notes += own_notes
     except RayError as error:
         if isinstance(error, RayTaskError) and isinstance(error.cause, UserError):
@@ -228,7 +229,10 @@ class PlanSearcher(Searcher):
 
     def __init__(self, queue: RunQueue, resources: dict[str, Resources], setup: TrialSetup, say: Say) -> None:
         super().__init__()
-        self._queue, self._resources, self._setup, self._say = queue, resources, setup, say
+        self._queue = queue
+        self._resources = resources
+        self._setup = setup
+        self._say = say
         self._trials: dict[str, _Trial] = {}
         self._is_closed = False
         self.retries = REHEARSAL_RETRIES if setup.context.rehearsal else RETRIES
@@ -307,7 +311,8 @@ class PlanSearcher(Searcher):
 
     def _avoid_node(self, node: str, trial: _Trial) -> None:
         """Send no more runs to a node; it would always have room, and fail one run after the other."""
-        if self._setup.context.rehearsal or not self._nodes.keys() - {node, *self._avoided_nodes}:
+        other_nodes = self._nodes.keys() - {node, *self._avoided_nodes}
+        if self._setup.context.rehearsal or not other_nodes:
             trial.state = "failed"
         elif node not in self._avoided_nodes:
             self._say(f"{trial.error}; the runs avoid this node")
@@ -317,7 +322,8 @@ class PlanSearcher(Searcher):
     def on_trial_retry(self, trial_id: str) -> None:
         trial = self._trials[trial_id]
         self._note_failure(trial_id)
-        trial.state, trial.error = "waiting", PROCESS_DIED
+        trial.state = "waiting"
+        trial.error = PROCESS_DIED
 
     def on_trial_complete(self, trial_id: str, result: dict[str, Any] | None = None, error: bool = False) -> None:
         """End the run of a trial, or put it back: a run of weeks may lose more nodes than Tune has retries."""

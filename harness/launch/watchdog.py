@@ -29,7 +29,8 @@ class Watchdog:
     """
 
     def __init__(self, queue: RunQueue, say: Say) -> None:
-        self._queue, self._say = queue, say
+        self._queue = queue
+        self._say = say
         self._closed = threading.Event()
         self._last_seen: dict[tuple[Path, str], tuple[int | None, float]] = {}
 
@@ -71,8 +72,11 @@ class Watchdog:
 
     def _count_unchanged_s(self, folder: Path, name: str, value: int | None) -> float:
         """Note a value of an attempt, and return for how many seconds it has been the same."""
-        before = self._last_seen.get((folder, name))
-        unchanged_s = before[1] + POLL_INTERVAL_S if before and before[0] == value else 0.0
+        unchanged_s = 0.0
+        if (folder, name) in self._last_seen:
+            last_value, last_unchanged_s = self._last_seen[folder, name]
+            if value == last_value:
+                unchanged_s = last_unchanged_s + POLL_INTERVAL_S
         self._last_seen[folder, name] = value, unchanged_s
         return unchanged_s
 

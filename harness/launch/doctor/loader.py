@@ -32,7 +32,7 @@ from harness.launch.doctor.findings import (
     explain_error,
 )
 from harness.launch.doctor.workers import Worker, ask_workers, merge_nodes
-from harness.launch.machines import assumed_tflops_by_device
+from harness.launch.machines import index_by_device
 from harness.launch.plan import Plan, PlannedRun
 from harness.launch.site import Site
 from harness.specs.pretraining import PretrainSpec
@@ -115,8 +115,9 @@ def _choose_pretraining(plan: Plan, site: Site) -> tuple[PlannedRun, Dataset] | 
 
 def _predict_images_per_s(run: PlannedRun, plan: Plan, gpu_name: str) -> float:
     """Return the speed of a run on a GPU; without a known GPU, that on the device of the plan."""
-    planned_tflops = plan.speeds.machine.assumed_tflops
-    return run.images_per_s * assumed_tflops_by_device().get(gpu_name, planned_tflops) / planned_tflops
+    planned = plan.speeds.machine
+    found = index_by_device().get(gpu_name, planned)
+    return run.images_per_s * found.assumed_tflops / planned.assumed_tflops
 
 
 def judge_loader(speed: LoaderSpeed, needed: float, threads: int, has_scratch: bool) -> Finding:
