@@ -10,7 +10,7 @@ from typing import Any
 from harness.config.cells import DeclaredCell, is_before_training
 from harness.config.custom_rows import CustomCell
 from harness.config.experiment import EVALUATION_PREFIX, Experiment
-from harness.config.labels import SettingLabel, name_cells, read_row_values, title_row, value_to_label
+from harness.config.labels import SettingLabel, name_cells, read_row_values, title_dataset, title_row, value_to_label
 from harness.config.method_file import MethodFile
 from harness.core.text import escape_controls, join_words, pluralize
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
@@ -238,9 +238,9 @@ def describe_training(pretrainings: Sequence[PretrainSpec], replicates: Sequence
     epochs = sorted({encoder.schedule.epochs for encoder in pretrainings})
     span = f"{epochs[0]} to {epochs[-1]}" if len(epochs) > 1 else epochs[0]
     datasets = dict.fromkeys(encoder.data.dataset for encoder in pretrainings)
-    description = f"{span} epochs on {' and '.join(datasets)}"
+    description = f"{span} epochs on {' and '.join(map(title_dataset, datasets))}"
     evaluated_on = dict.fromkeys(replicate.evaluation.data.dataset for replicate in replicates)
-    if others := [dataset for dataset in evaluated_on if dataset not in datasets]:
+    if others := [title_dataset(dataset) for dataset in evaluated_on if dataset not in datasets]:
         description += f", evaluated on {_abbreviate_names(others)}"
     return description
 

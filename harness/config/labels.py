@@ -28,6 +28,13 @@ FILE_TITLES = {
     "simsiam": "SimSiam",
     "vicreg": "VICReg",
 }
+_DATASET_TITLES = {
+    "imagenet": "ImageNet",
+    "imagenet100": "ImageNet-100",
+    "cifar10": "CIFAR-10",
+    "cifar100": "CIFAR-100",
+    "places365": "Places365",
+}
 _SCALE_WORD = re.compile(r"r\d+|\d+ep")  # in the name of a recipe, its network or its epochs
 # the settings whose names do not read well as words
 _SETTING_TITLES = {
@@ -55,6 +62,11 @@ def title_settings(experiment: Experiment, settings: Iterable[str]) -> dict[str,
     for setting, title in derived.items():
         titles[setting] = experiment.labels.get(setting, title if uses[title] == 1 else setting)
     return titles
+
+
+def title_dataset(name: str) -> str:
+    """Return what captions and headings call a dataset."""
+    return _DATASET_TITLES.get(name, name)
 
 
 def title_row(experiment: Experiment, cell: DeclaredCell) -> str:

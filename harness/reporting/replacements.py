@@ -9,6 +9,7 @@ from typing import Any
 
 from harness.config.custom_rows import CustomCell
 from harness.config.expanded_table import CellReplicate, ReplacedSetting, describe_training
+from harness.config.labels import title_dataset
 
 
 def notable_replacements_by_method(
@@ -88,7 +89,8 @@ def group_equal_cells(identities: Mapping[str, tuple[Any, ...]]) -> list[tuple[s
 def describe_evaluation_scale(replicates: Sequence[CellReplicate]) -> str:
     """Say how evaluations differ from the paper's, where no pretraining tells the scale; return "" if they do not."""
     replaced = _list_replaced(replicates)
-    datasets = list(dict.fromkeys(str(one.here) for one in replaced if one.setting == "evaluate.data.dataset"))
+    names = [one.here for one in replaced if one.setting == "evaluate.data.dataset"]
+    datasets = list(dict.fromkeys(title_dataset(str(name)) for name in names))
     if len(datasets) > 1:
         return f"evaluated on {datasets[0]} and {len(datasets) - 1} more"
     if datasets:

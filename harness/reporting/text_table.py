@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from decimal import Decimal
 from typing import Literal
 
+from harness.config.labels import title_dataset
 from harness.reporting.frame import MarkCounts
 from harness.reporting.layouts.table_layout import LabelValue, NumberColumn, Row, cells_by_group
 from harness.reporting.statistics import INTERVAL_NAME, MAX_HIDDEN_HALF_RANGE, CellNumber, Difference
@@ -20,13 +21,6 @@ from harness.specs.metrics import METRICS, is_test_metric
 MISSING_TEXT = "--"
 SIGNS = {"collapsed": "†", "diverged": "‡"}  # all other marks are only in the notes and in the CSV file
 DIFFERENT_SIGN = "≠"
-DATASET_TITLES = {
-    "imagenet": "ImageNet",
-    "imagenet100": "ImageNet-100",
-    "cifar10": "CIFAR-10",
-    "cifar100": "CIFAR-100",
-    "places365": "Places365",
-}
 # the sign of the exponent is required, because a run key or a commit may look like 12e45
 POWER_OF_TEN = re.compile(r"(?<![\w.])(\d+(?:\.\d+)?)e([+-]\d+)(?!\w|\.\d)")
 _PRINTED_NUMBER = re.compile(rf"([-+]?\d+)?((?:\.\d+)?(?:e[+-]\d+)?|{MISSING_TEXT})( .*)?")
@@ -268,7 +262,7 @@ def _name_dataset(table: Table, column: NumberColumn, whose: str) -> str:
     if len(names) != 1 or column.group in names or table.layout.is_diagnostic(column.metric):
         return ""
     name = names.pop()
-    return "stand-in" if name.endswith(STAND_IN_SUFFIX) else DATASET_TITLES.get(name, name)
+    return "stand-in" if name.endswith(STAND_IN_SUFFIX) else title_dataset(name)
 
 
 def find_best_numbers(table: Table) -> set[tuple[str, str, Side]]:

@@ -52,6 +52,7 @@ def test_the_caption_names_scale_and_seeds(table: Build, example: Build) -> None
     """Check that a reader of the caption alone learns of stand-in data, tuning, float16 and the number of seeds."""
     assert table().caption.endswith("ImageNet). Ours: mean of 3 seeds, ± half the range if above 0.25.")
     assert table("laptop").caption.startswith("Ours: 40 epochs on digits; stand-in data")
+    assert "epochs on CIFAR-10" in table("cpu-evening").caption
     assert "tuned on this table" in table("laptop").caption
     assert "in float16" in replace(table(), in_float16=True).caption
     assert table(seeds=1, cell="nopred_ema_beta1").caption.endswith("Ours: one seed instead of 3.")

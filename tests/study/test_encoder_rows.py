@@ -188,7 +188,7 @@ def test_other_data_than_the_papers_is_named(finish: Finish, capfd: pytest.Captu
     """Check that no number passes for ImageNet's although no pretraining tells the scale."""
     finish(_add_row("1a"), "cifar10", "custom.mine", {"linear_imagenet.top1": 80.0})
     assert main(["report", "1a", "--encoder", "mine", "--profile", "cifar10"]) == 0
-    assert "Ours: evaluated on cifar10" in capfd.readouterr().out
+    assert "Ours: evaluated on CIFAR-10" in capfd.readouterr().out
     assert main(["plan", "3", "--encoder", "mine"]) == 0
     advice = capfd.readouterr().out.splitlines()[-1]
     assert "generated stand-ins" in advice

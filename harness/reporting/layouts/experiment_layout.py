@@ -18,6 +18,7 @@ from harness.config.labels import (
     METHOD_COLUMN,
     describe_values,
     lower_heading,
+    title_dataset,
     title_row,
     title_settings,
     value_to_label,
@@ -331,7 +332,7 @@ def _write_caption(expansion: ExpandedTable) -> str:
     if pretrainings:
         setup = [_describe_encoders(experiment, pretrainings), describe_training(pretrainings, replicates), evaluations]
     else:
-        setup = [f"{evaluations} on {replicates[0].evaluation.data.dataset}"]
+        setup = [f"{evaluations} on {title_dataset(replicates[0].evaluation.data.dataset)}"]
     if fixed := _describe_fixed_settings(expansion):
         setup.append(fixed)
     if adapted := _list_adapted_settings(expansion):
