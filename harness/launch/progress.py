@@ -31,6 +31,9 @@ MIN_SUMMARY_S = 20.0
 MAX_SUMMARY_S = 600.0
 RUNS_IN_SUMMARY = 2
 LOG_COLUMNS = 100
+# A long title gives way to so many characters of the remark after it, but keeps a length of its own.
+REMARK_COLUMNS = 20
+MIN_TITLE_COLUMNS = 32
 # After `on_result`, there is a pause of so many times its duration, so that it needs at most 2 % of a core.
 PAUSE_FACTOR = 50
 MIN_PAUSE_S = 10.0
@@ -191,7 +194,7 @@ class RemainingTime:
         return hours_left * (elapsed_s - since_s) / (hours_done - hours_then)
 
 
-def _format_row(snapshot: RunSnapshot) -> str:
+def _format_row(snapshot: RunSnapshot, columns: int) -> str:
     """Return a running run in columns, such as ` 42%  loss 1.234  pretrain table5b:byol seed 0  learning`."""
     loss = ""
     remark = snapshot.phase or ""
@@ -201,7 +204,19 @@ def _format_row(snapshot: RunSnapshot) -> str:
         loss = f"loss {snapshot.progress.loss:.4g}"
     if diagnosis := snapshot.diagnosis:
         remark = diagnosis.verdict if diagnosis.knn is None else f"kNN {diagnosis.knn:.1f}, {diagnosis.verdict}"
-    return f"{snapshot.fraction_done:4.0%}  {loss:11}  {run_title(snapshot.run)}  {remark}".rstrip()
+    numbers = f"{snapshot.fraction_done:4.0%}  {loss:11}"
+    room = columns - len(f"{numbers}    {remark[:REMARK_COLUMNS]}")
+    title = _shorten_title(snapshot.run, max(room, MIN_TITLE_COLUMNS))
+    return f"{numbers}  {title}  {remark}".rstrip()
+
+
+def _shorten_title(run: PlannedRun, columns: int) -> str:
+    """Return a title that fits; it loses its middle, because the titles of a sweep differ at their ends."""
+    title = run_title(run)
+    if len(title) <= columns:
+        return title
+    start = f"{run.kind} …"
+    return start + title[len(start) - columns :]
 
 
 class Progress:
@@ -327,8 +342,8 @@ class Progress:
         summary = f"{count_runs(statuses)} in {format_duration(elapsed_s)}"
         if remaining_s is not None:
             summary += f", {format_time_left(remaining_s)}"
-        lines = [summary, *map(_format_row, running)]
         columns = shutil.get_terminal_size((LOG_COLUMNS, 0)).columns
+        lines = [summary, *(_format_row(snapshot, columns) for snapshot in running)]
         return [line if len(line) <= columns else f"{line[: columns - 1]}…" for line in lines]
 
     def _summarize(self, lines: list[str]) -> None:

@@ -101,6 +101,21 @@ def test_every_line_fits_the_terminal(
     assert len(row) == columns
 
 
+def test_a_long_title_keeps_the_end_in_which_runs_differ(
+    queue: RunQueue, hold: Callable[[str], Attempt], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("COLUMNS", "80")
+    name = "BYOL, base learning rate 0.2, weight decay 1e-06, τ base 0.99"
+    plan = replace(queue.plan, runs=(replace(queue.plan.runs[0], row_name=name),))
+    sweep = RunQueue(plan, queue.runs)
+    begin(sweep, 0, hold, replace(seen(100, 400, 2.0), diagnosis=Diagnosis("learning")))
+    said = SimpleQueue[str]()
+    with Progress(sweep, said.put):
+        _, row = said.get(), said.get()
+    assert row.endswith("τ base 0.99) seed 0  learning")
+    assert len(row) == 80
+
+
 def test_a_note_of_several_runs_is_said_once_while_they_run(queue: RunQueue, hold: Callable[[str], Attempt]) -> None:
     for place in (0, 1):
         begin(queue, place, hold, replace(seen(1, 400, 1.0), notes=("not compiled",)))
