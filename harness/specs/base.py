@@ -33,6 +33,8 @@ REHEARSAL_IMAGES = 16_384  # a rehearsal reads at least this many images of a sp
 Precision = Literal["float32", "tf32", "bfloat16", "float16", "float64"]
 # the precisions for networks that cannot compute with 16 or 64 bits
 Float32Precision = Literal["float32", "tf32"]
+# the central square of an image that is evaluated: its side is 224/256 of the image's shorter side, or all of it
+Crop = Literal["224/256", "largest"]
 ENCODER_FILE = "encoder.safetensors"  # holds the weights of a pretrained or imported encoder, in the folder of its run
 FLOAT16_REMEDY = "add PRECISION=float16 to `make`, or set HARNESS_PRECISION=float16"
 
@@ -181,7 +183,7 @@ class RunSpec(Spec):
         """Return the bytes of memory that the run needs on each of `workers` GPUs.
 
         `recomputes` says whether a pretraining computes activations a second time in the backward pass, to save memory.
-        launch/cost.py adds the memory that CUDA itself needs.
+        The plan adds the memory that CUDA itself needs.
         """
         raise NotImplementedError
 
@@ -218,7 +220,7 @@ class EvaluationSpec(RunSpec):
 
     def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
         shape = self.workload(costs, others).shape
-        images = self.update_batch / workers or INFERENCE_BATCH
+        images = self.update_batch / workers if self.update_batch else INFERENCE_BATCH
         return PARAMETER_BYTES * costs.encoder(shape).parameters + images * costs.transient_bytes(shape, INFERENCE_MAPS)
 
 
@@ -286,11 +288,11 @@ class EndToEndSpec(EvaluationSpec):
 
     def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
         workload = self.workload(costs, others)
-        activations = (
-            costs.activation_bytes(workload.shape) * ACTIVATION_FRACTIONS[self.precision] * self.activation_factor
-        )
+        fraction = ACTIVATION_FRACTIONS[self.precision]
+        activations = costs.activation_bytes(workload.shape) * fraction * self.activation_factor
         image = costs.transient_bytes(workload.shape) + activations
-        undo = undo_bytes(self.precision, workload.temporary_bytes // (PARAMETER_BYTES * self.checkpoint_copies))
+        parameters = workload.temporary_bytes // (PARAMETER_BYTES * self.checkpoint_copies)
+        undo = undo_bytes(self.precision, parameters)
         # a checkpoint contains everything that training keeps in memory besides activations
         return workload.temporary_bytes / 2 + max(image * self.batch / workers, undo)
 
@@ -313,7 +315,10 @@ class EvaluationConfig:
     def runs_for(self, subject: str, seed: int) -> tuple[RunSpec, tuple[RunSpec, ...]]:
         """Return the evaluation of the encoder `subject`, and the runs from which this evaluation selects the best."""
         assert isinstance(self, RunSpec), "a declaration that is not a run must override this method"
-        return replace_settings(self, subject=subject, **({"seed": seed} if hasattr(self, "seed") else {})), ()
+        run = replace_settings(self, subject=subject)
+        if hasattr(run, "seed"):
+            run = replace_settings(run, seed=seed)
+        return run, ()
 
 
 def find_encoder_key(spec: Spec) -> str | None:
@@ -324,10 +329,6 @@ def find_encoder_key(spec: Spec) -> str | None:
 def replace_settings(spec: S, **values: Any) -> S:
     """Return a copy of a spec in which the given settings have new values."""
     return replace(spec, **values)  # type: ignore[type-var]  # every spec is a dataclass
-
-
-# the central square of an image that is evaluated: its side is 224/256 of the image's shorter side, or all of it
-Crop = Literal["224/256", "largest"]
 
 
 @dataclass(frozen=True, kw_only=True)

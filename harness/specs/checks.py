@@ -10,12 +10,19 @@ from harness.core.from_dict import StructureError
 from harness.specs.datasets import DATASETS, RecordType
 from harness.specs.views import ViewSpec
 
+_MISSING_LABELS: dict[RecordType, str] = {
+    "class": "no class labels",
+    "mask": "no masks",
+    "boxes": "no boxes",
+    "depth": "no depth maps",
+}
+
 
 def check_view(view: ViewSpec, key: str) -> None:
     for name in ("flip", "jitter", "grayscale", "blur", "solarize"):
         check_within(getattr(view, name), 1.0, f"{key}.{name}")
-    for name, limit in (("operations", 2), ("magnitude", 30)):
-        check_within(getattr(view, name), limit, f"{key}.{name}")
+    check_within(view.operations, 2, f"{key}.operations")
+    check_within(view.magnitude, 30, f"{key}.magnitude")
     for name, most in (("crop_area", 1.0), ("blur_sigma", math.inf)):
         low, high = getattr(view, name)
         if not 0 < low <= high <= most:
@@ -29,22 +36,15 @@ def check_within(value: float, most: float, key: str) -> None:
         raise StructureError(key, f"{wanted}, not {value}")
 
 
-_MISSING_LABELS: dict[RecordType, str] = {
-    "class": "no class labels",
-    "mask": "no masks",
-    "boxes": "no boxes",
-    "depth": "no depth maps",
-}
-
-
 def check_labelled(dataset: str, wanted: RecordType | None = None) -> None:
     """Raise an error if a dataset lacks the labels that an evaluation needs; by default, these are classes."""
     record = DATASETS[dataset].record
     if record == "unlabelled":
         remedy = "name a dataset with labels by --evaluate-on, or only pretrain, with --evaluate none"
         raise StructureError("data.dataset", f"{dataset} has no labels to evaluate on; {remedy}")
-    if record not in ((wanted,) if wanted else ("class", "labels")):
-        lacking = _MISSING_LABELS[wanted] if wanted else "no class labels"
+    accepted = (wanted,) if wanted else ("class", "labels")
+    if record not in accepted:
+        lacking = _MISSING_LABELS[wanted or "class"]
         raise StructureError("data.dataset", f"{dataset} has {lacking}; its record type is {record}")
 
 
@@ -87,6 +87,6 @@ def check_range(name: str, ends: tuple[float, float]) -> None:
         raise StructureError(name, f"must be a range above 0, not {low} to {high}")
 
 
-def check_learning_rate(rate: float) -> None:
-    if rate <= 0:
-        raise StructureError("learning_rate", f"must be above 0, not {rate}")
+def check_above_0(value: float, key: str) -> None:
+    if value <= 0:
+        raise StructureError(key, f"must be above 0, not {value}")

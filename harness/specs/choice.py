@@ -96,9 +96,8 @@ class ChoiceSpec(EvaluationSpec):
             network = costs.classifier_cost(shape, DATASETS[self.data.dataset].classes)
             return Workload(shape, 2.0 * tested * network.forward, 0, PARAMETER_BYTES * network.parameters)
         images = self.retrain
-        longest = max(
-            (as_candidate(others[key]) for key in self.candidates), key=lambda spec: spec.trained_images(images)
-        )
+        candidates = [as_candidate(others[key]) for key in self.candidates]
+        longest = max(candidates, key=lambda spec: spec.trained_images(images))
         shape, parameters, forward = longest.network_cost(costs, others)
         flops = 2.0 * (tested + 3 * longest.trained_images(images)) * forward
         return Workload(shape._replace(kind=self.kind), flops, PARAMETER_BYTES * 4 * parameters)
@@ -129,7 +128,8 @@ class CandidateGrid(EvaluationConfig):
         """Return the runs to compare for one encoder; they differ only in the settings being tried."""
         cls = self.candidate_class
         common = {field.name: getattr(self, field.name) for field in fields(cls) if hasattr(self, field.name)}
-        return tuple(cls(**common | own | {"subject": subject, "seed": seed}) for own in self.varied_settings())
+        common |= {"subject": subject, "seed": seed}
+        return tuple(cls(**common | varied) for varied in self.varied_settings())
 
     def runs_for(self, subject: str, seed: int) -> tuple[ChoiceSpec, tuple[CandidateSpec, ...]]:
         candidates = self.candidates(subject, seed)

@@ -150,7 +150,8 @@ class CostTable:
 
     def dense_network_cost(self, shape: WorkloadShape, height: int, width: int) -> tuple[DenseNetworkCost, int]:
         """Return the cost of a run's detection, segmentation or depth network, and its multiply-adds for one image."""
-        size, networks = f"{height}x{width}", self.scenes.setdefault(shape.kind, {})
+        size = f"{height}x{width}"
+        networks = self.scenes.setdefault(shape.kind, {})
         cost = networks.get(shape.encoder)
         if cost is None or size not in cost.multiply_adds:
             counted = self.count_dense_network(shape, height, width)

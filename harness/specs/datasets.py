@@ -33,7 +33,7 @@ MANIFEST = "manifest.json"
 # the `split_id` of a custom dataset is this text and a hash of all images, labels and splits
 CUSTOM_SPLIT_PREFIX = "content-"
 # the `split_id` of a copy has the sizes of its three splits, and such a hash
-_COPY_SPLIT_ID = re.compile(r"copy" + r"-([1-9][0-9]{0,7})" * 3 + r"-[0-9a-f]{16}")
+_COPY_SPLIT_ID = re.compile(r"copy-([1-9][0-9]{0,7})-([1-9][0-9]{0,7})-([1-9][0-9]{0,7})-[0-9a-f]{16}")
 
 # What the label of an image is: a class, a flag for each class, boxes, or for each pixel a class or a depth in metres.
 # Images that are `unlabelled` serve only for pretraining, so all of them are in the split `train`.
@@ -114,7 +114,7 @@ def _facts(classes: int, train: int, valid: int, test: int, split_id: str, **res
 # `official` means that the owner of the dataset has defined the valid split.
 # `random-N` means N images of the original train split, and `balanced-N` means N images of each class, selected by a
 # hash of the images' names.
-_PUBLIC_DATASETS = {
+PUBLIC_DATASETS = {
     "imagenet": _facts(1000, 1_271_158, 10_009, 50_000, "last-10009-of-md5-order"),
     "food101": _facts(101, 68_175, 7_575, 25_250, "balanced-75"),
     "cifar10": _facts(10, 45_000, 5_000, 10_000, "balanced-500", store="raw"),
@@ -155,16 +155,15 @@ def _stand_in_facts(real: DatasetFacts) -> DatasetFacts:
 DATASETS = {
     # scikit-learn's handwritten digits need no download, so every part of the project can be tried on them.
     "digits": _facts(10, 1_097, 200, 500, "368a552e0016798d", store="raw", stand_in=True, grey=True),
-    **_PUBLIC_DATASETS,
-    **{name + STAND_IN_SUFFIX: _stand_in_facts(real) for name, real in _PUBLIC_DATASETS.items()},
+    **PUBLIC_DATASETS,
+    **{name + STAND_IN_SUFFIX: _stand_in_facts(real) for name, real in PUBLIC_DATASETS.items()},
     **{
         f"{name}-{side}px": replace(real, store=f"longest-side-{side}")
-        for name, real in _PUBLIC_DATASETS.items()
+        for name, real in PUBLIC_DATASETS.items()
         for side in LONGEST_SIDES_PX
         if real.store == "original" and real.record in ("class", "labels")
     },
 }
-REAL_DATASETS = ("digits", *_PUBLIC_DATASETS)
 # The datasets that a copy may replace, as their owners distribute them. The readers of ImageNet and CIFAR take parquet
 # files for the original, and refuse those with other counts.
 ORIGINALS = {
@@ -183,7 +182,8 @@ def name_copy_split(sizes: Sequence[int], sha256: str) -> str:
 
 def find_copy(name: str, split_id: str) -> DatasetFacts | None:
     """Return the properties of the copy that a `split_id` names; None if it names no copy."""
-    if name not in ORIGINALS or not (match := _COPY_SPLIT_ID.fullmatch(split_id)):
+    match = _COPY_SPLIT_ID.fullmatch(split_id)
+    if name not in ORIGINALS or not match:
         return None
     train, valid, test = map(int, match.groups())
     return replace(ORIGINALS[name], train_images=train, valid_images=valid, test_images=test, split_id=split_id)
@@ -191,20 +191,26 @@ def find_copy(name: str, split_id: str) -> DatasetFacts | None:
 
 def describe_copy_difference(name: str, split_id: str) -> str:
     """Say why the scores on a copy cannot be compared with the paper's; return "" if no reason is known."""
-    if (copy := find_copy(name, split_id)) is None:
+    copy = find_copy(name, split_id)
+    if copy is None:
         return ""
-    ours, papers = (
-        f"{one.images('train+valid')} training and {one.test_images} test" for one in (copy, ORIGINALS[name])
-    )
+    ours = _describe_sizes(copy)
+    papers = _describe_sizes(ORIGINALS[name])
     if ours != papers:
         return f"it has {ours} images, and the original {papers} images"
     return "it does not mark difficult objects" if copy.record == "labels" else ""
 
 
+def _describe_sizes(facts: DatasetFacts) -> str:
+    return f"{facts.images('train+valid')} training and {facts.test_images} test"
+
+
 def register_split(name: str, split_id: str = "") -> None:
     """Let the name of a public dataset mean the copy with this `split_id`, or else the original."""
-    if (copy := find_copy(name, split_id)) or DATASETS[name].is_copy:
-        DATASETS[name] = copy or ORIGINALS[name]
+    if copy := find_copy(name, split_id):
+        DATASETS[name] = copy
+    elif DATASETS[name].is_copy:
+        DATASETS[name] = ORIGINALS[name]
 
 
 def read_prepared_split(name: str, folder: Path) -> str:
@@ -220,11 +226,13 @@ def read_prepared_split(name: str, folder: Path) -> str:
 def register_custom_datasets(folder: Path) -> None:
     """Add custom datasets and the copies in `folder`, which contains the prepared datasets, to DATASETS."""
     for path in folder.glob(f"[!.]*/{MANIFEST}"):  # a dataset that is still being written has a hidden folder
-        registered = DATASETS.get(path.parent.name)
-        if (registered is None or registered.is_custom) and (facts := _read_custom_facts(path)):
-            DATASETS[path.parent.name] = facts
-        elif path.parent.name in ORIGINALS:
-            register_split(path.parent.name, read_prepared_split(path.parent.name, folder))
+        name = path.parent.name
+        if name in ORIGINALS:
+            register_split(name, read_prepared_split(name, folder))
+        elif name not in DATASETS or DATASETS[name].is_custom:
+            facts = _read_custom_facts(path)
+            if facts:
+                DATASETS[name] = facts
 
 
 def _read_custom_facts(manifest: Path) -> DatasetFacts | None:
@@ -234,9 +242,8 @@ def _read_custom_facts(manifest: Path) -> DatasetFacts | None:
         skipped = [image["split"] for image in content["images"]["skipped"]]
         train, valid, test = (content["counts"][split] + skipped.count(split) for split in ("train", "valid", "test"))
         record = "class" if content["classes"] else "unlabelled"
-        facts = _facts(
-            len(content["classes"]), train, valid, test, content["split_id"], store=content["store"], record=record
-        )
+        classes = len(content["classes"])
+        facts = _facts(classes, train, valid, test, content["split_id"], store=content["store"], record=record)
         return facts if facts.is_custom else None
     except (OSError, ValueError, LookupError, TypeError, AttributeError) as error:
         if is_storage_failure(error):

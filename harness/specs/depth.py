@@ -51,9 +51,7 @@ class DepthSpec(EndToEndSpec, EvaluationConfig):
     precision: Float32Precision = neutral("float32")
 
     needs_feature_maps: ClassVar[bool] = True
-    activation_factor: ClassVar[float] = (
-        2.8  # activation memory as a multiple of the encoder's; the decoder has large feature maps
-    )
+    activation_factor: ClassVar[float] = 2.8  # the decoder has large feature maps
 
     def network_cost(self, costs: CostTable, others: Mapping[str, Spec]) -> NetworkCost:
         shape = self.workload_shape(others, max(self.crop))
@@ -64,10 +62,12 @@ class DepthSpec(EndToEndSpec, EvaluationConfig):
         checks.check_labelled(self.data.dataset, "depth")
         checks.check_sgd_settings(self)
         checks.check_statistics_batch(self.batch)
-        checks.check_learning_rate(self.learning_rate)
+        checks.check_above_0(self.learning_rate, "learning_rate")
         checks.check_within(self.warmup_fraction, 1.0, "warmup_fraction")
-        for name, most in (("flip", 1.0), ("grayscale", 1.0), ("brightness", math.inf), ("hue", 0.5)):
-            checks.check_within(getattr(self, name), most, name)
+        checks.check_within(self.flip, 1.0, "flip")
+        checks.check_within(self.grayscale, 1.0, "grayscale")
+        checks.check_within(self.brightness, math.inf, "brightness")
+        checks.check_within(self.hue, 0.5, "hue")
         checks.check_range("saturation", self.saturation)
         high, wide = self.crop
         if min(self.crop) < 1:

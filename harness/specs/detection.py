@@ -83,7 +83,8 @@ class DetectionSpec(EndToEndSpec, EvaluationConfig):
         network, forward = costs.dense_network_cost(shape, 3 * edge // 4, edge)
         low, high = self.edges
         larger = (low * low + low * high + high * high) / 3 / edge**2
-        trained = (1 if self.frozen else 3) * forward * larger + 3 * self.samples * network.region
+        passes = 1 if self.frozen else 3
+        trained = passes * forward * larger + 3 * self.samples * network.region
         tested = forward + TEST_REGIONS * network.region
         multiply_adds = self.steps * self.batch * trained + DATASETS[self.data.dataset].images(self.data.test) * tested
         return Workload(shape, 2.0 * multiply_adds, PARAMETER_BYTES * self.checkpoint_copies * network.parameters)
@@ -94,15 +95,13 @@ class DetectionSpec(EndToEndSpec, EvaluationConfig):
     def check(self) -> None:
         checks.check_labelled(self.data.dataset, "boxes")
         checks.check_sgd_settings(self)
-        checks.check_learning_rate(self.learning_rate)
+        checks.check_above_0(self.learning_rate, "learning_rate")
         checks.check_rate_drops(self.drops)
-        low, high = self.edges
-        if not 1 <= low <= high:
-            raise StructureError("edges", f"must be a range above 0, not {low} to {high}")
+        checks.check_range("edges", self.edges)
         checks.check_at_least_1(self, "test_edge", "samples")
         if not 0 <= self.warmup_steps <= self.steps:
             problem = f"must lie between 0 and the {self.steps} steps, not {self.warmup_steps}"
             raise StructureError("warmup_steps", problem)
-        if self.max_gradient_norm is not None and self.max_gradient_norm <= 0:
-            raise StructureError("max_gradient_norm", f"must be above 0, not {self.max_gradient_norm}")
+        if self.max_gradient_norm is not None:
+            checks.check_above_0(self.max_gradient_norm, "max_gradient_norm")
         checks.check_grid_values("anchors", self.anchors, least=1)

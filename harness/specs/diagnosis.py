@@ -41,12 +41,10 @@ class Diagnosis:
         return f"{self.state}, but {doubts}" if doubts else self.state
 
     def _describe_doubts(self) -> Iterator[str]:
-        if (
-            self.knn is not None
-            and self.initial_knn is not None
-            and (lost := round(self.initial_knn - self.knn, 1)) > 0
-        ):
-            yield f"kNN is {lost:.1f} below its start"
+        if self.knn is not None and self.initial_knn is not None:
+            lost = round(self.initial_knn - self.knn, 1)
+            if lost > 0:
+                yield f"kNN is {lost:.1f} below its start"
         spread, highest = self.spread, self.highest_spread
         if spread is not None and highest and spread < min(NEAR_COLLAPSE * COLLAPSED_BELOW_SPREAD, highest / 2):
             yield f"spread has fallen from {highest:.2f} towards a collapse"
@@ -62,21 +60,22 @@ class Diagnosis:
 
 def is_collapsed(spreads: Sequence[float], ranks: Sequence[float]) -> bool:
     """Return whether a run has collapsed: the mean of its last spreads or effective ranks is too low."""
-    return (
-        fmean(spreads[-LAST_REPORTS:]) < COLLAPSED_BELOW_SPREAD or fmean(ranks[-LAST_REPORTS:]) < COLLAPSED_BELOW_RANK
-    )
+    return _has_low_spread(spreads) or fmean(ranks[-LAST_REPORTS:]) < COLLAPSED_BELOW_RANK
 
 
-def _is_unfolding(spreads: Sequence[float]) -> bool:
+def _has_low_spread(spreads: Sequence[float]) -> bool:
+    return fmean(spreads[-LAST_REPORTS:]) < COLLAPSED_BELOW_SPREAD
+
+
+def _is_spread_rising(spreads: Sequence[float]) -> bool:
     """Return whether the spread is still too low, but has just risen above all of its earlier values."""
-    return (
-        len(spreads) > 1 and spreads[-1] > max(spreads[:-1]) and fmean(spreads[-LAST_REPORTS:]) < COLLAPSED_BELOW_SPREAD
-    )
+    return len(spreads) > 1 and spreads[-1] > max(spreads[:-1]) and _has_low_spread(spreads)
 
 
 def list_values(reports: Sequence[Mapping[str, float]], metric: str) -> list[float]:
     """Return the finite values that a pretraining has reported for a metric such as `loss`."""
-    return [value for report in reports if math.isfinite(value := report.get(f"pretrain.{metric}", math.nan))]
+    values = [report.get(f"pretrain.{metric}", math.nan) for report in reports]
+    return [value for value in values if math.isfinite(value)]
 
 
 def diagnose_pretraining(reports: Sequence[Mapping[str, float]], run_state: str) -> Diagnosis | None:
@@ -85,19 +84,25 @@ def diagnose_pretraining(reports: Sequence[Mapping[str, float]], run_state: str)
     A run is `starting` until it has enough reports for the rule of a collapse, because the projections of an untrained
     network often look collapsed. For the same reason, it stays so while a low spread is higher than ever before.
     """
-    losses, spreads, ranks, accuracies = (
-        list_values(reports, metric) for metric in ("loss", "spread", "effective_rank", "knn_valid")
-    )
+    losses = list_values(reports, "loss")
+    spreads = list_values(reports, "spread")
+    ranks = list_values(reports, "effective_rank")
+    accuracies = list_values(reports, "knn_valid")
     state: LearningState
     if run_state == "diverged":
         state = "diverged"
     elif not losses:
         return None
-    elif run_state != "done" and (len(spreads or losses) < LAST_REPORTS or _is_unfolding(spreads)):
+    elif run_state != "done" and (len(spreads or losses) < LAST_REPORTS or _is_spread_rising(spreads)):
         state = "starting"
+    elif spreads and ranks and is_collapsed(spreads, ranks):
+        state = "collapsed"
     else:
-        state = "collapsed" if spreads and ranks and is_collapsed(spreads, ranks) else "learning"
-    spread, rank, knn = (values[-1] if values else None for values in (spreads, ranks, accuracies))
+        state = "learning"
     # the report before the first update is the only one without a loss
     initial_knn = reports[0].get("pretrain.knn_valid") if reports and "pretrain.loss" not in reports[0] else None
-    return Diagnosis(state, spread, rank, knn, initial_knn, max(spreads, default=None))
+    return Diagnosis(state, _last(spreads), _last(ranks), _last(accuracies), initial_knn, max(spreads, default=None))
+
+
+def _last(values: Sequence[float]) -> float | None:
+    return values[-1] if values else None

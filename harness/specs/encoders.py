@@ -13,6 +13,10 @@ from typing import ClassVar, Literal, Self
 from harness.specs.base import EncoderSpec, NormType, neutral
 from harness.specs.run_key import run_key
 
+TIMM_PREFIX = "timm/"
+FILE_ENDINGS = re.compile(r"(\.(bin|ckpt|pickle|pkl|pt|pth|py|safetensors|tar|torch))+$")
+# the keyword arguments with which timm builds a model
+Arguments = dict[str, bool | int | float | str | tuple[int, ...] | tuple[float, ...] | None]
 Library = Literal["harness", "timm", "transformers", "python"]
 
 
@@ -76,12 +80,6 @@ class ImportedEncoderSpec(EncoderSpec):
         return self
 
 
-TIMM_PREFIX = "timm/"
-FILE_ENDINGS = re.compile(r"(\.(bin|ckpt|pickle|pkl|pt|pth|py|safetensors|tar|torch))+$")
-# the keyword arguments with which timm builds a model
-Arguments = dict[str, bool | int | float | str | tuple[int, ...] | tuple[float, ...] | None]
-
-
 @dataclass(frozen=True, kw_only=True)
 class Backbone:
     """All that is needed to build a backbone.
@@ -107,8 +105,10 @@ class Backbone:
         if self.imported is None:
             rest = {"timm_name": self.timm_name, "image_size": self.image_size, "arguments": self.arguments}
             return f"{TIMM_PREFIX}{self.timm_name} {json.dumps(rest, sort_keys=True)}"
+        if not self.arguments:
+            return self.imported.cost_name
         rest = {"imported": run_key(self.imported), "continues": self.continues, "arguments": self.arguments}
-        return self.imported.cost_name + (f" {json.dumps(rest, sort_keys=True)}" if self.arguments else "")
+        return f"{self.imported.cost_name} {json.dumps(rest, sort_keys=True)}"
 
 
 class TrainableEncoderSpec(EncoderSpec):

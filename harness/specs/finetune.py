@@ -67,18 +67,15 @@ class FinetuneSpec(CandidateSpec):
         return (self.epochs or 0) * DATASETS[self.data.dataset].images(split)
 
     def network_cost(self, costs: CostTable, others: Mapping[str, Spec]) -> NetworkCost:
-        return costs.classifier_cost(
-            self.workload_shape(others, self.data.image_size), DATASETS[self.data.dataset].classes
-        )
+        shape = self.workload_shape(others, self.data.image_size)
+        return costs.classifier_cost(shape, DATASETS[self.data.dataset].classes)
 
     def workload(self, costs: CostTable, others: Mapping[str, Spec]) -> Workload:
         """Count the operations and the disk space; with `epochs`, the trained network is saved for a later test."""
         workload = super().workload(costs, others)
-        return (
-            workload
-            if self.epochs is None
-            else replace(workload, kept_bytes=workload.temporary_bytes // self.checkpoint_copies)
-        )
+        if self.epochs is None:
+            return workload
+        return replace(workload, kept_bytes=workload.temporary_bytes // self.checkpoint_copies)
 
     def for_rehearsal(self) -> Self:
         return replace(super().for_rehearsal(), hopeless_points=None)

@@ -6,7 +6,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import ClassVar, Literal
 
-from harness.core.from_dict import StructureError
 from harness.specs import checks
 from harness.specs.base import CentreCropData, Crop, EvaluationConfig, EvaluationSpec, Precision, Spec, neutral
 from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
@@ -42,8 +41,9 @@ class KnnSpec(EvaluationSpec, EvaluationConfig):
         """Estimate the cost: a forward pass for each image, and the comparison of scored with training images."""
         shape = self.workload_shape(others, self.data.image_size)
         encoder, forward = costs.encoder_cost(shape)
-        data, facts = self.data, DATASETS[self.data.dataset]
-        train, scored = facts.images(data.train), facts.images(data.select) + facts.images(data.test)
+        facts = DATASETS[self.data.dataset]
+        train = facts.images(self.data.train)
+        scored = facts.images(self.data.select) + facts.images(self.data.test)
         flops = 2.0 * ((train + scored) * forward + scored * train * encoder.features)
         return Workload(shape, flops, 0, self._value_bytes * (train + scored) * encoder.features)
 
@@ -60,5 +60,4 @@ class KnnSpec(EvaluationSpec, EvaluationConfig):
     def check(self) -> None:
         checks.check_labelled(self.data.dataset, "class")
         checks.check_grid_values("neighbours", self.neighbours, least=1)
-        if self.temperature <= 0:
-            raise StructureError("temperature", f"must be above 0, not {self.temperature}")
+        checks.check_above_0(self.temperature, "temperature")

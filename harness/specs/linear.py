@@ -1,4 +1,4 @@
-"""The papers' linear evaluation: train a linear classifier on frozen features for each of several learning rates."""
+"""The papers' linear probe: train a linear classifier on frozen features for each of several learning rates."""
 
 from __future__ import annotations
 
@@ -79,8 +79,8 @@ class LinearSpec(EvaluationSpec, EvaluationConfig):
         data, view = self.data, self.data.view
         if view is not None:
             view = replace(view, crop_area=data.crop_area, flip=data.flip).canonical()
-            adds = view.jitter or view.grayscale or view.blur or view.solarize or view.operations
-            view = view if adds else None
+            if not any((view.jitter, view.grayscale, view.blur, view.solarize, view.operations)):
+                view = None
         return replace(self, data=replace(data, view=view))
 
     def effective_settings(self) -> Spec:
@@ -123,7 +123,7 @@ class LinearSpec(EvaluationSpec, EvaluationConfig):
             raise StructureError("learning_rates", "must list at least one")
         if self.data.view is not None:
             checks.check_view(self.data.view, "data.view")
-        if self.logit_clip is not None and self.logit_clip <= 0:
-            raise StructureError("logit_clip", f"must be above 0, not {self.logit_clip}")
+        if self.logit_clip is not None:
+            checks.check_above_0(self.logit_clip, "logit_clip")
         checks.check_within(self.logit_penalty, math.inf, "logit_penalty")
         checks.check_within(self.weight_decay, math.inf, "weight_decay")

@@ -19,7 +19,8 @@ REHEARSED_STRENGTHS = 2
 FOLDS = 5
 # Each fit stores its features twice in float32 and once in float64, and 15 matrices, such as logits and gradients, with
 # a float64 number for each image and class. A test compares this estimate with the memory that a fit really needs.
-BYTES_PER_FEATURE, BYTES_PER_CLASS = 16, 15 * 8
+BYTES_PER_FEATURE = 16
+BYTES_PER_CLASS = 15 * 8
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -80,11 +81,12 @@ class LogisticSpec(EvaluationSpec, EvaluationConfig):
         """
         shape = self.workload_shape(others, self.data.image_size)
         encoder, forward = costs.encoder_cost(shape)
-        data, facts = self.data, DATASETS[self.data.dataset]
-        train, select, test = (facts.images(split) for split in (data.train, data.select, data.test))
-        fitted = (
-            self.strengths.count * ((FOLDS - 1) * (train + select) if self.cross_validates else train) + train + select
-        )
+        facts = DATASETS[self.data.dataset]
+        train = facts.images(self.data.train)
+        select = facts.images(self.data.select)
+        test = facts.images(self.data.test)
+        fitted_per_strength = (FOLDS - 1) * (train + select) if self.cross_validates else train
+        fitted = self.strengths.count * fitted_per_strength + train + select
         head = encoder.features * facts.classes
         images = train + select + test
         flops = 2.0 * (images * forward + 2 * PASSES_PER_FIT * fitted * head)
@@ -95,10 +97,8 @@ class LogisticSpec(EvaluationSpec, EvaluationConfig):
 
         The fits use only one GPU, even if several GPUs have computed the features.
         """
-        encoder, facts = (
-            costs.encoder(self.workload_shape(others, self.data.image_size)),
-            DATASETS[self.data.dataset],
-        )
+        encoder = costs.encoder(self.workload_shape(others, self.data.image_size))
+        facts = DATASETS[self.data.dataset]
         images = facts.images(self.data.train) + facts.images(self.data.select)
         fits = images * (BYTES_PER_FEATURE * encoder.features + BYTES_PER_CLASS * facts.classes)
         pass_bytes = super().gpu_bytes(costs, others, workers, recomputes)

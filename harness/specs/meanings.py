@@ -18,17 +18,24 @@ _ATTRIBUTE = re.compile(r"^ {4}(\w+(?:, \w+)*): (.+(?:\n {8}.+)*)", re.MULTILINE
 
 def list_settings(cls: type) -> dict[str, str]:
     """Return the meaning of each setting of a dataclass by its dotted name; it is empty if no docstring gives one."""
-    described = {
-        name: " ".join(meaning.split())
-        for base in reversed(cls.__mro__)
-        for names, meaning in _ATTRIBUTE.findall(inspect.cleandoc(base.__doc__ or "").partition("Attributes:")[2])
-        for name in names.split(", ")
-    }
+    described = _read_attributes(cls)
     hints = get_type_hints(cls)
     meanings: dict[str, str] = {}
     for field in fields(cls):
-        if is_dataclass(hint := hints[field.name]) and isinstance(hint, type):
+        hint = hints[field.name]
+        if is_dataclass(hint) and isinstance(hint, type):
             meanings |= {f"{field.name}.{name}": meaning for name, meaning in list_settings(hint).items()}
         elif field.name not in _NOT_SETTINGS:
             meanings[field.name] = described.get(field.name, "")
     return meanings
+
+
+def _read_attributes(cls: type) -> dict[str, str]:
+    """Return the entries under `Attributes:` of a class and its bases; those of a subclass take precedence."""
+    described = {}
+    for base in reversed(cls.__mro__):
+        _, _, attributes = inspect.cleandoc(base.__doc__ or "").partition("Attributes:")
+        for names, meaning in _ATTRIBUTE.findall(attributes):
+            for name in names.split(", "):
+                described[name] = " ".join(meaning.split())
+    return described

@@ -78,8 +78,9 @@ class _Metrics(dict[str, Metric]):
 
     def __missing__(self, name: str) -> Metric:
         evaluation, _, score = name.partition(".")
-        is_custom = not any(known.startswith(f"{evaluation}.") for known in self)
-        for known, metric in self.items() if is_custom else ():
+        if any(known.startswith(f"{evaluation}.") for known in self):
+            raise KeyError(name)
+        for known, metric in self.items():
             if known.partition(".")[2] == score and not known.startswith(("pretrain.", "views.", "split.")):
                 return replace(metric, name=name)
         raise KeyError(name)

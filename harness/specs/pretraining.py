@@ -315,7 +315,10 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         encoder, forward = costs.encoder_cost(shape)
         online, target = self._parameters(costs)
         passed = forward - encoder.parameters  # projector and predictor need one multiply-add for each parameter
-        per_image = self._view_count * (3 * (passed + online) + (passed + target) * bool(target))
+        per_view = 3 * (passed + online)
+        if target:
+            per_view += passed + target
+        per_image = self._view_count * per_view
         for further in self._further_shapes():
             per_image += 3 * (costs.encoder_cost(further)[1] - encoder.parameters + online)
         images = self.schedule.epochs * self.images
@@ -333,7 +336,8 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         negatives needs a matrix of similarities between the projections on this GPU and those on all GPUs, and three
         more matrices of the same size.
         """
-        shape, statistics = self._workload_shape(), self.schedule.statistics_batch
+        shape = self._workload_shape()
+        statistics = self.schedule.statistics_batch
         # images that do not share batch statistics pass through the network one group after the other
         images = min(statistics, self.schedule.update_batch // workers)
         online, target = self._parameters(costs)
@@ -389,11 +393,14 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         encoder = costs.encoder_cost(self._workload_shape())[0]
         check_trainable(f"the encoder {self.model.encoder}", encoder.obstacle)
         projector = _mlp_parameters((encoder.features, *self.model.projector))
-        head = _mlp_parameters((self.model.projector[-1], *self.model.predictor)) if self.model.predictor else 0
         if self.objective.name == "supervised":
             head = encoder.features * DATASETS[self.data.dataset].classes
-        own_target = self.objective.target in ("ema", "constant")
-        return encoder.parameters + projector + head, (encoder.parameters + projector) * own_target
+        elif self.model.predictor:
+            head = _mlp_parameters((self.model.projector[-1], *self.model.predictor))
+        else:
+            head = 0
+        target = encoder.parameters + projector if self.objective.target in ("ema", "constant") else 0
+        return encoder.parameters + projector + head, target
 
 
 def _mlp_parameters(widths: tuple[int, ...]) -> int:

@@ -7,7 +7,7 @@ import math
 from typing import Any
 
 from harness.core.from_dict import StructureError, unknown_name_message
-from harness.specs.checks import check_view, check_within
+from harness.specs.checks import check_above_0, check_view, check_within
 from harness.specs.custom_method import METHOD_SETTINGS_KEY, range_limits
 from harness.specs.datasets import DATASETS
 from harness.specs.encoders import TIMM_PREFIX
@@ -41,7 +41,8 @@ def check_pretrain(spec: PretrainSpec) -> None:
 
 
 def _check_encoder(spec: PretrainSpec) -> None:
-    model, backbone = spec.model, spec.describe_backbone()
+    model = spec.model
+    backbone = spec.describe_backbone()
     if backbone is None and model.encoder not in ENCODER_NAMES:
         others = (f"{TIMM_PREFIX}{model.encoder}",) if "resnet" not in model.encoder else ()
         raise StructureError("model.encoder", unknown_name_message(model.encoder, ENCODER_NAMES, "encoder", others))
@@ -77,8 +78,8 @@ def _check_objective(spec: PretrainSpec) -> None:
         raise StructureError("objective.beta", f"{objective.beta} requires an objective.temperature")
     if objective.beta == 0 and objective.temperature is not None:
         raise StructureError("objective.temperature", "has no effect if beta is 0; set it to null")
-    if objective.temperature is not None and objective.temperature <= 0:
-        raise StructureError("objective.temperature", f"must be above 0, not {objective.temperature}")
+    if objective.temperature is not None:
+        check_above_0(objective.temperature, "objective.temperature")
     if objective.beta == 0 and not objective.scaled:
         raise StructureError("objective.scaled", "has no effect if beta is 0; leave it out")
     if objective.beta > 0 and objective.normalization != "l2":
@@ -111,7 +112,7 @@ def _check_heads(spec: PretrainSpec) -> None:
         raise StructureError("model.projector", problem)
     if model.predictor_start == "identity" and model.predictor != model.projector[-1:]:
         raise StructureError("model.predictor_start", "identity requires a predictor with one square layer")
-    _check_scale(spec)
+    check_above_0(spec.model.initial_scale, "model.initial_scale")
     multiplier = spec.optimizer.predictor_multiplier
     if multiplier != 1.0 and (solved or not objective.predictor):
         raise StructureError("optimizer.predictor_multiplier", f"{multiplier} has no effect: no predictor is learned")
@@ -151,24 +152,18 @@ def _check_supervised(spec: PretrainSpec) -> None:
     if not 0 <= spec.objective.label_smoothing < 1:
         problem = f"must be at least 0 and below 1, not {spec.objective.label_smoothing:g}"
         raise StructureError("objective.label_smoothing", problem)
-    _check_scale(spec)
-
-
-def _check_scale(spec: PretrainSpec) -> None:
-    if spec.model.initial_scale <= 0:
-        raise StructureError("model.initial_scale", f"must be above 0, not {spec.model.initial_scale}")
+    check_above_0(spec.model.initial_scale, "model.initial_scale")
 
 
 def _check_bounds(objective: ObjectiveSpec) -> None:
     """Check the settings of a custom method against the bounds in its file."""
     bounds = objective.method.bounds if objective.method else {}
     for name, value in objective.settings.items():
-        if name in bounds:
-            low, high = range_limits(bounds[name])
-            if not low <= value <= high:
-                raise StructureError(
-                    f"{METHOD_SETTINGS_KEY}.{name}", f"must lie between {low:g} and {high:g}, not {value}"
-                )
+        if name not in bounds:
+            continue
+        low, high = range_limits(bounds[name])
+        if not low <= value <= high:
+            raise StructureError(f"{METHOD_SETTINGS_KEY}.{name}", f"must lie between {low:g} and {high:g}, not {value}")
 
 
 def _check_target(objective: ObjectiveSpec) -> None:

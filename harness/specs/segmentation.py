@@ -41,9 +41,7 @@ class SegmentationSpec(CandidateSpec):
     seed: int
     precision: Float32Precision = neutral("float32")
 
-    activation_factor: ClassVar[float] = (
-        1.2  # activation memory as a multiple of the encoder's; the head has large feature maps
-    )
+    activation_factor: ClassVar[float] = 1.2  # the head has large feature maps
 
     def network_cost(self, costs: CostTable, others: Mapping[str, Spec]) -> NetworkCost:
         shape = self.workload_shape(others, self.crop)

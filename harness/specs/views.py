@@ -51,7 +51,9 @@ class ViewSpec:
             view = replace(view, brightness=0.0, contrast=0.0, saturation=0.0, hue=0.0)
         if view.operations == 0:
             view = replace(view, magnitude=0)
-        return replace(view, blur_sigma=(1.0, 1.0)) if view.blur == 0.0 else view
+        if view.blur == 0.0:
+            view = replace(view, blur_sigma=(1.0, 1.0))
+        return view
 
     def without_no_ops(self, image_size: int, grey: bool) -> Self:
         """Return the view without operations that have no effect on images of this size or, if `grey`, on grey images.
@@ -116,5 +118,6 @@ class ViewPair:
     def without_no_ops(self, image_size: int, grey: bool) -> ViewPair:
         """Apply `ViewSpec.without_no_ops` to every view, at its own size."""
         further = {name: views.without_no_ops(views.pixels(image_size), grey) for name, views in self.further.items()}
-        first, second = (view.without_no_ops(image_size, grey) for view in (self.first, self.second))
+        first = self.first.without_no_ops(image_size, grey)
+        second = self.second.without_no_ops(image_size, grey)
         return ViewPair(first=first, second=second, further=further)

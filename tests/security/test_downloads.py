@@ -22,7 +22,7 @@ from harness.data.preparation import download
 from harness.data.preparation.catalogue import HUB_COPIES, OWNER_FILES
 from harness.data.readers import pets
 from harness.data.storage.dataset_names import is_downloadable
-from harness.specs.datasets import DATASETS, REAL_DATASETS
+from harness.specs.datasets import DATASETS, PUBLIC_DATASETS
 from tests.support.parquet_copies import shrink_dataset, write_copy
 from tests.support.programs.dataset_server import DatasetServer
 from tests.support.programs.slurm import FakeSlurm
@@ -97,7 +97,7 @@ def test_files_and_checksums_are_those_of_torchvision() -> None:
 
 
 def test_hints_offer_a_download_only_if_there_is_an_address() -> None:
-    assert set(filter(is_downloadable, REAL_DATASETS)) == {*OWNER_FILES, *HUB_COPIES}
+    assert set(filter(is_downloadable, PUBLIC_DATASETS)) == {*OWNER_FILES, *HUB_COPIES}
 
 
 def test_one_command_prepares_what_a_table_can_get(server: DatasetServer, tmp_path: Path, capsys: Captured) -> None:

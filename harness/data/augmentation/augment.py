@@ -20,6 +20,9 @@ from harness.core.devices import can_compile_kernels, copy_arrays_to_device
 from harness.data.augmentation.filters import LUMA_WEIGHTS, blur_kernel_width
 from harness.data.augmentation.random_params import ViewParams
 
+# names of the fields of `ViewParams` that the function `jitter_and_grayscale` reads
+COLOUR_PARAMS = ("jitter", "brightness", "contrast", "saturation", "hue", "order", "grayscale")
+
 
 def make_views(
     crops: Tensor,
@@ -54,7 +57,7 @@ def make_views_torch(
     blurred = np.flatnonzero(params.blur) if taps > 1 else np.zeros(0, np.int64)
     # if no image in the batch changes its colours, `jitter_and_grayscale` is not called, which avoids compiling it
     coloured = bool(params.jitter.any() or params.grayscale.any())
-    arrays = {name: getattr(params, name) for name in COLOUR_PARAMS if coloured}
+    arrays = {name: getattr(params, name) for name in COLOUR_PARAMS} if coloured else {}
     arrays |= {"blurred": blurred, "sigma": params.sigma[blurred], "solarized": np.flatnonzero(params.solarize)}
     with torch.no_grad(), torch.autocast(crops.device.type, enabled=False):
         on_device = copy_arrays_to_device(arrays, crops.device)
@@ -85,25 +88,21 @@ def _apply_randaugment(crops: Tensor, params: ViewParams) -> Tensor:
     return randaugment(crops, params)
 
 
-# names of the fields of `ViewParams` that the function `jitter_and_grayscale` reads
-COLOUR_PARAMS = ("jitter", "brightness", "contrast", "saturation", "hue", "order", "grayscale")
-
-
 def jitter_and_grayscale(x: Tensor, params: Mapping[str, Tensor]) -> Tensor:
     """Apply colour jitter and grayscale; `params` holds a tensor for each name in COLOUR_PARAMS.
 
     Every operation is computed for every image, and its result is kept only for the images that need it. Because the
     code has no branches, a compiler can fuse it into four passes over the images.
     """
-    original, operations = x, (adjust_brightness, adjust_contrast, adjust_saturation, adjust_hue)
+    original = x
+    operations = (adjust_brightness, adjust_contrast, adjust_saturation, adjust_hue)
     strengths = [params[name].to(x.dtype) for name in ("brightness", "contrast", "saturation", "hue")]
     for place in range(len(operations)):
         operation_numbers = params["order"][:, place]
         result = x
         for number, (operation, strength) in enumerate(zip(operations, strengths, strict=True)):
-            result = torch.where(
-                _per_image(params["jitter"] & (operation_numbers == number)), operation(x, strength), result
-            )
+            is_chosen = params["jitter"] & (operation_numbers == number)
+            result = torch.where(_per_image(is_chosen), operation(x, strength), result)
         x = result
     return _in_layout_of(original, torch.where(_per_image(params["grayscale"]), to_grayscale(x), x))
 
@@ -224,6 +223,8 @@ def _per_image(parameter: Tensor) -> Tensor:
 
 def _apply_to_rows(rows: Tensor, x: Tensor, operation: Callable[[Tensor], Tensor]) -> Tensor:
     """Apply `operation` only to the images whose indices are in `rows`; this may modify `x` in place."""
-    if len(rows) in (0, len(x)):
-        return operation(x) if len(rows) else x
+    if len(rows) == 0:
+        return x
+    if len(rows) == len(x):
+        return operation(x)
     return x.index_copy_(0, rows, operation(x.index_select(0, rows)))

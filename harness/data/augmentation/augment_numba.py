@@ -188,7 +188,8 @@ def adjust_saturation(red: _Floats, green: _Floats, blue: _Floats, factor: float
     factor = max(factor, _ZERO)
     for i in range(len(red)):
         r, g, b = red[i], green[i], blue[i]
-        value, least = max(r, g, b), min(r, g, b)
+        value = max(r, g, b)
+        least = min(r, g, b)
         scale = min(factor, value / max(value - least, _TINY))
         red[i] = _clip(value - scale * (value - r))
         green[i] = _clip(value - scale * (value - g))
@@ -201,7 +202,8 @@ def adjust_hue(red: _Floats, green: _Floats, blue: _Floats, delta: float) -> Non
     turn = _SIX * delta
     for i in range(len(red)):
         r, g, b = red[i], green[i], blue[i]
-        value, least = max(r, g, b), min(r, g, b)
+        value = max(r, g, b)
+        least = min(r, g, b)
         span = value - least
         other = b - r + _TWO * span if g == value else r - g + _FOUR * span
         sixths = (g - b if r == value else other) / max(span, _TINY) + turn
@@ -227,7 +229,9 @@ def blur_row(plane: _Floats, y: int, size: int, weights: _Floats, radius: int, c
     `plane` must be a row of the array that `allocate_planes` returns. `column` and `line` must be the arrays that
     `allocate_blur_rows` returns. The weights are ordered from the centre of the kernel outwards.
     """
-    here, zeros, reach = y * size, size * size, len(weights)
+    here = y * size
+    zeros = size * size  # where the row of zeros begins
+    reach = len(weights)
     for x in range(0, size, BLUR_COLUMNS):
         middle = simd.splat(weights[0])
         a = simd.multiply(simd.load(plane, here + x), middle)

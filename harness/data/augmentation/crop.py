@@ -24,9 +24,8 @@ def crop_and_resize(pixels: Tensor, params: ViewParams, size: int) -> Tensor:
         out = np.empty((len(pixels), size, size, 3), np.uint8)
         compiled(pixels.contiguous().numpy(), boxes, out)
         return torch.from_numpy(out)
-    return (
-        crop_and_resize_float(pixels, params, size).mul_(255).round_().to(torch.uint8).permute(0, 2, 3, 1).contiguous()
-    )
+    crops = crop_and_resize_float(pixels, params, size)
+    return crops.mul_(255).round_().to(torch.uint8).permute(0, 2, 3, 1).contiguous()
 
 
 @functools.cache
@@ -64,7 +63,8 @@ def _resize_weights(start: Tensor, length: Tensor, source: int, size: int) -> Te
     the four source pixels around the position (i + 1/2) * length / size - 1/2. Pixels outside the crop are left out,
     and the remaining weights are scaled so that their sum is 1.
     """
-    device, begin, extent = start.device, start[:, None], length[:, None]
+    device = start.device
+    extent = length[:, None]
     centres = (torch.arange(size, device=device)[None] + 0.5) * (extent / size) - 0.5
     first = centres.floor()
     taps = first.long()[..., None] + torch.arange(-1, 3, device=device)
@@ -72,7 +72,7 @@ def _resize_weights(start: Tensor, length: Tensor, source: int, size: int) -> Te
     between = ((centres - first) * BICUBIC_TABLE_STEPS).round() / BICUBIC_TABLE_STEPS
     weights = _cubic_kernel(between[..., None] - torch.arange(-1, 3, device=device)) * inside
     weights = weights / weights.sum(-1, keepdim=True)
-    where = (taps + begin[..., None]).clamp_(0, source - 1)
+    where = (taps + start[:, None, None]).clamp_(0, source - 1)
     return torch.zeros(len(start), size, source, device=device).scatter_add_(2, where, weights.float())
 
 

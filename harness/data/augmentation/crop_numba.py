@@ -52,15 +52,6 @@ def crop_and_resize(
         _crop(pixels, top, left, height, width, bool(flip), out)
 
 
-def crop_and_resize_float(
-    pixels: _Bytes, top: int, left: int, height: int, width: int, flip: bool, size: int
-) -> _Floats:
-    """Return a crop of `size` x `size` pixels as floats in [0, 1], which are not rounded."""
-    out = np.empty((size, size, 3), np.float32)
-    crop_and_resize(pixels, top, left, height, width, flip, out)
-    return out
-
-
 @kernel
 def crop_batch(pixels: _Bytes, boxes: _Integers, out: _Bytes) -> None:
     """Cut one box (top, left, height, width, flip) from each image of a batch and resize it."""
@@ -100,9 +91,8 @@ def _crop(pixels: _Bytes, top: int, left: int, height: int, width: int, flip: bo
     size = len(out)
     row_taps, row_weights = _resize_taps(height, size, False)
     taps, weights = _resize_taps(width, size, flip)
-    begin = min(
-        left, pixels.shape[1] - PIXELS_AT_ONCE
-    )  # pixels are read in groups, and a whole group must lie inside the image
+    # pixels are read in groups, and a whole group must lie inside the image
+    begin = min(left, pixels.shape[1] - PIXELS_AT_ONCE)
     end = max(left + width, begin + PIXELS_AT_ONCE)
     taps += _BEFORE + left - begin
     blended = _aligned_zeros((_BEFORE + end - begin + _AFTER) * simd.LANES)
@@ -121,7 +111,8 @@ def _row_offsets(pixels: _Bytes, top: int, height: int, tap: int) -> tuple[int, 
 
     Rows outside the crop have no weight, so the nearest row of the crop is read in their place.
     """
-    pitch, last = pixels.shape[1] * pixels.shape[2], height - 1
+    pitch = pixels.shape[1] * pixels.shape[2]
+    last = height - 1
     return (
         (top + min(max(tap, 0), last)) * pitch,
         (top + min(max(tap + 1, 0), last)) * pitch,
@@ -136,8 +127,10 @@ def _blend_rows(
 ) -> None:
     """Blend the columns `begin` to `end` of four source rows, and store the result as one of four interleaved rows."""
     a, b, c, d = places
-    w0, w1 = simd.splat(weights[0]), simd.splat(weights[1])
-    w2, w3 = simd.splat(weights[2]), simd.splat(weights[3])
+    w0 = simd.splat(weights[0])
+    w1 = simd.splat(weights[1])
+    w2 = simd.splat(weights[2])
+    w3 = simd.splat(weights[3])
     for start in range(begin, end, PIXELS_AT_ONCE):
         x = min(start, end - PIXELS_AT_ONCE)
         at = x * pixels.shape[2]
@@ -161,8 +154,10 @@ def _blend_columns(blended: _Floats, taps: _Integers, weights: _Floats, first: i
     """Blend the columns of four interleaved rows, and write them to the crop, beginning with row `first`."""
     size = len(out)
     pitch = 3 * size
-    a, b = first * pitch, min(first + 1, size - 1) * pitch
-    c, d = min(first + 2, size - 1) * pitch, min(first + 3, size - 1) * pitch
+    a = first * pitch
+    b = min(first + 1, size - 1) * pitch
+    c = min(first + 2, size - 1) * pitch
+    d = min(first + 3, size - 1) * pitch
     for j in range(size):
         start = taps[j] * simd.LANES
         total = simd.multiply(simd.load(blended, start), simd.splat(weights[j, 0]))

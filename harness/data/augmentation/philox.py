@@ -23,8 +23,10 @@ _HALF = np.uint64(32)
 
 def _multiply(a: Bits, b: np.uint64) -> tuple[Bits, Bits]:
     """Return the upper and lower 64 bits of the 128-bit products a * b, computed from products of 32-bit halves."""
-    a_high, a_low = a >> _HALF, a & _LOW
-    b_high, b_low = b >> _HALF, b & _LOW
+    a_high = a >> _HALF
+    a_low = a & _LOW
+    b_high = b >> _HALF
+    b_low = b & _LOW
     middle = a_high * b_low + (a_low * b_low >> _HALF)
     carry = a_low * b_high + (middle & _LOW)
     return a_high * b_high + (middle >> _HALF) + (carry >> _HALF), a * b
@@ -41,8 +43,12 @@ def random_words(counter: tuple[Words, Words, Words, Words], key: tuple[int, int
     for _ in range(ROUNDS):
         high0, low0 = _multiply(c0, _MULTIPLIERS[0])
         high1, low1 = _multiply(c2, _MULTIPLIERS[1])
-        c0, c1, c2, c3 = high1 ^ c1 ^ np.uint64(k0), low1, high0 ^ c3 ^ np.uint64(k1), low0
-        k0, k1 = (k0 + _KEY_STEPS[0]) & _MASK, (k1 + _KEY_STEPS[1]) & _MASK
+        c0 = high1 ^ c1 ^ np.uint64(k0)
+        c1 = low1
+        c2 = high0 ^ c3 ^ np.uint64(k1)
+        c3 = low0
+        k0 = (k0 + _KEY_STEPS[0]) & _MASK
+        k1 = (k1 + _KEY_STEPS[1]) & _MASK
     return np.stack([c0, c1, c2, c3], axis=-1)
 
 

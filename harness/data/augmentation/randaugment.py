@@ -27,8 +27,10 @@ Operation = Callable[[Tensor, float, Floats], Tensor]
 GREY = 128  # fills the areas that an operation leaves empty
 MAX_SHEAR = 0.3  # as a tangent
 MAX_ROTATION_DEGREES = 30.0
-MAX_SHIFT, MAX_CUTOUT_RADIUS = 100 / 224, 40 / 224  # as fractions of the side
-MAX_KEPT_BITS, MAX_ADDITION = 4, 110
+MAX_SHIFT = 100 / 224  # as a fraction of the side
+MAX_CUTOUT_RADIUS = 40 / 224  # as a fraction of the side
+MAX_KEPT_BITS = 4
+MAX_ADDITION = 110
 # The released code means to change the contrast around the mean grey of the image, but computes the number of pixels
 # divided by 256 instead.
 CONTRAST_CENTRE = 224 * 224 // 256

@@ -8,6 +8,7 @@ parameter.
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass
 from enum import IntEnum, auto, unique
 from itertools import permutations
@@ -160,9 +161,9 @@ def centre_crop_params(height: np.ndarray, width: np.ndarray) -> ViewParams:
     As in DeepMind's released code, the side of the square is rounded down and its offset is rounded up. The square is
     resized only once, to its final size.
     """
-    return _central_square(
-        np.minimum(height, width) * CENTRE_CROP_FRACTION[0] // CENTRE_CROP_FRACTION[1], height, width
-    )
+    numerator, denominator = CENTRE_CROP_FRACTION
+    side = np.minimum(height, width) * numerator // denominator
+    return _central_square(side, height, width)
 
 
 def largest_square_params(height: np.ndarray, width: np.ndarray) -> ViewParams:
@@ -181,7 +182,9 @@ def _central_square(side: Integers, height: np.ndarray, width: np.ndarray) -> Vi
 def crop_only_params(top: Integers, left: Integers, height: Integers, width: Integers) -> ViewParams:
     """Return parameters that cut these boxes from the images and apply no other operation."""
     batch = len(top)
-    zeros, ones, never = np.zeros(batch), np.ones(batch), np.zeros(batch, dtype=bool)
+    zeros = np.zeros(batch)
+    ones = np.ones(batch)
+    never = np.zeros(batch, dtype=bool)
     return ViewParams(
         top=top,
         left=left,
@@ -206,7 +209,7 @@ def crop_only_params(top: Integers, left: Integers, height: Integers, width: Int
 
 def _draw_uniforms(seed: int, epoch: np.ndarray, index: np.ndarray, view_number: int) -> Floats:
     """Return uniform random numbers, with a row for each image and a column for each member of `DrawIndex`."""
-    blocks = -(-len(DrawIndex) // 4)
+    blocks = math.ceil(len(DrawIndex) / 4)  # a counter gives four numbers
     counter = (
         np.arange(blocks, dtype=np.uint64)[None, :],
         np.uint64(view_number),
@@ -225,7 +228,8 @@ def _draw_boxes(
     The sides are rounded and then limited to the size of the image. A crop box that is larger than the image is
     shortened, not drawn again.
     """
-    height, width = np.asarray(height), np.asarray(width)
+    height = np.asarray(height)
+    width = np.asarray(width)
     low, high = crop_area
     area = (low + (high - low) * u[:, DrawIndex.AREA]) * (height * width)
     shortest, longest = np.log(ASPECT_RATIO_RANGE)

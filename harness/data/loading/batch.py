@@ -43,7 +43,7 @@ class BatchRequest:
     @property
     def boxes(self) -> Integers:
         """Return the crop box (top, left, height, width, flip) for each of V views of each of B images: (B, V, 5)."""
-        views = [(d.top, d.left, d.height, d.width, d.flip.astype(np.int64)) for d in self.view_params]
+        views = [(one.top, one.left, one.height, one.width, one.flip.astype(np.int64)) for one in self.view_params]
         return np.ascontiguousarray(np.array(views, dtype=np.int64).transpose(2, 0, 1))
 
 
@@ -111,7 +111,8 @@ def assemble_batch(beton: Beton, request: BatchRequest, pixels: Tensor) -> Batch
     """Return the batch that a request describes, given the pixels of its crops."""
     positions = request.positions
     targets = [beton.target(int(position)) for position in positions] if beton.has_targets else []
-    index, label = (torch.from_numpy(x[positions]) for x in (beton.indices, beton.labels))
+    index = torch.from_numpy(beton.indices[positions])
+    label = torch.from_numpy(beton.labels[positions])
     return Batch(request.offset, index, label, pixels, request.view_params, targets, request.sizes)
 
 

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import functools
 import itertools
+import math
 from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -42,7 +43,8 @@ class DenseLoader:
 
     def __init__(self, dataset: Dataset, split: str, threads: int) -> None:
         self.numbers: Integers = dataset.image_numbers(split)
-        self._beton, self._positions = Beton(dataset.beton_path(split)), dataset.positions(split)
+        self._beton = Beton(dataset.beton_path(split))
+        self._positions = dataset.positions(split)
         self._pool = ThreadPoolExecutor(min(threads, usable_cores()), thread_name_prefix="scenes")
 
     def __len__(self) -> int:
@@ -54,9 +56,8 @@ class DenseLoader:
         The last batch may be smaller. Several threads decode images and call `transform` for a few batches in advance.
         The result of `transform` must therefore not depend on when or in which thread it is called.
         """
-        examples = map_in_order(
-            self._pool, functools.partial(self._make, transform, order), range(len(order)), PREFETCH_BATCHES * batch
-        )
+        load = functools.partial(self._load_example, transform, order)
+        examples = map_in_order(self._pool, load, range(len(order)), PREFETCH_BATCHES * batch)
         while next_batch := list(itertools.islice(examples, batch)):
             yield next_batch
 
@@ -64,14 +65,13 @@ class DenseLoader:
         """Stop the threads that decode images."""
         self._pool.shutdown(cancel_futures=True)
 
-    def _make(self, transform: Transform[ExampleT], order: Integers, place: int) -> ExampleT:
+    def _load_example(self, transform: Transform[ExampleT], order: Integers, place: int) -> ExampleT:
         at = int(order[place])
         position = int(self._positions[at])
         self._beton.read_ahead(self._positions[at : at + 1])
         self._beton.verify(self._positions[at : at + 1])
-        return transform(
-            place, int(self.numbers[at]), decode_image(self._beton, position), self._beton.target(position)
-        )
+        pixels = decode_image(self._beton, position)
+        return transform(place, int(self.numbers[at]), pixels, self._beton.target(position))
 
 
 def draw_uniforms(seed: int, epoch: int, number: int, slots: int) -> Floats:
@@ -79,7 +79,7 @@ def draw_uniforms(seed: int, epoch: int, number: int, slots: int) -> Floats:
 
     Each augmentation parameter has its own random number, so a change to one parameter does not affect the others.
     """
-    blocks = np.arange(-(-slots // 4), dtype=np.uint64)
+    blocks = np.arange(math.ceil(slots / 4), dtype=np.uint64)  # a counter gives four numbers
     words = philox.random_words((blocks, np.uint64(0), np.uint64(number), np.uint64(epoch)), (seed, _DENSE_KEY))
     return philox.to_uniform(words.reshape(-1))[:slots]
 
@@ -141,7 +141,8 @@ class MaskBatch:
         """
         side = torch.arange(self.pixels.shape[1], device=self.pixels.device)
         top, bottom, left, right = self.inside[:, :, None].unbind(1)
-        rows, columns = (side >= top) & (side < bottom), (side >= left) & (side < right)
+        rows = (side >= top) & (side < bottom)
+        columns = (side >= left) & (side < right)
         image = (rows[:, :, None] & columns[:, None])[:, None]
         return augment.normalize(self.pixels.permute(0, 3, 1, 2).to(dtype).div_(255), mean, std).where(image, 0.0)
 
@@ -165,10 +166,8 @@ class SegmentationTrainTransform:
         low, high = self.scales
         scale = low + (high - low) * u[CropDraw.SCALE]
         height, width = (max(1, round(side * scale)) for side in pixels.shape[:2])
-        top, left = (
-            _random_offset(height - self.size, u[CropDraw.TOP]),
-            _random_offset(width - self.size, u[CropDraw.LEFT]),
-        )
+        top = _random_offset(height - self.size, u[CropDraw.TOP])
+        left = _random_offset(width - self.size, u[CropDraw.LEFT])
         crop = scale_and_crop(number, pixels, decode_mask(target), (height, width), (top, left), self.size)
         return flip_horizontally(crop) if u[CropDraw.FLIP] < self.flip else crop
 
@@ -205,17 +204,28 @@ def scale_and_crop(
     """
     if scaled != tuple(pixels.shape[:2]):
         pixels = F.interpolate(pixels.permute(2, 0, 1)[None], scaled, mode="bilinear")[0].permute(1, 2, 0)
-    (top, bottom), (left, right) = (
-        (max(0, -first), min(size, side - first)) for first, side in zip(corner, scaled, strict=True)
-    )
-    square, labels = torch.zeros(size, size, 3, dtype=torch.uint8), np.full((size, size), VOID, np.uint8)
-    y, x = np.arange(top, bottom) + corner[0], np.arange(left, right) + corner[1]
+    height, width = scaled
+    first_row, first_column = corner
+    # the part of the square that the image fills
+    top = max(0, -first_row)
+    bottom = min(size, height - first_row)
+    left = max(0, -first_column)
+    right = min(size, width - first_column)
+    y = np.arange(top, bottom) + first_row
+    x = np.arange(left, right) + first_column
+
+    square = torch.zeros(size, size, 3, dtype=torch.uint8)
     square[top:bottom, left:right] = pixels[y[0] : y[-1] + 1, x[0] : x[-1] + 1]
-    rows, columns = (
-        ((2 * each + 1) * old // (2 * new)) for each, old, new in zip((y, x), mask.shape, scaled, strict=True)
-    )
-    labels[top:bottom, left:right] = mask[rows[:, None], columns]
+    labels = np.full((size, size), VOID, np.uint8)
+    labels[top:bottom, left:right] = _sample_nearest(mask, scaled, y, x)
     return MaskCrop(number, square, torch.from_numpy(labels), (top, bottom, left, right))
+
+
+def _sample_nearest(values: np.ndarray, resized: tuple[int, int], y: np.ndarray, x: np.ndarray) -> np.ndarray:
+    """Return the rows `y` and columns `x` of a map that is resized by taking the nearest pixel."""
+    rows = (2 * y + 1) * values.shape[0] // (2 * resized[0])
+    columns = (2 * x + 1) * values.shape[1] // (2 * resized[1])
+    return values[rows[:, None], columns]
 
 
 def flip_horizontally(crop: MaskCrop) -> MaskCrop:
@@ -289,7 +299,9 @@ class DepthBatch:
     ) -> Tensor:
         """Return the images after recolouring and normalisation: (B, 3, H, W)."""
         x = self.pixels.permute(0, 3, 1, 2).to(dtype).div_(255)
-        return augment.normalize(x if self.colours is None else jitter_colours(x, self.colours), mean, std)
+        if self.colours is not None:
+            x = jitter_colours(x, self.colours)
+        return augment.normalize(x, mean, std)
 
 
 @dataclass(frozen=True)
@@ -326,7 +338,8 @@ class DepthTrainTransform:
         u = draw_uniforms(self.seed, epoch, number, len(DepthDraw))
         image, depth = resize_and_crop(pixels, decode_depth(target), self.frame, self.crop)
         if u[DepthDraw.FLIP] < self.flip:
-            image, depth = image.flip(1), depth.flip(1)
+            image = image.flip(1)
+            depth = depth.flip(1)
         low, high = self.saturation
         colours = (
             float(u[DepthDraw.GRAYSCALE] < self.grayscale),
@@ -349,13 +362,10 @@ def resize_and_crop(
     # convert to float, because torch rounds twice when it resizes uint8 images, which makes them brighter
     planes = pixels.permute(2, 0, 1)[None].float()
     image = F.interpolate(planes, frame, mode="bilinear")[0].round_().to(torch.uint8).permute(1, 2, 0)
-    starts = [(whole - part) // 2 for whole, part in zip(frame, crop, strict=True)]
-    y, x = (np.arange(start, start + part) for start, part in zip(starts, crop, strict=True))
-    rows, columns = (
-        (2 * each + 1) * old // (2 * new) for each, old, new in zip((y, x), depth.shape, frame, strict=True)
-    )
+    y = np.arange(crop[0]) + (frame[0] - crop[0]) // 2
+    x = np.arange(crop[1]) + (frame[1] - crop[1]) // 2
     inside = image[y[0] : y[-1] + 1, x[0] : x[-1] + 1]
-    return inside, torch.from_numpy(depth[rows[:, None], columns])
+    return inside, torch.from_numpy(_sample_nearest(depth, frame, y, x))
 
 
 def jitter_colours(x: Tensor, colours: Tensor) -> Tensor:
@@ -367,4 +377,6 @@ def jitter_colours(x: Tensor, colours: Tensor) -> Tensor:
     """
     grey, brightness, saturation, hue = colours.to(x.dtype).unbind(1)
     x = torch.where(grey.bool().view(-1, 1, 1, 1), augment.to_grayscale(x), x)
-    return augment.adjust_hue(augment.adjust_saturation(augment.adjust_brightness(x, brightness), saturation), hue)
+    x = augment.adjust_brightness(x, brightness)
+    x = augment.adjust_saturation(x, saturation)
+    return augment.adjust_hue(x, hue)

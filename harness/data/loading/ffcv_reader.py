@@ -264,8 +264,11 @@ class PrefetchThread(EpochIterator):
 
     def _start_batch(self, request: BatchRequest) -> PendingBatch:
         """Start to prepare the images of a request, divided among the worker threads."""
-        beton, positions, boxes = self.reader.beton, request.positions, request.boxes
-        heights, widths = beton.heights[positions], beton.widths[positions]
+        beton = self.reader.beton
+        positions = request.positions
+        boxes = request.boxes
+        heights = beton.heights[positions]
+        widths = beton.widths[positions]
         failed = np.zeros(len(positions), np.int64)
         pixels = allocate_crops(request)
         crops = pixels.numpy()
@@ -290,12 +293,12 @@ class PrefetchThread(EpochIterator):
         with _compile_lock:  # the first call compiles code, which numba cannot do in several threads at a time
             if beton.encoding not in _compiled_stages:
                 (stage, _), *_ = self.loader.code[0]
-                run(0, stage, node := self.loader.graph.nodes[0].id)
+                node = self.loader.graph.nodes[0].id
+                run(0, stage, node)
                 _compiled_stages[beton.encoding] = stage, node
         compiled = _compiled_stages[beton.encoding]
-        futures = [
-            self.reader.pool.submit(run, start, *compiled) for start in range(0, len(positions), IMAGES_PER_TASK)
-        ]
+        starts = range(0, len(positions), IMAGES_PER_TASK)
+        futures = [self.reader.pool.submit(run, start, *compiled) for start in starts]
         return PendingBatch(request, pixels, failed, futures)
 
     def _finish_batch(self, pending: PendingBatch) -> Batch:

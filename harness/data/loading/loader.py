@@ -43,6 +43,7 @@ from harness.data.loading.batch import (
 from harness.data.storage.beton import Beton
 
 MAX_IN_MEMORY_BYTES = 1 << 30  # datasets of uncompressed images up to this size are kept in the device's memory
+PREFETCH_BATCHES = 2  # number of batches that are prepared in advance
 
 
 class BatchReader(Protocol):
@@ -67,6 +68,7 @@ class Loader:
             raise ValueError(f"a loader needs a positive batch, size and threads, got {batch}, {size} and {threads}")
         self._batch, self._size = batch, size
         self._device = device or torch.device("cpu")
+        # for a missing file, `Beton` raises the error that says what to do
         self._beton = _open_beton(beton, beton.stat().st_mtime_ns) if beton.exists() else Beton(beton)
         self._reader: BatchReader = self._choose_reader(min(threads, usable_cores()))
 
@@ -160,9 +162,6 @@ class MemoryReader:
         return torch.cat([crop_and_resize(images, params, size).flatten(1) for params, size in views], dim=1)
 
 
-PREFETCH_BATCHES = 2  # number of batches that are prepared in advance
-
-
 class TorchReader:
     """Reads batches with Pillow. Crops and augmentations match those of FFCV, but pixel values may differ by 1."""
 
@@ -178,7 +177,8 @@ class TorchReader:
         def images() -> Iterator[tuple[BatchRequest, int, Tensor]]:
             for request in fetch_batches(self.beton, order, batch, size, draw_params):
                 pixels = allocate_crops(request)
-                yield from ((request, row, pixels) for row in range(len(request.positions)))
+                for row in range(len(request.positions)):
+                    yield request, row, pixels
 
         for request, row, pixels in map_in_order(self.pool, self._crop, images(), PREFETCH_BATCHES * batch):
             if row == len(request.positions) - 1:
@@ -193,10 +193,8 @@ class TorchReader:
         request, row, pixels = image
         whole = decode_image(self.beton, int(request.positions[row]))[None]
         for view, params in zip(split_crops(pixels[row], request.sizes), request.view_params, strict=True):
-            image_params = ViewParams(
-                **{field.name: getattr(params, field.name)[row : row + 1] for field in fields(ViewParams)}
-            )
-            view.copy_(crop_and_resize(whole, image_params, view.shape[1])[0])
+            of_this_image = {field.name: getattr(params, field.name)[row : row + 1] for field in fields(ViewParams)}
+            view.copy_(crop_and_resize(whole, ViewParams(**of_this_image), view.shape[1])[0])
         return image
 
 

@@ -172,7 +172,9 @@ def _select_lanes(builder: Any, vector: Any, which: list[int]) -> Any:
 
 
 # These functions load four neighbouring uint8 pixels, each into four elements of a vector.
-load_rgb, load_rgbx = _pixel_loader(3), _pixel_loader(4)
+load_rgb = _pixel_loader(3)
+load_rgbx = _pixel_loader(4)
 # These functions store four pixels of three values each at four positions.
 # store_rgbx is faster than store_rgb, but also overwrites the value after each pixel.
-store_rgbx, store_rgb = _pixel_storer(4), _pixel_storer(3)
+store_rgbx = _pixel_storer(4)
+store_rgb = _pixel_storer(3)

@@ -41,7 +41,8 @@ def _load_library() -> ctypes.CDLL:
             library = ctypes.CDLL(name)
         except OSError:
             continue
-        library.tjGetErrorStr2.argtypes, library.tjGetErrorStr2.restype = [ctypes.c_void_p], ctypes.c_char_p
+        library.tjGetErrorStr2.argtypes = [ctypes.c_void_p]
+        library.tjGetErrorStr2.restype = ctypes.c_char_p
         return library
     raise ImportError("libjpeg-turbo is not installed (libturbojpeg.so.0; on Debian the package libturbojpeg0)")
 
@@ -105,10 +106,15 @@ def decode(handle: int, data: NDArray[np.uint8], height: int, width: int, out: N
         return STATUS_BROKEN
     if actual[0] != height or actual[1] != width:
         return STATUS_WRONG_SIZE
-    pitch, rows, columns = np.int32(CHANNELS * width), np.int32(height), np.int32(width)
-    start, count = data.ctypes.data, np.uintp(data.size)
+    pitch = np.int32(CHANNELS * width)
+    rows = np.int32(height)
+    columns = np.int32(width)
+    start = data.ctypes.data
+    count = np.uintp(data.size)
     failed = _decompress(handle, start, count, out.ctypes.data, columns, pitch, rows, _RGBX, _ACCURATE_DCT)
-    return STATUS_BROKEN if failed and not (_is_harmless_warning(handle) and _has_end_marker(data)) else 0
+    if failed and not (_is_harmless_warning(handle) and _has_end_marker(data)):
+        return STATUS_BROKEN
+    return 0
 
 
 def error_message(handle: int, status: int) -> str:
@@ -120,7 +126,8 @@ def error_message(handle: int, status: int) -> str:
 
 def decode_rgb(data: bytes) -> NDArray[np.uint8]:
     """Return the RGB pixels of a JPEG file (height, width, 3); raise DataError if any pixel is missing or wrong."""
-    handle, file = create_decoder(), np.frombuffer(data, np.uint8)
+    file = np.frombuffer(data, np.uint8)
+    handle = create_decoder()
     try:
         height, width = read_size(handle, file)
         out = np.empty((height, width, CHANNELS), np.uint8)

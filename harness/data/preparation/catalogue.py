@@ -89,7 +89,8 @@ DATASETS_WITH_SUBSETS = ("digits", "imagenet", "cifar10", "imagenette", "imagene
 
 def original_name(name: str) -> str:
     """Return the name of the public dataset of which `name` is a stand-in or a copy with smaller images, or itself."""
-    return max((real for real in ("digits", *READERS) if name == real or name.startswith(f"{real}-")), key=len)
+    fitting = [real for real in ("digits", *READERS) if name == real or name.startswith(f"{real}-")]
+    return max(fitting, key=len)  # `voc2007-boxes` also begins with `voc2007-`
 
 
 def find_reader(name: str) -> DatasetReader:

@@ -30,7 +30,9 @@ ProgressCallback = Callable[[int, int], None]
 # a side in pixels; images with a shorter side are counted as small, because training enlarges their crops
 SMALL_SIDE_PIXELS = 224
 # the total size is estimated from ten places in the dataset, with twenty consecutive images at each
-SIZE_PROBES, IMAGES_PER_PROBE = 10, 20
+SIZE_PROBES = 10
+IMAGES_PER_PROBE = 20
+IMAGES_PER_SAVE = 10_000  # number of images after which the progress is saved; preparing them takes a few seconds
 
 
 @dataclass
@@ -66,7 +68,8 @@ class ImageConverter:
         self._split = np.full(len(source.names), "", dtype="U5")
         for split in SPLITS:
             self._split[source.splits[split]] = split
-        self.done, self._total = 0, int((self._split != "").sum())
+        self.done = 0
+        self._total = int((self._split != "").sum())
 
     def resume(self, done: int, stats: ConversionStats) -> None:
         """Restore the progress of an interrupted preparation."""
@@ -81,7 +84,8 @@ class ImageConverter:
                 self._count(encoded, sample.index)
                 yield sample
             else:
-                name, split = self.source.names[sample.index], str(self._split[sample.index])
+                name = self.source.names[sample.index]
+                split = str(self._split[sample.index])
                 self.stats.skipped.append({"name": name, "split": split, "reason": reason})
 
     def kept_images(self, split: str) -> Integers:
@@ -94,10 +98,8 @@ class ImageConverter:
         """Estimate how many bytes the images with the given numbers will take, by encoding a few of them."""
         starts = np.linspace(0, max(len(numbers) - IMAGES_PER_PROBE, 0), SIZE_PROBES).astype(int)
         probes = np.unique((starts[:, None] + np.arange(IMAGES_PER_PROBE)).clip(max=len(numbers) - 1))
-        sizes = [
-            len(sample.image) + len(sample.target)
-            for sample, *_ in parallel_map(self._try_convert, numbers[probes].tolist())
-        ]
+        converted = parallel_map(self._try_convert, numbers[probes].tolist())
+        sizes = [len(sample.image) + len(sample.target) for sample, _, _ in converted]
         return round(float(np.mean(sizes)) * len(numbers))
 
     def _try_convert(self, number: int) -> tuple[Sample, EncodedImage | None, str]:
@@ -127,18 +129,20 @@ class ImageConverter:
 
     def _count(self, encoded: EncodedImage, number: int) -> None:
         shape = [encoded.height, encoded.width]
-        first = self.stats.shape = self.stats.shape or shape
+        if self.stats.shape is None:
+            self.stats.shape = shape
+        first = self.stats.shape
         if self.facts.store == "raw" and shape != first:
             raise DataError(
                 f"{self._name}: image {self.source.names[number]} has {shape[0]} x {shape[1]} pixels, others have "
                 f"{first[0]} x {first[1]}; raw images must have one size"
             )
-        self.stats.converted.update([encoded.converted] if encoded.converted else [])
-        self.stats.grey += encoded.grey
-        self.stats.small += min(shape) < SMALL_SIDE_PIXELS
-
-
-IMAGES_PER_SAVE = 10_000  # number of images after which the progress is saved; preparing them takes a few seconds
+        if encoded.converted:
+            self.stats.converted[encoded.converted] += 1
+        if encoded.grey:
+            self.stats.grey += 1
+        if min(shape) < SMALL_SIDE_PIXELS:
+            self.stats.small += 1
 
 
 class JournaledWriter:
@@ -163,7 +167,8 @@ class JournaledWriter:
             return False
         if state["source"] != self._source:
             return False
-        self._finished_files, self._current_file = state["whole"], state["begun"]
+        self._finished_files = state["whole"]
+        self._current_file = state["begun"]
         self._converter.resume(state["done"], ConversionStats(**state["tally"]))
         return True
 
@@ -173,7 +178,8 @@ class JournaledWriter:
             return
         read, written = self._written(path)
         with BetonWriter(path, encoding, len(numbers), written) as out:
-            before, saved = self._converter.done - read, self._converter.done
+            before = self._converter.done - read  # the images in earlier files
+            saved = self._converter.done
             for sample in self._converter.samples(numbers[read:]):
                 out.add(sample)
                 if self._converter.done - saved >= IMAGES_PER_SAVE:
@@ -212,7 +218,8 @@ class JournaledWriter:
 
 def _fingerprint(converter: ImageConverter) -> str:
     """Return a hash of everything that determines the written files, except the images themselves."""
-    source, digest = converter.source, hashlib.sha256()
+    source = converter.source
+    digest = hashlib.sha256()
     digest.update(repr((FORMAT_VERSION, ROW_DTYPE, converter.facts, converter.skip_broken, source.classes)).encode())
     digest.update("\n".join(source.names).encode())
     for numbers in (source.labels, *(source.splits[split] for split in SPLITS), source.read_order):

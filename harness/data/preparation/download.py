@@ -21,15 +21,19 @@ from urllib.request import build_opener
 
 from harness.core.errors import DataError, UserError, first_line, is_disk_full
 from harness.core.files import shared_path_exists
-from harness.core.text import escape_controls, format_bytes, mask_secrets
+from harness.core.text import Say, escape_controls, format_bytes, mask_secrets
 from harness.data.preparation.catalogue import HUB_COPIES, OWNER_FILES, find_reader, original_name
 from harness.data.preparation.inventory import find_missing_datasets
-from harness.data.preparation.prepare import PrintLine, explain_write_errors, lock_dataset
+from harness.data.preparation.prepare import explain_write_errors, lock_dataset
 from harness.data.preparation.prepare_command import PrepareOptions, run_prepare_command
 from harness.data.storage.manifest import size_and_sha256
 from harness.specs.datasets import DATASETS, register_custom_datasets
 
 DOWNLOADS_FOLDER = ".downloads"  # among the prepared datasets, where there is space and the nodes of a cluster see it
+SILENT_SERVER_S = 30.0  # a download fails if the server sends nothing for this number of seconds
+SPARE_BYTES = 100_000_000  # by which a file may exceed its announced size; the limit also applies to this process's log
+SPACE_REMEDY = "free some space, or set HARNESS_DATA to another folder"
+_HUB_FILE = re.compile(r"(data/)?(train|val|test)[\w.-]*\.(parquet|tar)")
 
 
 @dataclass(frozen=True)
@@ -39,7 +43,7 @@ class DownloadCommand:
     names: Sequence[str]
     mirror: str
     directory: Path
-    say: PrintLine
+    say: Say
     failures: dict[str, UserError] = field(default_factory=dict)
 
     def prepare(self, options: PrepareOptions) -> int:
@@ -68,7 +72,8 @@ class DownloadCommand:
         for name in filter(self._needs_files, self.names):
             if not shared_path_exists(self._folder(name)):
                 with self._note_failure(name):
-                    downloads[name] = found = find_download(name, self.mirror, self.say)
+                    found = find_download(name, self.mirror, self.say)
+                    downloads[name] = found
                     self.say(f"{name}: {format_bytes(found.size_bytes)} from {found.server}")
         if total := sum(download.size_bytes for download in downloads.values() if download):
             self.say(f"downloading {format_bytes(total)} in all to {self.directory / DOWNLOADS_FOLDER}")
@@ -99,22 +104,17 @@ class DownloadCommand:
         try:
             yield
         except UserError as error:
-            self.failures[name] = DataError(f"{name}: {error.problem.removeprefix(f'{name}: ')}", error.remedy)
+            problem = error.problem.removeprefix(f"{name}: ")
+            self.failures[name] = DataError(f"{name}: {problem}", error.remedy)
             if len(self.names) == 1:
                 raise self.failures[name] from None
 
     def _report(self, state: str) -> None:
         if len(self.names) > 1:
             done = f"{len(self.names) - len(self.failures)} of {len(self.names)} datasets are {state}"
-            self.say(done + "; left to do:" * bool(self.failures))
+            self.say(f"{done}; left to do:" if self.failures else done)
         for error in self.failures.values():
             self.say(f"  {escape_controls(error)}")
-
-
-SILENT_SERVER_S = 30.0  # a download fails if the server sends nothing for this number of seconds
-SPARE_BYTES = 100_000_000  # by which a file may exceed its announced size; the limit also applies to this process's log
-SPACE_REMEDY = "free some space, or set HARNESS_DATA to another folder"
-_HUB_FILE = re.compile(r"(data/)?(train|val|test)[\w.-]*\.(parquet|tar)")
 
 
 class RemoteFile(NamedTuple):
@@ -143,7 +143,7 @@ def check_mirror(mirror: str) -> None:
         )
 
 
-def find_download(name: str, mirror: str, say: PrintLine) -> Download:
+def find_download(name: str, mirror: str, say: Say) -> Download:
     """Ask the owner of a dataset for the sizes of its files, or else Hugging Face; raise DataError if none has them.
 
     A `mirror` of the owner's files is asked in place of both.
@@ -170,7 +170,8 @@ def fetch_files(name: str, download: Download, target: Path) -> None:
     with explain_write_errors(target.parent):
         folder.mkdir(parents=True, exist_ok=True)
     needed = sum(file.size_bytes for file in download.files if not (folder / file.path).exists())
-    if needed > (free := shutil.disk_usage(folder).free):
+    free = shutil.disk_usage(folder).free
+    if needed > free:
         problem = f"the download needs {format_bytes(needed)}, but {target.parent} has only {format_bytes(free)}"
         raise DataError(problem, SPACE_REMEDY)
     for file in download.files:
@@ -184,7 +185,8 @@ def fetch_files(name: str, download: Download, target: Path) -> None:
 
 
 def _ask_owner(name: str, mirror: str) -> Download:
-    files, opener = [], build_opener()
+    files = []
+    opener = build_opener()
     opener.addheaders = [("User-Agent", "pytorch/vision")]  # as in the download; some servers refuse Python's default
     for address, md5 in OWNER_FILES[original_name(name)].items():
         file = address.rpartition("/")[2]
@@ -200,18 +202,21 @@ def _ask_owner(name: str, mirror: str) -> Download:
 
 
 def _fetch_from_owner(url: str, md5: str, size_bytes: int, folder: Path) -> None:
-    download_url, file = importlib.import_module("torchvision.datasets.utils").download_url, folder / Path(url).name
+    download_url = importlib.import_module("torchvision.datasets.utils").download_url  # slow to import
+    file = folder / Path(url).name
     try:
         download_url(url, folder, file.name, md5)
     except RuntimeError:  # torchvision does not tell a lost connection from another file
-        if (received := file.stat().st_size) < size_bytes:
+        received = file.stat().st_size
+        if received < size_bytes:
             raise DataError(f"the connection ended after {received} of {size_bytes} bytes") from None
         raise DataError(f"its checksum is not the published MD5 {md5}") from None
 
 
 def _ask_hub(name: str) -> Download:
     repository, revision = HUB_COPIES[original_name(name)]
-    hub, server = importlib.import_module("huggingface_hub"), f"{repository} on Hugging Face"
+    server = f"{repository} on Hugging Face"
+    hub = importlib.import_module("huggingface_hub")
     hub.logging.set_verbosity_error()  # it would report every further attempt
 
     def fetch(file: Any, folder: Path) -> None:
@@ -221,7 +226,8 @@ def _ask_hub(name: str) -> Download:
 
     with _explain_failure(name, server):
         listed = hub.HfApi().dataset_info(repository, revision=revision, files_metadata=True, timeout=SILENT_SERVER_S)
-        if not (files := [file for file in listed.siblings if _HUB_FILE.fullmatch(file.rfilename)]):
+        files = [file for file in listed.siblings if _HUB_FILE.fullmatch(file.rfilename)]
+        if not files:
             raise DataError("it has no files that are named after splits")
         return Download(server, [RemoteFile(one.rfilename, int(one.lfs.size), partial(fetch, one)) for one in files])
 
@@ -229,9 +235,12 @@ def _ask_hub(name: str) -> Download:
 @contextmanager
 def _limit_transfer(size_bytes: int) -> Iterator[None]:
     """Make a download fail if its server falls silent or never stops sending; torchvision has no limit for either."""
-    timeout, (soft, hard) = socket.getdefaulttimeout(), resource.getrlimit(resource.RLIMIT_FSIZE)
+    timeout = socket.getdefaulttimeout()
+    soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     limit = size_bytes + SPARE_BYTES
-    resource.setrlimit(resource.RLIMIT_FSIZE, (limit if soft == resource.RLIM_INFINITY else min(limit, soft), hard))
+    if soft != resource.RLIM_INFINITY:
+        limit = min(limit, soft)
+    resource.setrlimit(resource.RLIMIT_FSIZE, (limit, hard))
     socket.setdefaulttimeout(SILENT_SERVER_S)
     try:
         yield

@@ -11,10 +11,8 @@ from harness.data.storage.manifest import load_manifest
 from harness.data.storage.prepared_dataset import COMBINED_SPLITS, open_dataset
 from harness.specs.datasets import ORIGINALS
 
-OFFICIAL_VALID_SPLIT_IDS = (
-    "official",
-    "partition-1",
-)  # values of `split_id` for datasets whose owner provides the split `valid`
+# values of `split_id` for datasets whose owner provides the split `valid`
+OFFICIAL_VALID_SPLIT_IDS = ("official", "partition-1")
 
 
 def find_missing_datasets(names: Iterable[str], directory: Path) -> dict[str, DataError]:
@@ -41,7 +39,9 @@ def count_images(name: str, directory: Path) -> dict[str, int]:
         return {}
     splits = manifest.counts
     split_id = ORIGINALS[name].split_id if name in ORIGINALS else manifest.split_id
-    original_train = splits["train"] + (0 if split_id in OFFICIAL_VALID_SPLIT_IDS else splits["valid"])
+    original_train = splits["train"]
+    if split_id not in OFFICIAL_VALID_SPLIT_IDS:
+        original_train += splits["valid"]
     return {"classes": len(manifest.classes), "original_train": original_train, **splits}
 
 

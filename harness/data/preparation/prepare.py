@@ -10,7 +10,7 @@ from __future__ import annotations
 import hashlib
 import re
 import shutil
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from functools import cache
@@ -24,14 +24,14 @@ from harness.core.errors import DataError, is_disk_full
 from harness.core.files import is_listed, is_storage_failure, retry_read, shared_path_exists, write_durably
 from harness.core.lease import hold_lease
 from harness.core.parallel_map import parallel_map
-from harness.core.text import format_bytes
+from harness.core.text import Say, format_bytes
 from harness.data.preparation.catalogue import find_reader, subset_percents
 from harness.data.preparation.convert import ImageConverter, JournaledWriter, ProgressCallback
 from harness.data.raw_files.images import LONGEST_SIDE_PREFIX
 from harness.data.readers.custom import read_custom_images
 from harness.data.readers.digits import read_digits
 from harness.data.readers.parquet_copy import find_parquet_files, read_parquet_copy
-from harness.data.storage.beton import ENCODINGS, Beton, fingerprint_file
+from harness.data.storage.beton import Beton, fingerprint_file
 from harness.data.storage.dataset_names import (
     check_custom_name,
     command_to_prepare,
@@ -41,11 +41,11 @@ from harness.data.storage.dataset_names import (
 )
 from harness.data.storage.manifest import FORMAT_VERSION, Manifest, compute_split_id, save_image_list, size_and_sha256
 from harness.data.storage.prepared_dataset import (
-    BETON_BY_SPLIT,
     COMBINED_SPLITS,
     NAMES_FILE,
     ORIGINALS_FILE,
     list_beton_files,
+    list_splits_in,
     open_dataset,
 )
 from harness.data.storage.source import SPLITS, SourceDataset, check_source
@@ -81,7 +81,7 @@ def no_progress(_done: int, _total: int) -> None:
 def prepare_dataset(
     name: str,
     directory: Path,
-    say: PrintLine,
+    say: Say,
     *,
     source: Path | None = None,
     skip_broken: bool = False,
@@ -114,7 +114,7 @@ def prepare_dataset(
 def prepare_custom_dataset(
     name: str,
     directory: Path,
-    say: PrintLine,
+    say: Say,
     images: Path | Sequence[str],
     choices: ImageChoices = NO_CHOICES,
     *,
@@ -129,31 +129,32 @@ def prepare_custom_dataset(
     longest_side, no_labels, may_rename = choices
     check_custom_name(name)
     source, facts = read_custom_images(images, lambda line: say(f"{name}: {line}"), no_labels)
-    facts = replace(facts, store=f"{LONGEST_SIDE_PREFIX}{longest_side}") if longest_side else facts
+    if longest_side:
+        facts = replace(facts, store=f"{LONGEST_SIDE_PREFIX}{longest_side}")
     register_custom_datasets(directory)
     if may_rename and (directory / name).exists() and DATASETS.get(name) != facts:
-        name = f"{name}-{hashlib.sha256(f'{facts.split_id} {facts.store}'.encode()).hexdigest()[:6]}"
+        digest = hashlib.sha256(f"{facts.split_id} {facts.store}".encode()).hexdigest()
+        name = f"{name}-{digest[:6]}"
     with lock_dataset(name, directory, say) as staging:
         register_custom_datasets(directory)
         if staging.final.exists() and DATASETS.get(name) != facts:
             problem = f"{staging.final} exists already, and was not prepared from the same images"
             raise DataError(problem, "choose another name, or delete this folder if you no longer need it")
         DATASETS[name] = facts
-        origin = images.resolve().name if isinstance(images, Path) else "parquet files"
         manifest = _existing_manifest(name, directory, say)
-        return manifest or _convert_and_install(name, source, origin, staging, say, skip_broken, progress)
+        if manifest:
+            return manifest
+        origin = images.resolve().name if isinstance(images, Path) else "parquet files"
+        return _convert_and_install(name, source, origin, staging, say, skip_broken, progress)
 
 
-def add_image_list(name: str, directory: Path, title: str, file: Path, say: PrintLine) -> None:
+def add_image_list(name: str, directory: Path, title: str, file: Path, say: Say) -> None:
     """Add a list of training images to a prepared dataset, as a new split named `title`.
 
     `file` is a text file that contains the original name of one image per line.
     """
-    if (
-        not re.fullmatch(r"[a-z0-9][a-z0-9.-]*", title)
-        or title in (*SPLITS, *COMBINED_SPLITS)
-        or title.startswith("balanced-")
-    ):
+    is_reserved = title in (*SPLITS, *COMBINED_SPLITS) or title.startswith("balanced-")
+    if is_reserved or not re.fullmatch(r"[a-z0-9][a-z0-9.-]*", title):
         raise DataError(f"a list cannot be named {title!r}; use lowercase letters, digits and dashes, as in simclr-1")
     with lock_dataset(name, directory, say):
         dataset = open_dataset(name, directory)
@@ -170,7 +171,7 @@ def add_image_list(name: str, directory: Path, title: str, file: Path, say: Prin
     say(f"{name}: {title} lists {len(numbers)} images")
 
 
-def _existing_manifest(name: str, directory: Path, say: PrintLine) -> Manifest | None:
+def _existing_manifest(name: str, directory: Path, say: Say) -> Manifest | None:
     try:
         manifest = open_dataset(name, directory).manifest
     except DataError as error:
@@ -204,11 +205,11 @@ def _convert_and_install(
     source: SourceDataset,
     origin: str,
     staging: StagingFolders,
-    say: PrintLine,
+    say: Say,
     skip_broken: bool,
     progress: ProgressCallback,
 ) -> Manifest:
-    facts, directory = dataset_facts(name), staging.final.parent
+    facts = dataset_facts(name)
     check_source(name, source, facts)
     converter = ImageConverter(name, source, facts, skip_broken, progress)
     journal = JournaledWriter(staging.journal, converter)
@@ -218,7 +219,7 @@ def _convert_and_install(
         for path in (staging.journal, staging.new):
             shutil.rmtree(path, ignore_errors=True)
     _check_space(name, converter, staging, say)
-    with explain_write_errors(directory):
+    with explain_write_errors(staging.final.parent):
         staging.new.mkdir(exist_ok=True)
         manifest = _write_files(name, converter, journal, staging.new, origin)
         mismatch = manifest.find_mismatch(name, facts)
@@ -230,13 +231,14 @@ def _convert_and_install(
     return manifest
 
 
-def _read_files(name: str, folder: Path, say: PrintLine) -> SourceDataset:
+def _read_files(name: str, folder: Path, say: Say) -> SourceDataset:
     """Open the owner's files of a dataset, or else a copy in parquet files, and register which of them it is."""
     register_split(name)
     try:
         return find_reader(name).read(folder, dataset_facts(name))
     except DataError:
-        if name not in ORIGINALS or not (files := find_parquet_files(folder)):
+        files = find_parquet_files(folder) if name in ORIGINALS else {}
+        if not files:
             raise
     source, split_id = read_parquet_copy(files, ORIGINALS[name])
     register_split(name, split_id)
@@ -253,8 +255,9 @@ def _generate_source(name: str, staging: StagingFolders) -> SourceDataset:
     facts = dataset_facts(name)
     if name == "digits":
         digits = read_digits()
-        if compute_split_id(digits.splits) != facts.split_id:
-            raise DataError(f"{name}: its splits have the id {compute_split_id(digits.splits)}, not {facts.split_id}")
+        split_id = compute_split_id(digits.splits)
+        if split_id != facts.split_id:
+            raise DataError(f"{name}: its splits have the id {split_id}, not {facts.split_id}")
         return digits
     reader = find_reader(name)
     with explain_write_errors(staging.stand_in_source.parent):
@@ -263,11 +266,9 @@ def _generate_source(name: str, staging: StagingFolders) -> SourceDataset:
     return reader.read(staging.stand_in_source, facts)
 
 
-def _images_in_file(source: SourceDataset, file: str) -> Integers:
-    """Return which images belong in a file, by number, in the order in which they can be read fastest."""
-    return _in_read_order(
-        source, np.concatenate([source.splits[split] for split in SPLITS if BETON_BY_SPLIT[split] == file])
-    )
+def _images_of_splits(source: SourceDataset, splits: Sequence[str]) -> Integers:
+    """Return the numbers of the images in some splits, in the order in which they can be read fastest."""
+    return _in_read_order(source, np.concatenate([source.splits[split] for split in splits]))
 
 
 def _in_read_order(source: SourceDataset, numbers: Integers) -> Integers:
@@ -276,10 +277,12 @@ def _in_read_order(source: SourceDataset, numbers: Integers) -> Integers:
     return source.read_order[np.isin(source.read_order, numbers)]
 
 
-def _check_space(name: str, converter: ImageConverter, staging: StagingFolders, say: PrintLine) -> None:
-    numbers = _in_read_order(converter.source, np.concatenate([converter.source.splits[split] for split in SPLITS]))
-    directory, written = staging.final.parent, sum(path.stat().st_size for path in staging.new.glob("*.beton"))
-    needed, free = max(0, converter.estimated_bytes(numbers) - written), shutil.disk_usage(directory).free
+def _check_space(name: str, converter: ImageConverter, staging: StagingFolders, say: Say) -> None:
+    numbers = _images_of_splits(converter.source, SPLITS)
+    directory = staging.final.parent
+    written = sum(path.stat().st_size for path in staging.new.glob("*.beton"))
+    needed = max(0, converter.estimated_bytes(numbers) - written)
+    free = shutil.disk_usage(directory).free
     say(f"{name}: {len(numbers)} images, about {format_bytes(needed)}; {format_bytes(free)} are free in {directory}")
     if needed > free:
         raise DataError(
@@ -291,14 +294,13 @@ def _check_space(name: str, converter: ImageConverter, staging: StagingFolders, 
 def _write_files(name: str, converter: ImageConverter, journal: JournaledWriter, folder: Path, origin: str) -> Manifest:
     """Write all files of a prepared dataset except its manifest, and return the manifest."""
     source, facts = converter.source, converter.facts
-    encoding = ENCODINGS[facts.store == "raw"]
+    encoding = "rgb" if facts.store == "raw" else "jpeg"
     files = {}
     for file in list_beton_files(facts.record):
-        journal.store(folder / file, encoding, _images_in_file(source, file))
+        journal.store(folder / file, encoding, _images_of_splits(source, list_splits_in(file)))
         files[file] = size_and_sha256(folder / file) | {"content": Beton(folder / file).hash_content()}
-    write_durably(
-        folder / NAMES_FILE, lambda file: file.writelines(f"{image_name}\n".encode() for image_name in source.names)
-    )
+    lines = [f"{image_name}\n".encode() for image_name in source.names]
+    write_durably(folder / NAMES_FILE, lambda file: file.writelines(lines))
     lists = {split: converter.kept_images(split) for split in SPLITS}
     # the few images that are converted in a public dataset at its own size are not worth reading all of it again
     if converter.stats.converted and (facts.is_custom or facts.store.startswith(LONGEST_SIDE_PREFIX)):
@@ -307,7 +309,9 @@ def _write_files(name: str, converter: ImageConverter, journal: JournaledWriter,
     for percent in subset_percents(name):
         subset = balanced_subset(source.digests or source.names, source.labels, lists["train"], percent, SUBSET_SALT)
         lists[f"balanced-{percent}"] = subset
-    by_class = facts.record == "class"
+    class_counts = {}
+    if facts.record == "class":
+        class_counts = {split: _count_by_class(source, lists[split]) for split in SPLITS}
     return Manifest(
         dataset=name,
         version=facts.version,
@@ -318,7 +322,7 @@ def _write_files(name: str, converter: ImageConverter, journal: JournaledWriter,
         encoding=encoding,
         classes=list(source.classes),
         counts={split: len(lists[split]) for split in SPLITS},
-        class_counts={split: _count_by_class(source, lists[split]) for split in SPLITS if by_class},
+        class_counts=class_counts,
         images=converter.stats.to_manifest(),
         lists={title: save_image_list(folder, title, numbers) for title, numbers in lists.items()},
         files=files | {NAMES_FILE: size_and_sha256(folder / NAMES_FILE)},
@@ -332,7 +336,8 @@ def _write_originals(source: SourceDataset, numbers: Integers, path: Path) -> No
     def fingerprint(number: int) -> int:
         return fingerprint_file(bytes(retry_read(lambda: source.image(number), source.names[number])))
 
-    order, fingerprints = _in_read_order(source, numbers).tolist(), np.zeros(len(source.names), "<i8")
+    order = _in_read_order(source, numbers).tolist()
+    fingerprints = np.zeros(len(source.names), "<i8")
     fingerprints[order] = list(parallel_map(fingerprint, order))
     write_durably(path, lambda file: file.write(fingerprints.tobytes()))
 
@@ -341,8 +346,9 @@ def _count_by_class(source: SourceDataset, numbers: Integers) -> list[int]:
     return np.bincount(source.labels[numbers], minlength=len(source.classes)).tolist()
 
 
-def _print_summary(name: str, manifest: Manifest, folder: Path, say: PrintLine) -> None:
-    images, size = manifest.images, sum(file["bytes"] for file in manifest.files.values())
+def _print_summary(name: str, manifest: Manifest, folder: Path, say: Say) -> None:
+    images = manifest.images
+    size = sum(file["bytes"] for file in manifest.files.values())
     counts = ", ".join(f"{split} {manifest.counts[split]}" for split in SPLITS)
     if manifest.record == "unlabelled":
         counts = f"{manifest.counts['train']} images without labels"
@@ -355,9 +361,6 @@ def _print_summary(name: str, manifest: Manifest, folder: Path, say: PrintLine) 
     if images["small"] and manifest.encoding != "rgb":
         say(f"{name}: {images['small']} images have a side below 224 pixels, so the paper's crops enlarge them")
     say(f"{name}: ready in {folder} ({counts}; {format_bytes(size)})")
-
-
-PrintLine = Callable[[str], None]
 
 
 @dataclass(frozen=True)
@@ -392,8 +395,10 @@ class StagingFolders:
 
     def clear(self) -> None:
         """Remove the temporary folders, except those from which an interrupted preparation can be resumed."""
-        kept = (self.new, self.journal) if shared_path_exists(self.journal) and shared_path_exists(self.new) else ()
-        for path in {self.new, self.journal, self.old, self.stand_in_source}.difference(kept):
+        useless = [self.old, self.stand_in_source]
+        if not (shared_path_exists(self.journal) and shared_path_exists(self.new)):
+            useless += [self.new, self.journal]
+        for path in useless:
             if path.is_symlink():  # the user has stored the dataset in another place and linked to it
                 path.unlink()
             elif path.exists():
@@ -409,7 +414,7 @@ class StagingFolders:
 
 
 @contextmanager
-def lock_dataset(name: str, directory: Path, say: PrintLine) -> Iterator[StagingFolders]:
+def lock_dataset(name: str, directory: Path, say: Say) -> Iterator[StagingFolders]:
     """Lock a dataset, so that no other process can prepare it at the same time, and yield its temporary folders."""
     say_once = cache(lambda: say(f"{name}: waiting for another process that is preparing it"))
     with ExitStack() as stack:
@@ -433,7 +438,8 @@ def explain_write_errors(directory: Path) -> Iterator[None]:
     except OSError as error:
         if is_storage_failure(error):  # it may be that of the original images
             raise
-        full = is_disk_full(error)
-        remedy = "free some space" if full else "make it writable"
-        reason = "no space is left" if full else f"cannot be written ({error.strerror or error})"
-        raise DataError(f"{directory}: {reason}; {remedy}, or set HARNESS_DATA to another folder") from error
+        if is_disk_full(error):
+            problem = "no space is left; free some space"
+        else:
+            problem = f"cannot be written ({error.strerror or error}); make it writable"
+        raise DataError(f"{directory}: {problem}, or set HARNESS_DATA to another folder") from error

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from harness.core.errors import ConfigError, DataError
 from harness.core.progress_bar import ProgressBar
+from harness.core.text import Say
 from harness.data.preparation.catalogue import READERS, original_name
 from harness.data.preparation.prepare import (
     ImageChoices,
-    PrintLine,
     add_image_list,
     prepare_custom_dataset,
     prepare_dataset,
@@ -27,9 +28,8 @@ from harness.data.storage.dataset_names import (
     is_downloadable,
     is_generated,
 )
-from harness.data.storage.manifest import MANIFEST_FILE
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.specs.datasets import DATASETS, ORIGINALS, register_custom_datasets
+from harness.specs.datasets import DATASETS, MANIFEST, ORIGINALS, register_custom_datasets
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -52,7 +52,7 @@ class PrepareOptions:
         return self.imagefolder or self.parquet
 
 
-def run_prepare_command(dataset: str | None, options: PrepareOptions, directory: Path, say: PrintLine) -> int:
+def run_prepare_command(dataset: str | None, options: PrepareOptions, directory: Path, say: Say) -> int:
     """Execute `harness prepare`; return 1 if a check finds a problem, and 0 otherwise."""
     register_custom_datasets(directory)
     if dataset is None and options == PrepareOptions():
@@ -76,12 +76,13 @@ def name_dataset(dataset: str | None, options: PrepareOptions) -> str:
 
 
 def check_sources(
-    dataset: str | None, options: PrepareOptions, directory: Path, say: PrintLine, is_downloaded: bool = False
+    dataset: str | None, options: PrepareOptions, directory: Path, say: Say, is_downloaded: bool = False
 ) -> bool:
     """Raise the errors of `harness prepare` that need no file to be read; return whether it has anything to do."""
     register_custom_datasets(directory)
     name = name_dataset(dataset, options)
-    for path in (options.imagefolder, *(file for _, file in options.lists)):
+    list_files = [file for _, file in options.lists]
+    for path in (options.imagefolder, *list_files):
         if path and not path.exists():
             raise DataError(f"there is no {path}")
     if options.images:
@@ -101,7 +102,7 @@ def check_sources(
 
 
 def prepare_with_progress(
-    name: str, options: PrepareOptions, directory: Path, say: PrintLine, may_rename: bool = False
+    name: str, options: PrepareOptions, directory: Path, say: Say, may_rename: bool = False
 ) -> str:
     """Prepare a dataset, and return the name that it has got."""
     with ProgressBar(name, say) as bar:
@@ -117,7 +118,7 @@ def prepare_with_progress(
     return name
 
 
-def generate_missing_datasets(names: Iterable[str], directory: Path, say: PrintLine) -> None:
+def generate_missing_datasets(names: Iterable[str], directory: Path, say: Say) -> None:
     """Generate those of the datasets that are missing and need no files from their owners."""
     for name in sorted(filter(is_generated, names)):
         if not _is_prepared(name, directory):
@@ -132,7 +133,7 @@ def _is_prepared(name: str, directory: Path) -> bool:
     return True
 
 
-def _verify_with_progress(name: str, directory: Path, say: PrintLine) -> int:
+def _verify_with_progress(name: str, directory: Path, say: Say) -> int:
     with ProgressBar(name, say) as bar:
         findings = verify_dataset(name, directory, bar)
     for finding in findings or ["ok"]:
@@ -140,27 +141,32 @@ def _verify_with_progress(name: str, directory: Path, say: PrintLine) -> int:
     return 1 if findings else 0
 
 
-def _list_datasets(directory: Path, say: PrintLine) -> int:
+def _list_datasets(directory: Path, say: Say) -> int:
     """Print for every dataset which versions are prepared, which files the dataset needs, and where to get them."""
-    prepared = [name for name in DATASETS if (directory / name / MANIFEST_FILE).exists()]
-    custom = [name for name in prepared if DATASETS[name].is_custom]
+    prepared = [name for name in DATASETS if (directory / name / MANIFEST).exists()]
+    versions = defaultdict(list)
+    for name in prepared:
+        versions[name if DATASETS[name].is_custom else original_name(name)].append(name)
 
-    def summary(name: str, title: str) -> str:
-        versions = ", ".join(
-            other for other in prepared if (other if other in custom else original_name(other)) == name
-        )
-        facts = dataset_facts(name)
-        count = f"{facts.images('train+valid+test')} images" + (f", {facts.classes} classes" if facts.classes else "")
-        return f"{name}: {title}, {count}; {f'prepared: {versions}' if versions else 'not prepared'}"
-
-    say(summary("digits", digits.TITLE))
+    say(_summarise_dataset("digits", digits.TITLE, versions["digits"]))
     say(f"    from:  {digits.WHERE}")
     for name, reader in READERS.items():
-        say(summary(name, reader.TITLE))
-        say(f"    holds: {reader.LAYOUT}" + "; or a copy as train*.parquet and test*.parquet" * (name in ORIGINALS))
+        say(_summarise_dataset(name, reader.TITLE, versions[name]))
+        or_copy = "; or a copy as train*.parquet and test*.parquet" if name in ORIGINALS else ""
+        say(f"    holds: {reader.LAYOUT}{or_copy}")
         say(f"    from:  {reader.WHERE}")
         if is_downloadable(name):
             say(f"    or:    harness prepare {name} --download")
-    for name in custom:
-        say(summary(name, "your own images"))
+    for name in prepared:
+        if DATASETS[name].is_custom:
+            say(_summarise_dataset(name, "your own images", versions[name]))
     return 0
+
+
+def _summarise_dataset(name: str, title: str, versions: list[str]) -> str:
+    facts = dataset_facts(name)
+    count = f"{facts.images('train+valid+test')} images"
+    if facts.classes:
+        count += f", {facts.classes} classes"
+    state = f"prepared: {', '.join(versions)}" if versions else "not prepared"
+    return f"{name}: {title}, {count}; {state}"

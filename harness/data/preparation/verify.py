@@ -13,17 +13,18 @@ from harness.core.parallel_map import parallel_map
 from harness.data.preparation.convert import ProgressCallback
 from harness.data.raw_files.images import find_jpeg_problem
 from harness.data.storage import targets
-from harness.data.storage.beton import ENCODINGS, Beton
+from harness.data.storage.beton import Beton
 from harness.data.storage.dataset_names import dataset_facts
 from harness.data.storage.manifest import Manifest, image_list_path, load_image_list, load_manifest, size_and_sha256
-from harness.data.storage.prepared_dataset import BETON_BY_SPLIT, NAMES_FILE, list_beton_files
+from harness.data.storage.prepared_dataset import NAMES_FILE, list_beton_files, list_splits_in
 from harness.data.storage.source import SPLITS
 from harness.specs.datasets import DatasetFacts
 
 
 def verify_dataset(name: str, directory: Path, progress: ProgressCallback) -> list[str]:
     """Return a sentence for each problem of the prepared dataset `name`; an empty list means that it is intact."""
-    facts, folder = dataset_facts(name), directory / name
+    facts = dataset_facts(name)
+    folder = directory / name
     try:
         manifest = load_manifest(folder, name, facts)
     except DataError as error:
@@ -36,7 +37,8 @@ class DatasetVerifier:
 
     def __init__(self, folder: Path, manifest: Manifest, facts: DatasetFacts, progress: ProgressCallback) -> None:
         self.folder, self.manifest, self.facts, self._progress = folder, manifest, facts, progress
-        self._done, self._total = 0, sum(manifest.counts.values())
+        self._done = 0
+        self._total = sum(manifest.counts.values())
         self._lists: dict[str, Integers] = {}
 
     def find_problems(self) -> Iterator[str]:
@@ -75,7 +77,7 @@ class DatasetVerifier:
         self._lists[title] = numbers
         if (np.diff(numbers) <= 0).any():
             yield f"{path} is not in ascending order"
-        if len(numbers) != self.manifest.counts.get(title, len(numbers)):
+        if title in self.manifest.counts and len(numbers) != self.manifest.counts[title]:
             yield f"{path} lists {len(numbers)} images, not {self.manifest.counts[title]}"
 
     def _verify_splits(self) -> Iterator[str]:
@@ -89,8 +91,8 @@ class DatasetVerifier:
                 yield f"{image_list_path(self.folder, title)} lists images that are not for training"
 
     def _verify_beton(self, file: str, beton: Beton) -> Iterator[str]:
-        splits = [split for split in SPLITS if BETON_BY_SPLIT[split] == file]
-        if beton.encoding != self.manifest.encoding or (beton.encoding == ENCODINGS[1] and not beton.has_uniform_size):
+        splits = list_splits_in(file)
+        if beton.encoding != self.manifest.encoding or (beton.encoding == "rgb" and not beton.has_uniform_size):
             yield f"{beton.path} does not contain {self.manifest.encoding} images, as the manifest says"
         if all(split in self._lists for split in splits):
             wanted = np.sort(np.concatenate([self._lists[split] for split in splits]))
@@ -99,9 +101,8 @@ class DatasetVerifier:
         for split in splits:
             yield from self._verify_classes(split, beton)
         names = self._read_names()
-        for position, problem in parallel_map(
-            lambda position: (position, self._image_problem(beton, position)), range(len(beton))
-        ):
+        problems = parallel_map(lambda position: self._image_problem(beton, position), range(len(beton)))
+        for position, problem in enumerate(problems):
             self._done += 1
             self._progress(self._done, max(self._total, self._done))
             if problem:
@@ -130,14 +131,14 @@ class DatasetVerifier:
             return {}
 
     def _image_problem(self, beton: Beton, position: int) -> str | None:
-        height, width = int(beton.heights[position]), int(beton.widths[position])
-        problem = (
-            find_jpeg_problem(beton.image_bytes(position).tobytes(), height, width)
-            if beton.encoding == ENCODINGS[0]
-            else None
-        )
-        if problem or self.facts.record == "class":
-            return problem
+        height = int(beton.heights[position])
+        width = int(beton.widths[position])
+        if beton.encoding == "jpeg":
+            problem = find_jpeg_problem(beton.image_bytes(position).tobytes(), height, width)
+            if problem:
+                return problem
+        if self.facts.record == "class":
+            return None
         try:
             targets.check_target(self.facts.record, beton.target(position), self.facts.classes, height, width)
         except DataError as error:

@@ -35,7 +35,8 @@ _DECOMPRESSORS: dict[bytes, Callable[[Path], Any]] = {
 }
 _ZIPPED_KINDS = (0, 4, 8)  # file types that a zip archive may contain: unspecified, folder, and regular file
 # the unpacked data may have at most MAX_EXPANSION_FACTOR times the size of the archive, plus SPARE_BYTES bytes
-MAX_EXPANSION_FACTOR, SPARE_BYTES = 50, 100_000_000
+MAX_EXPANSION_FACTOR = 50
+SPARE_BYTES = 100_000_000
 _CHUNK_BYTES = 1 << 20
 
 
@@ -55,7 +56,8 @@ def find_or_unpack(source: Path, folder: str, archives: Sequence[str], where: st
     parts = Path(folder).parts
     if source.resolve().parts[-len(parts) :] == parts:
         return source
-    for archive in (source / name for name in archives):
+    for name in archives:
+        archive = source / name
         if archive.is_file():
             _unpack(archive, target, folder)
             return target
@@ -66,16 +68,16 @@ def find_or_unpack(source: Path, folder: str, archives: Sequence[str], where: st
 def _unpack(archive: Path, target: Path, folder: str) -> None:
     partial = temporary_path(archive)
     try:
-        for abandoned in stale_temporary_files(
-            archive.parent
-        ):  # killed processes may have left many gigabytes of unpacked files
+        # killed processes may have left many gigabytes of unpacked files
+        for abandoned in stale_temporary_files(archive.parent):
             shutil.rmtree(abandoned, ignore_errors=True)
         partial.mkdir()
         _extract(archive, partial)
         inner = partial / folder
         target.parent.mkdir(parents=True, exist_ok=True)
         if not target.is_dir():  # another process may have unpacked the archive in the meantime
-            (inner if inner.is_dir() else partial).rename(target)
+            content = inner if inner.is_dir() else partial
+            content.rename(target)
     except (*_DAMAGE_ERRORS, OSError) as error:
         raise DataError(_failure_message(archive, error)) from error
     finally:
@@ -126,7 +128,9 @@ def _safe_members(tar: tarfile.TarFile) -> Iterator[tarfile.TarInfo]:
         if _escapes_folder(member.name) or not (member.isreg() or member.isdir()) or member.issparse():
             raise _RefusedError(f"its member {member.name!r} leads outside it or is not a regular file")
         member.mode = 0o755 if member.isdir() else 0o644
-        member.uid, member.gid, member.uname, member.gname = os.getuid(), os.getgid(), "", ""
+        member.uid = os.getuid()
+        member.gid = os.getgid()
+        member.uname = member.gname = ""
         yield member
 
 
@@ -157,10 +161,12 @@ class _LimitedReader(io.RawIOBase):
         self._last = b""
 
     def read(self, size: int = -1) -> bytes:
-        content = self._last = self._file.read(min(size, self._limit + 1) if size >= 0 else self._limit + 1)
+        if not 0 <= size <= self._limit:
+            size = self._limit + 1
+        self._last = self._file.read(size)
         if self._file.tell() > self._limit:
             raise _too_large_error(self._limit)
-        return content
+        return self._last
 
     def check_end(self) -> None:
         """Raise ReadError if the archive is cut off: its last header must be a block of zeros.

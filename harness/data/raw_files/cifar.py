@@ -48,15 +48,14 @@ class CifarLayout:
 
 
 def read_cifar(source: Path, facts: DatasetFacts, layout: CifarLayout) -> SourceDataset:
-
+    """Return the official splits, from parquet files if there are any; some training images are held out."""
     root = dataset_root(source, layout.parquet)
-    if next(root.glob(PARQUET_PATTERNS["train"]), None):
+    if any(root.glob(PARQUET_PATTERNS["train"])):
         folder = DatasetFolder(root, facts, CIFAR_WHERE)
         labels, official_splits, image = _read_parquet(folder)
     else:
-        folder = DatasetFolder(
-            find_or_unpack(source, layout.folder, (layout.archive,), CIFAR_WHERE), facts, CIFAR_WHERE
-        )
+        root = find_or_unpack(source, layout.folder, (layout.archive,), CIFAR_WHERE)
+        folder = DatasetFolder(root, facts, CIFAR_WHERE)
         labels, official_splits, image = _read_pickles(folder, layout)
     names = [f"{split}/{number}" for split, numbers in official_splits.items() for number in range(len(numbers))]
     if facts.split_id.startswith("balanced"):
@@ -103,11 +102,11 @@ def _read_pickles(folder: DatasetFolder, layout: CifarLayout) -> _CifarContent:
     named = _unpickle(folder, file, key)[key]
     if not isinstance(named, list) or tuple(named) != layout.classes[: folder.facts.classes]:
         raise folder.error(f"{folder.root / file} does not name the classes of {layout.name}, but {str(named)[:100]}")
-    parts = {
-        split: [_read_batch(folder, file, layout.labels) for file in files] for split, files in layout.files.items()
-    }
-    labels, pixels = (np.concatenate(each) for each in zip(*parts["train"], *parts["test"], strict=True))
-    train_count = sum(len(batch[0]) for batch in parts["train"])
+    train = [_read_batch(folder, file, layout.labels) for file in layout.files["train"]]
+    test = [_read_batch(folder, file, layout.labels) for file in layout.files["test"]]
+    labels = np.concatenate([batch_labels for batch_labels, _ in train + test])
+    pixels = np.concatenate([batch_pixels for _, batch_pixels in train + test])
+    train_count = sum(len(batch_labels) for batch_labels, _ in train)
     official_splits = {"train": np.arange(train_count), "test": np.arange(train_count, len(labels))}
     images = pixels.reshape(-1, 3, SIDE_PIXELS, SIDE_PIXELS).transpose(0, 2, 3, 1)
     return labels, official_splits, lambda number: np.ascontiguousarray(images[number])
@@ -116,7 +115,8 @@ def _read_pickles(folder: DatasetFolder, layout: CifarLayout) -> _CifarContent:
 def _read_batch(folder: DatasetFolder, file: str, key: str) -> tuple[Integers, NDArray[np.uint8]]:
     content = _unpickle(folder, file, "data", key)
     try:
-        labels, data = folder.to_class_numbers(file, content[key]), content["data"].numpy("[uif][1248]")
+        labels = folder.to_class_numbers(file, content[key])
+        data = content["data"].numpy("[uif][1248]")
     except (ValueError, TypeError, AttributeError) as error:
         raise folder.error(f"{folder.root / file}: {key} or data has the wrong type ({error})") from error
     if data.dtype != np.uint8 or data.shape != (len(labels), 3 * SIDE_PIXELS * SIDE_PIXELS):
@@ -142,9 +142,8 @@ def _unpickle(folder: DatasetFolder, file: str, *keys: str) -> dict[str, Any]:
 def write_cifar_stand_in(target: Path, facts: DatasetFacts, layout: CifarLayout) -> None:
     images: dict[str, list[tuple[NDArray[np.uint8], int]]] = {"train": [], "test": []}
     for label, number, split in sorted(stand_in_samples(facts), key=lambda sample: sample[1]):
-        small = np.asarray(
-            Image.fromarray(generate_picture(label, number)).resize((SIDE_PIXELS, SIDE_PIXELS), Image.Resampling.BOX)
-        )
+        picture = Image.fromarray(generate_picture(label, number))
+        small = np.asarray(picture.resize((SIDE_PIXELS, SIDE_PIXELS), Image.Resampling.BOX))
         images["test" if split == "test" else "train"].append((small.transpose(2, 0, 1).reshape(-1), label))
     for split, files in layout.files.items():
         for number, file in enumerate(files):

@@ -11,7 +11,7 @@ import math
 import re
 import sys
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -21,7 +21,7 @@ from numpy.typing import NDArray
 from PIL import ExifTags, Image, ImageOps
 
 from harness.core.errors import DataError
-from harness.core.text import pluralize
+from harness.core.text import Say, pluralize
 from harness.data.raw_files.images import load_pixels, open_image, refuse_undecodable
 
 # the names of folders and files that contain a split
@@ -39,7 +39,16 @@ NO_IMAGES = "files without the ending of a supported image format"
 MAX_SUFFIXES_SHOWN = 5
 CLASS_LEVELS = 2  # the folder of a class is at most this deep, as in FOLDER/train/<class>
 
+# the conversions by which an image is shown
+TURNED = "turned by the EXIF orientation"
+FLATTENED = "with transparency put on white"
+SCALED = "with more than 8 bits"
+OUTLIERS = 0.001  # this share of an image's values at each end does not count for its range: hot and dead pixels
+HASHED_ROWS = 256  # pixels are hashed in strips, so that a large image is not in memory twice
+_DEEP_COLOURS = re.compile(r"(RGB[AX]?;16)([BLN])")  # Pillow's names for 16 bits a channel, with the order of the bytes
+
 _LeftOut = defaultdict[str, list[Path]]
+ImageFile = bytes | Image.Image
 
 
 def has_subfolders(root: Path) -> bool:
@@ -47,16 +56,17 @@ def has_subfolders(root: Path) -> bool:
     return any(not folder.name.startswith(".") and folder.is_dir() for folder in root.glob("*"))
 
 
-def list_class_folders(root: Path, say: Callable[[str], None]) -> list[tuple[str, str, Path]]:
+def list_class_folders(root: Path, say: Say) -> list[tuple[str, str, Path]]:
     """Return the split, class and file of each image; images in subfolders of a class belong to this class."""
     left_out: _LeftOut = defaultdict(list)
+    images = {}
     try:
         tops = _find_split_folders(root)
         if root not in tops:
             _list_classes(root, left_out)  # counts the files beside the folders of splits
-        images = {
-            folder: list(_walk_images(folder, left_out)) for top in tops for folder in _list_classes(top, left_out)
-        }
+        for top in tops:
+            for folder in _list_classes(top, left_out):
+                images[folder] = list(_walk_images(folder, left_out))
     except OSError as error:
         raise DataError(f"{error.filename} cannot be read ({error.strerror})") from error
     _tell_of_left_out(root, left_out, say)
@@ -65,12 +75,17 @@ def list_class_folders(root: Path, say: Callable[[str], None]) -> list[tuple[str
             raise DataError(f"{folder} contains no images", LAYOUT)
     if root in tops:
         _refuse_unknown_splits(images)
-    if deep := [file for folder, files in images.items() for file in files if file.parent != folder]:
+    rows = []
+    deep = []
+    for folder, files in images.items():
+        rows += [(tops[folder.parent], folder.name, file) for file in files]
+        deep += [file for file in files if file.parent != folder]
+    if deep:
         say(f"{len(deep)} images are in subfolders of their class, such as {deep[0].relative_to(root)}")
-    return [(tops[folder.parent], folder.name, file) for folder, files in images.items() for file in files]
+    return rows
 
 
-def list_image_names(root: Path, say: Callable[[str], None]) -> list[str]:
+def list_image_names(root: Path, say: Say) -> list[str]:
     """Return the paths of all images in a folder and its subfolders, relative to it and sorted within each folder."""
     left_out: _LeftOut = defaultdict(list)
     try:
@@ -83,7 +98,7 @@ def list_image_names(root: Path, say: Callable[[str], None]) -> list[str]:
     return names
 
 
-def _tell_of_left_out(root: Path, left_out: _LeftOut, say: Callable[[str], None]) -> None:
+def _tell_of_left_out(root: Path, left_out: _LeftOut, say: Say) -> None:
     for reason, paths in left_out.items():
         suffixes = f" ({_count_suffixes(paths)})" if reason == NO_IMAGES else ""
         say(f"left out: {len(paths)} {reason}{suffixes}, such as {paths[0].relative_to(root)}")
@@ -93,10 +108,9 @@ def _find_split_folders(root: Path) -> dict[Path, str]:
     """Return the folders that contain the folders of classes, each with its split."""
     folders = {folder.name: folder for folder in _subfolders(root)}
     # `train` can also be a class, such as a class of vehicles
-    has_splits = folders.keys() <= SPLIT_BY_FOLDER_NAME.keys() or any(
-        _subfolders(folders[name]) for name in SPLIT_BY_FOLDER_NAME if name in folders
-    )
-    if not has_splits:
+    has_only_splits = all(name in SPLIT_BY_FOLDER_NAME for name in folders)
+    named_like_splits = [folders[name] for name in SPLIT_BY_FOLDER_NAME if name in folders]
+    if not has_only_splits and not any(_subfolders(folder) for folder in named_like_splits):
         return {root: "train"}
     if others := folders.keys() - SPLIT_BY_FOLDER_NAME:
         problem = f"{root} has the folder {min(others)} beside folders of splits"
@@ -140,12 +154,12 @@ def _refuse_unknown_splits(images: dict[Path, list[Path]]) -> None:
     Such a folder has no images of its own, and one of its subfolders is named like a class, or like a subfolder of
     another such folder.
     """
-    subfolders = {
-        folder: {file.relative_to(folder).parts[0] for file in files}
-        for folder, files in images.items()
-        if all(file.parent != folder for file in files)
-    }
-    uses = Counter(name for names in subfolders.values() for name in names) + Counter(folder.name for folder in images)
+    subfolders = {}
+    uses = Counter(folder.name for folder in images)
+    for folder, files in images.items():
+        if all(file.parent != folder for file in files):
+            subfolders[folder] = {file.relative_to(folder).parts[0] for file in files}
+            uses.update(subfolders[folder])
     for folder, names in subfolders.items():
         if any(uses[name] > 1 for name in names):
             raise DataError(f"{folder} contains no images, but folders that look like classes", LAYOUT)
@@ -157,13 +171,6 @@ def _count_suffixes(files: Iterable[Path]) -> str:
     return shown + (", ..." if len(counts) > MAX_SUFFIXES_SHOWN else "")
 
 
-ImageFile = bytes | Image.Image
-TURNED, FLATTENED, SCALED = "turned by the EXIF orientation", "with transparency put on white", "with more than 8 bits"
-OUTLIERS = 0.001  # this share of an image's values at each end does not count for its range: hot and dead pixels
-HASHED_ROWS = 256  # pixels are hashed in strips, so that a large image is not in memory twice
-_DEEP_COLOURS = re.compile(r"(RGB[AX]?;16)([BLN])")  # Pillow's names for 16 bits a channel, with the order of the bytes
-
-
 @dataclass(frozen=True)
 class ImageSurvey:
     """How many images need each conversion, and the extreme values of those that have more than 8 bits."""
@@ -173,8 +180,9 @@ class ImageSurvey:
     highest: float = -math.inf
 
     def __add__(self, other: ImageSurvey) -> ImageSurvey:
-        ends = min(self.lowest, other.lowest), max(self.highest, other.highest)
-        return ImageSurvey(self.conversions + other.conversions, *ends)
+        lowest = min(self.lowest, other.lowest)
+        highest = max(self.highest, other.highest)
+        return ImageSurvey(self.conversions + other.conversions, lowest, highest)
 
     @property
     def value_range(self) -> tuple[float, float]:
@@ -188,28 +196,41 @@ class ImageSurvey:
             return low, high
         if high > 2:
             return 0.0, 2.0 ** math.ceil(math.log2(high + 1)) - 1
-        return 0.0, 2.0 ** math.ceil(math.log2(high)) if high > 0 else 1.0
+        if high > 0:
+            return 0.0, 2.0 ** math.ceil(math.log2(high))
+        return 0.0, 1.0
 
     def describe(self) -> list[str]:
-        scale = " scaled so that {:g} is black and {:g} is white".format(*self.value_range)
-        counts = sorted(self.conversions.items())
-        return [f"{pluralize(count, 'image')} {what}{scale * (what == SCALED)}" for what, count in counts]
+        lines = []
+        for conversion, count in sorted(self.conversions.items()):
+            line = f"{pluralize(count, 'image')} {conversion}"
+            if conversion == SCALED:
+                black, white = self.value_range
+                line += f" scaled so that {black:g} is black and {white:g} is white"
+            lines.append(line)
+        return lines
 
 
 def survey_image(file: ImageFile) -> ImageSurvey:
     """Find what showing an image takes; of an ordinary JPEG file, only the header is read."""
     picture, values = _open_with_all_bits(file)
     conversions = Counter(_list_conversions(picture, values))
-    if values is None or not (finite := values[np.abs(values) < 1e30]).size:  # no NaN, and no mark for missing data
+    if values is None:
+        return ImageSurvey(conversions)
+    finite = values[np.abs(values) < 1e30]  # no NaN, and no mark for missing data
+    if not finite.size:
         return ImageSurvey(conversions)
     low, high = np.quantile(finite, [OUTLIERS, 1 - OUTLIERS], method="nearest").tolist()
-    return ImageSurvey(conversions, *((low, high) if low < high else (float(finite.min()), float(finite.max()))))
+    if low < high:
+        return ImageSurvey(conversions, low, high)
+    return ImageSurvey(conversions, float(finite.min()), float(finite.max()))
 
 
 def show_image(file: ImageFile, survey: ImageSurvey) -> Image.Image:
     """Return a picture as a viewer shows it, given the survey of its set. It keeps its `format` if it is unchanged."""
     picture, values = _open_with_all_bits(file)
-    conversions, shown = _list_conversions(picture, values), picture
+    conversions = _list_conversions(picture, values)
+    shown = picture
     if values is not None:
         low, high = survey.value_range
         levels = (np.nan_to_num(values, nan=low).clip(low, high) - low) * (255 / (high - low))
@@ -239,11 +260,12 @@ def hash_pixels(file: bytes) -> str:
     return digest.hexdigest()
 
 
-def refuse_blank_images(images: Iterable[NDArray[np.uint8]], where: object) -> None:
+def refuse_blank_images(images: Iterable[NDArray[np.uint8]], where: str) -> None:
     """Raise DataError if all RGB pixels of all images are equal; usually the first image shows that they are not."""
     colour = None
     for pixels in images:
-        colour = pixels[0, 0] if colour is None else colour
+        if colour is None:
+            colour = pixels[0, 0]
         if (pixels != colour).any():
             return
     if colour is not None:
@@ -269,13 +291,19 @@ def _open_with_all_bits(file: ImageFile) -> tuple[Image.Image, NDArray[np.float3
     if picture.mode.startswith(("I", "F")):
         return picture, np.asarray(load_pixels(picture), dtype=np.float32)
     tiles = getattr(picture, "tile", ())
-    if isinstance(file, Image.Image) or not (tiles and (deep := _DEEP_COLOURS.search(str(tiles[0].args)))):
+    if isinstance(file, Image.Image) or not tiles:
+        return picture, None
+    deep = _DEEP_COLOURS.search(str(tiles[0].args))
+    if not deep:
         return picture, None
     # Pillow keeps only the high byte of such colours. With the opposite order of bytes, it gives the low one.
-    is_big_endian = deep[2] == "B" or (deep[2] == "N" and sys.byteorder == "big")
-    opposite, again = deep[1] + ("L" if is_big_endian else "B"), open_image(file)
+    mode, byte_order = deep.groups()
+    is_big_endian = byte_order == "B" or (byte_order == "N" and sys.byteorder == "big")
+    opposite = f"{mode}L" if is_big_endian else f"{mode}B"
+    again = open_image(file)
     again.tile = [
         one._replace(args=opposite if isinstance(one.args, str) else (opposite, *one.args[1:])) for one in tiles
     ]
-    high, low = (np.asarray(load_pixels(one), dtype=np.float32)[..., :3] for one in (picture, again))
+    high = np.asarray(load_pixels(picture), dtype=np.float32)[..., :3]
+    low = np.asarray(load_pixels(again), dtype=np.float32)[..., :3]
     return picture, 256 * high + low

@@ -32,9 +32,11 @@ class ImageListing(NamedTuple):
 
 def concatenate_splits(parts: Mapping[str, Sequence[tuple[str, int]]]) -> ImageListing:
     """Combine the official splits, given as pairs of image name and class, and number all images consecutively."""
-    rows = [row for part in parts.values() for row in part]
-    ends = np.cumsum([len(part) for part in parts.values()])
-    splits = {split: np.arange(end - len(part), end) for (split, part), end in zip(parts.items(), ends, strict=True)}
+    rows: list[tuple[str, int]] = []
+    splits = {}
+    for split, part in parts.items():
+        splits[split] = np.arange(len(rows), len(rows) + len(part))
+        rows += part
     return ImageListing([name for name, _ in rows], np.array([label for _, label in rows], dtype=np.int64), splits)
 
 
@@ -72,15 +74,13 @@ class DatasetFolder:
             raise self.error(f"{path} is missing") from error
         except (OSError, UnicodeDecodeError) as error:
             raise self.error(f"{path} cannot be read ({error})") from error
-        return [
-            (line_number, line.strip()) for line_number, line in enumerate(text.splitlines(), start=1) if line.strip()
-        ]
+        lines = [line.strip() for line in text.splitlines()]
+        return [(line_number, line) for line_number, line in enumerate(lines, start=1) if line]
 
     def read_class_list(self, file: str) -> tuple[str, ...]:
         """Return the names of the classes in a file that lists one per line, after checking how many there are."""
-        return self._require_class_count(
-            [line for _, line in self.read_lines(file)], f"{self.root / file} lists", "classes"
-        )
+        names = [line for _, line in self.read_lines(file)]
+        return self._require_class_count(names, f"{self.root / file} lists", "classes")
 
     def list_class_folders(self, folder: str = "") -> tuple[str, ...]:
         """Return the sorted names of the folders in `folder`, one for each class, after checking how many there are."""
@@ -99,18 +99,15 @@ class DatasetFolder:
         invalid. The first `header` lines are skipped.
         """
         numbers = {name: number for number, name in enumerate(classes)}
+        path = self.root / file
         rows = []
         for line_number, line in self.read_lines(file)[header:]:
             try:
                 name, label = parse(line)
             except ValueError as error:
-                raise self.error(
-                    f"{self.root / file}, line {line_number}: {line!r} is not an image and its class"
-                ) from error
+                raise self.error(f"{path}, line {line_number}: {line!r} is not an image and its class") from error
             if label not in numbers:
-                raise self.error(
-                    f"{self.root / file}, line {line_number}: {label!r} is none of the {len(numbers)} classes"
-                )
+                raise self.error(f"{path}, line {line_number}: {label!r} is none of the {len(numbers)} classes")
             rows.append((name, numbers[label]))
         return rows
 
@@ -161,7 +158,8 @@ class DatasetFolder:
     def check_splits(self, splits: Mapping[str, Integers]) -> None:
         """Raise DataError if a split has the wrong number of images."""
         for split in SPLITS:
-            actual, wanted = len(splits[split]), self.facts.images(split)
+            actual = len(splits[split])
+            wanted = self.facts.images(split)
             if actual != wanted:
                 raise self.error(f"the {split} split in {self.root} has {actual} images, not {wanted}")
 

@@ -15,8 +15,7 @@ from dataclasses import dataclass
 
 import numpy as np
 from numpy.typing import NDArray
-from PIL import Image as Pictures
-from PIL import ImageFile, UnidentifiedImageError
+from PIL import Image, ImageFile, UnidentifiedImageError
 
 from harness.core.errors import DataError, first_line
 from harness.data.storage import source
@@ -47,7 +46,7 @@ class EncodedImage:
 
 
 def encode_image(
-    image: source.SourceImage, store: str, show: Callable[[bytes], Pictures.Image] | None = None
+    image: source.SourceImage, store: str, show: Callable[[bytes], Image.Image] | None = None
 ) -> EncodedImage:
     """Return an image in the form in which it is stored; raise DataError if the image cannot be decoded completely.
 
@@ -60,19 +59,22 @@ def encode_image(
         return EncodedImage(_require_rgb_pixels(pixels).tobytes(), *pixels.shape[:2])
     longest = int(store.removeprefix(LONGEST_SIDE_PREFIX)) if store.startswith(LONGEST_SIDE_PREFIX) else None
     if isinstance(image, np.ndarray):
-        return _encode_jpeg(Pictures.fromarray(_require_rgb_pixels(image)), "pixels", longest)
-    picture: Pictures.Image = open_image(image)
-    kind = _reason_to_convert(picture, image)
-    if show and not (picture := show(image)).format:
-        kind = kind or REASON_TURNED
-    if kind or (longest and max(picture.size) > longest):
-        return _encode_jpeg(load_pixels(picture), kind, longest)
+        return _encode_jpeg(Image.fromarray(_require_rgb_pixels(image)), "pixels", longest)
+    picture: Image.Image = open_image(image)
+    reason = _reason_to_convert(picture, image)
+    if show:
+        picture = show(image)
+        if not reason and not picture.format:
+            reason = REASON_TURNED
+    if reason or (longest and max(picture.size) > longest):
+        return _encode_jpeg(load_pixels(picture), reason, longest)
     return EncodedImage(image, picture.height, picture.width, grey=picture.mode == "L")
 
 
-def decode_image(image: bytes | Pictures.Image) -> NDArray[np.uint8]:
+def decode_image(image: bytes | Image.Image) -> NDArray[np.uint8]:
     """Return the RGB pixels (height, width, 3) of a file or picture; raise DataError if it cannot be decoded."""
-    return np.array(_to_rgb(load_pixels(image if isinstance(image, Pictures.Image) else open_image(image))))
+    picture = image if isinstance(image, Image.Image) else open_image(image)
+    return np.array(_to_rgb(load_pixels(picture)))
 
 
 def find_jpeg_problem(data: bytes, height: int, width: int) -> str | None:
@@ -81,15 +83,15 @@ def find_jpeg_problem(data: bytes, height: int, width: int) -> str | None:
         picture = open_image(data)
         if (picture.height, picture.width) != (height, width):
             return f"it has {picture.height} x {picture.width} pixels, not {height} x {width}"
-        kind = _reason_to_convert(picture, data)
+        reason = _reason_to_convert(picture, data)
     except DataError as error:
         return str(error)
-    return f"it is a {kind}" if kind else None
+    return f"it is a {reason}" if reason else None
 
 
 def open_image(data: bytes) -> ImageFile.ImageFile:
     try:
-        return Pictures.open(io.BytesIO(data), formats=ALLOWED_FORMATS)
+        return Image.open(io.BytesIO(data), formats=ALLOWED_FORMATS)
     except MemoryError:  # running out of memory does not mean that this image is broken
         raise
     except UnidentifiedImageError as error:  # its message has only the address of a Python object
@@ -98,7 +100,7 @@ def open_image(data: bytes) -> ImageFile.ImageFile:
         raise DataError(f"it is not an image that can be decoded ({first_line(error)})") from error
 
 
-def load_pixels(picture: Pictures.Image) -> Pictures.Image:
+def load_pixels(picture: Image.Image) -> Image.Image:
     with refuse_undecodable():
         picture.load()
     return picture
@@ -114,10 +116,12 @@ def refuse_undecodable() -> Iterator[None]:
         raise DataError(f"it cannot be decoded ({first_line(error)})") from error
 
 
-def _reason_to_convert(picture: Pictures.Image, data: bytes) -> str:
+def _reason_to_convert(picture: Image.Image, data: bytes) -> str:
     """Say why training cannot read an image in its original format; return an empty string if it can."""
-    if picture.format not in JPEG_FORMATS or picture.mode not in ("RGB", "L"):
-        return f"{'JPEG' if picture.format in JPEG_FORMATS else picture.format} {picture.mode}"
+    if picture.format not in JPEG_FORMATS:
+        return f"{picture.format} {picture.mode}"
+    if picture.mode not in ("RGB", "L"):
+        return f"JPEG {picture.mode}"
     try:
         from harness.data.native import turbojpeg  # noqa: PLC0415 - compiles code, and is missing on some machines
 
@@ -129,22 +133,23 @@ def _reason_to_convert(picture: Pictures.Image, data: bytes) -> str:
     return ""
 
 
-def _encode_jpeg(picture: Pictures.Image, kind: str, longest: int | None) -> EncodedImage:
+def _encode_jpeg(picture: Image.Image, reason: str, longest: int | None) -> EncodedImage:
     """Encode a picture as JPEG; if its longer side exceeds `longest` pixels, reduce its size first."""
-    picture = picture if picture.mode == "L" else _to_rgb(picture)
+    if picture.mode != "L":
+        picture = _to_rgb(picture)
     if longest and max(picture.size) > longest:
         width, height = (max(1, round(side * longest / max(picture.size))) for side in picture.size)
-        picture = picture.resize((width, height), Pictures.Resampling.BICUBIC)
-        kind = kind or REASON_RESIZED.format(longest)
+        picture = picture.resize((width, height), Image.Resampling.BICUBIC)
+        reason = reason or REASON_RESIZED.format(longest)
     out = io.BytesIO()
     picture.save(out, format="JPEG", quality=JPEG_QUALITY, subsampling=0)
-    return EncodedImage(out.getvalue(), picture.height, picture.width, picture.mode == "L", kind)
+    return EncodedImage(out.getvalue(), picture.height, picture.width, picture.mode == "L", reason)
 
 
-def _to_rgb(picture: Pictures.Image) -> Pictures.Image:
+def _to_rgb(picture: Image.Image) -> Image.Image:
     # in pictures with 16 bits per value, PIL would clip values above 255 instead of scaling them
     if picture.mode.startswith("I"):
-        return Pictures.fromarray((np.asarray(picture).clip(0, 65_535) // 257).astype(np.uint8)).convert("RGB")
+        return Image.fromarray((np.asarray(picture).clip(0, 65_535) // 257).astype(np.uint8)).convert("RGB")
     return picture.convert("RGB")
 
 

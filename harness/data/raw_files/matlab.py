@@ -15,14 +15,10 @@ from typing import Any
 HEADER_BYTES = 128
 ARRAY_TYPE, COMPRESSED_TYPE = 14, 15  # the types of elements that contain further elements
 NUMERIC_TYPES = (1, 2, 3, 4, 5, 6, 7, 9, 12, 13, 16, 17, 18)  # the types of elements with numbers or characters
-CONTAINER_CLASSES = (
-    1,
-    2,
-    3,
-    16,
-    17,
-)  # the classes of arrays that contain arrays: cells, structures, objects and functions
-SPARSE_CLASS, COMPLEX_FLAG = 5, 0x800  # the class of sparse arrays, and the flag of arrays with an imaginary part
+# the classes of arrays that contain arrays: cells, structures, objects and functions
+CONTAINER_CLASSES = (1, 2, 3, 16, 17)
+SPARSE_CLASS = 5
+COMPLEX_FLAG = 0x800  # marks arrays with an imaginary part
 
 
 def read_matlab(path: Path, variable: str) -> Any:
@@ -54,7 +50,8 @@ def _elements(content: memoryview, order: str) -> Iterator[tuple[int, memoryview
             raise ValueError("it is cut off")
         else:
             yield kind, content[8 : 8 + size]
-        content = content[8 + size + (0 if kind == COMPRESSED_TYPE else -size % 8) :]
+        padding = 0 if kind == COMPRESSED_TYPE else -size % 8
+        content = content[8 + size + padding :]
 
 
 def _check_array(array: memoryview, order: str) -> None:
@@ -68,7 +65,9 @@ def _check_array(array: memoryview, order: str) -> None:
             if kind == ARRAY_TYPE:
                 _check_array(part, order)
         return
-    required = (5 if described & 0xFF == SPARSE_CLASS else 3) + bool(described & COMPLEX_FLAG)
+    required = 5 if described & 0xFF == SPARSE_CLASS else 3
+    if described & COMPLEX_FLAG:
+        required += 1
     if len(parts) != required or any(kind not in NUMERIC_TYPES for kind, _ in parts) or len(parts[0][1]) < 4:
         raise ValueError("an array is damaged")
 

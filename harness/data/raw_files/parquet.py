@@ -20,7 +20,8 @@ from harness.core.files import retry_read
 from harness.data.raw_files.folders import DatasetFolder
 
 # names that the columns of images and of labels may have
-IMAGE_COLUMNS, LABEL_COLUMNS = ("image", "img"), ("label", "labels", "fine_label")
+IMAGE_COLUMNS = ("image", "img")
+LABEL_COLUMNS = ("label", "labels", "fine_label")
 LABEL_LIST_COLUMN = "classes"  # for images with several classes
 CACHED_ROW_GROUPS = 4  # number of row groups that are kept in memory; a row group of ImageNet takes about 11 MB
 BATCH_ROWS = 100  # pyarrow cannot read more than 2 GB of a struct at once, and a row group may be larger
@@ -67,7 +68,7 @@ class ParquetImages:
 
     def read_image(self, row: int) -> bytes:
         """Return the bytes of the image file in a row."""
-        group = int(np.searchsorted(self._starts, row, side="right")) - 1
+        group = self._find_group(row)
         content = self._cached_group(group)[row - self._starts[group]].as_py()
         if content is None:
             raise self._make_error(f"{self.describe_row(row)}: there is no image data")
@@ -75,10 +76,9 @@ class ParquetImages:
 
     def describe_row(self, row: int) -> str:
         """Return a text that names the file and row, for an error message."""
-        group = int(np.searchsorted(self._starts, row, side="right")) - 1
-        file = self._groups[group][1]
-        first = next(number for number, each in enumerate(self._groups) if each[1] == file)
-        return f"{file}, row {row - self._starts[first]}"
+        group = self._find_group(row)
+        _, file, place_in_file = self._groups[group]
+        return f"{file}, row {row - self._starts[group - place_in_file]}"
 
     def describe_differing_classes(self) -> str | None:
         """Return a text that names two files with different lists of classes; None if all lists are equal."""
@@ -87,14 +87,21 @@ class ParquetImages:
                 return f"{file} and {next_file} have different lists of classes"
         return None
 
+    def name_classes(self, labels: Iterable[object]) -> tuple[str, ...]:
+        """Return the name of each label according to the first list of classes; any other label names itself."""
+        first_list = next(iter(self.class_names.values()), ())
+        names: dict[object, str] = dict(enumerate(first_list))
+        return tuple(str(names.get(label, label)) for label in labels)
+
+    def _find_group(self, row: int) -> int:
+        return int(np.searchsorted(self._starts, row, side="right")) - 1
+
     def _index_file(self, file: Path) -> pa.ChunkedArray:
         """Record the row groups and image paths of a file, and return its labels."""
         with self._translate_errors(file):
             opened = pq.ParquetFile(file)
-            content, label = (
-                _image_bytes_column(opened.schema_arrow),
-                _find_column(opened.schema_arrow.names, self._label_columns),
-            )
+            content = _image_bytes_column(opened.schema_arrow)
+            label = _find_column(opened.schema_arrow.names, self._label_columns)
             if content is None or (label is None and self._needs_labels):
                 wanted = "image and label" if self._needs_labels else "image"
                 raise self._make_error(f"{file} has the columns {opened.schema_arrow.names}, but no {wanted}")
@@ -136,9 +143,9 @@ class ParquetImages:
         The first thread that needs a row group reads it; all other threads wait for the result.
         """
         with self._lock:
-            future = self._cache.pop(number, None)
-            first = future is None
-            future = self._cache[number] = future or Future()
+            first = number not in self._cache
+            future = self._cache.setdefault(number, Future())
+            self._cache.move_to_end(number)
             while len(self._cache) > CACHED_ROW_GROUPS:
                 self._cache.popitem(last=False)
         if first:
@@ -186,12 +193,16 @@ class ParquetDataset(ParquetImages):
         super().__init__(every, folder.error)
         if differing := self.describe_differing_classes():
             raise folder.error(differing)
-        labels = [column.fill_null(-1).to_numpy() for column in self.columns]
-        self.labels = np.concatenate(
-            [folder.to_class_numbers(file.name, held) for file, held in zip(every, labels, strict=True)]
-        )
-        ends = np.cumsum([0, *map(len, labels)])[np.cumsum([0, *map(len, files.values())])]
-        self.splits = {split: np.arange(*part) for split, part in zip(files, pairwise(ends), strict=True)}
+        labels = {}
+        for file, column in zip(every, self.columns, strict=True):
+            labels[file] = folder.to_class_numbers(file.name, column.fill_null(-1).to_numpy())
+        self.labels = np.concatenate([labels[file] for file in every])
+        self.splits = {}
+        start = 0
+        for split, part in files.items():
+            end = start + sum(len(labels[file]) for file in part)
+            self.splits[split] = np.arange(start, end)
+            start = end
 
 
 def _to_plain_columns(table: pa.Table) -> pa.Table:
@@ -212,13 +223,18 @@ def _class_names(schema: pa.Schema, label: str) -> tuple[str, ...]:
 
 def _image_bytes_column(schema: pa.Schema) -> str | None:
     """Return the name of the column that contains the images' bytes; the column may be part of a struct."""
-    if (name := _find_column(schema.names, IMAGE_COLUMNS)) is None:
+    name = _find_column(schema.names, IMAGE_COLUMNS)
+    if name is None:
         return None
     kind = schema.field(name).type
     if pa.types.is_struct(kind) and kind.get_field_index("bytes") >= 0:
-        name, kind = f"{name}.bytes", kind.field("bytes").type
+        name = f"{name}.bytes"
+        kind = kind.field("bytes").type
     return name if kind in BINARY_TYPES else None
 
 
 def _find_column(names: Sequence[str], choices: Sequence[str]) -> str | None:
-    return next((name for name in choices if name in names), None)
+    for name in choices:
+        if name in names:
+            return name
+    return None

@@ -62,9 +62,9 @@ def generate_picture(label: int, number: int, side: int = 72) -> NDArray[np.uint
     return np.rint(255 * np.clip(colour + (0.05 + 0.1 * u[15]) * noise, 0, 1)).astype(np.uint8)
 
 
-def encode_jpeg(pixels: NDArray[np.uint8], quality: int = 90) -> bytes:
+def encode_jpeg(pixels: NDArray[np.uint8]) -> bytes:
     """Encode pixels as a JPEG file."""
-    return _encode(pixels, format="JPEG", quality=quality)
+    return _encode(pixels, format="JPEG", quality=90)
 
 
 def encode_png(pixels: NDArray[np.uint8]) -> bytes:

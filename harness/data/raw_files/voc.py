@@ -8,7 +8,8 @@ from __future__ import annotations
 import hashlib
 import io
 import shutil
-from collections.abc import Mapping, Sequence
+from collections import defaultdict
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -20,12 +21,7 @@ from harness.core.errors import DataError
 from harness.data.raw_files.archives import find_or_unpack
 from harness.data.raw_files.folders import DatasetFolder, ImageListing, concatenate_splits
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
-from harness.data.storage.targets import (
-    ABSENT,
-    DIFFICULT,
-    PRESENT,
-    VOID,
-)
+from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT, VOID
 from harness.specs.datasets import DatasetFacts
 
 VOC_WHERE = (
@@ -36,7 +32,9 @@ CLASSES = (
     *("aeroplane", "bicycle", "bird", "boat", "bottle", "bus", "car", "cat", "chair", "cow"),
     *("diningtable", "dog", "horse", "motorbike", "person", "pottedplant", "sheep", "sofa", "train", "tvmonitor"),
 )
-VOC2007_FOLDER, VOC2012_FOLDER, SBD_FOLDER = "VOCdevkit/VOC2007", "VOCdevkit/VOC2012", "benchmark_RELEASE/dataset"
+VOC2007_FOLDER = "VOCdevkit/VOC2007"
+VOC2012_FOLDER = "VOCdevkit/VOC2012"
+SBD_FOLDER = "benchmark_RELEASE/dataset"
 OFFICIAL_SPLITS = {"train": "train", "valid": "val", "test": "test"}  # our name of each split, and VOC's
 TEST_ARCHIVE_NAME = "VOCtest_06-Nov-2007"
 
@@ -104,8 +102,10 @@ def generate_scene(label: int, number: int, classes: int) -> GeneratedScene:
     for place in range(1 + number % 3):
         u = np.frombuffer(hashlib.sha256(f"{label}/{number}/{place}".encode()).digest(), dtype=">u4") / 2**32
         kind = label if place == 0 else int(u[0] * classes)
-        height, width = int(full_height * (0.25 + 0.35 * u[1])), int(full_width * (0.25 + 0.35 * u[2]))
-        top, left = int((full_height - height) * u[3]), int((full_width - width) * u[4])
+        height = int(full_height * (0.25 + 0.35 * u[1]))
+        width = int(full_width * (0.25 + 0.35 * u[2]))
+        top = int((full_height - height) * u[3])
+        left = int((full_width - width) * u[4])
         y, x = np.mgrid[:height, :width]
         inside = ((2 * y + 1) / height - 1) ** 2 + ((2 * x + 1) / width - 1) ** 2 <= 1
         window = (slice(top, top + height), slice(left, left + width))
@@ -115,19 +115,17 @@ def generate_scene(label: int, number: int, classes: int) -> GeneratedScene:
     return GeneratedScene(pixels, boxes, mask)
 
 
-def write_voc2007(root: Path, facts: DatasetFacts, classes: Sequence[str], official_splits: Mapping[str, str]) -> None:
-    """Write generated pictures with the layout of VOC 2007; `official_splits` maps our name of each split to VOC's."""
-    lists: dict[str, str] = {}
+def write_voc2007(root: Path, facts: DatasetFacts) -> None:
+    """Write generated pictures with the layout of VOC 2007."""
+    lists: dict[str, str] = defaultdict(str)
     for count, (label, number, split) in enumerate(stand_in_samples(facts), start=1):
-        image, scene = f"{count:06d}", generate_scene(label, number, facts.classes)
+        image = f"{count:06d}"
+        scene = generate_scene(label, number, facts.classes)
         write_file(root / f"JPEGImages/{image}.jpg", encode_jpeg(scene.pixels))
-        write_file(root / f"Annotations/{image}.xml", _annotation_xml(scene, classes))
-        lists[official_splits[split]] = lists.get(official_splits[split], "") + f"{image}\n"
+        write_file(root / f"Annotations/{image}.xml", _annotation_xml(scene))
+        lists[OFFICIAL_SPLITS[split]] += f"{image}\n"
         for kind in range(facts.classes):
-            difficult = [box[5] for box in scene.boxes if box[4] == kind]
-            flag = (DIFFICULT if all(difficult) else PRESENT) if difficult else ABSENT
-            name = f"{classes[kind]}_{official_splits[split]}"
-            lists[name] = lists.get(name, "") + f"{image} {flag:2d}\n"
+            lists[f"{CLASSES[kind]}_{OFFICIAL_SPLITS[split]}"] += f"{image} {_class_flag(scene, kind):2d}\n"
     for name, lines in lists.items():
         write_file(root / f"ImageSets/Main/{name}.txt", lines)
 
@@ -139,35 +137,42 @@ def write_voc2012(root: Path, sbd: Path, facts: DatasetFacts) -> None:
     """
     from scipy.io import savemat  # noqa: PLC0415 - slow to import, and only stand-ins need it
 
-    lists: dict[Path, str] = {}
+    lists: dict[Path, str] = defaultdict(str)
     (sbd / "cls").mkdir(parents=True)
     kinds = facts.classes - 1  # class 0 is the background
     for count, (label, number, split) in enumerate(stand_in_samples(facts), start=1):
-        image, scene = f"2008_{count:06d}", generate_scene(label % kinds, number, kinds)
+        image = f"2008_{count:06d}"
+        scene = generate_scene(label % kinds, number, kinds)
         content = encode_jpeg(scene.pixels)
         write_file(root / f"JPEGImages/{image}.jpg", content)
-        official, shared = split == "test" or count % 2 == 0, count % 10 == 0
-        listed = []
-        if official:
+        is_official = split == "test" or count % 2 == 0
+        if is_official:
             write_file(root / f"SegmentationClass/{image}.png", _encode_palette_png(_add_void_borders(scene.mask)))
-            listed.append(root / f"ImageSets/Segmentation/{'val' if split == 'test' else 'train'}.txt")
-        if shared or not official:
+            part = "val" if split == "test" else "train"
+            lists[root / f"ImageSets/Segmentation/{part}.txt"] += f"{image}\n"
+        if not is_official or count % 10 == 0:
             write_file(sbd / f"img/{image}.jpg", content)
             savemat(sbd / f"cls/{image}.mat", {"GTcls": {"Segmentation": scene.mask}})
-            listed.append(sbd / ("val.txt" if count % 3 == 0 else "train.txt"))
-        for path in listed:
-            lists[path] = lists.get(path, "") + f"{image}\n"
+            part = "val" if count % 3 == 0 else "train"
+            lists[sbd / f"{part}.txt"] += f"{image}\n"
     for path, lines in lists.items():
         write_file(path, lines)
 
 
-def _annotation_xml(scene: GeneratedScene, classes: Sequence[str]) -> str:
+def _class_flag(scene: GeneratedScene, kind: int) -> int:
+    difficult = [box[5] for box in scene.boxes if box[4] == kind]
+    if not difficult:
+        return ABSENT
+    return DIFFICULT if all(difficult) else PRESENT
+
+
+def _annotation_xml(scene: GeneratedScene) -> str:
     """Return the annotation file of an image, in which pixels are numbered from 1."""
     height, width = scene.mask.shape
     lines = [f"<size><width>{width}</width><height>{height}</height><depth>3</depth></size>"]
     for left, top, right, bottom, kind, difficult in scene.boxes:
         corners = f"<xmin>{left + 1}</xmin><ymin>{top + 1}</ymin><xmax>{right}</xmax><ymax>{bottom}</ymax>"
-        marks = f"<name>{classes[kind]}</name><difficult>{difficult}</difficult>"
+        marks = f"<name>{CLASSES[kind]}</name><difficult>{difficult}</difficult>"
         lines.append(f"<object>{marks}<bndbox>{corners}</bndbox></object>")
     return "\n".join(["<annotation>", *lines, "</annotation>"]) + "\n"
 
@@ -182,7 +187,8 @@ def _add_void_borders(mask: NDArray[np.uint8]) -> NDArray[np.uint8]:
 
 def _encode_palette_png(mask: NDArray[np.uint8]) -> bytes:
     """Encode a mask as a PNG file with a colour palette, as in the official masks."""
-    image, out = Image.fromarray(mask), io.BytesIO()
+    image = Image.fromarray(mask)
     image.putpalette(hashlib.shake_256(b"palette").digest(3 * 256))
+    out = io.BytesIO()
     image.save(out, format="PNG")
     return out.getvalue()

@@ -33,8 +33,9 @@ STAND_IN_SPECIES = (  # the classes that `write_stand_in` generates
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official training and test images; some training images are held out at random for validation."""
     root = find_or_unpack(source, "birdsnap", ("birdsnap.tgz",), WHERE)
-    lists, pictures = DatasetFolder(root, facts, WHERE), DatasetFolder(dataset_root(root, "download"), facts, WHERE)
-    pictures.list_class_folders("images")
+    lists = DatasetFolder(root, facts, WHERE)
+    pictures = DatasetFolder(dataset_root(root, "download"), facts, WHERE)
+    pictures.list_class_folders("images")  # raises an error if a species is missing
     species = [line.split("\t") for _, line in lists.read_lines("species.txt")[1:]]
     images = lists.read_labelled_images("images.txt", [row[0] for row in species], _parse_line, header=1)
     testing = {f"images/{line}" for _, line in lists.read_lines("test_images.txt")[1:]}
@@ -53,7 +54,8 @@ def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset, with the folders and files that the official download script creates."""
     root = target / "birdsnap"
     names = [f"{number}\t" + "\t".join(each) for number, each in enumerate(STAND_IN_SPECIES, start=1)]
-    images, testing = ["url\tmd5\tpath\tspecies_id\tbb_x1"], ["path"]
+    images = ["url\tmd5\tpath\tspecies_id\tbb_x1"]
+    testing = ["path"]
     for label, number, split in stand_in_samples(facts):
         path = f"{STAND_IN_SPECIES[label][-1]}/{100 * number + label}.jpg"
         write_file(root / "images" / path, encode_jpeg(generate_picture(label, number)))

@@ -8,10 +8,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-import numpy as np
-
 from harness.data.raw_files.archives import find_or_unpack
-from harness.data.raw_files.folders import DatasetFolder, ImageListing, dataset_root
+from harness.data.raw_files.folders import DatasetFolder, concatenate_splits, dataset_root
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples, write_file
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_balanced
@@ -31,14 +29,15 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """
     folder = DatasetFolder(_find_images(source), facts, WHERE)
     classes = folder.list_class_folders()
-    names = [f"{name}/{file.name}" for name in classes for file in sorted((folder.root / name).glob("image_*.jpg"))]
-    numbers = {name: number for number, name in enumerate(classes)}
-    labels = np.array([numbers[name.split("/")[0]] for name in names], dtype=np.int64)
-    train_each, valid_each = (facts.images(split) // facts.classes for split in ("train", "valid"))
-    everything = np.arange(len(names))
-    test, drawn = hold_out_balanced(names, labels, everything, train_each + valid_each, "caltech101")
+    rows = []
+    for label, name in enumerate(classes):
+        rows += [(f"{name}/{file.name}", label) for file in sorted((folder.root / name).glob("image_*.jpg"))]
+    listing = concatenate_splits({"all": rows})
+    names, labels = listing.names, listing.labels
+    train_each = facts.train_images // facts.classes
+    valid_each = facts.valid_images // facts.classes
+    test, drawn = hold_out_balanced(names, labels, listing.splits["all"], train_each + valid_each, "caltech101")
     train, valid = hold_out_balanced(names, labels, drawn, valid_each, "caltech101")
-    listing = ImageListing(names, labels, {"all": everything})
     return folder.to_source_dataset(listing, classes, {"train": train, "valid": valid, "test": test})
 
 

@@ -26,18 +26,16 @@ STAND_IN_CLASS_NAMES = (  # the classes that `write_stand_in` generates
     "Ram C/V Cargo Van Minivan 2012",
     "smart fortwo Convertible 2012",
 )
-TRAIN_ANNOTATIONS, TEST_ANNOTATIONS = "devkit/cars_train_annos.mat", "cars_test_annos_withlabels.mat"
+TRAIN_ANNOTATIONS = "devkit/cars_train_annos.mat"
+TEST_ANNOTATIONS = "cars_test_annos_withlabels.mat"
 
 
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official splits, with some training images held out at random for validation."""
     root = dataset_root(source, "stanford_cars")
-    for part, archive in (
-        ("devkit", "car_devkit.tgz"),
-        ("cars_train", "cars_train.tgz"),
-        ("cars_test", "cars_test.tgz"),
-    ):
-        find_or_unpack(root, part, (archive,), WHERE)
+    find_or_unpack(root, "devkit", ("car_devkit.tgz",), WHERE)
+    find_or_unpack(root, "cars_train", ("cars_train.tgz",), WHERE)
+    find_or_unpack(root, "cars_test", ("cars_test.tgz",), WHERE)
     folder = DatasetFolder(root, facts, WHERE)
     classes = tuple(str(name) for name in folder.read_matlab_variable("devkit/cars_meta.mat", "class_names"))
     listing = concatenate_splits(
@@ -58,7 +56,8 @@ def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     rows: dict[str, list[tuple[object, ...]]] = {"cars_train": [], "cars_test": []}
     for label, number, split in sorted(stand_in_samples(facts), key=lambda sample: sample[1]):
         part = "cars_test" if split == "test" else "cars_train"
-        pixels, name = generate_picture(label, number), f"{len(rows[part]) + 1:05d}.jpg"
+        pixels = generate_picture(label, number)
+        name = f"{len(rows[part]) + 1:05d}.jpg"
         write_file(root / part / name, encode_jpeg(pixels))
         rows[part].append((1, 1, pixels.shape[1], pixels.shape[0], label + 1, name))
     (root / "devkit").mkdir(parents=True, exist_ok=True)

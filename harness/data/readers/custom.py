@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 import os
 import re
+from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -23,7 +24,7 @@ import numpy as np
 from harness.core.errors import DataError
 from harness.core.files import retry_read
 from harness.core.parallel_map import parallel_map
-from harness.core.text import join_words, pluralize
+from harness.core.text import Say, join_words, pluralize
 from harness.data.raw_files.custom_images import (
     LAYOUT,
     SPLIT_BY_FOLDER_NAME,
@@ -68,25 +69,27 @@ class _Inspection(NamedTuple):
 
 
 def read_custom_images(
-    images: Path | Sequence[str], say: Callable[[str], None], no_labels: bool = False
+    images: Path | Sequence[str], say: Say, no_labels: bool = False
 ) -> tuple[SourceDataset, DatasetFacts]:
     """Return the images in a folder or in parquet files, and the properties of the dataset that they form.
 
     Training images whose pixels are also in another split are left out. The images have no labels with `no_labels`,
     if the folder has no subfolders, or if no row of the files has a label.
     """
-    listing = (
-        _list_folder(images, say, no_labels) if isinstance(images, Path) else _list_parquet(images, say, no_labels)
-    )
+    if isinstance(images, Path):
+        listing = _list_folder(images, say, no_labels)
+    else:
+        listing = _list_parquet(images, say, no_labels)
     if len(listing.classes) == 1:
         raise DataError(f"{_describe_input(images)} has only the class {listing.classes[0]!r}", LAYOUT)
-    strange = next((name for name in listing.names if not name.isprintable()), None)
-    if strange is not None:
-        raise DataError(f"the file name {strange!r} contains characters that cannot be printed", "rename this file")
+    strange = [name for name in listing.names if not name.isprintable()]
+    if strange:
+        raise DataError(f"the file name {strange[0]!r} contains characters that cannot be printed", "rename this file")
     say(f"reading {len(listing.names)} images")
     if next(_decode_readable(listing, ImageSurvey()), None) is None:
         raise DataError(f"{_describe_input(images)} contains no readable image", "name images such as .jpg or .png")
-    digests, pixels, survey = [], [], ImageSurvey()
+    digests, pixels = [], []
+    survey = ImageSurvey()
     for found in parallel_map(partial(_inspect_image, listing), range(len(listing.names))):
         digests.append(found.file)
         pixels.append(found.pixels)
@@ -94,19 +97,18 @@ def read_custom_images(
     for line in survey.describe():
         say(line)
     refuse_blank_images(_decode_readable(listing, survey), _describe_input(images))
-    source, facts = (
-        _split_labelled(listing, digests, pixels, say) if listing.classes else _collect_unlabelled(listing, digests)
-    )
-    if survey.conversions:  # the keys of finished runs depend on this ending
-        source, facts = (
-            replace(source, show=partial(show_image, survey=survey)),
-            replace(facts, split_id=f"{facts.split_id}-shown"),
-        )
+    if listing.classes:
+        source, facts = _split_labelled(listing, digests, pixels, say)
+    else:
+        source, facts = _collect_unlabelled(listing, digests)
+    if survey.conversions:
+        source = replace(source, show=partial(show_image, survey=survey))
+        facts = replace(facts, split_id=f"{facts.split_id}-shown")  # the keys of finished runs depend on this ending
     return source, facts
 
 
 def _split_labelled(
-    listing: _ImageListing, digests: Sequence[str], pixels: Sequence[str], say: Callable[[str], None]
+    listing: _ImageListing, digests: Sequence[str], pixels: Sequence[str], say: Say
 ) -> tuple[SourceDataset, DatasetFacts]:
     """Return images with classes in their three splits, given the hashes of their files and of their pixels."""
     _tell_of_several_classes(listing, pixels, say)
@@ -166,7 +168,7 @@ def _list_without_labels(names: list[str], image: Callable[[int], bytes]) -> _Im
     return _ImageListing(names, [NO_LABEL] * len(names), (), ["train"] * len(names), image)
 
 
-def _list_folder(root: Path, say: Callable[[str], None], no_labels: bool) -> _ImageListing:
+def _list_folder(root: Path, say: Say, no_labels: bool) -> _ImageListing:
     if no_labels or not has_subfolders(root):
         names = list_image_names(root, say)
         return _list_without_labels(names, partial(read_image_file, root, names))
@@ -188,7 +190,7 @@ def find_matching_files(patterns: Sequence[str]) -> list[Path]:
     return sorted({Path(file) for files in matches.values() for file in files})
 
 
-def _list_parquet(patterns: Sequence[str], say: Callable[[str], None], no_labels: bool) -> _ImageListing:
+def _list_parquet(patterns: Sequence[str], say: Say, no_labels: bool) -> _ImageListing:
     from harness.data.raw_files.parquet import ParquetImages  # noqa: PLC0415 - pyarrow is slow to import
 
     files = find_matching_files(patterns)
@@ -202,19 +204,23 @@ def _list_parquet(patterns: Sequence[str], say: Callable[[str], None], no_labels
     if unlabelled:
         remedy = "leave out files without labels, or give --no-labels"
         raise DataError(f"{rows.describe_row(unlabelled[0])}: the image has no label", remedy)
-    if len(kinds := {type(label) for label in labels}) > 1 or not kinds <= {int, str, bool}:
+    kinds = {type(label) for label in labels}
+    if len(kinds) > 1 or not kinds <= {int, str, bool}:
         raise DataError(f"{_describe_input(patterns)}: each label must be a whole number, or each label a text")
-    if kinds == {int} and (differing := rows.describe_differing_classes()):
-        labels = _name_labels(files, rows)
-        say(f"{differing}, so classes are matched by name")
-    named = dict(enumerate(next(iter(rows.class_names.values()), ())))
-    if named and kinds == {int} and (unnamed := [file for file in files if file not in rows.class_names]):
-        say(f"{len(unnamed)} files without a list of classes, such as {unnamed[0]}, get the list of the other files")
+    if kinds == {int}:
+        if differing := rows.describe_differing_classes():
+            labels = _name_labels(files, rows)
+            say(f"{differing}, so classes are matched by name")
+        unnamed = [file for file in files if file not in rows.class_names]
+        if unnamed and rows.class_names:
+            say(
+                f"{len(unnamed)} files without a list of classes, such as {unnamed[0]}, get the list of the other files"
+            )
     values = {value: number for number, value in enumerate(sorted(set(labels)))}
     return _ImageListing(
         names,
         [values[label] for label in labels],
-        tuple(str(named.get(value, value)) for value in values),
+        rows.name_classes(values),
         [_split_of_file(file) for file, _ in places],
         rows.read_image,
     )
@@ -224,7 +230,8 @@ def _name_labels(files: Sequence[Path], rows: ParquetImages) -> list[str]:
     """Return the name of each row's class, according to the list of classes in the row's own file."""
     named_labels = []
     for file, column in zip(files, rows.columns, strict=True):
-        names, labels = rows.class_names.get(file, ()), column.to_pylist()
+        names = rows.class_names.get(file, ())
+        labels = column.to_pylist()
         for label in sorted(set(labels)):
             if not 0 <= label < len(names) or names.count(names[label]) > 1:
                 problem = (
@@ -256,13 +263,15 @@ def _inspect_image(listing: _ImageListing, number: int) -> _Inspection:
     content = b""
     try:
         content = _read_image(listing, number)
-        pixels, survey = hash_pixels(content) if listing.classes else "", survey_image(content)
+        pixels = hash_pixels(content) if listing.classes else ""
+        survey = survey_image(content)
     except DataError:  # the image is reported, or left out, when it is prepared
-        pixels, survey = listing.names[number], ImageSurvey()
+        pixels = listing.names[number]
+        survey = ImageSurvey()
     return _Inspection(hashlib.sha256(content).hexdigest(), pixels, survey)
 
 
-def _tell_of_several_classes(listing: _ImageListing, pixels: Sequence[str], say: Callable[[str], None]) -> None:
+def _tell_of_several_classes(listing: _ImageListing, pixels: Sequence[str], say: Say) -> None:
     """Tell the user of images that are in several classes; only the user can know which class is right."""
     first_with_pixels: dict[str, int] = {}
     conflicts: dict[int, int] = {}
@@ -279,17 +288,20 @@ def _tell_of_several_classes(listing: _ImageListing, pixels: Sequence[str], say:
         say(f"{len(conflicts)} images are in several classes, such as {pair}; remove the copies whose class is wrong")
 
 
-def _fill_missing_splits(listing: _ImageListing, digests: Sequence[str], say: Callable[[str], None]) -> list[str]:
+def _fill_missing_splits(listing: _ImageListing, digests: Sequence[str], say: Say) -> list[str]:
     """Return the split of each image, after taking a share of each class for the splits that the user does not provide.
 
     `test` gets the files with the lowest hashes and `valid` those with the highest, so a new image moves few others.
     """
     missing = [split for split in ("test", "valid") if split not in listing.splits]
     images = list(zip(listing.splits, listing.labels, digests, strict=True))
-    by_class, taken = dict[int, list[str]](), dict[tuple[str, int, str], str]()
-    for _, label, digest in sorted({image for image in images if image[0] == "train"}):
-        by_class.setdefault(label, []).append(digest)
-    for label, files in by_class.items():
+    by_class: dict[int, set[str]] = defaultdict(set)
+    for split, label, digest in images:
+        if split == "train":
+            by_class[label].add(digest)
+    taken: dict[tuple[str, int, str], str] = {}
+    for label in sorted(by_class):
+        files = sorted(by_class[label])
         if len(files) <= len(missing):
             problem = f"the class {listing.classes[label]!r} has {pluralize(len(files), 'image')}"
             raise DataError(
@@ -297,21 +309,23 @@ def _fill_missing_splits(listing: _ImageListing, digests: Sequence[str], say: Ca
             )
         count = max(1, round(SPLIT_SHARE * len(files)))
         ends = {"test": files[:count], "valid": files[-count:]}
-        taken |= {("train", label, digest): split for split in missing for digest in ends[split]}
+        for split in missing:
+            for digest in ends[split]:
+                taken["train", label, digest] = split
     for split in missing:
         say(f"no {split} images are given, so {split} gets a tenth of each class")
     return [taken.get(image, image[0]) for image in images]
 
 
-def _without_copies(
-    names: Sequence[str], splits: Sequence[str], digests: Sequence[str], say: Callable[[str], None]
-) -> list[int]:
+def _without_copies(names: Sequence[str], splits: Sequence[str], digests: Sequence[str], say: Say) -> list[int]:
     """Return the numbers of the images that stay in the dataset.
 
     `digests` are the hashes of the pixels. If the same pixels are in several splits, they stay only in `test` or, if
     they are not there, in `valid`.
     """
-    owners = {digest: number for split in SPLITS for number, digest in enumerate(digests) if splits[number] == split}
+    owners: dict[str, int] = {}
+    for split in SPLITS:  # a later split takes the pixels over
+        owners |= {digest: number for number, digest in enumerate(digests) if splits[number] == split}
     copies = [number for number, digest in enumerate(digests) if splits[number] != splits[owners[digest]]]
     if copies:
         pair = f"{names[copies[0]]} and {names[owners[digests[copies[0]]]]}"
@@ -320,9 +334,7 @@ def _without_copies(
     return sorted(set(range(len(names))) - set(copies))
 
 
-def _check_splits(
-    splits: dict[str, np.ndarray], labels: np.ndarray, classes: Sequence[str], say: Callable[[str], None]
-) -> None:
+def _check_splits(splits: dict[str, np.ndarray], labels: np.ndarray, classes: Sequence[str], say: Say) -> None:
     """Raise DataError if a split is empty, and tell the user if a split other than `train` lacks a class."""
     for split, numbers in splits.items():
         if not len(numbers):

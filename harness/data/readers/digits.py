@@ -16,10 +16,7 @@ from harness.data.storage.source import SourceDataset
 
 TITLE = "handwritten digits"
 WHERE = "built in, from scikit-learn"
-SPLIT_SIZES = {
-    "test": 500,
-    "valid": 200,
-}  # number of images for testing and validation; all other images are for training
+SPLIT_SIZES = {"test": 500, "valid": 200}  # all other images are for training
 MAX_PIXEL_VALUE = 16
 
 
@@ -41,8 +38,10 @@ def read_digits() -> SourceDataset:
 def split_by_hash(images: int) -> dict[str, NDArray[np.int64]]:
     """Divide images into splits by the sha256 of their numbers, so that no library version can change the splits."""
     order = sorted(range(images), key=lambda number: hashlib.sha256(f"digits/{number}".encode()).digest())
-    splits, start = {}, 0
-    for split, size in (*SPLIT_SIZES.items(), ("train", images - sum(SPLIT_SIZES.values()))):
+    sizes = SPLIT_SIZES | {"train": images - sum(SPLIT_SIZES.values())}
+    splits = {}
+    start = 0
+    for split, size in sizes.items():
         splits[split] = np.array(sorted(order[start : start + size]), dtype=np.int64)
         start += size
     return splits
@@ -51,8 +50,10 @@ def split_by_hash(images: int) -> dict[str, NDArray[np.int64]]:
 def enlarge_threefold(images: NDArray[np.int64]) -> NDArray[np.uint8]:
     """Triple the height and width of images by bilinear interpolation, and scale their values to the range 0 to 255."""
     for axis in (1, 2):
-        edge = np.pad(images, [(1, 1) if each == axis else (0, 0) for each in range(3)], mode="edge")
-        before, here, after = (np.moveaxis(edge, axis, -1)[..., i : i + images.shape[axis]] for i in range(3))
+        here = np.moveaxis(images, axis, -1)
+        padded = np.pad(here, [(0, 0), (0, 0), (1, 1)], mode="edge")
+        before = padded[..., :-2]
+        after = padded[..., 2:]
         triple = np.stack([before + 2 * here, 3 * here, 2 * here + after], axis=-1)
         images = np.moveaxis(triple.reshape(*here.shape[:-1], -1), -1, axis)
     full = 9 * MAX_PIXEL_VALUE

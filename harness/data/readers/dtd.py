@@ -13,13 +13,8 @@ from harness.specs.datasets import DatasetFacts
 TITLE = "Describable Textures"
 LAYOUT = "dtd/images/<class>/*.jpg and dtd/labels, or dtd-r1.0.1.tar.gz"
 WHERE = "the DTD page of Oxford (https://www.robots.ox.ac.uk/~vgg/data/dtd/)"
-STAND_IN_CLASS_NAMES = (
-    "banded",
-    "blotchy",
-    "braided",
-    "bubbly",
-    "zigzagged",
-)  # the classes that `write_stand_in` generates
+# the classes that `write_stand_in` generates
+STAND_IN_CLASS_NAMES = ("banded", "blotchy", "braided", "bubbly", "zigzagged")
 SPLIT_FILES = {"train": "labels/train1.txt", "valid": "labels/val1.txt", "test": "labels/test1.txt"}
 
 

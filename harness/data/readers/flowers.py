@@ -23,25 +23,19 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     root = dataset_root(source, "flowers-102")
     find_or_unpack(root, "jpg", ("102flowers.tgz",), WHERE)
     folder = DatasetFolder(root, facts, WHERE)
-    labels = folder.to_class_numbers(
-        "imagelabels.mat", folder.read_matlab_variable("imagelabels.mat", "labels"), first=1
-    )
-    parts = {
-        split: folder.read_matlab_variable("setid.mat", variable).astype(np.int64)
-        for split, variable in OFFICIAL_SPLITS.items()
-    }
-    for part in parts.values():
-        strange = [number for number in part if not 1 <= number <= len(labels)]
+    stated = folder.read_matlab_variable("imagelabels.mat", "labels")
+    labels = folder.to_class_numbers("imagelabels.mat", stated, first=1)
+    parts = {}
+    for split, variable in OFFICIAL_SPLITS.items():
+        numbers = folder.read_matlab_variable("setid.mat", variable).astype(np.int64)
+        strange = [number for number in numbers if not 1 <= number <= len(labels)]
         if strange:
-            raise folder.error(
-                f"{root / 'setid.mat'} names image {strange[0]}; there are labels for {len(labels)} images"
-            )
-    listing = concatenate_splits(
-        {split: [(f"jpg/image_{n:05d}.jpg", int(labels[n - 1])) for n in part] for split, part in parts.items()}
-    )
-    return folder.to_source_dataset(
-        listing, tuple(str(number) for number in range(1, facts.classes + 1)), listing.splits
-    )
+            problem = f"{root / 'setid.mat'} names image {strange[0]}; there are labels for {len(labels)} images"
+            raise folder.error(problem)
+        parts[split] = [(f"jpg/image_{number:05d}.jpg", int(labels[number - 1])) for number in numbers]
+    listing = concatenate_splits(parts)
+    classes = tuple(str(number) for number in range(1, facts.classes + 1))
+    return folder.to_source_dataset(listing, classes, listing.splits)
 
 
 def write_stand_in(target: Path, facts: DatasetFacts) -> None:

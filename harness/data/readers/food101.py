@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from collections import defaultdict
 from pathlib import Path
 
 from harness.data.raw_files.archives import find_or_unpack
@@ -34,13 +35,12 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
 def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the same folders and file formats as the real one."""
     root = target / "food-101"
-    images: dict[str, dict[str, list[str]]] = {
-        split: {name: [] for name in STAND_IN_CLASS_NAMES} for split in ("train", "test")
-    }
+    images: dict[str, dict[str, list[str]]] = {"train": defaultdict(list), "test": defaultdict(list)}
     for label, number, split in stand_in_samples(facts):
         image = f"{STAND_IN_CLASS_NAMES[label]}/{1000 * number + 39}"
         write_file(root / f"images/{image}.jpg", encode_jpeg(generate_picture(label, number)))
-        images["test" if split == "test" else "train"][STAND_IN_CLASS_NAMES[label]].append(image)
+        part = "test" if split == "test" else "train"
+        images[part][STAND_IN_CLASS_NAMES[label]].append(image)
     write_file(root / "meta/classes.txt", "\n".join(STAND_IN_CLASS_NAMES) + "\n")
     for split, by_class in images.items():
         write_file(root / f"meta/{split}.json", json.dumps(by_class))

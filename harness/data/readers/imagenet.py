@@ -36,16 +36,12 @@ WHERE = (
     "https://image-net.org/download-images (ILSVRC2012: the training and validation images and the devkit), "
     "Kaggle's imagenet-object-localization-challenge, or the parquet files of imagenet-1k on Hugging Face"
 )
-STAND_IN_WNIDS = (
-    "n01440764",
-    "n01443537",
-    "n01484850",
-    "n01491361",
-    "n01494475",
-)  # the classes that `write_stand_in` generates
+# the classes that `write_stand_in` generates
+STAND_IN_WNIDS = ("n01440764", "n01443537", "n01484850", "n01491361", "n01494475")
 DEVKIT = "ILSVRC2012_devkit_t12"
 TAR_FILES = {"train": "ILSVRC2012_img_train.tar", "test": "ILSVRC2012_img_val.tar"}
-KAGGLE_FOLDER, KAGGLE_LABELS_FILE = "ILSVRC/Data/CLS-LOC", "LOC_val_solution.csv"
+KAGGLE_FOLDER = "ILSVRC/Data/CLS-LOC"
+KAGGLE_LABELS_FILE = "LOC_val_solution.csv"
 PARQUET_PATTERNS = {"train": "train-*.parquet", "test": "validation-*.parquet"}
 # In Hugging Face's files, the class is repeated at the end of the name: n01440764_10026_n01440764.JPEG.
 _NAME = re.compile(r"((n\d{8})_\d+|ILSVRC2012_val_\d{8})(?:_(n\d{8}))?\.JPEG")
@@ -57,7 +53,7 @@ def read(source: Path, facts: DatasetFacts, wanted: tuple[str, ...] = ()) -> Sou
     If the sorted classes `wanted` are given, only their images are returned, and the source needs no others.
     """
     root = dataset_root(source, "data")
-    if next(root.glob(PARQUET_PATTERNS["train"]), None):
+    if any(root.glob(PARQUET_PATTERNS["train"])):
         return _from_parquet(DatasetFolder(root, facts, WHERE), wanted)
     if (source / TAR_FILES["train"]).is_file():
         return _from_tars(DatasetFolder(source, facts, WHERE), wanted)
@@ -118,9 +114,8 @@ def _from_tree(folder: DatasetFolder, lists: DatasetFolder, wanted: tuple[str, .
         test = list_images(folder, "val", classes)
     listing = concatenate_splits({"train": train, "test": test})
     names = [PurePosixPath(path).name for path in listing.names]
-    return replace(
-        folder.to_source_dataset(listing, classes, _hold_out_valid(folder.facts, names, listing.splits)), names=names
-    )
+    splits = _hold_out_valid(folder.facts, names, listing.splits)
+    return replace(folder.to_source_dataset(listing, classes, splits), names=names)
 
 
 def _from_tars(folder: DatasetFolder, wanted: tuple[str, ...]) -> SourceDataset:
@@ -128,11 +123,9 @@ def _from_tars(folder: DatasetFolder, wanted: tuple[str, ...]) -> SourceDataset:
 
     The archive of the training images contains an archive for each class.
     """
-    archives = {
-        split: TarReader(folder.root / file) for split, file in TAR_FILES.items() if (folder.root / file).is_file()
-    }
-    if "test" not in archives:
+    if not (folder.root / TAR_FILES["test"]).is_file():
         raise folder.error(f"{folder.root / TAR_FILES['test']} is missing")
+    archives = {split: TarReader(folder.root / file) for split, file in TAR_FILES.items()}
     inner = {PurePosixPath(archive.name).stem: archive for archive in list_members(archives["train"].path)}
     classes = wanted or tuple(sorted(inner))
     _require_classes(archives["train"].path, inner, classes)
@@ -147,16 +140,14 @@ def _from_tars(folder: DatasetFolder, wanted: tuple[str, ...]) -> SourceDataset:
     splits = _hold_out_valid(folder.facts, listing.names, listing.splits)
     folder.check_counts(len(classes), splits)
     places = [("train", member) for member, _ in train] + [("test", member) for member in test]
-    return SourceDataset(
-        listing.names,
-        listing.labels,
-        classes,
-        splits,
-        image=lambda number: archives[places[number][0]].read(places[number][1]),
-        read_order=np.array(
-            sorted(range(len(places)), key=lambda number: (places[number][0], places[number][1].start))
-        ),
-    )
+
+    def read_image(number: int) -> bytes:
+        split, member = places[number]
+        return archives[split].read(member)
+
+    positions = [(split, member.start) for split, member in places]
+    read_order = np.array(sorted(range(len(places)), key=positions.__getitem__))
+    return SourceDataset(listing.names, listing.labels, classes, splits, read_image, read_order=read_order)
 
 
 def _label_validation_images(folder: DatasetFolder, files: Sequence[str], classes: tuple[str, ...]) -> dict[str, int]:
@@ -250,6 +241,9 @@ def generate_stand_in_images(facts: DatasetFacts, wnids: tuple[str, ...]) -> Ite
     tests = 0
     for label, number, split in sorted(stand_in_samples(facts), key=lambda sample: sample[1]):
         wnid = wnids[label]
-        tests += split == "test"
-        name = f"ILSVRC2012_val_{tests:08d}" if split == "test" else f"{wnid}_{10026 + 7 * number}"
+        if split == "test":
+            tests += 1
+            name = f"ILSVRC2012_val_{tests:08d}"
+        else:
+            name = f"{wnid}_{10026 + 7 * number}"
         yield split, wnid, f"{name}.JPEG", encode_jpeg(generate_picture(label, number))

@@ -24,12 +24,11 @@ FOLDER_NAMES = ("imagenette2", "imagenette2-320", "imagenette2-160")
 
 def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     """Return the official splits; the same number of training images from each class is held out for validation."""
-    held = [name for name in FOLDER_NAMES if (source / name).is_dir() or (source / f"{name}.tgz").is_file()]
-    name = held[0] if held else (source.name if source.name in FOLDER_NAMES else FOLDER_NAMES[0])
+    name = _find_variant(source)
     folder = DatasetFolder(find_or_unpack(source, name, (f"{name}.tgz",), WHERE), facts, WHERE)
     classes = folder.list_class_folders("train")
     listing = concatenate_splits(
-        {split: list_class_images(folder, part, classes) for split, part in (("train", "train"), ("test", "val"))}
+        {"train": list_class_images(folder, "train", classes), "test": list_class_images(folder, "val", classes)}
     )
     per_class = facts.valid_images // facts.classes
     train, valid = hold_out_balanced(listing.names, listing.labels, listing.splits["train"], per_class, "imagenette")
@@ -43,7 +42,14 @@ def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """
     for label, number, split in stand_in_samples(facts):
         part = "val" if split == "test" else "train"
-        write_file(
-            target / f"imagenette2/{part}/{STAND_IN_WNIDS[label]}/{STAND_IN_WNIDS[label]}_{number}.JPEG",
-            encode_jpeg(generate_picture(label, number)),
-        )
+        wnid = STAND_IN_WNIDS[label]
+        content = encode_jpeg(generate_picture(label, number))
+        write_file(target / f"imagenette2/{part}/{wnid}/{wnid}_{number}.JPEG", content)
+
+
+def _find_variant(source: Path) -> str:
+    """Return the name of the folder with the largest images that `source` has, or is."""
+    for name in FOLDER_NAMES:
+        if (source / name).is_dir() or (source / f"{name}.tgz").is_file():
+            return name
+    return source.name if source.name in FOLDER_NAMES else FOLDER_NAMES[0]

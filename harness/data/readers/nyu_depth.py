@@ -40,7 +40,8 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     is_sharded = any(root.glob("train-*.tar"))
     if not is_sharded:
         root = find_or_unpack(source, "nyudepthv2", ("nyudepthv2.tar.gz",), WHERE)
-    folder, list_frames = DatasetFolder(root, facts, WHERE), _unpack_shards if is_sharded else _list_frames
+    folder = DatasetFolder(root, facts, WHERE)
+    list_frames = _unpack_shards if is_sharded else _list_frames
     listing = concatenate_splits({"train": list_frames(folder, "train"), "test": list_frames(folder, "val")})
     names = [path.partition("/")[2] if is_sharded else path for path in listing.names]
     train, valid = hold_out_random(names, listing.splits["train"], facts.valid_images, "nyu-depth")
@@ -87,12 +88,11 @@ def _list_frames(folder: DatasetFolder, part: str) -> list[tuple[str, int]]:
     if not root.is_dir():
         raise folder.error(f"the folder {root} is missing")
     scenes = sorted(scene.name for scene in os.scandir(root) if scene.is_dir())
-    return [
-        (f"{part}/{scene}/{file}", -1)
-        for scene in scenes
-        for file in sorted(os.listdir(root / scene))
-        if file.endswith(".h5")
-    ]
+    frames = []
+    for scene in scenes:
+        files = sorted(os.listdir(root / scene))
+        frames += [(f"{part}/{scene}/{file}", -1) for file in files if file.endswith(".h5")]
+    return frames
 
 
 def _read_image(folder: DatasetFolder, names: Sequence[str], number: int) -> NDArray[np.uint8]:

@@ -31,12 +31,9 @@ WHERE = (
     "the owners' page (https://cs.nyu.edu/~fergus/datasets/nyu_depth_v2.html), "
     "and splits.mat from http://horatio.cs.nyu.edu/mit/silberman/indoor_seg_sup/splits.mat"
 )
-FRAMES_FILE, SPLITS_FILE = "nyu_depth_v2_labeled.mat", "splits.mat"
-SPLIT_VARIABLES = ("trainNdxs", "testNdxs")
-STAND_IN_HEIGHT, STAND_IN_WIDTH = (
-    60,
-    80,
-)  # size in pixels of the images that `write_stand_in` generates, an eighth of the real size
+FRAMES_FILE = "nyu_depth_v2_labeled.mat"
+SPLITS_FILE = "splits.mat"
+STAND_IN_HEIGHT, STAND_IN_WIDTH = 60, 80  # of the images that `write_stand_in` generates; an eighth of the real size
 HEADER_BYTES = 512  # number of bytes before the HDF5 content; they identify the file as a MATLAB file
 
 
@@ -74,8 +71,8 @@ def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     with (target / FRAMES_FILE).open("r+b") as raw:
         raw.write(b"MATLAB 7.3 MAT-file".ljust(124) + b"\x00\x02IM")
     tested = np.array([split == "test" for *_, split in rows])
-    lists = (np.flatnonzero(part)[:, None] + 1.0 for part in (~tested, tested))
-    savemat(target / SPLITS_FILE, dict(zip(SPLIT_VARIABLES, lists, strict=True)))
+    numbers = np.arange(1.0, len(rows) + 1)[:, None]
+    savemat(target / SPLITS_FILE, {"trainNdxs": numbers[~tested], "testNdxs": numbers[tested]})
 
 
 def _check_shapes(folder: DatasetFolder, count: int) -> None:
@@ -91,12 +88,12 @@ def _check_shapes(folder: DatasetFolder, count: int) -> None:
 
 def _read_splits(folder: DatasetFolder, count: int) -> tuple[Integers, Integers]:
     """Return the indices of the training and test images; raise DataError if one is invalid or listed twice."""
-    train, test = (
-        np.sort(folder.read_matlab_variable(SPLITS_FILE, part).astype(np.int64)) - 1 for part in SPLIT_VARIABLES
-    )
+    train = np.sort(folder.read_matlab_variable(SPLITS_FILE, "trainNdxs").astype(np.int64)) - 1
+    test = np.sort(folder.read_matlab_variable(SPLITS_FILE, "testNdxs").astype(np.int64)) - 1
     frames, times = np.unique(np.concatenate([train, test]), return_counts=True)
     path = folder.root / SPLITS_FILE
-    strange, twice = frames[(frames < 0) | (frames >= count)], frames[times > 1]
+    strange = frames[(frames < 0) | (frames >= count)]
+    twice = frames[times > 1]
     if strange.size:
         raise folder.error(f"{path} lists frame {strange[0] + 1}; the frames are 1 to {count}")
     if twice.size:

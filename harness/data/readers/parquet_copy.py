@@ -33,7 +33,10 @@ FINE_LABEL_COLUMNS = ("variant", "common")
 def find_parquet_files(source: Path) -> dict[str, list[Path]]:
     """Return the files of each split that has any; without test files, the validation files are the test split."""
     root = dataset_root(source, "data")
-    files = {split: found for split, pattern in FILE_PATTERNS.items() if (found := sorted(root.glob(pattern)))}
+    files = {}
+    for split, pattern in FILE_PATTERNS.items():
+        if found := sorted(root.glob(pattern)):
+            files[split] = found
     if "valid" in files and "test" not in files:
         files["test"] = files.pop("valid")
     return files
@@ -77,16 +80,18 @@ def read_parquet_copy(files: Mapping[str, Sequence[Path]], original: DatasetFact
     source = SourceDataset(names, labels, classes, splits, rows.read_image, digests=digests)
     content = hashlib.sha256(repr((digests, labels_by_row, parts.tolist())).encode()).hexdigest()
     split_id = name_copy_split([len(splits[split]) for split in SPLITS], content)
-    return replace(source, target=read_flags) if is_multi_label else source, split_id
+    if is_multi_label:
+        source = replace(source, target=read_flags)
+    return source, split_id
 
 
 def _read_labels(rows: ParquetImages) -> tuple[tuple[str, ...], list[list[int]]]:
     """Return the names of the classes, and the numbers of the classes in each row."""
     if differing := rows.describe_differing_classes():
         raise _make_error(differing)
-    values: list[list[Any]] = [
-        value if isinstance(value, list) else [value] for column in rows.columns for value in column.to_pylist()
-    ]
+    values: list[list[Any]] = []
+    for column in rows.columns:
+        values += [value if isinstance(value, list) else [value] for value in column.to_pylist()]
     for row, held in enumerate(values):
         if None in held or -1 in held:
             raise _make_error(f"{rows.describe_row(row)}: the image has no label")
@@ -94,9 +99,11 @@ def _read_labels(rows: ParquetImages) -> tuple[tuple[str, ...], list[list[int]]]
     if {type(value) for value in distinct} not in ({int}, {str}):
         raise _make_error("each label in the parquet files must be a whole number, or each label a text")
     numbers = {value: number for number, value in enumerate(sorted(distinct))}
-    named = dict(enumerate(next(iter(rows.class_names.values()), ())))
-    classes = tuple(str(named.get(value, value)) for value in numbers)
-    return classes, [[numbers[value] for value in held] for held in values]
+    labels_by_row = []
+    for held in values:
+        row_labels = [numbers[value] for value in held]
+        labels_by_row.append(row_labels)
+    return rows.name_classes(numbers), labels_by_row
 
 
 def _make_error(problem: str) -> DataError:

@@ -48,7 +48,8 @@ def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     root = target / "oxford-iiit-pet"
     lists: dict[str, list[str]] = {"trainval": [], "test": []}
     for label, number, split in stand_in_samples(facts):
-        image, pixels = f"{STAND_IN_BREEDS[label]}_{number + 1}", generate_picture(label, number)
+        image = f"{STAND_IN_BREEDS[label]}_{number + 1}"
+        pixels = generate_picture(label, number)
         write_file(root / f"images/{image}.jpg", encode_jpeg(pixels) if number else encode_png(pixels))
         species = 1 if STAND_IN_BREEDS[label] in CAT_BREEDS else 2
         lists["test" if split == "test" else "trainval"].append(f"{image} {label + 1} {species} 1")

@@ -54,9 +54,11 @@ def write_stand_in(target: Path, facts: DatasetFacts, size: str = "large") -> No
     for label, number, split in stand_in_samples(facts):
         part = "test" if split == "test" else "train"
         if part == "test":
-            folder, image = f"val_{size}", f"Places365_val_{len(lines[part]) + 1:08d}.jpg"
+            folder = f"val_{size}"
+            image = f"Places365_val_{len(lines[part]) + 1:08d}.jpg"
         else:
-            folder, image = f"data_{size}_standard", f"{STAND_IN_CLASS_NAMES[label]}/{number + 1:08d}.jpg"
+            folder = f"data_{size}_standard"
+            image = f"{STAND_IN_CLASS_NAMES[label]}/{number + 1:08d}.jpg"
         write_file(target / f"places365/{folder}/{image.lstrip('/')}", encode_jpeg(generate_picture(label, number)))
         lines[part].append(f"{image} {label}")
     for part, file in SPLIT_FILES.items():
@@ -67,11 +69,7 @@ def write_stand_in(target: Path, facts: DatasetFacts, size: str = "large") -> No
 
 def _find_image_folders(root: Path, size: str) -> tuple[str, str]:
     """Return the folders of the training and validation images of one size, after unpacking them if necessary."""
-    held = [
-        each
-        for each, archive in TRAIN_ARCHIVES.items()
-        if (root / archive).is_file() or any((root / name).is_dir() for name in _train_folder_names(each))
-    ]
+    held = [each for each in TRAIN_ARCHIVES if _holds_training_images(root, each)]
     if held and size not in held:
         copy, dataset = COPIES[held[0]]
         remedy = f"get {TRAIN_ARCHIVES[size]} and val_{size}.tar from {WHERE}, or prepare it as {dataset}"
@@ -81,6 +79,10 @@ def _find_image_folders(root: Path, size: str) -> tuple[str, str]:
     find_or_unpack(root, train, (TRAIN_ARCHIVES[size],), WHERE)
     find_or_unpack(root, f"val_{size}", (f"val_{size}.tar",), WHERE)
     return train, f"val_{size}"
+
+
+def _holds_training_images(root: Path, size: str) -> bool:
+    return (root / TRAIN_ARCHIVES[size]).is_file() or any((root / name).is_dir() for name in _train_folder_names(size))
 
 
 def _train_folder_names(size: str) -> tuple[str, str]:

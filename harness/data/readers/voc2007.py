@@ -20,12 +20,7 @@ from harness.data.raw_files.voc import (
     write_voc2007,
 )
 from harness.data.storage.source import SourceDataset
-from harness.data.storage.targets import (
-    ABSENT,
-    DIFFICULT,
-    PRESENT,
-    encode_labels,
-)
+from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT, encode_labels
 from harness.specs.datasets import DatasetFacts
 
 TITLE = "PASCAL VOC 2007, classes in each image"
@@ -45,7 +40,7 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
 
 def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the layout of VOC 2007, with classes and boxes."""
-    write_voc2007(target / VOC2007_FOLDER, facts, CLASSES, OFFICIAL_SPLITS)
+    write_voc2007(target / VOC2007_FOLDER, facts)
 
 
 def _read_flags(folder: DatasetFolder, split: str, classes: Sequence[str]) -> NDArray[np.int8]:

@@ -12,7 +12,7 @@ import numpy as np
 
 from harness.core.errors import DataError
 from harness.core.files import read_file
-from harness.data.raw_files.voc import CLASSES, OFFICIAL_SPLITS, VOC2007_FOLDER, VOC_WHERE, open_voc2007, write_voc2007
+from harness.data.raw_files.voc import CLASSES, VOC2007_FOLDER, VOC_WHERE, open_voc2007, write_voc2007
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.targets import encode_boxes
 from harness.specs.datasets import DatasetFacts
@@ -34,7 +34,7 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
 
 def write_stand_in(target: Path, facts: DatasetFacts) -> None:
     """Write a small generated dataset with the layout of VOC 2007."""
-    write_voc2007(target / VOC2007_FOLDER, facts, CLASSES, OFFICIAL_SPLITS)
+    write_voc2007(target / VOC2007_FOLDER, facts)
 
 
 def _read_boxes(root: Path, files: Sequence[str], classes: Sequence[str], number: int) -> bytes:

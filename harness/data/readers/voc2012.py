@@ -1,6 +1,6 @@
 """Read PASCAL VOC 2012 (Everingham et al.) for segmentation, with the additional masks of the SBD.
 
-The Semantic Boundaries Dataset (SBD_FOLDER, Hariharan et al., 2011) provides masks for 11355 images of VOC. The 10582
+The Semantic Boundaries Dataset (SBD, Hariharan et al., 2011) provides masks for 11355 images of VOC. The 10582
 training images known as train_aug are the official train split and all images with SBD masks, without the
 official validation split.
 """
@@ -27,10 +27,7 @@ from harness.data.raw_files.voc import (
 )
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.splits import hold_out_random
-from harness.data.storage.targets import (
-    decode_mask,
-    encode_mask,
-)
+from harness.data.storage.targets import decode_mask, encode_mask
 from harness.specs.datasets import DatasetFacts
 
 TITLE = "PASCAL VOC 2012, segmentation with the SBD's masks"
@@ -48,26 +45,29 @@ def read(source: Path, facts: DatasetFacts) -> SourceDataset:
     If an image has both an official mask and a mask of the SBD, the official mask is used. The masks of the SBD are
     read from its own files, or from the PNG files to which they are often converted.
     """
-    folder = DatasetFolder(
-        find_or_unpack(source, VOC2012_FOLDER, ("VOCtrainval_11-May-2012.tar",), WHERE), facts, WHERE
-    )
-    official, tests = (read_image_ids(folder, f"ImageSets/Segmentation/{split}.txt") for split in ("train", "val"))
-    added, extra, drawn = _find_sbd_masks(source, folder)
+    root = find_or_unpack(source, VOC2012_FOLDER, ("VOCtrainval_11-May-2012.tar",), WHERE)
+    folder = DatasetFolder(root, facts, WHERE)
+    official = read_image_ids(folder, "ImageSets/Segmentation/train.txt")
+    tests = read_image_ids(folder, "ImageSets/Segmentation/val.txt")
+    added, sbd, sbd_pattern = _find_sbd_masks(source, folder)
     train_aug = sorted({*official, *added} - {*tests})
     listing = concatenate_splits({"train": unlabelled_rows(train_aug), "test": unlabelled_rows(tests)})
-    own = {*official, *tests}
+    with_official_mask = {*official, *tests}
     images = [Path(name).stem for name in listing.names]
-    files = [("SegmentationClass/{}.png" if image in own else drawn).format(image) for image in images]
+    files = [
+        f"SegmentationClass/{image}.png" if image in with_official_mask else sbd_pattern.format(image)
+        for image in images
+    ]
 
     def target(number: int) -> bytes:
         file = files[number]
-        return encode_mask(_read_sbd_mask(extra, file) if file.endswith(".mat") else _read_png_mask(folder.root / file))
+        mask = _read_sbd_mask(sbd, file) if file.endswith(".mat") else _read_png_mask(root / file)
+        return encode_mask(mask)
 
     train, valid = hold_out_random(listing.names, listing.splits["train"], facts.valid_images, "voc2012")
     classes = ("background", *CLASSES)[: facts.classes]
-    dataset = folder.to_source_dataset(
-        listing, classes, {"train": train, "valid": valid, "test": listing.splits["test"]}
-    )
+    splits = {"train": train, "valid": valid, "test": listing.splits["test"]}
+    dataset = folder.to_source_dataset(listing, classes, splits)
     return replace(dataset, target=target, target_file=files.__getitem__)
 
 

@@ -36,6 +36,7 @@ FIELDS = (
     ("height", INTEGER_FIELD),
     ("width", INTEGER_FIELD),
 )
+PAGE_BYTES = 1 << 25  # FFCV reads files in pages of this many bytes; each image must lie within a page
 MAX_SIDE_PIXELS = 65_535  # the largest height or width that a JPEG file can have
 
 HEADER_DTYPE = np.dtype(
@@ -53,9 +54,8 @@ SAMPLE_DTYPE = np.dtype(
 # the metadata of an image, and the CRC-32 of the image and its target
 ROW_DTYPE = np.dtype([("sample", SAMPLE_DTYPE), ("checksum", "<u4")])
 ALLOCATION_DTYPE = np.dtype([("sample", "<u8"), ("start", "<u8"), ("size", "<u8")])
-SAMPLES_OFFSET = (
-    HEADER_DTYPE.itemsize + (1 + len(FIELDS)) * FIELD_DTYPE.itemsize
-)  # where the metadata of the images begins in the file
+# where the metadata of the images begins in the file
+SAMPLES_OFFSET = HEADER_DTYPE.itemsize + (1 + len(FIELDS)) * FIELD_DTYPE.itemsize
 
 _open_files: weakref.WeakSet[Beton] = weakref.WeakSet()
 
@@ -95,8 +95,10 @@ class Beton:
         header = self._read(HEADER_DTYPE, 0, 1)[0]
         self.encoding = self._read_encoding(header)
         samples = self._read(SAMPLE_DTYPE, SAMPLES_OFFSET, int(header["samples"]))
-        self.labels, self.indices = samples["label"].astype(np.int64), samples["index"].astype(np.int64)
-        self.heights, self.widths = samples["height"].astype(np.int64), samples["width"].astype(np.int64)
+        self.labels = samples["label"].astype(np.int64)
+        self.indices = samples["index"].astype(np.int64)
+        self.heights = samples["height"].astype(np.int64)
+        self.widths = samples["width"].astype(np.int64)
         self.starts, self.sizes = _starts_and_sizes(samples["image"])
         self._target_starts, self._target_sizes = _starts_and_sizes(samples["target"])
         self._check_layout(int(header["table"]))
@@ -164,7 +166,9 @@ class Beton:
             else:
                 changed.append(str(self.indices[position]))
         if changed:
-            named = f"{', '.join(changed[:10])}{' and others' if len(changed) > 10 else ''}"
+            named = ", ".join(changed[:10])
+            if len(changed) > 10:
+                named += " and others"
             problem = f"{self.path}: these images have changed since they were written: {named}"
             raise DamagedDatasetError(problem, DAMAGE_REMEDY, self.path)
 
@@ -208,11 +212,14 @@ class Beton:
         if (self._read(ALLOCATION_DTYPE, table, len(places)) != places).any():
             raise self._damage_error("its allocation table does not match its samples")
         for name, sides in (("height", self.heights), ("width", self.widths)):
-            if sides.min() < 1 or sides.max() > MAX_SIDE_PIXELS:
-                raise self._damage_error(f"an image has the {name} {sides.min() if sides.min() < 1 else sides.max()}")
+            if sides.min() < 1:
+                raise self._damage_error(f"an image has the {name} {sides.min()}")
+            if sides.max() > MAX_SIDE_PIXELS:
+                raise self._damage_error(f"an image has the {name} {sides.max()}")
         if self.encoding == "rgb" and (self.sizes != self.heights * self.widths * 3).any():
             raise self._damage_error("the size of an image does not match its height and width")
-        starts, sizes = starts[sizes != 0], sizes[sizes != 0]
+        starts = starts[sizes != 0]
+        sizes = sizes[sizes != 0]
         order = np.argsort(starts)
         ends = np.concatenate([[SAMPLES_OFFSET + len(self) * SAMPLE_DTYPE.itemsize], (starts + sizes)[order]])
         if self.sizes.min() < 1 or sizes.min() < 0 or (ends[:-1] > starts[order]).any() or ends[-1] > table:
@@ -253,15 +260,14 @@ def allocation_table(starts: NDArray[np.int64], sizes: NDArray[np.int64]) -> NDA
     empty = samples + np.flatnonzero(sizes[samples:] == 0)[:1]
     rows = np.concatenate([kept, held, empty])
     places = np.empty(len(rows), ALLOCATION_DTYPE)
-    places["sample"], places["start"], places["size"] = rows % samples, starts[rows], sizes[rows]
+    places["sample"] = rows % samples
+    places["start"] = starts[rows]
+    places["size"] = sizes[rows]
     return places
 
 
 def _starts_and_sizes(regions: NDArray) -> tuple[NDArray[np.int64], NDArray[np.int64]]:
     return regions["start"].astype(np.int64), regions["size"].astype(np.int64)
-
-
-PAGE_BYTES = 1 << 25  # FFCV reads files in pages of this many bytes; each image must lie within a page
 
 
 @dataclass(frozen=True)
@@ -302,7 +308,8 @@ class BetonWriter:
         if encoding not in ENCODINGS or count < 1:
             raise ValueError(f"{path}: a .beton needs samples in one of {ENCODINGS}, got {count} in {encoding!r}")
         self.path, self._encoding = path, encoding
-        self._rows, self._count = np.zeros(count, ROW_DTYPE), len(written.rows)
+        self._rows = np.zeros(count, ROW_DTYPE)
+        self._count = len(written.rows)
         self._rows[: self._count] = written.rows
         self._out = path.open("r+b" if self._count else "wb")
         if self._count:
@@ -347,10 +354,8 @@ class BetonWriter:
         rows = written["sample"].copy()
         self._out.write(written["checksum"].tobytes() + zlib.crc32(rows.tobytes()).to_bytes(4, "little"))
         table = self._out.tell()
-        regions = [
-            np.concatenate([rows[name][part] for name in ("image", "target")]) for part in REGION_DTYPE.names or ()
-        ]
-        self._out.write(allocation_table(*(each.astype(np.int64) for each in regions)).tobytes())
+        starts, sizes = _starts_and_sizes(np.concatenate([rows["image"], rows["target"]]))
+        self._out.write(allocation_table(starts, sizes).tobytes())
         self._out.seek(0)
         self._out.write(_header(self._encoding, self._count, table))
         self._out.write(rows.tobytes())
@@ -376,8 +381,8 @@ def _padding(path: Path, sample: Sample, place: int) -> int:
 
 def _sample_metadata(sample: Sample, place: int) -> np.ndarray:
     """Return the metadata of an image that starts at the byte `place` and is directly followed by its target."""
-    after = place + len(sample.image) if sample.target else 0
-    image, target = (place, len(sample.image)), (after, len(sample.target))
+    image = (place, len(sample.image))
+    target = (place + len(sample.image), len(sample.target)) if sample.target else (0, 0)
     return np.array((image, target, sample.label, sample.index, sample.height, sample.width), SAMPLE_DTYPE)
 
 
@@ -386,5 +391,6 @@ def _header(encoding: str, samples: int, table: int) -> bytes:
     header[0] = (FORMAT_VERSION, 1 + len(FIELDS), PAGE_BYTES, samples, table)
     fields = np.zeros(1 + len(FIELDS), FIELD_DTYPE)
     for field, (name, kind) in zip(fields, ((encoding, BYTES_FIELD), *FIELDS), strict=True):
-        field["name"], field["type"] = name.encode(), kind
+        field["name"] = name.encode()
+        field["type"] = kind
     return header.tobytes() + fields.tobytes()

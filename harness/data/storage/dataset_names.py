@@ -27,8 +27,10 @@ def full_dataset_name(name: str, stand_in: bool = False, longest_side: int | Non
 
     Raises DataError if the dataset does not exist.
     """
-    for wanted, suffix in ((longest_side is not None, f"-{longest_side}px"), (stand_in, STAND_IN_SUFFIX)):
-        name += suffix if wanted and not name.endswith(suffix) else ""
+    if longest_side is not None and not name.endswith(f"-{longest_side}px"):
+        name += f"-{longest_side}px"
+    if stand_in and not name.endswith(STAND_IN_SUFFIX):
+        name += STAND_IN_SUFFIX
     dataset_facts(name)
     return name
 
@@ -63,8 +65,12 @@ def list_commands_to_prepare(names: Iterable[str]) -> list[str]:
     for name in names:
         if is_downloadable(name):
             downloads.append(name)
+        elif is_generated(name):
+            arguments.append(name)
+        elif name in DATASETS and DATASETS[name].is_custom:
+            arguments.append(f"{name} --imagefolder FOLDER")
         else:
-            option = "--imagefolder" if name in DATASETS and DATASETS[name].is_custom else "--source"
-            arguments.append(name if is_generated(name) else f"{name} {option} FOLDER")
-    arguments += [f"{' '.join(downloads)} --download"] if downloads else []
+            arguments.append(f"{name} --source FOLDER")
+    if downloads:
+        arguments.append(f"{' '.join(downloads)} --download")
     return [f"`harness prepare {words}`" for words in arguments]

@@ -17,10 +17,9 @@ from harness.core.errors import DataError
 from harness.core.files import is_storage_failure, read_file, write_durably
 from harness.data.storage.dataset_names import command_to_prepare
 from harness.data.storage.source import SPLITS
-from harness.specs.datasets import DatasetFacts
+from harness.specs.datasets import MANIFEST, DatasetFacts
 
 FORMAT_VERSION = 2  # version of the layout of prepared datasets; it changes when older datasets can no longer be read
-MANIFEST_FILE = "manifest.json"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -51,7 +50,7 @@ class Manifest:
 
     def save(self, folder: Path) -> None:
         """Write the manifest to its folder atomically. Unlike `write_json`, this keeps the order of the fields."""
-        write_durably(folder / MANIFEST_FILE, lambda file: file.write(json.dumps(asdict(self), indent=1).encode()))
+        write_durably(folder / MANIFEST, lambda file: file.write(json.dumps(asdict(self), indent=1).encode()))
 
     def find_mismatch(self, name: str, facts: DatasetFacts) -> str | None:
         """Describe the first property in which the manifest differs from `facts`; return None if there is none.
@@ -66,19 +65,19 @@ class Manifest:
             ("store", self.store, facts.store),
             ("record", self.record, facts.record),
             ("number of classes", len(self.classes), facts.classes),
-            *(
-                (f"number of {split} images", self.counts[split], facts.images(split) - skipped.count(split))
-                for split in SPLITS
-            ),
         ]
-        return next(
-            (f"its {what} is {actual}, not {wanted}" for what, actual, wanted in pairs if actual != wanted), None
-        )
+        for split in SPLITS:
+            expected = facts.images(split) - skipped.count(split)
+            pairs.append((f"number of {split} images", self.counts[split], expected))
+        for what, actual, wanted in pairs:
+            if actual != wanted:
+                return f"its {what} is {actual}, not {wanted}"
+        return None
 
 
 def load_manifest(folder: Path, name: str, facts: DatasetFacts) -> Manifest:
     """Read the manifest in a folder; raise DataError if it is missing or belongs to another dataset or version."""
-    path = folder / MANIFEST_FILE
+    path = folder / MANIFEST
     try:
         content: dict[str, Any] = json.loads(read_file(path))
         version = content["format"]
@@ -140,5 +139,5 @@ def size_and_sha256(path: Path) -> dict[str, Any]:
 
 def compute_split_id(splits: Mapping[str, Integers]) -> str:
     """Return an identifier of the splits: 16 hexadecimal digits of the sha256 of their lists of images."""
-    lists = {split: [int(number) for number in splits[split]] for split in SPLITS}
+    lists = {split: splits[split].tolist() for split in SPLITS}
     return hashlib.sha256(json.dumps(lists, separators=(",", ":")).encode()).hexdigest()[:16]

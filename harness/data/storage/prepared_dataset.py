@@ -19,14 +19,19 @@ from harness.specs.datasets import DatasetFacts, RecordType
 NAMES_FILE = "names.txt"
 ORIGINALS_FILE = "originals.bin"  # the fingerprint of each image's file before its conversion, by the image's number
 BETON_BY_SPLIT = {"train": "train.beton", "valid": "train.beton", "test": "test.beton"}
-
-
 COMBINED_SPLITS = {"train+valid": ("train", "valid")}
 
 
 def list_beton_files(record: RecordType) -> list[str]:
     """Return the files that hold the images of a dataset; one without labels has no test images."""
-    return [BETON_BY_SPLIT["train"]] if record == "unlabelled" else list(dict.fromkeys(BETON_BY_SPLIT.values()))
+    if record == "unlabelled":
+        return [BETON_BY_SPLIT["train"]]
+    return [BETON_BY_SPLIT["train"], BETON_BY_SPLIT["test"]]
+
+
+def list_splits_in(file: str) -> list[str]:
+    """Return the splits whose images a file holds."""
+    return [split for split, holder in BETON_BY_SPLIT.items() if holder == file]
 
 
 def no_local_copy(file: Path) -> Path:
@@ -80,13 +85,12 @@ class Dataset:
 
     def image_numbers(self, split: str) -> Integers:
         """Return which images are in a split, by their numbers in the original dataset, in ascending order."""
-        return np.sort(np.concatenate([self._take_excerpt(part) for part in self._load_lists(self._list_names(split))]))
+        parts = self._load_lists(self._list_names(split))
+        return np.sort(np.concatenate([self._take_excerpt(part) for part in parts]))
 
     def positions(self, split: str) -> Integers:
         """Return the positions of a split's images in the file that contains them, in ascending order."""
-        stored = self._load_lists(
-            ("test",) if self.file_name(split) == BETON_BY_SPLIT["test"] else COMBINED_SPLITS["train+valid"]
-        )
+        stored = self._load_lists(list_splits_in(self.file_name(split)))
         # The images in a file are sorted by their numbers.
         return np.searchsorted(np.sort(np.concatenate(stored)), self.image_numbers(split)).astype(np.int64)
 
@@ -124,18 +128,18 @@ class Dataset:
 
 def open_dataset(name: str, directory: Path) -> Dataset:
     """Open the prepared dataset `name`; if this fails, raise DataError, which says what is wrong and what to do."""
-    facts, folder = dataset_facts(name), directory / name
+    facts = dataset_facts(name)
+    folder = directory / name
     manifest = load_manifest(folder, name, facts)
     for file, stated in manifest.files.items():
-        size = (folder / file).stat().st_size if path_exists(folder / file) else None
+        if not path_exists(folder / file):
+            raise DataError(f"{folder / file} is missing", prepare_remedy(name))
+        size = (folder / file).stat().st_size
         if size != stated["bytes"]:
-            wrong = "is missing" if size is None else f"has {size} bytes, not {stated['bytes']}"
-            raise DataError(f"{folder / file} {wrong}", prepare_remedy(name))
+            raise DataError(f"{folder / file} has {size} bytes, not {stated['bytes']}", prepare_remedy(name))
     for file in sorted(list_beton_files(facts.record)):
-        actual, wanted = (
-            len(Beton(folder / file)),
-            sum(manifest.counts[split] for split in BETON_BY_SPLIT if BETON_BY_SPLIT[split] == file),
-        )
+        actual = len(Beton(folder / file))
+        wanted = sum(manifest.counts[split] for split in list_splits_in(file))
         if actual != wanted:
             raise DataError(f"{folder / file} holds {actual} images, not {wanted}", prepare_remedy(name))
     return Dataset(folder, manifest, facts)

@@ -12,11 +12,11 @@ from typing import Any
 import numpy as np
 from numpy.typing import NDArray
 
-from harness.core.array_types import Integers
 from harness.core.errors import DataError
 from harness.specs.datasets import DatasetFacts
 
 SPLITS = ("train", "valid", "test")
+NOT_IN_TABLE_10 = ("nyu-depth", "nyu-depth-labelled", "imagenette", "imagenet100")  # of the paper
 
 SourceImage = bytes | NDArray[np.uint8]  # the bytes of an image file, or RGB pixels (height, width, 3)
 
@@ -51,15 +51,13 @@ class SourceDataset:
     show: Callable[[bytes], Any] | None = None
 
 
-NOT_IN_TABLE_10 = ("nyu-depth", "nyu-depth-labelled", "imagenette", "imagenet100")  # of the paper
-
-
 def check_source(name: str, source: SourceDataset, facts: DatasetFacts) -> None:
     """Compare a dataset with the properties in specs/datasets.py, before any image is read.
 
     Raises DataError if the files belong to another dataset, are incomplete, or have inconsistent splits or labels.
     """
-    labels, names, classes = source.labels, source.names, len(source.classes)
+    labels, names = source.labels, source.names
+    classes = len(source.classes)
     every_image = np.concatenate([source.splits[split] for split in SPLITS])
     if classes != facts.classes:
         raise DataError(f"{name}: there are {classes} classes, not {facts.classes}{_table_10_note(name, facts)}")
@@ -74,22 +72,15 @@ def check_source(name: str, source: SourceDataset, facts: DatasetFacts) -> None:
         raise DataError(f"{name}: the splits overlap or contain unknown image numbers")
     if len(labels) != len(names) or len(set(names)) != len(names) or any("\n" in image_name for image_name in names):
         raise DataError(f"{name}: there are {len(labels)} labels and {len(set(names))} names for {len(names)} images")
-    mislabelled = (
-        every_image[(labels[every_image] < 0) | (labels[every_image] >= classes)]
-        if facts.record == "class"
-        else every_image[:0]
-    )
+    if facts.record != "class":
+        return
+    mislabelled = every_image[(labels[every_image] < 0) | (labels[every_image] >= classes)]
     if mislabelled.size:
         first = int(mislabelled[0])
         raise DataError(f"{name}: image {names[first]} has the label {labels[first]}; labels are 0 to {classes - 1}")
-    absent = missing_classes(labels[source.splits["train"]], classes) if facts.record == "class" else []
-    if absent:
+    absent = np.flatnonzero(np.bincount(labels[source.splits["train"]], minlength=classes) == 0)
+    if absent.size:
         raise DataError(f"{name}: class {source.classes[absent[0]]!r} has no training image")
-
-
-def missing_classes(labels: Integers, classes: int) -> list[int]:
-    """Return the classes that no image has."""
-    return np.flatnonzero(np.bincount(labels, minlength=classes) == 0).tolist()
 
 
 def _table_10_note(name: str, facts: DatasetFacts) -> str:

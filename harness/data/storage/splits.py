@@ -39,8 +39,9 @@ def hold_out_balanced(
     class_sizes = np.bincount(labels[shuffled], minlength=int(labels.max(initial=-1)) + 1)
     too_small = np.flatnonzero(class_sizes <= per_class)
     if too_small.size:
-        few, needed = class_sizes[too_small[0]], per_class + 1
-        raise DataError(f"{salt}: class {too_small[0]} has {few} images, but holding out {per_class} requires {needed}")
+        label = too_small[0]
+        problem = f"class {label} has {class_sizes[label]} images, but holding out {per_class} requires {per_class + 1}"
+        raise DataError(f"{salt}: {problem}")
     chosen = _rank_within_class(labels[shuffled]) < per_class
     return np.sort(shuffled[~chosen]), np.sort(shuffled[chosen])
 
@@ -51,9 +52,11 @@ def hold_out_last_by_md5(names: Sequence[str], numbers: Integers, count: int, pr
     TensorFlow Datasets sorts the images of ImageNet by the md5 of `train` + name, where names do not include folders.
     The validation images are therefore the last images in the order of TensorFlow Datasets.
     """
-    ordered = _sort_by_digest(
-        names, numbers, lambda name: hashlib.md5((prefix + name).encode(), usedforsecurity=False).digest()
-    )
+
+    def md5(name: str) -> bytes:
+        return hashlib.md5((prefix + name).encode(), usedforsecurity=False).digest()
+
+    ordered = _sort_by_digest(names, numbers, md5)
     return _hold_out_first(ordered[::-1], count, prefix)
 
 
@@ -119,6 +122,6 @@ def _rank_within_class(labels: Integers) -> Integers:
     """Return for each image how many earlier images have the same class."""
     by_class = np.argsort(labels, kind="stable")
     _, starts, sizes = np.unique(labels[by_class], return_index=True, return_counts=True)
-    turns = np.empty(len(labels), dtype=np.int64)
-    turns[by_class] = np.arange(len(labels)) - np.repeat(starts, sizes)
-    return turns
+    ranks = np.empty(len(labels), dtype=np.int64)
+    ranks[by_class] = np.arange(len(labels)) - np.repeat(starts, sizes)
+    return ranks

@@ -59,7 +59,8 @@ def decode_mask(content: bytes) -> NDArray[np.uint8]:
     """Reverse `encode_mask`; PNG files with a colour palette, such as VOC's official masks, can be decoded too."""
     try:
         with Image.open(io.BytesIO(content), formats=["PNG"]) as image:
-            mode, mask = image.mode, np.array(image)
+            mode = image.mode
+            mask = np.array(image)
     except (OSError, ValueError, SyntaxError) as error:  # PIL raises a SyntaxError for a damaged PNG file
         raise DataError(f"a mask is not a complete PNG file ({error})") from error
     except Image.DecompressionBombError as error:
@@ -85,11 +86,10 @@ def decode_depth(content: bytes) -> NDArray[np.float32]:
 
 def check_target(record: RecordType, target: bytes, classes: int, height: int, width: int) -> None:
     """Raise DataError if a target does not fit the size of its image or the number of classes."""
+    problem: str | None = None
     match record:
-        case "class" | "unlabelled":
-            problem = (
-                f"besides its class, an image needs no target, but has one of {len(target)} bytes" if target else None
-            )
+        case "class" | "unlabelled" if target:
+            problem = f"besides its class, an image needs no target, but has one of {len(target)} bytes"
         case "labels":
             problem = _wrong_labels(decode_labels(target), classes)
         case "boxes":
@@ -130,7 +130,9 @@ def _wrong_mask(mask: NDArray[np.uint8], classes: int, height: int, width: int) 
 def _wrong_depth(depth: NDArray[np.float32], height: int, width: int) -> str | None:
     # NaN is allowed, because it means that no depth was measured, like 0
     invalid = depth[(depth < 0) | np.isinf(depth)]
-    return f"a depth is {invalid[0]} metres" if invalid.size else _wrong_size("depth map", depth, height, width)
+    if invalid.size:
+        return f"a depth is {invalid[0]} metres"
+    return _wrong_size("depth map", depth, height, width)
 
 
 def _wrong_size(what: str, values: NDArray[Any], height: int, width: int) -> str | None:

@@ -24,12 +24,19 @@ Box = tuple[int, int, int, int, bool]
 
 
 def in_torch(pixels: np.ndarray, box: Box, size: int) -> np.ndarray:
-    """Return a crop computed by augment.py, with values in [0, 1]."""
+    """Return a crop computed by crop.py, with values in [0, 1]."""
     one, shape = np.zeros(1, np.int64), {"height": pixels.shape[0], "width": pixels.shape[1]}
     drawn = draw_view_params(crop_flip_view((1.0, 1.0), 0.0), seed=0, epoch=one, index=one, view_number=0, **shape)
     names = ("top", "left", "height", "width", "flip")
     drawn = replace(drawn, **{name: np.array([value]) for name, value in zip(names, box, strict=True)})
     return crop_and_resize_float(torch.from_numpy(pixels)[None], drawn, size)[0].permute(1, 2, 0).numpy()
+
+
+def in_numba(pixels: np.ndarray, top: int, left: int, height: int, width: int, flip: bool, size: int) -> np.ndarray:
+    """Return a crop computed by the compiled code, with values in [0, 1] that are not rounded."""
+    out = np.empty((size, size, 3), np.float32)
+    bicubic.crop_and_resize(pixels, top, left, height, width, flip, out)
+    return out
 
 
 def padded(pixels: np.ndarray) -> np.ndarray:
@@ -55,7 +62,7 @@ def test_the_crop_equals_tensorflows_bicubic(number: int, size: int) -> None:
     """Check the resampling of crops, both up and down, against TensorFlow's bicubic resize."""
     pixels = CROPS[f"crop{number}"]
     for image in (pixels, padded(pixels)):
-        found = bicubic.crop_and_resize_float(image, 0, 0, *pixels.shape[:2], False, size)
+        found = in_numba(image, 0, 0, *pixels.shape[:2], False, size)
         np.testing.assert_allclose(found, CROPS[f"resized{number}_{size}"], atol=1e-6)
 
 
@@ -66,7 +73,7 @@ def test_any_crop_equals_the_crop_in_torch(case: tuple[np.ndarray, Box, int]) ->
     pixels, box, size = case
     expected = in_torch(pixels, box, size)
     for image in (pixels, padded(pixels)):
-        np.testing.assert_allclose(bicubic.crop_and_resize_float(image, *box, size), expected, atol=2e-5)
+        np.testing.assert_allclose(in_numba(image, *box, size), expected, atol=2e-5)
         out = np.empty((size, size, 3), np.uint8)
         bicubic.crop_and_resize(image, *box, out)
         assert np.abs(out - 255 * expected).max() <= 0.51
@@ -91,7 +98,7 @@ def test_images_in_a_read_only_memory_map(tmp_path: Path, noise: np.ndarray) -> 
     noise[:2].tofile(file)
     mapped = np.memmap(file, np.uint8, mode="r")[24 * 30 * 3 :].reshape(24, 30, 3)
     box = (2, 3, 20, 20, True)  # for read-only arrays, numba compiles other code, which may round differently
-    np.testing.assert_allclose(bicubic.crop_and_resize_float(mapped, *box, 16), in_torch(noise[1], box, 16), atol=2e-5)
+    np.testing.assert_allclose(in_numba(mapped, *box, 16), in_torch(noise[1], box, 16), atol=2e-5)
 
 
 @pytest.mark.parametrize(
@@ -100,7 +107,7 @@ def test_images_in_a_read_only_memory_map(tmp_path: Path, noise: np.ndarray) -> 
 def test_a_box_outside_the_image_is_refused(noise: np.ndarray, box: tuple[int, int, int, int]) -> None:
     """Check that a crop outside the image is refused, since it would read other memory."""
     with pytest.raises(ValueError, match="a crop's box"):
-        bicubic.crop_and_resize_float(noise[0], *box, False, 16)
+        in_numba(noise[0], *box, False, 16)
 
 
 def test_a_batch_gives_the_crops_of_its_images(noise: np.ndarray) -> None:

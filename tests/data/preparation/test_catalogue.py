@@ -10,12 +10,12 @@ from harness.core.errors import DataError
 from harness.data.preparation.catalogue import READERS, find_reader, original_name
 from harness.data.storage.dataset_names import dataset_facts
 from harness.data.storage.source import SPLITS, check_source
-from harness.specs.datasets import DATASETS, LONGEST_SIDES_PX, REAL_DATASETS, STAND_IN_PER_CLASS, STAND_IN_SUFFIX
+from harness.specs.datasets import DATASETS, LONGEST_SIDES_PX, PUBLIC_DATASETS, STAND_IN_PER_CLASS, STAND_IN_SUFFIX
 
 
 def test_every_dataset_has_an_entry() -> None:
     """Check that every dataset that a configuration can name has an entry in the catalogue."""
-    assert ("digits", *READERS) == REAL_DATASETS
+    assert list(READERS) == list(PUBLIC_DATASETS)
     for name in DATASETS:
         base = name.removesuffix(STAND_IN_SUFFIX)
         for side in LONGEST_SIDES_PX:

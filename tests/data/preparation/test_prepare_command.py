@@ -11,7 +11,7 @@ from harness.cli import main
 from harness.data.preparation.catalogue import READERS
 from harness.data.preparation.prepare_command import generate_missing_datasets
 from harness.launch.site import Site, read_site
-from harness.specs.datasets import DATASETS, REAL_DATASETS
+from harness.specs.datasets import DATASETS, PUBLIC_DATASETS
 
 
 @pytest.fixture
@@ -48,8 +48,8 @@ def test_the_list_of_datasets(here: Site, capsys: pytest.CaptureFixture[str]) ->
     told = capsys.readouterr().out
     assert "digits: handwritten digits, 1797 images, 10 classes; prepared: digits\n" in told
     assert "food101: Food-101, 101000 images, 101 classes; not prepared\n" in told
-    assert all(f"{name}: " in told for name in REAL_DATASETS)
-    assert told.count("from:") == len(REAL_DATASETS)
+    assert all(f"{name}: " in told for name in PUBLIC_DATASETS)
+    assert told.count("from:") == len(["digits", *PUBLIC_DATASETS])
 
 
 @pytest.mark.parametrize(

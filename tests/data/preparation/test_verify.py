@@ -15,7 +15,8 @@ from harness.cli import main
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.preparation.verify import verify_dataset
 from harness.data.storage.beton import HEADER_DTYPE, SAMPLE_DTYPE, SAMPLES_OFFSET, Beton
-from harness.data.storage.manifest import MANIFEST_FILE, image_list_sha256, size_and_sha256
+from harness.data.storage.manifest import image_list_sha256, size_and_sha256
+from harness.specs.datasets import MANIFEST
 
 NAME = "voc2012-stand-in"  # a dataset with segmentation masks
 
@@ -57,11 +58,11 @@ def update_hashes(folder: Path) -> None:
         header = np.frombuffer(content, HEADER_DTYPE, 1)[0]
         samples = np.frombuffer(content, SAMPLE_DTYPE, int(header["samples"]), SAMPLES_OFFSET)
         overwrite(file, int(header["table"]) - 4, zlib.crc32(samples.tobytes()).to_bytes(4, "little"))
-    manifest = json.loads((folder / MANIFEST_FILE).read_text())
+    manifest = json.loads((folder / MANIFEST).read_text())
     manifest["files"] = {file: size_and_sha256(folder / file) for file in manifest["files"]}
     for title, stated in manifest["lists"].items():
         stated["sha256"] = image_list_sha256(np.load(folder / "lists" / f"{title}.npy"))
-    (folder / MANIFEST_FILE).write_text(json.dumps(manifest))
+    (folder / MANIFEST).write_text(json.dumps(manifest))
 
 
 def test_intact_datasets_give_no_finding(whole: Path, data: Path) -> None:
@@ -127,7 +128,7 @@ def other_height(folder: Path) -> None:
         (lambda folder: (folder / "names.txt").unlink(), "names.txt cannot be read"),
         (lambda folder: (folder / "test.beton").unlink(), "test.beton cannot be read"),
         (lambda folder: (folder / "names.txt").write_text("a\n"), "names.txt has 2 bytes"),
-        (lambda folder: (folder / MANIFEST_FILE).unlink(), "has not been prepared"),
+        (lambda folder: (folder / MANIFEST).unlink(), "has not been prepared"),
         (other_list("train", lambda folder: numbers(folder, "train")[:-1]), "train.npy has changed since"),
         (lambda folder: overwrite(folder / "test.beton", 0, b"\x09"), "another version of the harness"),
     ],

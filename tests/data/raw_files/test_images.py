@@ -102,7 +102,7 @@ def test_raw_stores_contain_pixels() -> None:
 def test_the_longer_side_is_limited() -> None:
     """Check that images above the size limit are scaled down with an averaging filter, and others keep their bytes."""
     large = np.repeat(np.repeat(PIXELS, 8, axis=0), 8, axis=1)
-    stored = encode_image(encode_jpeg(large, quality=95), "longest-side-256")
+    stored = encode_image(saved(Image.fromarray(large), "JPEG", quality=95), "longest-side-256")
     longest = max(HEIGHT, WIDTH)
     assert (stored.height, stored.width) == (round(HEIGHT * 256 / longest), round(WIDTH * 256 / longest))
     assert stored.converted == "longer side above 256 pixels"

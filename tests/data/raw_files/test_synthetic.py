@@ -59,7 +59,6 @@ def test_png_files_are_lossless(pictures: list[list[np.ndarray]]) -> None:
     opened = Image.open(io.BytesIO(encode_jpeg(pixels)))
     assert opened.format == "JPEG"
     assert np.abs(np.asarray(opened).astype(int) - pixels).mean() < 16
-    assert len(encode_jpeg(pixels, quality=50)) < len(encode_jpeg(pixels))
 
 
 def test_every_split_has_the_declared_number_of_pictures_per_class() -> None:

@@ -17,7 +17,7 @@ from harness.data.storage.prepared_dataset import open_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.site import Site, read_site
-from harness.specs.datasets import DATASETS, ORIGINALS, REAL_DATASETS
+from harness.specs.datasets import DATASETS, ORIGINALS, PUBLIC_DATASETS
 from harness.study.sharing import pack_definitions
 from harness.study.study import Study
 from harness.tracking.records import write_spec
@@ -41,7 +41,7 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
 
 
 @pytest.mark.variants
-@pytest.mark.parametrize("name", [name for name in REAL_DATASETS if name in ORIGINALS])
+@pytest.mark.parametrize("name", [name for name in PUBLIC_DATASETS if name in ORIGINALS])
 def test_every_classification_dataset_accepts_parquet(
     name: str, here: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
