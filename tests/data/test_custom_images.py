@@ -1,4 +1,4 @@
-"""Test datasets that users prepare from their own images, from the image files to the runs that use them."""
+"""Test datasets of a user's own images: none is silently lost, mislabelled, or used for both training and testing."""
 
 from __future__ import annotations
 
@@ -21,14 +21,14 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.core.errors import ConfigError, DataError
 from harness.data.loading.loader import Loader
-from harness.data.preparation.prepare import prepare_custom_dataset
+from harness.data.preparation.prepare import ImageChoices, prepare_custom_dataset
 from harness.data.preparation.verify import verify_dataset
 from harness.data.raw_files.parquet import ParquetImages
 from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture, write_file
 from harness.data.readers.custom import read_custom_images
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
-from harness.data.storage.source import SPLITS
+from harness.data.storage.source import SPLITS, SourceDataset
 from harness.launch.cost import measured_speeds
 from harness.launch.machines import find_machine
 from harness.specs.datasets import DATASETS, register_custom_datasets
@@ -78,8 +78,7 @@ def by_hash(name: str) -> str:
     return "test" if place < 2 else "valid" if place >= 18 else "train"
 
 
-def test_from_a_folder_to_an_epoch(folder: Path, tmp_path: Path) -> None:
-    """Check that images keep their bytes and classes, that their hashes determine the splits, and that batches load."""
+def test_images_keep_their_bytes_and_classes_and_are_split_by_their_hashes(folder: Path, tmp_path: Path) -> None:
     prepare_custom_dataset("mine", tmp_path, silent, folder)
     assert verify_dataset("mine", tmp_path, lambda _done, _total: None) == []
     dataset = open_dataset("mine", tmp_path)
@@ -91,8 +90,7 @@ def test_from_a_folder_to_an_epoch(folder: Path, tmp_path: Path) -> None:
     assert np.bincount(labels).tolist() == dataset.manifest.class_counts["train"]
 
 
-def test_the_same_images_as_torchvision(folder: Path) -> None:
-    """Check that torchvision finds the same images and classes in a folder that also contains other files."""
+def test_a_folder_has_the_images_and_classes_that_torchvision_finds(folder: Path) -> None:
     write_file(folder / "rose/white.PNG", encode_png(generate_picture(1, 50)))
     for other in ("notes.txt", "rose/notes.txt"):
         write_file(folder / other, "no image")
@@ -104,8 +102,7 @@ def test_the_same_images_as_torchvision(folder: Path) -> None:
 
 
 @pytest.mark.parametrize("form", ["struct", "bytes", "text"])
-def test_parquet_files_like_those_of_hugging_face(form: str, tmp_path: Path) -> None:
-    """Check that files named train, validation and test are the splits, and that classes keep their names."""
+def test_parquet_files_of_hugging_face_keep_their_splits_and_class_names(form: str, tmp_path: Path) -> None:
     parts: dict[str, list[str]] = {"train": [], "validation": [], "test": []}
     for number, name in enumerate(FILES):
         parts[("train", "train", "validation", "test")[number % 4]].append(name)
@@ -123,7 +120,6 @@ def test_parquet_files_like_those_of_hugging_face(form: str, tmp_path: Path) -> 
 
 
 def test_the_identity_depends_only_on_the_content(folder: Path, tmp_path: Path) -> None:
-    """Check that names and order of the files make no difference to the prepared images, but a changed pixel does."""
     names = sorted(FILES, key=lambda name: FILES[name])
     labels = [CLASSES.index(name.split("/")[0]) for name in names]
     file = shard(tmp_path / "mixed.parquet", [FILES[name] for name in names], labels, CLASSES)
@@ -134,36 +130,14 @@ def test_the_identity_depends_only_on_the_content(folder: Path, tmp_path: Path) 
     assert a.lists == b.lists  # splits and balanced subsets contain the same images, in the same order
     pixels = np.array(Image.open(io.BytesIO(FILES["rose/3.jpg"])))
     write_file(folder / "rose/3.jpg", encode_png(pixels))
-    changed = read_custom_images(folder, silent)[1].spec_fields()
+    changed = read_custom_images(folder, silent)[1].split_id
     pixels[0, 0, 0] ^= 1
     write_file(folder / "rose/3.jpg", encode_png(pixels))
-    assert (
-        len(
-            {
-                str(one)
-                for one in (changed, read_custom_images(folder, silent)[1].spec_fields(), DATASETS["a"].spec_fields())
-            }
-        )
-        == 3
-    )
+    changed_again = read_custom_images(folder, silent)[1].split_id
+    assert len({DATASETS["a"].split_id, changed, changed_again}) == 3
 
 
-def test_copies_never_leak_into_training(folder: Path, tmp_path: Path) -> None:
-    """Check that an image of the test folder is left out of training, and that the user is told which one."""
-    for part, number in (("train", 0), ("validation", 1), ("test", 2)):
-        for label, name in enumerate(CLASSES):
-            write_file(tmp_path / "split" / part / name / "a.jpg", encode_jpeg(generate_picture(label, number)))
-            write_file(tmp_path / "split" / part / name / "b.jpg", encode_jpeg(generate_picture(label, 10 + number)))
-    shutil.copy(tmp_path / "split/test/rose/a.jpg", tmp_path / "split/train/rose/c.jpg")
-    said: list[str] = []
-    source, facts = read_custom_images(tmp_path / "split", said.append)
-    assert (facts.train_images, facts.valid_images, facts.test_images) == (6, 6, 6)
-    assert "train/rose/c.jpg" not in source.names
-    assert any("such as train/rose/c.jpg and test/rose/a.jpg" in line for line in said)
-
-
-def test_preparing_again(folder: Path, tmp_path: Path) -> None:
-    """Check that the same images are recognised, and that nothing that exists is ever replaced by other images."""
+def test_preparing_again_never_replaces_what_exists(folder: Path, tmp_path: Path) -> None:
     said: list[str] = []
     prepare_custom_dataset("mine", tmp_path, said.append, folder)
     prepare_custom_dataset("mine", tmp_path, said.append, folder)
@@ -178,8 +152,7 @@ def test_preparing_again(folder: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("name", ["food101", "mine-stand-in", "a/b", "..", "", "two words"])
-def test_names_that_are_refused(name: str, folder: Path, tmp_path: Path) -> None:
-    """Check that a dataset cannot have the name of a public dataset, or a name that is no simple folder name."""
+def test_public_names_and_paths_are_refused_as_names(name: str, folder: Path, tmp_path: Path) -> None:
     with pytest.raises(DataError, match=r"choose another name|cannot be named"):
         prepare_custom_dataset(name, tmp_path / "data", silent, folder)
 
@@ -232,8 +205,9 @@ def _few(folder: Path) -> None:
         (_few, "'orchid' has 1 image, too few"),
     ],
 )
-def test_folders_that_are_refused(spoil: Callable[[Path], object], words: str, folder: Path, tmp_path: Path) -> None:
-    """Check that each problem of a folder is reported in one sentence, and that no dataset is written."""
+def test_a_wrong_folder_is_refused_and_nothing_is_written(
+    spoil: Callable[[Path], object], words: str, folder: Path, tmp_path: Path
+) -> None:
     spoil(folder)
     with pytest.raises(DataError, match=words) as error:
         prepare_custom_dataset("mine", tmp_path, silent, folder)
@@ -242,7 +216,6 @@ def test_folders_that_are_refused(spoil: Callable[[Path], object], words: str, f
 
 
 def test_broken_images_can_be_left_out(folder: Path, tmp_path: Path) -> None:
-    """Check that `skip_broken` leaves out an image, and that the dataset can still be found and opened afterwards."""
     write_file(folder / "rose/3.jpg", b"text")
     prepare_custom_dataset("mine", tmp_path, silent, folder, skip_broken=True)
     del DATASETS["mine"]
@@ -260,8 +233,9 @@ def test_broken_images_can_be_left_out(folder: Path, tmp_path: Path) -> None:
         ({"image": [b"x", b"y"], "label": [7, 7]}, "has only the class '7'"),
     ],
 )
-def test_parquet_files_that_are_refused(columns: dict[str, list[Any]], words: str, tmp_path: Path) -> None:
-    """Check the errors for parquet files without usable images or labels, and for a pattern that no file matches."""
+def test_parquet_files_without_usable_images_or_labels_are_refused(
+    columns: dict[str, list[Any]], words: str, tmp_path: Path
+) -> None:
     pq.write_table(pa.table(columns), tmp_path / "train.parquet")
     with pytest.raises(DataError, match=words):
         read_custom_images([str(tmp_path / "*.parquet")], silent)
@@ -270,7 +244,7 @@ def test_parquet_files_that_are_refused(columns: dict[str, list[Any]], words: st
 
 
 @pytest.mark.parametrize("column", [b"label", b"bytes"])
-def test_a_parquet_file_with_a_damaged_column_name(column: bytes, tmp_path: Path) -> None:
+def test_a_column_name_that_is_no_utf8_counts_as_damage(column: bytes, tmp_path: Path) -> None:
     """Check that a column name that is not valid UTF-8 is reported as damage; pyarrow has no own error for this."""
     file = tmp_path / "train.parquet"
     shard(file, [{"bytes": b"x"}], [0])
@@ -333,3 +307,171 @@ def test_tables_can_name_custom_datasets(
     assert len(measured_speeds(runs, machine)) == 1
     del DATASETS["mine"]
     assert measured_speeds(runs, machine) == {}
+
+
+TRUE_CLASSES = {content: name.partition("/")[0] for name, content in FILES.items()}
+
+
+def read(images: Path | list[str]) -> tuple[SourceDataset, str]:
+    """Return the dataset, and everything that the user is told about it."""
+    said: list[str] = []
+    return read_custom_images(images, said.append)[0], "\n".join(said)
+
+
+def write_shards(folder: Path, *class_lists: tuple[str, ...]) -> list[str]:
+    """Divide the images among parquet files, each of which numbers the classes by its own list."""
+    files = []
+    for number, names in enumerate(class_lists):
+        images = [image for image in list(FILES.values())[number :: len(class_lists)] if TRUE_CLASSES[image] in names]
+        labels = [names.index(TRUE_CLASSES[image]) for image in images]
+        files.append(shard(folder / f"part-{number}.parquet", images, labels, names))
+    return files
+
+
+@pytest.mark.parametrize("typo", ["typo.parquet", "typo-*.parquet"])
+def test_a_pattern_without_a_file_is_refused(folder: Path, typo: str) -> None:
+    with pytest.raises(DataError, match="there is no file") as refusal:
+        read([*write_shards(folder, CLASSES), str(folder / typo)])
+    assert typo in str(refusal.value)
+    assert "part-0" not in str(refusal.value)
+
+
+def test_the_name_of_a_file_is_not_a_pattern(folder: Path) -> None:
+    first, second = write_shards(folder, CLASSES, CLASSES)
+    bracketed = Path(second).rename(folder / "part-[0].parquet")
+    assert read_custom_images([first, str(bracketed)], print)[1] == read_custom_images(folder, print)[1]
+
+
+def test_each_parquet_file_has_its_own_class_list(folder: Path) -> None:
+    source, said = read(write_shards(folder, CLASSES[::-1], CLASSES, ("tulip", "daisy")))
+    assert len(source.names) > 50
+    found = [source.classes[label] for label in source.labels]
+    assert found == [TRUE_CLASSES[bytes(source.image(number))] for number in range(len(found))]
+    assert "part-0.parquet and " in said
+    assert "part-1.parquet have different lists of classes, so classes are matched by name" in said
+
+
+def test_the_order_of_class_lists_makes_no_new_dataset(folder: Path) -> None:
+    expected = read_custom_images(folder, print)[1]
+    assert read_custom_images(write_shards(folder, CLASSES[::-1], CLASSES), print)[1] == expected
+
+
+@pytest.mark.parametrize("names", [(), ("rose",), ("rose", "rose")], ids=["none", "short", "twice"])
+def test_classes_that_cannot_be_matched_are_refused(names: tuple[str, ...], tmp_path: Path) -> None:
+    files = [*write_shards(tmp_path, CLASSES, CLASSES[::-1]), shard(tmp_path / "z.parquet", [b"x"], [1], names)]
+    with pytest.raises(DataError, match=r"z\.parquet has no name of its own for the label 1"):
+        read(files)
+
+
+def test_a_file_without_a_class_list_is_named(tmp_path: Path) -> None:
+    files = [*write_shards(tmp_path, CLASSES), shard(tmp_path / "z.parquet", [b"x"], [1])]
+    assert "1 files without a list of classes, such as " + files[1] in read(files)[1]
+
+
+def test_images_in_subfolders_belong_to_their_class(folder: Path) -> None:
+    (folder / "rose/red/2020").mkdir(parents=True)
+    (folder / "rose/3.jpg").rename(folder / "rose/red/2020/3.jpg")
+    (folder / "tulip").rename(folder / "garden")
+    (folder / "tulip").mkdir()
+    (folder / "garden").rename(folder / "tulip/garden")
+    source, said = read(folder)
+    ours = {name: int(label) for name, label in zip(source.names, source.labels, strict=True)}
+    assert ours == {str(Path(path).relative_to(folder)): label for path, label in ImageFolder(folder).samples}
+    assert "21 images are in subfolders of their class, such as rose/red/2020/3.jpg" in said
+
+
+def test_every_file_is_used_or_counted(folder: Path) -> None:
+    (folder / "rose/3.jpg").rename(folder / "rose/3.jfif")
+    for name in ("rose/a.heic", "rose/more/b.HEIC", "rose/notes", "loose.jpg", "rose/.c.jpg", ".cache/d.jpg"):
+        write_file(folder / name, FILES["rose/4.jpg"])
+    (folder / "rose/all").symlink_to(folder)
+    source, said = read(folder)
+    assert "rose/3.jfif" in source.names
+    assert len(source.names) == len(FILES)
+    assert sorted(line for line in said.splitlines() if line.startswith("left out")) == [
+        "left out: 1 files outside the folders of classes, such as loose.jpg",
+        "left out: 1 links to folders inside a class, such as rose/all",
+        "left out: 2 hidden files or folders, such as .cache",
+        "left out: 3 files without the ending of a supported image format (2 .heic, 1 without ending), "
+        "such as rose/a.heic",
+    ]
+
+
+@pytest.mark.parametrize("parquet", [False, True], ids=["folder", "parquet"])
+def test_equal_pixels_never_leak_into_training(parquet: bool, tmp_path: Path) -> None:
+    original = next(name for name in FILES if by_hash(name) == "train")
+    label = original.partition("/")[0]
+    copy = encode_png(np.array(Image.open(io.BytesIO(FILES[original]))))
+    for name, content in FILES.items():
+        write_file(tmp_path / "set/train" / name, content)
+    write_file(tmp_path / "set/test" / label / "copy.png", copy)
+    files = [
+        shard(tmp_path / "train.parquet", list(TRUE_CLASSES), list(TRUE_CLASSES.values())),
+        shard(tmp_path / "test.parquet", [copy], [label]),
+    ]
+    source, said = read(files if parquet else tmp_path / "set")
+    kept = {bytes(source.image(number)) for number in range(len(source.names))}
+    assert kept == {copy, *FILES.values()} - {FILES[original]}
+    assert "1 images have the same pixels as an image of another split" in said
+
+
+def test_an_image_in_two_classes_is_named(folder: Path) -> None:
+    write_file(folder / "tulip/again.jpg", FILES["rose/3.jpg"])
+    for name in ("daisy/empty.jpg", "rose/empty.jpg"):
+        write_file(folder / name, b"")
+    source, said = read(folder)
+    assert "1 images are in several classes, such as rose/3.jpg ('rose') and tulip/again.jpg ('tulip')" in said
+    assert {"rose/3.jpg", "tulip/again.jpg"} <= set(source.names)
+
+
+RENAMING = ImageChoices(may_rename=True)
+
+
+def write_flat(folder: Path) -> Path:
+    for name, content in FILES.items():
+        write_file(folder / name.replace("/", "-"), content)
+    return folder
+
+
+@pytest.mark.slow
+def test_unlabelled_images_are_one_dataset_in_every_layout(tmp_path: Path) -> None:
+    for number, (name, content) in enumerate(FILES.items()):
+        write_file(tmp_path / "nested" / ("test/2020/" * (number % 2) + name), content)
+    images, data = list(FILES.values()), tmp_path / "data"
+    pq.write_table(pa.table({"image": images}), tmp_path / "test.parquet", row_group_size=7)
+    pq.write_table(pa.table({"image": [{"bytes": one, "path": "a"} for one in images]}), tmp_path / "paths.parquet")
+    forms: dict[str, tuple[Path | list[str], bool]] = {
+        "flat": (write_flat(tmp_path / "flat"), False),
+        "nested": (tmp_path / "nested", True),
+        "bare": ([str(tmp_path / "test.parquet")], False),
+        "paths": ([str(tmp_path / "paths.parquet")], False),
+        "hidden": ([shard(tmp_path / "hidden.parquet", images, [-1] * len(images))], False),
+        "ignored": ([shard(tmp_path / "ignored.parquet", images, [0, 1] * (len(images) // 2))], True),
+    }
+    for name, (source, no_labels) in forms.items():
+        prepare_custom_dataset(name, data, silent, source, ImageChoices(no_labels=no_labels))
+        prepared = DATASETS.pop(name)
+        register_custom_datasets(data)  # like a new process
+        assert DATASETS[name] == prepared == DATASETS["flat"]
+        dataset = open_dataset(name, data)
+        beton = Beton(dataset.beton_path("train"))
+        assert sorted(beton.image_bytes(at).tobytes() for at in dataset.positions("train+valid")) == sorted(images)
+        assert verify_dataset(name, data, lambda _done, _total: None) == []
+
+
+def test_a_folder_without_a_readable_image_is_refused(tmp_path: Path) -> None:
+    """Check that even `skip_broken` ends in one sentence, and writes nothing, if no image is left."""
+    write_file(tmp_path / "photos/a.jpg", b"text")
+    with pytest.raises(DataError, match="photos contains no readable image; name images such as"):
+        prepare_custom_dataset("mine", tmp_path / "data", silent, tmp_path / "photos", skip_broken=True)
+    assert not (tmp_path / "data").exists()
+
+
+def test_changed_images_get_another_name(tmp_path: Path) -> None:
+    folder, data = write_flat(tmp_path / "photos"), tmp_path / "data"
+    assert prepare_custom_dataset("photos", data, silent, folder, RENAMING).dataset == "photos"
+    (folder / "rose-3.jpg").unlink()
+    first, again = (prepare_custom_dataset("photos", data, silent, folder, RENAMING).dataset for _ in range(2))
+    assert first == again != "photos"
+    assert [open_dataset(name, data).manifest.counts["train"] for name in ("photos", first)] == [60, 59]
+    assert prepare_custom_dataset("photos", data, silent, write_flat(folder), RENAMING).dataset == "photos"

@@ -100,8 +100,8 @@ def test_hints_offer_a_download_only_if_there_is_an_address() -> None:
     assert set(filter(is_downloadable, PUBLIC_DATASETS)) == {*OWNER_FILES, *HUB_COPIES}
 
 
+@pytest.mark.slow
 def test_one_command_prepares_what_a_table_can_get(server: DatasetServer, tmp_path: Path, capsys: Captured) -> None:
-    """Check that sizes come first, that dead sources stop nothing, and that nothing is fetched twice or left behind."""
     server.add_repository(*HUB_COPIES["birdsnap"], {"train.parquet": b"damaged", "test.parquet": b"damaged"})
     assert main(["prepare", "table3", "--download"]) == 1
     said, _, left = capsys.readouterr().out.partition("2 of 13 datasets are prepared")
@@ -124,7 +124,7 @@ def test_a_copy_replaces_a_dead_owner_but_no_mirror(server: DatasetServer, publi
     assert DATASETS["pets"].is_copy
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("dataset", "fault", "words"),
     [
@@ -143,7 +143,6 @@ def test_a_copy_replaces_a_dead_owner_but_no_mirror(server: DatasetServer, publi
 def test_a_wrong_download_is_refused(
     server: DatasetServer, dataset: str, fault: str, words: str, tmp_path: Path, capsys: Captured
 ) -> None:
-    """Check that a fault ends in one sentence, prepares nothing, and that the same command then continues."""
     (whole, faulty), command = FILES[dataset], ["prepare", dataset, "--download", server.url]
     server.faults[faulty] = fault
     with pytest.MonkeyPatch.context() as patch:
@@ -158,10 +157,11 @@ def test_a_wrong_download_is_refused(
     assert main(command) == main(["prepare", dataset, "--check"]) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dataset", FILES)
 @pytest.mark.parametrize("is_foreseen", [True, False])
 @pytest.mark.usefixtures("server")
-def test_a_full_disk(
+def test_a_full_disk_ends_a_download_in_one_sentence(
     dataset: str, is_foreseen: bool, small_disk: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured
 ) -> None:
     """Check a disk that is too small, and one that seems large enough, as it does under a quota."""
@@ -196,6 +196,7 @@ def test_a_wrong_command_asks_no_server(server: DatasetServer, arguments: str, w
     assert not server.asked
 
 
+@pytest.mark.slow
 def test_a_submitted_job_needs_no_network(
     server: DatasetServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

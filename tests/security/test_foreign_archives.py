@@ -58,7 +58,6 @@ def source(tmp_path: Path) -> Path:
     ids=lambda one: f"{one.type.decode()} {one.name} {one.linkname}".strip(),
 )
 def test_tar_archives_may_only_contain_plain_files(hostile: tarfile.TarInfo, suffix: str, source: Path) -> None:
-    """Check that tar archives are refused if they contain links, devices, pipes, or paths outside their folder."""
     name = f"set.{suffix}"
     with tarfile.open(source / name, "w:gz" if suffix.endswith("gz") else "w") as tar:
         tar.addfile(member("set/list.txt"))
@@ -75,7 +74,6 @@ def test_tar_archives_may_only_contain_plain_files(hostile: tarfile.TarInfo, suf
     "name", ["../outside", "set/../../outside", "/tmp/harness-outside", "set\\..\\..\\outside", "link"]
 )
 def test_zip_archives_may_only_contain_plain_files(name: str, source: Path) -> None:
-    """Check that zip archives are refused if they contain links, or paths outside their folder."""
     with zipfile.ZipFile(source / "set.zip", "w") as zipped:
         info = zipfile.ZipInfo("x")
         info.filename = name  # ZipInfo's constructor would normalise the name
@@ -92,7 +90,6 @@ def little_room(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.mark.usefixtures("little_room")
 def test_archives_that_unpack_to_too_much_are_refused(source: Path) -> None:
-    """Check that archives that contain too much data are refused: compressed zeros, huge headers, too many names."""
     zeros = io.BytesIO(bytes(20_000_000))
     with tarfile.open(source / "set.tar.gz", "w:gz") as tar:
         tar.addfile(member("set/zeros", size=20_000_000), zeros)
@@ -120,7 +117,6 @@ def test_sparse_files_are_refused(source: Path) -> None:
 
 
 def test_file_modes_and_owners_are_ignored(source: Path) -> None:
-    """Check that file modes and owners in an archive are ignored."""
     with tarfile.open(source / "set.tar", "w") as tar:
         tar.addfile(member("set", tarfile.DIRTYPE, mode=0o7777))
         tar.addfile(member("set/tool", mode=0o7777, uid=12345, gid=12345))

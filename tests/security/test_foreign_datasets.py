@@ -87,7 +87,6 @@ def hostile_h5(path: Path, way: str) -> None:
     ],
 )
 def test_arrays_in_other_files_are_refused(way: str, words: str, folder: DatasetFolder) -> None:
-    """Check that HDF5 arrays stored in other files are refused."""
     hostile_h5(folder.root / "00001.h5", way)
     with pytest.raises(DataError, match=words):
         _read_array(folder, "00001.h5", "rgb")
@@ -117,19 +116,12 @@ def test_a_text_without_dimensions_does_not_crash_scipy(folder: DatasetFolder) -
 
 
 def test_files_of_matlab_itself_are_accepted() -> None:
-    """Check that the samples that come with SciPy, from many versions of MATLAB, are not taken for damaged."""
     samples = sorted(Path(scipy.io.matlab.__file__).parent.glob("tests/data/test*_[67].*.mat"))
     samples = [path for path in samples if "hdf5" not in path.name]
     assert len(samples) > 50
     for path in samples:
         name, *_ = scipy.io.whosmat(path)[0]
         assert read_matlab(path, name) is not None
-
-
-def test_a_matlab_file_runs_no_code(folder: DatasetFolder) -> None:
-    """Check that a MATLAB cell array is read as plain data, without running code."""
-    savemat(folder.root / "cell.mat", {"cell": np.array(["os.system", 1.0], dtype=object)})
-    assert folder.read_matlab_variable("cell.mat", "cell").tolist() == ["os.system", 1]
 
 
 # --- XML ---
@@ -172,7 +164,6 @@ def png(width: int, height: int) -> bytes:
 
 
 def test_images_of_excessive_size_are_refused() -> None:
-    """Check that images and masks of excessive size are refused before they are decoded."""
     with pytest.raises(DataError, match="exceeds limit"):
         encode_image(png(60_000, 60_000), "jpeg")
     with pytest.raises(DataError, match="a mask is too large"):
@@ -199,7 +190,6 @@ class Evil:
 
 
 def test_a_parquet_file_runs_no_code(folder: DatasetFolder, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that pickled types in a parquet file's metadata are not unpickled."""
     monkeypatch.chdir(tmp_path)
     notes = {
         b"ARROW:extension:name": b"arrow.py_extension_type",

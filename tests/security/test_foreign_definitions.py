@@ -141,8 +141,7 @@ def test_a_method_cannot_serve_as_a_recipe() -> None:
 
 
 @pytest.mark.parametrize("name", ["../../up", "/root", "a/b", "..", CLEARS, "x" * 300, "table5b", "5b", "mine.yaml"])
-def test_hostile_names(name: str) -> None:
-    """Check that a name leads to no other folder, and takes the place of no other target."""
+def test_a_name_leads_to_no_other_folder_or_target(name: str) -> None:
     for inside, outside in ((name, name), (name, "theirs"), ("theirs", name)):
         with pytest.raises(ConfigError, match="name"):
             read_study(define({"name": inside}), outside)
@@ -177,10 +176,9 @@ def test_an_invalid_definition_is_refused(fault: str, folder: Path) -> None:
     assert not (folder / "executed").exists()
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize("value", [None, -1, CLEARS, [CLEARS], [[]], {CLEARS: CLEARS}, {1: 1}], ids=ascii)
 def test_any_key_may_have_any_type(value: object) -> None:
-    """Check that an odd value is either refused, or gives a table without control characters."""
     for keys in (
         {"extends": value},
         *({key.name: value} for key in fields(Experiment)),

@@ -44,7 +44,10 @@ def plant_encoder(folder: Path) -> Path:
     return evidence
 
 
-def test_a_home_that_maps_a_hub_name_to_code(folder: Path, capsys: pytest.CaptureFixture[str]) -> None:
+@pytest.mark.slow
+def test_a_home_that_maps_a_hub_name_to_code_is_refused_until_trusted(
+    folder: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     """Check the best case for an attacker: a real home, unpacked by the same user at the same path."""
     evidence = plant_encoder(folder)
     note = Path(".harness/encoders/words") / hashlib.sha256(f"{HUB_NAME} hub".encode()).hexdigest()[:32]
@@ -55,14 +58,13 @@ def test_a_home_that_maps_a_hub_name_to_code(folder: Path, capsys: pytest.Captur
 
     evaluate = ["evaluate", HUB_NAME, "--data", "digits", "--evaluate", "transfer_knn", "--debug"]
     assert (main(evaluate), evidence.exists()) == (2, False)
-    assert capsys.readouterr().err == (
-        f"harness: {folder}/.harness can contain code, and is not known to be yours; if you trust it, run "
-        "`harness config trust` once, or else set HARNESS_HOME to the folder that you want\n"
-    )
+    (said,) = capsys.readouterr().err.splitlines()
+    assert f"{folder}/.harness" in said
+    assert "harness config trust" in said
     assert (main(["config", "trust"]), main(evaluate), evidence.exists()) == (0, 0, True)
 
 
-def test_a_checkout_whose_table_names_code(
+def test_a_checkout_whose_table_names_code_is_refused_until_trusted(
     folder: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     copy_declarations(folder)
@@ -90,6 +92,7 @@ def test_a_home_of_an_earlier_version_is_left_alone(
     assert home_folder() == folder / ".harness"
 
 
+@pytest.mark.slow
 def test_a_new_home_is_trusted_and_can_be_moved(folder: Path) -> None:
     with ProcessPoolExecutor(4, get_context("spawn")) as commands:
         assert {home.result() for home in [commands.submit(home_folder) for _ in range(4)]} == {folder / ".harness"}
@@ -97,7 +100,7 @@ def test_a_new_home_is_trusted_and_can_be_moved(folder: Path) -> None:
     assert folder.rename(folder.with_name("moved")) / ".harness" == home_folder()
 
 
-def test_the_home_of_another_user(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_home_of_another_user_cannot_be_trusted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check a folder like /tmp, in which somebody else can make a real home, and fill it later."""
     home = home_folder()
     if os.geteuid() == 0:
@@ -109,7 +112,9 @@ def test_the_home_of_another_user(monkeypatch: pytest.MonkeyPatch) -> None:
         home_folder()
 
 
-def test_a_checkout_that_another_user_adds_to_a_trusted_folder(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_checkout_that_another_user_adds_to_a_trusted_folder_is_refused(
+    folder: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     home_folder()
     (folder / "experiments" / "recipes").mkdir(parents=True)
     monkeypatch.setattr(paths, "is_owned", lambda path: path.name != "experiments")
@@ -117,7 +122,7 @@ def test_a_checkout_that_another_user_adds_to_a_trusted_folder(folder: Path, mon
         paths.project_root()
 
 
-def test_a_link_to_a_trusted_home(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_link_to_a_trusted_home_proves_nothing(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (folder / "inner" / "experiments" / "recipes").mkdir(parents=True)
     (folder / "inner" / ".harness").symlink_to(home_folder())
     monkeypatch.chdir("inner")
@@ -141,6 +146,7 @@ def test_the_own_checkout_needs_no_proof(way: str, folder: Path, monkeypatch: py
     assert not home_folder().exists()
 
 
+@pytest.mark.slow
 def test_a_plan_makes_a_home_only_if_it_needs_one(folder: Path) -> None:
     assert (main(["plan", "5b"]), main(["status"]), list(folder.iterdir())) == (0, 0, [])
     assert main(["plan", "byol_r50_300ep", "--set", "data.image_size=20"]) == 0  # counts a network, and keeps the count

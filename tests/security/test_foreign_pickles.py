@@ -73,7 +73,6 @@ def attacks(ran: str) -> dict[str, bytes]:
 
 @pytest.mark.parametrize("way", list(attacks("x")))
 def test_no_pickle_runs_code(way: str, tmp_path: Path) -> None:
-    """Check that no pickle runs code, whether it is read as a checkpoint of DeepMind or as a batch of CIFAR."""
     path, ran = tmp_path / "evil.pkl", tmp_path / "ran"
     path.write_bytes(attacks(str(ran))[way])
     with pytest.raises(PickleError):
@@ -125,7 +124,6 @@ def test_the_shape_of_an_array_must_match_its_data(tmp_path: Path) -> None:
 
 
 def test_older_torch_files_run_no_code(tmp_path: Path) -> None:
-    """Check that reading files in torch.save's two older formats runs no code."""
     path, ran = tmp_path / "evil.pth", tmp_path / "ran"
     evil = {"w": Calls(os.system, f"touch {ran}")}
     torch.save(evil, path, _use_new_zipfile_serialization=False)

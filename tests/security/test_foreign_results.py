@@ -43,7 +43,6 @@ def written(path: Path, run: Any) -> Path:
     ],
 )
 def test_invalid_files_give_one_sentence(content: str, words: str, tmp_path: Path) -> None:
-    """Check that invalid files give a one-sentence error, also if they nest deeper than Python's recursion limit."""
     path = tmp_path / "results.json"
     path.write_text(content)
     with pytest.raises(ConfigError) as caught:

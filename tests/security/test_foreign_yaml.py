@@ -65,7 +65,6 @@ def test_tags_are_refused(content: str, words: str, tmp_path: Path, monkeypatch:
     ids=["billion laughs", *"[{-?&", "1", "0x", "1:10", "many keys"],
 )
 def test_large_and_deeply_nested_files_are_refused(content: str, words: str, tmp_path: Path) -> None:
-    """Check that YAML is refused if it has too many values, or nests deeply enough to crash PyYAML."""
     assert words in said(tmp_path / "file.yaml", content)
 
 

@@ -15,7 +15,7 @@ import ray
 
 from harness.launch.cluster import connect_to_ray
 
-pytestmark = pytest.mark.ray
+pytestmark = [pytest.mark.ray, pytest.mark.slow]
 
 
 @pytest.fixture(scope="module", autouse=True)

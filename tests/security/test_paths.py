@@ -40,7 +40,6 @@ NAMES = st.one_of(st.sampled_from(OUT), st.text(max_size=20), st.text("./ab\\", 
 
 @given(NAMES)
 def test_a_key_names_a_folder_below_the_runs(key: str) -> None:
-    """Check that the key of a run always leads to a folder directly below `runs/`."""
     runs = RunsFolder(Path("/home/me/runs"))
     try:
         folder = runs.attempt_folder(key)
@@ -54,7 +53,6 @@ def test_a_key_names_a_folder_below_the_runs(key: str) -> None:
 
 @given(NAMES)
 def test_unknown_dataset_names_are_refused(name: str) -> None:
-    """Check that unknown dataset names are refused before a path is built from them."""
     for use in (lambda: prepare_dataset(name, Path("/nowhere"), print), lambda: open_dataset(name, Path("/nowhere"))):
         with pytest.raises(DataError):
             use()
@@ -69,7 +67,6 @@ def test_names_of_lists_cannot_contain_a_path(name: str) -> None:
 
 @given(NAMES)
 def test_names_of_declarations_cannot_contain_a_path(name: str) -> None:
-    """Check that names of profiles, tables, recipes and imported encoders cannot contain a path."""
     for kind in ("profiles", "tables", "recipes", "imported"):
         with pytest.raises(ConfigError):
             read_experiment_file(kind, name)  # type: ignore[arg-type]  # all are valid kinds
@@ -113,7 +110,6 @@ def test_commands_touch_nothing_outside_the_home(home: Path, capsys: pytest.Capt
 
 
 def test_files_are_writable_by_others_only_if_the_umask_allows_it(tmp_path: Path) -> None:
-    """Check that files are writable by others only if the user's umask allows it."""
     before = os.umask(0o022)
     try:
         runs = RunsFolder(tmp_path / "runs")

@@ -57,7 +57,6 @@ SYNC = COMMANDS.index(("mlflow", "sync"))
     ],
 )
 def test_credentials_in_addresses_are_masked(text: str, shown: str) -> None:
-    """Check that credentials are masked while the host stays readable."""
     assert mask_secrets(text) == shown
     assert mask_secrets(mask_secrets(text)) == shown
 
@@ -69,7 +68,6 @@ _WORD = st.text(st.characters(codec="ascii", exclude_categories=["C", "Z"]), min
     st.sampled_from(["https", "postgresql+psycopg2", "mysql", "ray"]), _WORD, _WORD, st.sampled_from(["", " x", "\n"])
 )
 def test_any_password_is_masked(scheme: str, user: str, password: str, after: str) -> None:
-    """Check that passwords with any characters except blanks are masked, escaped or not."""
     assert "Q9" not in mask_secrets(f"at {scheme}://{user}:{password}@host:1/db{after}")
 
 
@@ -101,6 +99,7 @@ def kept(folder: Path) -> list[Path]:
     return [path for path in folder.rglob("*") if path.is_file() and PART.encode() in path.read_bytes()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("secret", [SECRET, "S3cr-plain"])
 @pytest.mark.parametrize("scheme", ["http", "postgresql", "postgresql+psycopg2", "nonsense"])
 def test_failed_commands_print_no_password(
@@ -111,7 +110,6 @@ def test_failed_commands_print_no_password(
     capfd: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Check that no output or file contains the password after errors of MLflow, its client or its database."""
     monkeypatch.setenv("MLFLOW_TRACKING_URI", f"{scheme}://user:{secret}@127.0.0.1:{closed_port}/db")
     monkeypatch.setattr("mlflow.store.db.utils.MAX_RETRY_COUNT", 1)  # by default, MLflow retries for minutes
     codes = [main(list(words)) for words in (COMMANDS if scheme == "http" else COMMANDS[SYNC : SYNC + 1])]
@@ -124,10 +122,10 @@ def test_failed_commands_print_no_password(
     assert kept(checkout) == []
 
 
+@pytest.mark.slow
 def test_successful_commands_print_no_password(
     checkout: Path, capfd: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that no output or file contains the password after successful commands."""
     uri = f"https://user:{SECRET}@mlflow.example/base"
     monkeypatch.setenv("MLFLOW_TRACKING_URI", uri)
     client = MlflowClient(f"sqlite:///{checkout / 'server.db'}")

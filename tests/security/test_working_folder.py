@@ -97,7 +97,8 @@ def test_no_verb_is_forgotten() -> None:
     assert {verb.split()[0] for verb in COMMANDS} == VERBS.keys()
 
 
-def test_python_m_harness(tmp_path: Path) -> None:
+@pytest.mark.slow
+def test_python_m_harness_imports_nothing_from_the_working_folder(tmp_path: Path) -> None:
     """Check `python -m`, which puts the working folder first on the path."""
     checkout = Checkout(tmp_path)
     evidence = plant_modules(checkout.elsewhere)
@@ -111,7 +112,7 @@ def test_python_m_harness(tmp_path: Path) -> None:
 @pytest.mark.ray
 @pytest.mark.server
 @pytest.mark.timeout(1200)
-def test_every_verb(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_verb_imports_from_the_working_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check every verb and all processes that it starts; a custom method in the same folder must still be trained."""
     checkout = Checkout(tmp_path, epochs=1, cells={"byol": {}})
     folder, script = checkout.elsewhere, tmp_path / "command.py"
@@ -149,7 +150,9 @@ def test_every_verb(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert said.read_text().count("no Ray answers there") == without_ray
 
 
-def test_the_functions_for_notebooks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_functions_for_notebooks_import_nothing_from_the_working_folder(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Check the processes that `harness.sweep` starts, and that the notebook's own processes are not affected later."""
     (tmp_path / "download").mkdir()
     monkeypatch.chdir(tmp_path / "download")
@@ -171,16 +174,16 @@ def test_the_functions_for_notebooks(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 @pytest.mark.slow
 @pytest.mark.parametrize("earlier", ["", "import numba"], ids=["command", "notebook"])
-def test_the_settings_of_numba(earlier: str, tmp_path: Path) -> None:
+def test_a_file_cannot_choose_the_cache_of_numba(earlier: str, tmp_path: Path) -> None:
     """Check that a file cannot choose numba's cache, whose files are pickles, even if a notebook has imported numba."""
     pytest.importorskip("numba")
     (tmp_path / ".numba_config.yaml").write_text("cache_dir: planted")
     assert run_python(earlier + COMPILE, tmp_path).split() == ["''", "1", "''"]
 
 
+@pytest.mark.slow
 @pytest.mark.ffcv
 def test_ffcv_does_not_read_the_settings_of_numba(tmp_path: Path) -> None:
-    """Check the import of numba for FFCV, with a file that is an error as soon as it is parsed."""
     (tmp_path / ".numba_config.yaml").write_text("[")
     assert run_python("import harness.data.loading.ffcv_reader; print('imported')", tmp_path) == "imported\n"
 

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import pytest
+
 from harness.config.expand import expand_table
 from harness.config.experiment import table_ids
 from harness.specs.choice import ChoiceSpec
 
 
+@pytest.mark.slow
 def test_shared_candidates_are_always_compared_with_the_same_others() -> None:
     """Check that two choices that share candidates choose the same network.
 

@@ -46,12 +46,11 @@ def views_of(spec: PretrainSpec, pixels: torch.Tensor) -> torch.Tensor:
     return torch.stack(made)
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("dataset", "size", "conditions"), [("digits", 16, 5), ("digits", 32, 10), ("cifar10", 16, 7), ("cifar10", 32, 12)]
 )
 def test_runs_of_one_condition_have_the_same_views(dataset: str, size: int, conditions: int) -> None:
-    """Check that `condition` is equal for two rows of Table 17 if and only if their augmented images are equal."""
     if dataset == "digits":
         source = read_digits()
         pixels = torch.from_numpy(np.stack([source.image(number) for number in range(IMAGES)]))
@@ -66,13 +65,13 @@ def test_runs_of_one_condition_have_the_same_views(dataset: str, size: int, cond
     assert len({spec.effective_settings() for spec in specs.values()}) == conditions
 
 
-def test_the_smallest_size_that_is_blurred() -> None:
+def test_blur_begins_at_the_first_size_whose_kernel_exceeds_a_pixel() -> None:
     """Check the smallest size of images that are blurred: the first size at which the kernel exceeds one pixel."""
     assert [size for size in range(1, 300) if blur_kernel_width(size) > 1] == list(range(MIN_BLURRED_SIZE_PX, 300))
 
 
+@pytest.mark.slow
 def test_conditions_ignore_the_keys_of_subjects_and_candidates() -> None:
-    """Check that `condition` is equal for evaluations of different encoders that process images in the same way."""
     for table, cells in (("17", ("byol_baseline", "byol_remove_blur")), ("7", ("r50x1_plain", "r50x1_aug"))):
         first, second = (
             next(m for m in expand_table(table, "laptop", 1).replicates if m.cell == cell) for cell in cells

@@ -30,7 +30,6 @@ MOCO = [HEALTHY | {"pretrain.spread": spread} for spread in (0.103, 0.087, 0.094
     ],
 )
 def test_the_diagnosis_follows_the_last_reports(reports: list[dict[str, float]], run_state: str, expected: str) -> None:
-    """Check that neither an untrained network nor one that has recovered is called collapsed."""
     assert diagnose_pretraining(reports, run_state).state == expected
 
 

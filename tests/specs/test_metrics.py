@@ -5,7 +5,7 @@ from __future__ import annotations
 from harness.specs.metrics import METRICS
 
 
-def test_chance_level() -> None:
+def test_chance_follows_the_number_of_guesses_and_classes() -> None:
     """Check the accuracy of random guessing, which tables show for diverged runs."""
     assert METRICS["linear_imagenet.top1"].chance(1000) == 0.1
     assert METRICS["linear_imagenet.top5"].chance(1000) == 0.5
@@ -14,8 +14,7 @@ def test_chance_level() -> None:
     assert METRICS["pretrain.align"].chance(10) is None
 
 
-def test_which_metrics_are_better_if_lower() -> None:
-    """Check that lower values are better for losses and for depth errors only."""
+def test_only_losses_and_depth_errors_are_better_if_lower() -> None:
     assert {name for name, metric in METRICS.items() if not metric.higher_is_better} == {
         "pretrain.loss",
         "pretrain.align",

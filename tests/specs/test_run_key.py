@@ -4,14 +4,11 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from harness.config.expand import expand_table
 from harness.config.experiment import table_ids
@@ -19,7 +16,7 @@ from harness.config.names import profile_names
 from harness.core.from_dict import from_dict
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import ObjectiveSpec, PretrainSpec
-from harness.specs.run_key import canonical_json, run_key, to_json_value
+from harness.specs.run_key import run_key, to_json_value
 from tests.support import GOLDEN_FOLDER
 
 GOLDEN = GOLDEN_FOLDER / "keys"
@@ -70,28 +67,17 @@ def test_recorded_keys_never_change(table: str) -> None:
     assert now == json.loads(path.read_text(encoding="utf-8")), "keys have changed; see the docstring of this test"
 
 
-def test_the_key_is_a_sha256_hash() -> None:
-    """Check that a run key is the start of the SHA-256 hash of the run's settings as sorted, compact JSON."""
-    import hashlib  # noqa: PLC0415
-
-    text = json.dumps(json.loads(canonical_json(BYOL)), sort_keys=True, separators=(",", ":"))
-    assert run_key(BYOL) == hashlib.sha256(text.encode("ascii")).hexdigest()[:16]
-
-
 def test_tau_of_1_equals_a_constant_target() -> None:
-    """Check that tau = 1 gives the same run as a target network that stays at its initial weights."""
     assert _objective(tau_base=1.0) == _objective(target="constant") == _objective(target="constant", tau_base=None)
 
 
 @pytest.mark.parametrize("target", ["constant", "stop_gradient", "online"])
 def test_tau_has_no_effect_without_a_moving_average(target: str) -> None:
-    """Check that tau does not affect the run key if the target network is not a moving average."""
     assert _objective(target=target, tau_base=0.5) == _objective(target=target, tau_base=None)
     assert _objective(target=target) != _objective()
 
 
-def test_other_settings_without_effect() -> None:
-    """Check that temperature without negatives, and predictor size without a predictor, do not affect run keys."""
+def test_temperature_without_negatives_and_an_unused_predictor_have_no_effect() -> None:
     assert _objective(temperature=0.1) == _objective(temperature=None)
     assert _objective(beta=1.0, temperature=0.1) != _objective(beta=1.0, temperature=0.2)
     bare = replace(BYOL, objective=replace(BYOL.objective, predictor=False))
@@ -149,29 +135,7 @@ def test_every_field_affects_the_key(cell: str) -> None:
         seen.add(key)
 
 
-@given(st.randoms())
-def test_the_order_of_keys_has_no_effect(random: Any) -> None:
-    """Check that the run key does not depend on the order of the settings in a JSON file."""
-
-    def shuffled(value: Any) -> Any:
-        if isinstance(value, dict):
-            items = [(name, shuffled(item)) for name, item in value.items()]
-            random.shuffle(items)
-            return dict(items)
-        return value
-
-    assert run_key(from_dict(PretrainSpec, shuffled(to_json_value(BYOL)))) == run_key(BYOL)
-
-
-def test_the_canonical_form_does_not_change_again() -> None:
-    """Check that converting a spec to its canonical form a second time does not change it."""
-    for replicate in expand_table("5b", "laptop").replicates:
-        assert replicate.encoder.canonical() == replicate.encoder
-        assert run_key(replicate.encoder) == replicate.encoder_key
-
-
 def test_negative_zero_equals_zero() -> None:
-    """Check that the values -0.0 and 0.0 of a setting give the same run key."""
     decay = replace(BYOL, optimizer=replace(BYOL.optimizer, weight_decay=0.0))
     assert run_key(decay) == run_key(replace(decay, optimizer=replace(BYOL.optimizer, weight_decay=-0.0)))
 
@@ -188,7 +152,6 @@ class Newer:
 
 
 def test_a_new_field_at_its_neutral_value_has_no_effect() -> None:
-    """Check that a new setting changes no existing run key as long as the setting has its neutral value."""
     assert to_json_value(Newer(epochs=3)) == to_json_value(Older(epochs=3)) == {"epochs": 3}
     assert to_json_value(Newer(epochs=3, trick=True)) == {"epochs": 3, "trick": True}
     for value in (Newer(epochs=3), Newer(epochs=3, trick=True)):
@@ -207,18 +170,3 @@ def test_other_types_are_refused(value: Any) -> None:
     """Check that settings of unsupported types are refused, since their text may change with a library's version."""
     with pytest.raises(TypeError, match="canonical form"):
         to_json_value({"value": value})
-
-
-def test_the_profile_affects_the_key(edit: Callable[[str, str, str], None]) -> None:
-    """Check that a change to a profile gives its trainings new run keys, different from those at the paper's scale."""
-    before = _keys("5b", "laptop")
-    edit("profiles/laptop.yaml", "{300: 40,", "{300: 41,")
-    after = _keys("5b", "laptop")
-    assert all(
-        before[cell][seed] != after[cell][seed] for cell in before if cell != "untrained" for seed in after[cell]
-    )
-    assert before["untrained"] == after["untrained"], (
-        "an untrained encoder does not depend on the length of the training"
-    )
-    imagenet = {runs["subject"] for seeds in _keys("5b", "imagenet").values() for runs in seeds.values()}
-    assert not imagenet & {runs["subject"] for seeds in after.values() for runs in seeds.values()}

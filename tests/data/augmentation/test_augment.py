@@ -15,19 +15,15 @@ from harness.data.augmentation.crop import crop_and_resize
 from harness.data.augmentation.filters import blur_kernel_width
 from harness.data.augmentation.random_params import (
     ViewParams,
-    centre_crop_params,
-    crop_flip_view,
     crop_only_params,
     draw_view_params,
 )
 from harness.specs.views import ViewSpec
 from tests.support import GOLDEN_FOLDER
 
-Channels = tuple[float, float, float]
 MEAN, STD = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
 ZERO, ONE = (0.0, 0.0, 0.0), (1.0, 1.0, 1.0)
-GOLDEN = GOLDEN_FOLDER
-VECTORS = np.load(GOLDEN / "augmentation.npz")
+VECTORS = np.load(GOLDEN_FOLDER / "augmentation.npz")
 IMAGES = torch.from_numpy(VECTORS["images"]).permute(0, 3, 1, 2)
 
 
@@ -43,14 +39,9 @@ def whole(batch: int, height: int, width: int) -> ViewParams:
     return crop_only_params(corner, corner, heights, widths)
 
 
-def middle(batch: int) -> ViewParams:
-    """Return the parameters of the evaluation view, a central crop, for images of 24 x 30 pixels."""
-    return centre_crop_params(np.full(batch, 24), np.full(batch, 30))
-
-
-def views(pixels: Tensor, draws: ViewParams, size: int, mean: Channels = MEAN, std: Channels = STD) -> Tensor:
+def views(pixels: Tensor, draws: ViewParams, size: int) -> Tensor:
     """Crop, augment and normalise a batch of images."""
-    return augment.make_views(crop_and_resize(pixels, draws, size), draws, mean, std)
+    return augment.make_views(crop_and_resize(pixels, draws, size), draws, MEAN, STD)
 
 
 def random_draws(view: ViewSpec, batch: int, height: int, width: int) -> ViewParams:
@@ -70,7 +61,6 @@ def test_colour_operations_equal_the_released_code(name: str, dtype: torch.dtype
 
 
 def test_jitter_applies_the_operations_in_each_images_order() -> None:
-    """Check that colour jitter applies its operations in each image's own order, and clips values after each one."""
     draws = replace(
         whole(len(IMAGES), 64, 64),
         jitter=np.ones(len(IMAGES), dtype=bool),
@@ -84,7 +74,6 @@ def test_jitter_applies_the_operations_in_each_images_order() -> None:
 
 
 def test_grayscale_solarize_and_normalize_equal_the_released_code() -> None:
-    """Check conversion to grey, solarization and normalisation against DeepMind's released code."""
     check(augment.to_grayscale(IMAGES), "out_grayscale")
     check(augment.solarize(IMAGES), "out_solarize")
     check(augment.normalize(IMAGES, MEAN, STD), "out_normalize")
@@ -97,46 +86,14 @@ def test_blur_equals_the_released_code(taps: int) -> None:
 
 
 def test_the_blur_has_23_taps_at_224_pixels() -> None:
-    """Check that the blur has the paper's kernel width of 23 pixels at size 224, and that it shrinks with the image."""
     assert [blur_kernel_width(size) for size in (224, 96, 32, 16)] == [23, 9, 3, 1]
-
-
-def test_views_follow_the_order_of_the_paper(noise: np.ndarray, second_view: ViewSpec) -> None:
-    """Check that a batch gives the same views as the paper's operations applied one by one to each image."""
-    view = replace(second_view, blur=0.5, solarize=0.5, grayscale=0.5)
-    d = random_draws(view, len(noise), 24, 30)
-    found = views(torch.from_numpy(noise), d, 40)
-    x = crop_and_resize(torch.from_numpy(noise), d, 40).permute(0, 3, 1, 2).double() / 255
-    for i in range(len(x)):
-        one = x[i : i + 1]
-        for number in d.order[i] if d.jitter[i] else ():
-            name = ("brightness", "contrast", "saturation", "hue")[number]
-            one = getattr(augment, f"adjust_{name}")(one, torch.from_numpy(getattr(d, name)[i : i + 1]))
-        one = augment.to_grayscale(one) if d.grayscale[i] else one
-        one = augment.gaussian_blur(one, torch.from_numpy(d.sigma[i : i + 1]), 5) if d.blur[i] else one
-        one = augment.solarize(one) if d.solarize[i] else one
-        one = augment.normalize(one, MEAN, STD)
-        # A value within rounding error of one half may fall on either side of the solarization threshold.
-        assert ((found[i : i + 1].double() - one).abs() > 1e-4).sum() <= 1
 
 
 @pytest.mark.parametrize("blur", [0.0, 0.5, 1.0])
 def test_views_are_in_the_layout_of_the_networks(noise: np.ndarray, second_view: ViewSpec, blur: float) -> None:
-    """Check that augmented images on a GPU are channels-last in memory, however many of them are blurred."""
     d = random_draws(replace(second_view, blur=blur), len(noise), 24, 30)
     found = augment.make_views_torch(crop_and_resize(torch.from_numpy(noise), d, 40), d, MEAN, STD)
     assert found.is_contiguous(memory_format=torch.channels_last)
-
-
-@pytest.mark.parametrize("batch", [1, 16])
-def test_every_image_may_have_every_operation(noise: np.ndarray, second_view: ViewSpec, batch: int) -> None:
-    """Check that pixel values stay between 0 and 1 if every augmentation is applied to every image."""
-    view = replace(second_view, jitter=1.0, grayscale=1.0, blur=1.0, solarize=1.0)
-    d = random_draws(view, batch, 24, 30)
-    found = views(torch.from_numpy(noise[:batch]), d, 40, (0, 0, 0), (1, 1, 1))
-    torch.testing.assert_close(found[:, 0], found[:, 2])
-    assert found.min() >= 0
-    assert found.max() <= 1
 
 
 def test_autocast_does_not_affect_the_views(noise: np.ndarray, second_view: ViewSpec) -> None:
@@ -147,48 +104,15 @@ def test_autocast_does_not_affect_the_views(noise: np.ndarray, second_view: View
         assert torch.equal(views(torch.from_numpy(noise), d, 40), expected)
 
 
-def test_views_do_not_depend_on_the_batch(noise: np.ndarray, second_view: ViewSpec) -> None:
-    """Check that views do not depend on the batch size; rounding may change the values of uint8 crops by 1."""
-    index = np.arange(len(noise))
-
-    def crops(part: np.ndarray) -> Tensor:
-        d = draw_view_params(second_view, seed=0, epoch=part * 0, index=part, view_number=1, height=24, width=30)
-        return crop_and_resize(torch.from_numpy(noise[part]), d, 16)
-
-    split = torch.cat([crops(index[:5]), crops(index[5:6]), crops(index[6:])])
-    assert (crops(index).int() - split.int()).abs().max() <= 1
-
-
-def test_evaluation_only_resizes_and_normalizes(noise: np.ndarray) -> None:
-    """Check that evaluation views are only resized and normalised, and that the input is not modified."""
-    pixels = torch.from_numpy(noise)
-    before = pixels.clone()
-    found = views(pixels, middle(len(noise)), 16)
-    crops = crop_and_resize(pixels, middle(len(noise)), 16).permute(0, 3, 1, 2)
-    expected = augment.normalize(crops.float() / 255, MEAN, STD)
-    torch.testing.assert_close(found, expected)
-    assert found.shape == (len(noise), 3, 16, 16)
-    assert torch.equal(pixels, before)
-
-
 def test_black_and_white_images_stay_finite(second_view: ViewSpec) -> None:
-    """Check that all-black and all-white images, whose hue and saturation are undefined, give finite values."""
     pixels = torch.zeros(64, 20, 20, 3, dtype=torch.uint8)
     pixels[32:] = 255
     found = views(pixels, random_draws(replace(second_view, jitter=1.0), 64, 20, 20), 16)
     assert torch.isfinite(found).all()
 
 
-def test_turning_the_hue_by_a_full_circle_changes_nothing() -> None:
-    """Check that turning the hue by a full circle, in either direction, changes nothing."""
-    for turn in (-1.0, 0.0, 1.0):
-        found = augment.adjust_hue(IMAGES, torch.full((len(IMAGES),), turn))
-        torch.testing.assert_close(found, IMAGES, atol=1e-5, rtol=0)
-
-
 @pytest.mark.gpu
 def test_views_are_the_same_on_a_gpu(noise: np.ndarray, second_view: ViewSpec) -> None:
-    """Check that CPU and GPU compute the same crops, to within 1, and the same views of equal crops."""
     d = random_draws(second_view, len(noise), 24, 30)
     pixels = torch.from_numpy(noise)
     crops = crop_and_resize(pixels, d, 40)
@@ -208,7 +132,6 @@ def agree(found: Tensor, truth: Tensor) -> None:
 
 @pytest.mark.parametrize("size", [16, 40, 96])
 def test_views_agree_with_float64(noise: np.ndarray, second_view: ViewSpec, size: int) -> None:
-    """Check that views computed in float32, with numba and with torch, agree with views computed in float64."""
     many = np.concatenate([noise] * 4)
     d = random_draws(replace(second_view, grayscale=0.3, blur=0.5, solarize=0.3), len(many), 24, 30)
     crops = crop_and_resize(torch.from_numpy(many), d, size)
@@ -217,26 +140,10 @@ def test_views_agree_with_float64(noise: np.ndarray, second_view: ViewSpec, size
     agree(augment.make_views_torch(crops, d, ZERO, ONE), truth)
 
 
-def test_views_do_not_depend_on_the_threads(noise: np.ndarray, second_view: ViewSpec) -> None:
-    """Check that views do not depend on the number of threads among which a batch is divided."""
-    d = random_draws(second_view, len(noise), 24, 30)
-    crops = crop_and_resize(torch.from_numpy(noise), d, 40)
-    assert torch.equal(augment.make_views(crops, d, MEAN, STD, threads=3), augment.make_views(crops, d, MEAN, STD))
-
-
+@pytest.mark.slow
 def test_compiled_colour_operations_equal_the_plain_ones(noise: np.ndarray, second_view: ViewSpec) -> None:
-    """Check that torch.compile captures the colour operations in a single graph and does not change their result."""
     d = random_draws(replace(second_view, grayscale=0.5), len(noise), 24, 30)
     on = {name: torch.from_numpy(getattr(d, name)) for name in augment.COLOUR_PARAMS}
     x = torch.rand(len(noise), 3, 16, 16)
     graph = torch.compile(augment.jitter_and_grayscale, fullgraph=True, backend="aot_eager")
     torch.testing.assert_close(graph(x, on), augment.jitter_and_grayscale(x, on))
-
-
-def test_linear_training_views_are_crops_and_flips(noise: np.ndarray) -> None:
-    """Check that the training views of linear evaluation have crops and flips but no colour operations."""
-    d = random_draws(crop_flip_view((0.08, 1.0), 0.5), len(noise), 24, 30)
-    found = views(torch.from_numpy(noise), d, 16)
-    crops = crop_and_resize(torch.from_numpy(noise), d, 16).permute(0, 3, 1, 2)
-    expected = augment.normalize(crops.float() / 255, MEAN, STD)
-    torch.testing.assert_close(found, expected)

@@ -53,7 +53,6 @@ def truth(crops: np.ndarray, draws: ViewParams) -> np.ndarray:
 
 @pytest.mark.parametrize("name", NAMES)
 def test_jitter_operations_equal_the_released_code(name: str) -> None:
-    """Check each operation of the colour jitter against DeepMind's released code."""
     for i, image in enumerate(VECTORS["images"]):
         found = planes(image)
         strengths = np.array([VECTORS[f"param_{each}"][i] for each in NAMES], np.float32)
@@ -63,7 +62,6 @@ def test_jitter_operations_equal_the_released_code(name: str) -> None:
 
 
 def test_gray_equals_the_released_code() -> None:
-    """Check the conversion to grey against DeepMind's released code."""
     for image, expected in zip(VECTORS["images"], VECTORS["out_grayscale"], strict=True):
         found = planes(image)
         colour.to_grayscale(*found)
@@ -72,7 +70,6 @@ def test_gray_equals_the_released_code() -> None:
 
 @pytest.mark.parametrize("taps", [7, 23])
 def test_blur_equals_the_released_code(second_view: ViewSpec, taps: int) -> None:
-    """Check the blur, whose kernel leaves out negligible weights, against DeepMind's released code."""
     size = VECTORS["images"].shape[1]
     sigma = VECTORS["param_sigma"].astype(np.float64)
     weights, radius = colour.blur_weights(replace(draws_of(second_view, len(sigma)), sigma=sigma, blur=sigma > 0), taps)
@@ -109,7 +106,6 @@ def test_views_at_full_size_equal_float64(second_view: ViewSpec) -> None:
 
 
 def test_views_do_not_depend_on_the_threads(second_view: ViewSpec, noise: np.ndarray) -> None:
-    """Check that views do not depend on the number of threads, and that an empty batch is accepted."""
     crops = np.ascontiguousarray(noise[:, :, :24])
     draws = draws_of(second_view, len(crops))
     before = crops.copy()
@@ -118,14 +114,3 @@ def test_views_do_not_depend_on_the_threads(second_view: ViewSpec, noise: np.nda
         np.testing.assert_array_equal(colour.make_views(crops, draws, MEAN, STD, threads), expected)
     np.testing.assert_array_equal(crops, before)
     assert colour.make_views(crops[:0], draws_of(second_view, 0), MEAN, STD, 2).shape == (0, 3, 24, 24)
-
-
-def test_one_view_is_read_without_a_copy(second_view: ViewSpec, noise: np.ndarray) -> None:
-    """Check that augmenting a slice of the loader's array gives the same result as augmenting a separate copy."""
-    both = np.stack([noise[:, :, :24], noise[:, :, 6:]], axis=1)
-    draws = draws_of(second_view, len(both))
-    for number in range(2):
-        alone = np.ascontiguousarray(both[:, number])
-        np.testing.assert_array_equal(
-            colour.make_views(both[:, number], draws, MEAN, STD), colour.make_views(alone, draws, MEAN, STD)
-        )

@@ -13,8 +13,7 @@ from harness.data.augmentation.random_params import ViewParams, crop_only_params
 from harness.specs.views import ViewSpec
 from tests.support import GOLDEN_FOLDER
 
-GOLDEN = GOLDEN_FOLDER
-CROPS = np.load(GOLDEN / "bicubic_crops.npz")
+CROPS = np.load(GOLDEN_FOLDER / "bicubic_crops.npz")
 
 
 def whole(batch: int, height: int, width: int) -> ViewParams:
@@ -32,14 +31,12 @@ def random_draws(view: ViewSpec, batch: int, height: int, width: int) -> ViewPar
 @pytest.mark.parametrize("size", [96, 32])
 @pytest.mark.parametrize("number", range(8))
 def test_the_crop_equals_tensorflows_bicubic(number: int, size: int) -> None:
-    """Check the resampling of crops, both up and down, against TensorFlow's bicubic resize."""
     crop, expected = CROPS[f"crop{number}"], CROPS[f"resized{number}_{size}"]
     found = crop_and_resize_float(torch.from_numpy(crop)[None], whole(1, *crop.shape[:2]), size)
     np.testing.assert_allclose(found[0].permute(1, 2, 0).numpy(), expected, atol=1e-6)
 
 
 def test_a_crop_uses_no_pixel_outside_its_box(noise: np.ndarray, second_view: ViewSpec) -> None:
-    """Check that resampling uses no pixel outside the crop, as if the crop had been cut out first."""
     d = random_draws(second_view, len(noise), 24, 30)
     found = crop_and_resize_float(torch.from_numpy(noise), replace(d, flip=np.zeros_like(d.flip)), 16)
     for i, image in enumerate(noise):
@@ -49,7 +46,6 @@ def test_a_crop_uses_no_pixel_outside_its_box(noise: np.ndarray, second_view: Vi
 
 
 def test_a_flip_mirrors_the_crop(noise: np.ndarray) -> None:
-    """Check that a flipped crop is the exact mirror image of the same crop without a flip."""
     d = whole(len(noise), 24, 30)
     flipped = replace(d, flip=np.arange(len(noise)) % 2 == 0)
     plain, mirrored = (crop_and_resize(torch.from_numpy(noise), each, 16) for each in (d, flipped))

@@ -59,7 +59,6 @@ def crops(draw: st.DrawFn) -> tuple[np.ndarray, Box, int]:
 @pytest.mark.parametrize("size", [96, 32])
 @pytest.mark.parametrize("number", range(8))
 def test_the_crop_equals_tensorflows_bicubic(number: int, size: int) -> None:
-    """Check the resampling of crops, both up and down, against TensorFlow's bicubic resize."""
     pixels = CROPS[f"crop{number}"]
     for image in (pixels, padded(pixels)):
         found = in_numba(image, 0, 0, *pixels.shape[:2], False, size)
@@ -69,7 +68,6 @@ def test_the_crop_equals_tensorflows_bicubic(number: int, size: int) -> None:
 @settings(max_examples=150, deadline=None)
 @given(crops())
 def test_any_crop_equals_the_crop_in_torch(case: tuple[np.ndarray, Box, int]) -> None:
-    """Check crops of any position and size, flipped or not, against the torch implementation in augment.py."""
     pixels, box, size = case
     expected = in_torch(pixels, box, size)
     for image in (pixels, padded(pixels)):
@@ -80,7 +78,6 @@ def test_any_crop_equals_the_crop_in_torch(case: tuple[np.ndarray, Box, int]) ->
 
 
 def test_a_crop_uses_only_its_own_memory() -> None:
-    """Check that a crop writes only to its own memory and reads only the memory of its image."""
     memory = np.full(2 * 37 * 37 * 3, 77, np.uint8)
     out = memory[1000 : 1000 + 37 * 37 * 3].reshape(37, 37, 3)
     source = np.full(20 * 30 * 3 + 64, 255, np.uint8)
@@ -92,8 +89,7 @@ def test_a_crop_uses_only_its_own_memory() -> None:
 
 
 @pytest.mark.slow
-def test_images_in_a_read_only_memory_map(tmp_path: Path, noise: np.ndarray) -> None:
-    """Check that images can be cropped directly from a file that is mapped into memory as read-only."""
+def test_images_are_cropped_from_a_read_only_memory_map(tmp_path: Path, noise: np.ndarray) -> None:
     file = tmp_path / "pixels"
     noise[:2].tofile(file)
     mapped = np.memmap(file, np.uint8, mode="r")[24 * 30 * 3 :].reshape(24, 30, 3)
@@ -110,18 +106,8 @@ def test_a_box_outside_the_image_is_refused(noise: np.ndarray, box: tuple[int, i
         in_numba(noise[0], *box, False, 16)
 
 
-def test_a_batch_gives_the_crops_of_its_images(noise: np.ndarray) -> None:
-    """Check that cropping a batch gives the same result as cropping each image."""
-    boxes = np.array([(i % 4, i % 5, 20 - i, 7 + i, i % 2) for i in range(len(noise))])
-    out = np.empty((len(noise), 16, 16, 3), np.uint8)
-    bicubic.crop_batch(noise, boxes, out)
-    for image, (*box, flip), found in zip(noise, boxes.tolist(), out, strict=True):
-        assert np.abs(found - 255 * in_torch(image, (*box, bool(flip)), 16)).max() <= 0.51
-
-
 @pytest.mark.parametrize("mode", ["RGB", "L"])
 def test_several_views_are_cropped_from_one_decoded_image(mode: str) -> None:
-    """Check that several views are cropped from one decoded JPEG, and that a truncated file is reported."""
     turbojpeg = pytest.importorskip("harness.data.native.turbojpeg", exc_type=ImportError)
     pixels = np.random.default_rng(0).integers(0, 256, (50, 70, 3), dtype=np.uint8)
     file = io.BytesIO()

@@ -102,7 +102,6 @@ def test_cutout_greys_a_square_anywhere(side: int, square: int) -> None:
 
 
 def test_two_operations_are_applied_in_order() -> None:
-    """Check that each image gets its own two operations in the drawn order, and that the input is not modified."""
     crops, params = pictures(40, 33), table_9_params(40)
     before = crops.clone()
     found = randaugment(crops, params)
@@ -116,7 +115,6 @@ def test_two_operations_are_applied_in_order() -> None:
 
 
 def test_views_apply_randaugment_first() -> None:
-    """Check that the numba and the torch implementation apply RandAugment before all other augmentations."""
     crops, draws = pictures(16, 33), table_9_params(16)
     plain = replace(draws, operations=draws.operations[:, :0], levels=draws.levels[:, :0])
     for views in (augment.make_views, augment.make_views_torch):

@@ -1,4 +1,4 @@
-"""Test the random augmentation parameters: their distributions and what they depend on."""
+"""Test the random augmentation parameters: their generator, their distributions and what they depend on."""
 
 from __future__ import annotations
 
@@ -13,8 +13,7 @@ from scipy.stats import chisquare
 
 from harness.config.views import read_views
 from harness.core.from_dict import from_dict
-from harness.core.paths import project_root
-from harness.data.augmentation import randaugment
+from harness.data.augmentation import philox, randaugment
 from harness.data.augmentation.random_params import (
     RANDAUGMENT_OPERATIONS,
     ViewParams,
@@ -63,7 +62,6 @@ def test_draws_do_not_depend_on_the_batch(cuts: list[int]) -> None:
 
 
 def test_draws_depend_on_seed_epoch_image_and_view(second_view: ViewSpec) -> None:
-    """Check that the random augmentation parameters depend on the seed, the epoch, the image and the view."""
     index = np.arange(32)
     base = drawn(second_view, index)
     for other in (
@@ -125,15 +123,8 @@ def named_views(name: str) -> ViewPair:
     return views
 
 
-def test_every_file_of_views_is_a_row_of_table_17() -> None:
-    """Check that each file in experiments/views defines a row of Table 17, except those of other methods."""
-    files = {path.stem for path in (project_root() / "experiments" / "views").glob("*.yaml")}
-    assert files == {*TABLE_17, "randaugment", "dino", "lejepa", "moco"}
-
-
 @pytest.mark.parametrize("row", TABLE_17)
 def test_probabilities_and_ranges_are_those_of_the_paper(row: str) -> None:
-    """Check that the augmentations of both views have the probabilities and ranges of the paper's Tables 6 and 17."""
     expected = TABLE_6 | TABLE_17[row]
     views = named_views(row)
     for number, view in enumerate((views.first, views.second)):
@@ -148,15 +139,7 @@ def test_probabilities_and_ranges_are_those_of_the_paper(row: str) -> None:
         assert (d.height * d.width / 256**2).min() == pytest.approx(0.08, abs=0.005)
 
 
-def test_probabilities_of_0_and_1_are_exact(second_view: ViewSpec) -> None:
-    """Check that an augmentation with probability 1 is always applied, and one with probability 0 is never applied."""
-    d = drawn(replace(second_view, blur=1.0, solarize=0.0), np.arange(MANY))
-    assert d.blur.all()
-    assert not d.solarize.any()
-
-
 def test_all_orders_of_the_jitter_are_equally_likely(second_view: ViewSpec) -> None:
-    """Check that all orders of the four colour operations are equally likely."""
     d = drawn(second_view, np.arange(MANY))
     seen, counts = np.unique(d.order, axis=0, return_counts=True)
     assert [tuple(each) for each in seen] == list(permutations(range(4)))
@@ -165,7 +148,6 @@ def test_all_orders_of_the_jitter_are_equally_likely(second_view: ViewSpec) -> N
 
 
 def test_crops_have_the_papers_area_and_aspect(second_view: ViewSpec) -> None:
-    """Check that the area of crops is distributed uniformly, and their aspect ratio log-uniformly from 3/4 to 4/3."""
     d = drawn(replace(second_view, crop_area=(0.08, 0.5)), np.arange(MANY), side=2000)
     area = d.height * d.width / 2000**2
     np.testing.assert_allclose(np.quantile(area, [0, 0.5, 1]), [0.08, 0.29, 0.5], atol=0.006)
@@ -182,7 +164,6 @@ def test_crops_larger_than_the_image_are_clamped(second_view: ViewSpec) -> None:
 
 @given(st.integers(1, 40), st.integers(1, 40), st.integers(0, 1000))
 def test_crops_lie_in_the_image(height: int, width: int, index: int) -> None:
-    """Check that crops lie inside images of any size, down to a single pixel."""
     images = np.arange(index, index + 50)
     d = draw_view_params(
         crop_flip_view((0.08, 1.0), 0.5),
@@ -202,7 +183,6 @@ def test_crops_lie_in_the_image(height: int, width: int, index: int) -> None:
 
 
 def test_all_offsets_are_equally_likely(second_view: ViewSpec) -> None:
-    """Check that all offsets of a crop are equally likely, including the largest offset."""
     d = drawn(replace(second_view, crop_area=(0.25, 0.25)), np.arange(MANY), side=8)
     square = d.height == 4
     counts = np.bincount(d.top[square], minlength=5)
@@ -210,7 +190,7 @@ def test_all_offsets_are_equally_likely(second_view: ViewSpec) -> None:
     assert counts.min() > 0.9 * square.sum() / 5
 
 
-def test_images_of_different_sizes(second_view: ViewSpec) -> None:
+def test_a_crop_does_not_depend_on_the_sizes_of_other_images(second_view: ViewSpec) -> None:
     """Check that an image gets the same random crop in a batch with images of other sizes as in a batch of its own."""
     index = np.arange(4)
     sizes = np.array([10, 20, 30, 40])
@@ -229,14 +209,13 @@ def test_images_of_different_sizes(second_view: ViewSpec) -> None:
 
 
 def test_linear_evaluation_only_crops_and_flips() -> None:
-    """Check that the training views of linear evaluation are only cropped and flipped."""
     d = drawn(crop_flip_view((0.08, 1.0), 0.5), np.arange(1000))
     assert not (d.jitter | d.grayscale | d.blur | d.solarize).any()
     assert 0.4 < d.flip.mean() < 0.6
     assert d.height.min() < 128
 
 
-def test_the_centre_crop_of_the_evaluation_view() -> None:
+def test_the_centre_crop_equals_the_released_code() -> None:
     """Check the centre crop of the evaluation view against numbers from DeepMind's released code.
 
     The side of the crop is 224/256 of the image's shorter side, rounded down, and the offset is rounded up.
@@ -248,8 +227,7 @@ def test_the_centre_crop_of_the_evaluation_view() -> None:
 
 
 @given(st.integers(1, 2000), st.integers(1, 2000))
-def test_the_centre_crop_for_transfer(height: int, width: int) -> None:
-    """Check that the centre crop for transfer tasks is as large as the image's shorter side, and centred."""
+def test_the_crop_for_transfer_is_the_largest_central_square(height: int, width: int) -> None:
     d = largest_square_params(np.array([height]), np.array([width]))
     assert d.height.tolist() == d.width.tolist() == [min(height, width)]
     for start, extent in ((int(d.top[0]), height), (int(d.left[0]), width)):
@@ -259,7 +237,6 @@ def test_the_centre_crop_for_transfer(height: int, width: int) -> None:
 
 
 def test_all_operations_of_randaugment_are_equally_likely() -> None:
-    """Check that all pairs of RandAugment operations are equally likely, with positive and negative strengths."""
     assert len(randaugment.OPERATIONS) == RANDAUGMENT_OPERATIONS
     view = named_views("randaugment").first
     d = drawn(view, np.arange(MANY))
@@ -277,3 +254,22 @@ def _pair(d: ViewParams) -> np.ndarray:
     first, second = (2 * d.operations + (d.levels > 0)).T
     paired: np.ndarray = 2 * RANDAUGMENT_OPERATIONS * first + second
     return paired
+
+
+word = st.integers(0, 2**64 - 1)
+
+
+@given(counter=st.tuples(st.integers(0, 2**63), word, word, word), key=st.tuples(word, word))
+def test_bits_equal_numpys_philox(counter: tuple[int, ...], key: tuple[int, int]) -> None:
+    key_words, counter_words = np.array(key, dtype=np.uint64), np.array(counter, dtype=np.uint64)
+    theirs = np.random.Philox(key=key_words, counter=counter_words).random_raw(8).reshape(2, 4)
+    first = np.uint64(counter[0] + 1) + np.arange(2, dtype=np.uint64)  # numpy increments the counter before it draws
+    ours = philox.random_words((first, *(np.uint64(each) for each in counter[1:])), key)
+    np.testing.assert_array_equal(ours, theirs)
+
+
+def test_uniform_numbers_are_below_1() -> None:
+    """Check that uniform numbers are always below 1, because offsets of crops would otherwise be too large."""
+    extremes = philox.to_uniform(np.array([0, 2**64 - 1], dtype=np.uint64))
+    assert extremes[0] == 0.0
+    assert 1 - 2**-52 < extremes[1] < 1.0

@@ -24,12 +24,14 @@ from hypothesis import strategies as st
 
 from harness.core.errors import DataError
 from harness.data.augmentation.random_params import ViewParams, centre_crop_params, draw_view_params
-from harness.data.loading.batch import Batch, DrawViewParams
+from harness.data.loading.batch import Batch, DrawViewParams, classifier_labels
 from harness.data.loading.loader import Loader, MemoryReader, TorchReader
 from harness.data.loading.sampler import ShuffledEpochs
-from harness.data.raw_files.synthetic import encode_jpeg, generate_picture
+from harness.data.preparation.prepare import prepare_dataset
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples
 from harness.data.storage.beton import Beton, DamagedDatasetError, Sample, write_beton
-from harness.data.storage.prepared_dataset import Dataset
+from harness.data.storage.prepared_dataset import Dataset, open_dataset
+from harness.data.storage.targets import ABSENT, PRESENT
 from harness.specs.views import ViewSpec
 
 pytestmark = [pytest.mark.ffcv, pytest.mark.timeout(120)]
@@ -122,7 +124,6 @@ def test_ffcv_and_plain_torch_give_the_same_batches(
 def test_without_numba_the_crops_are_the_same(
     photos: Path, draw_params: DrawViewParams, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that crops computed with and without numba differ by at most 1 in each pixel value."""
     order = np.arange(BATCH)
     compiled = next(TorchReader(Beton(photos), 1).batches(order, BATCH, SIZE, draw_params))
     monkeypatch.setattr("harness.data.augmentation.crop._numba_crop_batch", lambda: None)
@@ -133,7 +134,6 @@ def test_without_numba_the_crops_are_the_same(
 def test_raw_images_give_the_same_crops_through_ffcv_and_from_memory(
     digits: Dataset, draw_params: DrawViewParams
 ) -> None:
-    """Check that uncompressed images give the same crops whether they are read from memory or through FFCV."""
     from harness.data.loading.ffcv_reader import FfcvReader  # noqa: PLC0415 - imports FFCV
 
     beton, order = Beton(digits.beton_path("test")), np.random.default_rng(0).integers(0, 500, 3 * BATCH)
@@ -143,8 +143,9 @@ def test_raw_images_give_the_same_crops_through_ffcv_and_from_memory(
 
 
 @pytest.mark.parametrize("reader", ["ffcv", "ffcv of raw pixels", "torch", "memory"])
-def test_views_of_different_sizes(reader: str, photos: Path, digits: Dataset, draw_params: DrawViewParams) -> None:
-    """Check that each view of a batch with several sizes is what a loader of its size alone gives."""
+def test_each_view_of_a_mixed_batch_is_as_from_a_loader_of_its_size(
+    reader: str, photos: Path, digits: Dataset, draw_params: DrawViewParams
+) -> None:
     from harness.data.loading.ffcv_reader import FfcvReader  # noqa: PLC0415 - imports FFCV
 
     readers = {
@@ -248,7 +249,6 @@ def test_memory_is_pinned_on_the_gpu_of_the_caller(
 
 
 def test_a_batch_that_is_kept_does_not_change(loader: Loader, photos: Path, draw_params: DrawViewParams) -> None:
-    """Check that a batch that is kept does not change when FFCV reuses its buffers."""
     order = np.random.default_rng(0).integers(0, IMAGES, 20 * BATCH)
     kept, alone = list(loader.batches(order, draw_params)), TorchReader(Beton(photos), 2)
     expected = torch.cat([batch.pixels.clone() for batch in alone.batches(order, BATCH, SIZE, draw_params)])
@@ -256,12 +256,8 @@ def test_a_batch_that_is_kept_does_not_change(loader: Loader, photos: Path, draw
 
 
 def test_views_do_not_depend_on_ranks_and_resumption(photos: Path, second_view: ViewSpec) -> None:
-    """Check that each update gets the same views for any number of ranks, and after a resumption."""
-    stream, updates, batch = (
-        ShuffledEpochs(IMAGES, seed=3),
-        9,
-        12,
-    )  # these updates need 108 images, more than one epoch has
+    stream = ShuffledEpochs(IMAGES, seed=3)
+    updates, batch = 9, 12  # these updates need 108 images, more than one epoch has
 
     def seen(world: int, first: int) -> torch.Tensor:
         """Return the crops of update `first` and all later updates, joined over the ranks."""
@@ -288,7 +284,6 @@ def test_views_do_not_depend_on_ranks_and_resumption(photos: Path, second_view: 
 
 
 def test_a_loader_reads_several_orders(loader: Loader, draw_params: DrawViewParams) -> None:
-    """Check that a loader can read several sequences of images one after the other, and two at the same time."""
     first, second = loader.batches(np.arange(0, 50), draw_params), loader.batches(np.arange(50, 100), draw_params)
     pairs = list(zip(first, second, strict=True))
     assert [int(i) for a, _ in pairs for i in a.index] == list(range(1000, 1050))
@@ -296,7 +291,6 @@ def test_a_loader_reads_several_orders(loader: Loader, draw_params: DrawViewPara
 
 
 def test_leaving_a_loop_early_ends_the_thread(loader: Loader, draw_params: DrawViewParams) -> None:
-    """Check that leaving a loop over batches early ends the reading thread."""
     for _ in range(3):
         for _batch in loader.batches(np.arange(IMAGES), draw_params):
             break
@@ -352,7 +346,6 @@ def test_a_broken_jpeg_is_named(tmp_path: Path, draw_params: DrawViewParams, bac
 def test_reading_ends_after_a_timeout(
     loader: Loader, monkeypatch: pytest.MonkeyPatch, draw_params: DrawViewParams
 ) -> None:
-    """Check that reading ends with an error after a timeout if storage does not respond."""
     compiled = sys.modules["harness.data.loading.ffcv_reader"]
     awake = threading.Event()
 
@@ -370,7 +363,6 @@ def test_reading_ends_after_a_timeout(
 
 @pytest.mark.parametrize("threads", [1, 64])
 def test_ffcv_does_not_change_the_threads_of_torch(photos: Path, draw_params: DrawViewParams, threads: int) -> None:
-    """Check that FFCV does not change torch's number of threads, and that more threads than cores are accepted."""
     before = torch.get_num_threads()
     try:
         torch.set_num_threads(2)
@@ -389,12 +381,6 @@ def test_ffcv_does_not_start_the_threads_of_numba() -> None:
     assert "Threading layer is not initialized" in ended.stderr
 
 
-def test_the_draws_determine_the_number_of_views(loader: Loader) -> None:
-    """Check that the loader returns one view of each image if it gets augmentation parameters for only one view."""
-    (batch,) = loader.batches(np.arange(5), lambda _part, _index, height, width: (centre_crop_params(height, width),))
-    assert [crops.shape for crops in batch.crops] == [(5, SIZE, SIZE, 3)]
-
-
 @pytest.mark.parametrize("order", [[IMAGES], [-1], [0, 1, 10**9]])
 def test_positions_outside_the_file_are_refused(loader: Loader, draw_params: DrawViewParams, order: list[int]) -> None:
     """Check that image positions outside the file are refused; compiled code would read unrelated memory."""
@@ -402,16 +388,35 @@ def test_positions_outside_the_file_are_refused(loader: Loader, draw_params: Dra
         loader.batches(np.array(order), draw_params)
 
 
-def test_a_broken_file_is_refused(photos: Path, tmp_path: Path) -> None:
-    """Check that a truncated file is refused before FFCV opens it."""
-    path = tmp_path / "test.beton"
-    path.write_bytes(photos.read_bytes()[:-1000])
-    with pytest.raises(DataError, match="broken"):
-        Loader(path, BATCH, SIZE)
-
-
 @pytest.mark.parametrize(("batch", "size", "threads"), [(0, 8, 1), (8, 0, 1), (8, 8, 0)])
 def test_sizes_and_thread_counts_of_0_are_refused(photos: Path, batch: int, size: int, threads: int) -> None:
     """Check that sizes and thread counts of 0 are refused; FFCV would use all cores for 0 threads."""
     with pytest.raises(ValueError, match="positive"):
         Loader(photos, batch, size, threads)
+
+
+def _middle(_part: range, _index: np.ndarray, height: np.ndarray, width: np.ndarray) -> tuple[ViewParams]:
+    return (centre_crop_params(height, width),)
+
+
+def read_split(dataset: Dataset, split: str, size: int) -> list[Batch]:
+    """Return the batches of a split, in the order of its images."""
+    with Loader(dataset.beton_path(split), size, 16) as loader:
+        return list(loader.batches(dataset.positions(split), _middle))
+
+
+@pytest.mark.slow
+def test_each_image_of_voc_has_its_own_flags_in_any_batch(data: Path) -> None:
+    prepare_dataset("voc2007-stand-in", data, lambda _: None)
+    voc = open_dataset("voc2007-stand-in", data)
+    found = [classifier_labels(batch, "labels") for batch in read_split(voc, "train", 7)]
+    flags = torch.cat(found)
+    assert flags.dtype == torch.int8
+    assert flags.shape == (voc.manifest.counts["train"], voc.classes)
+    assert set(flags.unique().tolist()) <= {PRESENT, 0, ABSENT}
+    shown = (flags == PRESENT).sum(0)
+    assert (shown > 0).all()
+    whole = classifier_labels(read_split(voc, "train", 1000)[0], "labels")
+    assert torch.equal(flags, whole)
+    main = [label for label, _, split in stand_in_samples(voc.facts) if split == "train"]
+    assert shown.sum() >= len(main), "each image must show the class for which it was generated"

@@ -14,6 +14,7 @@ from tests.support import python_path
 pytest.importorskip("numba")
 
 
+@pytest.mark.slow
 def test_code_that_cannot_be_cached_is_compiled(tmp_path: Path) -> None:
     """Check that numba still compiles functions if it cannot write its cache, as in a read-only installation."""
     (tmp_path / "file").touch()
@@ -30,6 +31,7 @@ def test_code_that_cannot_be_cached_is_compiled(tmp_path: Path) -> None:
     assert done.stdout.split() == ["1", "None"]
 
 
+@pytest.mark.slow
 def test_a_kernel_does_not_take_fast_math_from_its_caller(tmp_path: Path) -> None:
     """Check that a kernel rounds as it is written, even if a caller with FFCV's options is the first to compile it."""
     (tmp_path / "rounding.py").write_text("def absorb(small, large):\n    return (small + large) - large\n")

@@ -96,7 +96,6 @@ def test_cmyk_files_are_refused() -> None:
 
 
 def test_harmless_warnings_are_ignored() -> None:
-    """Check that harmless warnings are ignored, such as extra bytes or an unknown JFIF version."""
     expected = turbojpeg.decode_rgb(WHOLE)
     extraneous = WHOLE[:-2] + b"\x00\x12\x34\x56" + WHOLE[-2:]
     revision = bytearray(WHOLE)
@@ -121,7 +120,6 @@ def test_a_file_of_another_size_is_refused() -> None:
 
 
 def test_a_decoder_can_be_used_after_a_damaged_file() -> None:
-    """Check that a decoder can be used again after a damaged file."""
     handle, out = turbojpeg.create_decoder(), np.empty(4 * 61 * 83, np.uint8)
     broken, whole = (np.frombuffer(data, np.uint8) for data in (WHOLE[: len(WHOLE) // 2], WHOLE))
     assert turbojpeg.decode(handle, broken, 61, 83, out) == turbojpeg.STATUS_BROKEN

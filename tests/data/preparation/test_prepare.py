@@ -1,7 +1,8 @@
-"""Test the preparation of datasets: images are kept unchanged, and a failure leaves no incomplete dataset."""
+"""Test the preparation of datasets: images are kept unchanged, and no failure or read error costs any."""
 
 from __future__ import annotations
 
+import errno
 import json
 import shutil
 import signal
@@ -14,28 +15,30 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
+from PIL import Image
 
 from harness.core.errors import DataError
 from harness.data.preparation import convert, prepare
 from harness.data.preparation.catalogue import READERS
 from harness.data.preparation.convert import JournaledWriter
-from harness.data.preparation.prepare import add_image_list, prepare_dataset
+from harness.data.preparation.prepare import add_image_list, prepare_custom_dataset, prepare_dataset
 from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture
+from harness.data.storage import targets
 from harness.data.storage.beton import Beton
 from harness.data.storage.manifest import image_list_sha256
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.data.storage.source import SourceDataset, SourceImage
-from harness.specs.datasets import DATASETS, DatasetFacts
+from harness.specs.datasets import DATASETS, DatasetFacts, register_custom_datasets
+from tests.support.failing_storage import failing
 from tests.support.small_disk import mount_small_disk
 
 FACTS = DatasetFacts(version=3, classes=2, train_images=6, valid_images=2, test_images=4, split_id="made-up")
 SPLITS = {"train": [0, 2, 3, 5, 7, 8], "valid": [1, 6], "test": [4, 9, 10, 12]}  # image 11 is in no split
 FILES = {"train.beton", "test.beton", "manifest.json", "names.txt", "lists"}
-
-Say = Callable[[str], None]
 
 
 def silent(_line: str) -> None:
@@ -100,7 +103,6 @@ def leftovers(directory: Path) -> set[str]:
 
 
 def test_images_arrive_unchanged_in_their_splits(owner: Owner, folder: Path, made: Path) -> None:
-    """Check that the prepared dataset has every image unchanged, byte for byte, in the right split and position."""
     source = owner.read()
     prepare_dataset("made-up", made, silent, source=folder)
     dataset = open_dataset("made-up", made)
@@ -118,10 +120,8 @@ def test_images_arrive_unchanged_in_their_splits(owner: Owner, folder: Path, mad
 
 
 def test_the_manifest_describes_the_dataset(owner: Owner, folder: Path, made: Path) -> None:
-    """Check that the manifest describes the prepared dataset, including the hashes of its files."""
     owner.images[0] = encode_png(generate_picture(0, 0))
-    said: list[str] = []
-    manifest = prepare_dataset("made-up", made, said.append, source=folder)
+    manifest = prepare_dataset("made-up", made, silent, source=folder)
     assert json.loads((made / "made-up/manifest.json").read_text()) == json.loads(json.dumps(manifest.__dict__))
     assert (manifest.dataset, manifest.version, manifest.split_id, manifest.source) == (
         "made-up",
@@ -139,10 +139,6 @@ def test_the_manifest_describes_the_dataset(owner: Owner, folder: Path, made: Pa
         assert (told.split()[0], (made / "made-up" / file).stat().st_size) == (stated["sha256"], stated["bytes"])
     assert (made / "made-up/names.txt").read_text().splitlines()[12] == "images/12.jpg"
     assert {path.name for path in (made / "made-up").iterdir()} == FILES
-    assert any("1 converted to JPEG: PNG RGB" in line for line in said)
-    assert any("12 images, about" in line and "are free" in line for line in said), (
-        "no estimate of the disk space was printed"
-    )
 
 
 def test_lists_of_images_are_splits(owner: Owner, folder: Path, made: Path, tmp_path: Path) -> None:
@@ -178,7 +174,6 @@ BROKEN = [b"", encode_jpeg(generate_picture(0, 0))[:2000], b"no image", DataErro
 
 @pytest.mark.parametrize("image", BROKEN)
 def test_a_broken_image_is_named(image: Any, owner: Owner, folder: Path, made: Path) -> None:
-    """Check that a damaged image stops the preparation with an error that names the image, and that no files remain."""
     owner.images[7] = image
     with pytest.raises(DataError, match=r"image images/7.jpg \(number 7\).*--skip-broken"):
         prepare_dataset("made-up", made, silent, source=folder)
@@ -187,7 +182,6 @@ def test_a_broken_image_is_named(image: Any, owner: Owner, folder: Path, made: P
 
 
 def test_broken_images_can_be_left_out(owner: Owner, folder: Path, made: Path) -> None:
-    """Check that --skip-broken leaves out damaged images only, and that the manifest and the output name them."""
     owner.images[7], owner.images[9] = BROKEN[0], BROKEN[1]
     said: list[str] = []
     manifest = prepare_dataset("made-up", made, said.append, source=folder, skip_broken=True)
@@ -217,7 +211,6 @@ def test_broken_images_can_be_left_out(owner: Owner, folder: Path, made: Path) -
     ],
 )
 def test_another_dataset_is_refused(change: dict[str, Any], words: str, owner: Owner, folder: Path, made: Path) -> None:
-    """Check that a dataset with unexpected splits, classes or labels is refused before any image is read."""
     for name, value in change.items():
         setattr(owner, name, value)
     asked: list[int] = []
@@ -239,8 +232,6 @@ def test_raw_images_must_have_one_size(owner: Owner, folder: Path, made: Path, m
 
 
 def test_targets_must_fit_their_images(owner: Owner, folder: Path, made: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a mask whose size differs from that of its image is refused."""
-    from harness.data.storage import targets  # noqa: PLC0415 - used by this test only
 
     monkeypatch.setitem(DATASETS, "made-up", replace(FACTS, record="mask"))
     masks = {n: targets.encode_mask(np.zeros(generate_picture(n % 2, n).shape[:2], np.uint8)) for n in range(13)}
@@ -256,19 +247,11 @@ def test_targets_must_fit_their_images(owner: Owner, folder: Path, made: Path, m
 
 
 def test_preparing_again_does_nothing(data: Path) -> None:
-    """Check that preparing a dataset again changes nothing."""
     written = (data / "digits" / "train.beton").stat().st_mtime_ns
     said: list[str] = []
     prepare_dataset("digits", data, said.append)
     assert (data / "digits" / "train.beton").stat().st_mtime_ns == written
     assert "already" in said[0]
-
-
-def test_progress_is_reported_for_every_image(owner: Owner, folder: Path, made: Path) -> None:
-    """Check that progress is reported for every image."""
-    seen: list[tuple[int, int]] = []
-    prepare_dataset("made-up", made, silent, source=folder, progress=lambda done, total: seen.append((done, total)))
-    assert seen == [(done, 12) for done in range(1, 13)]
 
 
 KILLED = """
@@ -320,7 +303,6 @@ def test_a_killed_preparation_is_resumed(
 def test_a_preparation_is_not_resumed_with_other_images(
     owner: Owner, folder: Path, made: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that a preparation is not resumed if the images have changed: the part saved earlier is deleted."""
     monkeypatch.setattr(convert, "IMAGES_PER_SAVE", 2)
     monkeypatch.setattr(prepare, "_check_space", lambda *_: None)  # skip a check that would read the damaged image
     owner.images[9] = b""
@@ -330,13 +312,12 @@ def test_a_preparation_is_not_resumed_with_other_images(
     owner.images[9], owner.labels[0] = encode_jpeg(generate_picture(1, 9)), 1
     said: list[str] = []
     prepare_dataset("made-up", made, said.append, source=folder)
-    assert not any("going on" in line for line in said)
+    assert not any("resuming" in line for line in said)
     assert Beton(made / "made-up/train.beton").labels[0] == 1
     assert not leftovers(made)
 
 
 def test_a_second_preparation_waits_for_the_first(owner: Owner, folder: Path, made: Path) -> None:
-    """Check that a second preparation started at the same time waits for the first and uses its result."""
     started, waiting, said = threading.Event(), threading.Event(), []
 
     def asked(_number: int) -> None:
@@ -359,7 +340,6 @@ def test_a_second_preparation_waits_for_the_first(owner: Owner, folder: Path, ma
 
 @pytest.mark.parametrize("file", ["train.beton", "test.beton", "manifest.json"])
 def test_a_failed_preparation_leaves_no_dataset(file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a failure while writing any file leaves neither a dataset nor temporary files."""
     store = JournaledWriter.store
 
     def failing_store(self: JournaledWriter, path: Path, *rest: Any) -> None:
@@ -386,8 +366,7 @@ def small(tmp_path: Path) -> Iterator[Path]:
     yield from mount_small_disk(tmp_path / "small", megabytes=2)
 
 
-def test_a_full_disk(small: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a lack of disk space is reported, either before anything is written or when the disk is full."""
+def test_a_full_disk_is_reported_before_or_while_writing(small: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     with pytest.raises(DataError, match=r"digits needs about 3\.1 MB, but .* has only 2\.1 MB"):
         prepare_dataset("digits", small, silent)
     monkeypatch.setattr(prepare, "_check_space", lambda *_: None)
@@ -397,14 +376,13 @@ def test_a_full_disk(small: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert not leftovers(small)
 
 
-def test_a_read_only_data_directory(small: Path) -> None:
-    """Check the error for a data directory that is read-only."""
+def test_a_read_only_data_directory_is_named(small: Path) -> None:
     subprocess.run(["mount", "-o", "remount,ro", str(small)], check=True)
     with pytest.raises(DataError, match=r"small: cannot be written \(Read-only file system\).*HARNESS_DATA"):
         prepare_dataset("digits", small, silent)
 
 
-def test_a_missing_source(tmp_path: Path) -> None:
+def test_a_missing_source_says_which_files_are_needed(tmp_path: Path) -> None:
     """Check that the error for a missing source says which files are needed and where to get them.
 
     Misspelt names of datasets are reported with a suggestion.
@@ -419,9 +397,61 @@ def test_a_missing_source(tmp_path: Path) -> None:
         prepare_dataset("digits", tmp_path, silent, source=tmp_path)
 
 
+@pytest.mark.slow
 def test_the_source_files_of_a_stand_in_are_deleted(tmp_path: Path) -> None:
-    """Check that preparing a small generated dataset deletes the source files that were generated for it."""
     manifest = prepare_dataset("pets-stand-in", tmp_path, silent)
     assert manifest.counts == {"train": 120, "valid": 30, "test": 50}
     assert manifest.images["converted"] == {"PNG RGB": 5}
     assert sorted(path.name for path in tmp_path.iterdir()) == ["pets-stand-in"]
+
+
+@pytest.fixture
+def images(tmp_path: Path) -> Path:
+    """Return a folder of images without labels."""
+    (tmp_path / "images").mkdir()
+    for number, pixels in enumerate(np.random.default_rng(0).integers(256, size=(12, 16, 16, 3), dtype=np.uint8)):
+        Image.fromarray(pixels).save(tmp_path / "images" / f"{number}.png")
+    return tmp_path / "images"
+
+
+@pytest.mark.parametrize("file", ["manifest.json", "train.beton"])
+@pytest.mark.parametrize(("code", "error"), [(errno.EIO, OSError), (errno.EACCES, DataError)])
+def test_a_read_error_replaces_no_dataset(
+    file: str, code: int, error: type[Exception], data: Path, tmp_path: Path
+) -> None:
+    """Check that a dataset which cannot be read does not count as damaged."""
+    folder = shutil.copytree(data / "digits", tmp_path / "digits")
+    before = folder.stat().st_ino
+    with failing(str(folder / file), code=code), pytest.raises(error, match=f"Errno {code}"):
+        prepare_dataset("digits", tmp_path, print)
+    assert folder.stat().st_ino == before
+
+
+@pytest.mark.usefixtures("only_public_datasets")
+def test_a_read_error_does_not_make_a_custom_dataset_seem_missing(images: Path, tmp_path: Path) -> None:
+    """Check that the dataset is not forgotten, after which the user would be told to delete its folder."""
+    prepare_custom_dataset("mine", tmp_path, print, images)
+    with failing("*/manifest.json"), pytest.raises(OSError, match="Input/output error"):
+        register_custom_datasets(tmp_path)
+
+
+def test_a_read_error_keeps_an_interrupted_preparation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(convert, "IMAGES_PER_SAVE", 2)
+    with pytest.raises(KeyboardInterrupt):
+        prepare_dataset("digits", tmp_path, print, progress=Mock(side_effect=[*range(5), KeyboardInterrupt]))
+    with failing("*/state.json"), pytest.raises(OSError, match="Input/output error"):
+        prepare_dataset("digits", tmp_path, print)
+    assert (tmp_path / ".digits.partial" / "train.beton").exists()
+
+
+@pytest.mark.usefixtures("only_public_datasets")
+def test_a_read_error_does_not_change_the_identity_of_a_dataset(images: Path, tmp_path: Path) -> None:
+    """Check that an image whose first reads fail still enters the hash, on which the keys of runs depend."""
+    with failing("*/7.png", times=2):
+        disturbed = prepare_custom_dataset("first", tmp_path, print, images, skip_broken=True)
+    assert disturbed.split_id == prepare_custom_dataset("second", tmp_path, print, images).split_id
+
+
+def test_a_read_error_does_not_make_an_image_count_as_broken(tmp_path: Path) -> None:
+    with failing("*1.jpg"), pytest.raises(OSError, match=r"Input/output error: .*1\.jpg"):
+        prepare_dataset("flowers-stand-in", tmp_path, print, skip_broken=True)

@@ -1,4 +1,4 @@
-"""Check `harness prepare`, and the generation of datasets before a sweep."""
+"""Check `harness prepare`, and that missing datasets are found or generated before a sweep."""
 
 from __future__ import annotations
 
@@ -8,8 +8,11 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
+from harness.core.errors import ConfigError
 from harness.data.preparation.catalogue import READERS
+from harness.data.preparation.inventory import count_images, find_missing_datasets, require_image_lists
 from harness.data.preparation.prepare_command import generate_missing_datasets
+from harness.data.storage.dataset_names import command_to_prepare
 from harness.launch.site import Site, read_site
 from harness.specs.datasets import DATASETS, PUBLIC_DATASETS
 
@@ -22,8 +25,9 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
     return read_site()
 
 
-def test_prepare_with_every_option(here: Site, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that a single command can prepare a smaller copy of ImageNet with a user's own list of images."""
+def test_one_command_prepares_smaller_images_and_adds_a_list(
+    here: Site, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     facts = DATASETS["imagenet-stand-in"]
     READERS["imagenet"].write_stand_in(tmp_path / "official", facts)
     names = [f"{path.name}\n" for path in sorted(tmp_path.glob("official/train/*/*"))]
@@ -40,8 +44,7 @@ def test_prepare_with_every_option(here: Site, tmp_path: Path, capsys: pytest.Ca
     assert set(manifest["lists"]) > {"simclr-1", "balanced-1", "balanced-50", "train"}
 
 
-def test_the_list_of_datasets(here: Site, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that `harness prepare` lists every dataset, its size, whether it is prepared and where to get it."""
+def test_prepare_without_arguments_lists_every_dataset(here: Site, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["prepare", "digits"]) == 0
     capsys.readouterr()
     assert main(["prepare"]) == 0
@@ -62,15 +65,35 @@ def test_the_list_of_datasets(here: Site, capsys: pytest.CaptureFixture[str]) ->
         (["food102"], "did you mean 'food101'"),
     ],
 )
-def test_invalid_commands(command: list[str], words: str, here: Site, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that an invalid command gives exit code 2 and a one-sentence error."""
+def test_an_invalid_command_gets_one_sentence_and_exit_code_2(
+    command: list[str], words: str, here: Site, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main(["prepare", *command]) == 2
     told = capsys.readouterr()
     assert words in told.err
     assert told.err.count("\n") == 1
 
 
+@pytest.mark.slow
 def test_a_sweep_generates_only_stand_ins(here: Site) -> None:
-    """Check that a sweep generates small stand-in datasets itself, and leaves a real one to the user."""
     generate_missing_datasets({"flowers", "flowers-stand-in"}, here.data, lambda _: None)
     assert [path.parent.name for path in here.data.glob("*/manifest.json")] == ["flowers-stand-in"]
+
+
+def test_a_missing_list_of_images_is_reported_before_the_sweep(here: Site) -> None:
+    generate_missing_datasets({"digits"}, here.data, lambda _: None)
+    require_image_lists({("digits", "train"), ("digits", "balanced-10")}, here.data)
+    with pytest.raises(ConfigError, match=r"no list of images simclr-1; .*harness prepare digits --list simclr-1=FILE"):
+        require_image_lists({("digits", "simclr-1"), ("digits", "train")}, here.data)
+
+
+def test_missing_and_damaged_datasets_are_reported_unless_they_are_generated(here: Site) -> None:
+    assert find_missing_datasets({"flowers-stand-in", "digits"}, here.data) == {}
+    damaged = here.data / "dtd" / "manifest.json"
+    damaged.parent.mkdir(parents=True)
+    damaged.write_text("{")
+    found = find_missing_datasets({"pets", "dtd", "digits"}, here.data)
+    assert list(found) == ["dtd", "pets"]
+    assert "cannot be read" in found["dtd"].problem
+    assert all(error.remedy == f"run {command_to_prepare(name)}" for name, error in found.items())
+    assert (count_images("dtd", here.data), count_images("pets", here.data)) == ({}, {})

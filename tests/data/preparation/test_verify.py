@@ -66,7 +66,6 @@ def update_hashes(folder: Path) -> None:
 
 
 def test_intact_datasets_give_no_finding(whole: Path, data: Path) -> None:
-    """Check that no problem is reported for intact datasets, whether they have masks, classes or raw pixels."""
     seen: list[tuple[int, int]] = []
     assert verify_dataset(NAME, whole, lambda done, total: seen.append((done, total))) == []
     assert seen == [(done, 200) for done in range(1, 201)]
@@ -75,7 +74,6 @@ def test_intact_datasets_give_no_finding(whole: Path, data: Path) -> None:
 
 
 def test_a_flipped_byte_is_found(directory: Path) -> None:
-    """Check that a changed byte is detected by the file's hash, and that the report names the damaged image."""
     path = directory / NAME / "train.beton"
     beton = Beton(path)
     overwrite(path, int(beton.starts[17]) + 2, b"\x00")
@@ -86,7 +84,6 @@ def test_a_flipped_byte_is_found(directory: Path) -> None:
 
 
 def test_a_swapped_file_is_found(directory: Path) -> None:
-    """Check that a problem is reported if the file of test images is replaced by the file of training images."""
     shutil.copy(directory / NAME / "train.beton", directory / NAME / "test.beton")
     found = findings(directory)
     assert any("test.beton has" in line and "bytes, not" in line for line in found)
@@ -134,7 +131,6 @@ def other_height(folder: Path) -> None:
     ],
 )
 def test_damaged_files_are_found(damage: Damage, words: str, directory: Path) -> None:
-    """Check that damage to any file of a prepared dataset is detected."""
     damage(directory / "pets-stand-in")
     assert any(words in line for line in findings(directory, "pets-stand-in"))
 
@@ -159,7 +155,6 @@ def test_wrong_content_is_found_despite_matching_hashes(damage: Damage, words: s
 
 
 def test_a_damaged_mask_is_found(directory: Path) -> None:
-    """Check that a damaged segmentation mask is detected."""
     folder = directory / NAME
     content = (folder / "train.beton").read_bytes()
     mask = Beton(folder / "train.beton").target(3)
@@ -168,7 +163,7 @@ def test_a_damaged_mask_is_found(directory: Path) -> None:
     assert len(findings(directory)) == 1
 
 
-def test_the_exit_codes_of_the_command(
+def test_the_check_exits_with_0_if_intact_1_if_damaged_and_2_if_unknown(
     directory: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Check the exit codes: 0 for an intact dataset, 1 for a damaged dataset, and 2 for an unknown name."""

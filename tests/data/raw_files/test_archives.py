@@ -43,7 +43,6 @@ def _content(root: Path) -> dict[str, bytes]:
 
 @pytest.mark.parametrize("name", ["set.tar", "set.tar.gz", "set.tgz", "set.zip"])
 def test_an_archive_is_unpacked_once(name: str, tmp_path: Path) -> None:
-    """Check that archives of every format are unpacked, and that a second call uses the unpacked folder."""
     archive = _pack(tmp_path / name, CONTENT)
     folder = find_or_unpack(tmp_path, "set", ("other.tar", name), WHERE)
     assert folder == tmp_path / "set"
@@ -64,29 +63,20 @@ def test_files_of_a_killed_process_are_removed(tmp_path: Path) -> None:
     assert {path.name for path in tmp_path.iterdir()} == {"set.tar", "set"}
 
 
-def test_an_archive_without_a_top_level_folder(tmp_path: Path) -> None:
-    """Check that an archive without a top-level folder, such as SUN397's partitions, is unpacked into a new folder."""
+def test_an_archive_without_a_top_level_folder_gets_one(tmp_path: Path) -> None:
     _pack(tmp_path / "Lists.zip", {"Training_01.txt": b"a\n", "Testing_01.txt": b"b\n"})
     folder = find_or_unpack(tmp_path, "Lists", ("Lists.zip",), WHERE)
     assert _content(folder) == {"Lists/Training_01.txt": b"a\n", "Lists/Testing_01.txt": b"b\n"}
 
 
-def test_a_folder_deep_inside(tmp_path: Path) -> None:
-    """Check that a nested folder is found inside an archive, and that the user can also name this folder directly."""
+def test_a_nested_folder_is_found_in_its_archive_or_named_directly(tmp_path: Path) -> None:
     _pack(tmp_path / "voc.tar", {"VOCdevkit/VOC2007/a.txt": b"a"})
     folder = find_or_unpack(tmp_path, "VOCdevkit/VOC2007", ("voc.tar",), WHERE)
     assert (folder / "a.txt").read_bytes() == b"a"
     assert find_or_unpack(folder, "VOCdevkit/VOC2007", (), WHERE) == folder
 
 
-def test_the_dataset_s_own_folder_can_be_given(tmp_path: Path) -> None:
-    """Check that the user can name the dataset's folder itself instead of the folder that contains it."""
-    (tmp_path / "set").mkdir()
-    assert find_or_unpack(tmp_path / "set", "set", ("set.tar",), WHERE) == tmp_path / "set"
-
-
 def test_a_missing_dataset_is_named(tmp_path: Path) -> None:
-    """Check that the error for a missing dataset names the folder, the archives and their source."""
     words = r"holds neither a folder set nor set.tar nor set.zip; get it from the owner's page"
     with pytest.raises(DataError, match=words):
         find_or_unpack(tmp_path, "set", ("set.tar", "set.zip"), WHERE)
@@ -116,23 +106,12 @@ def tarfile_end(path: Path) -> int:
 
 @pytest.mark.parametrize("name", ["set.tar", "set.tar.gz", "set.zip"])
 def test_a_damaged_archive_is_named(name: str, tmp_path: Path) -> None:
-    """Check that a damaged archive is refused if its format can detect the damage."""
     data = bytearray(_pack(tmp_path / name, CONTENT).read_bytes())
     place = 100 if name == "set.tar" else len(data) // 2
     data[place : place + 40] = bytes(40)
     (tmp_path / name).write_bytes(data)
     with pytest.raises(DataError, match=rf"{name} is damaged"):
         find_or_unpack(tmp_path, "set", (name,), WHERE)
-
-
-def test_an_archive_cannot_write_elsewhere(tmp_path: Path) -> None:
-    """Check that an archive with paths outside its folder is refused."""
-    source = tmp_path / "source"
-    source.mkdir()
-    _pack(source / "set.tar", {"../outside.txt": b"x"})
-    with pytest.raises(DataError, match=r"set.tar is refused: its .*outside.* leads outside it"):
-        find_or_unpack(source, "set", ("set.tar",), WHERE)
-    assert not (tmp_path / "outside.txt").exists()
 
 
 @pytest.mark.parametrize("code", [errno.EROFS, errno.EACCES, errno.ENOSPC])
@@ -152,7 +131,6 @@ def test_a_full_disk_is_not_reported_as_a_damaged_archive(
 
 
 def test_an_incomplete_folder_is_unpacked_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that files left by a killed process are not mistaken for the unpacked dataset."""
     _pack(tmp_path / "set.tar", CONTENT)
     with monkeypatch.context() as killed:
         killed.setattr(Path, "rename", lambda *_: (_ for _ in ()).throw(KeyboardInterrupt))

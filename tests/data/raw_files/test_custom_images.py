@@ -75,7 +75,7 @@ FILES = {
 
 @pytest.mark.parametrize("form", ["PNG", "JPEG", "TIFF"])
 @pytest.mark.parametrize("orientation", STORED)
-def test_every_orientation(orientation: int, form: str) -> None:
+def test_every_exif_orientation_is_shown_upright(orientation: int, form: str) -> None:
     (shown,) = show(save(STORED[orientation], form, orientation))
     np.testing.assert_allclose(shown.astype(int), RAMP, atol=form == "JPEG")
 

@@ -39,7 +39,6 @@ def apart(data: bytes, pixels: np.ndarray) -> float:
 
 @pytest.mark.parametrize("grey", [False, True])
 def test_the_bytes_of_a_jpeg_are_kept(grey: bool) -> None:
-    """Check that the bytes of a JPEG are kept, whether it is grey, progressive or has EXIF data."""
     image = Image.fromarray(PIXELS).convert("L" if grey else "RGB")
     exif = Image.Exif()
     exif[0x0112] = 6  # this EXIF tag says that the image is rotated by 90 degrees; it must be ignored
@@ -68,7 +67,6 @@ def test_mpo_files_are_kept_as_jpegs() -> None:
     ],
 )
 def test_other_formats_are_converted_to_jpeg(kind: str, mode: str, named: str) -> None:
-    """Check that PNG, GIF, BMP and CMYK files are converted to RGB JPEGs, and that the original format is returned."""
     image = Image.fromarray(PIXELS).convert(mode)
     stored = encode_image(saved(image, kind), "original")
     assert stored.converted == named
@@ -86,21 +84,18 @@ def test_images_with_16_bits_are_scaled_to_8() -> None:
 
 
 def test_arrays_are_stored_as_jpegs() -> None:
-    """Check that images distributed as arrays are stored as JPEGs."""
     stored = encode_image(PIXELS, "original")
     assert stored.converted == "pixels"
     assert apart(stored.data, PIXELS) < 2
 
 
 def test_raw_stores_contain_pixels() -> None:
-    """Check that datasets in raw format contain the pixels of images, whether these come from arrays or from files."""
     for image in (PIXELS, saved(Image.fromarray(PIXELS), "PNG")):
         stored = encode_image(image, "raw")
         assert (stored.data, stored.height, stored.width) == (PIXELS.tobytes(), HEIGHT, WIDTH)
 
 
 def test_the_longer_side_is_limited() -> None:
-    """Check that images above the size limit are scaled down with an averaging filter, and others keep their bytes."""
     large = np.repeat(np.repeat(PIXELS, 8, axis=0), 8, axis=1)
     stored = encode_image(saved(Image.fromarray(large), "JPEG", quality=95), "longest-side-256")
     longest = max(HEIGHT, WIDTH)
@@ -143,14 +138,12 @@ def test_a_jpeg_that_decodes_with_a_warning_is_converted() -> None:
     ],
 )
 def test_files_that_cannot_be_decoded_are_refused(image: bytes | np.ndarray, words: str) -> None:
-    """Check that truncated, empty and unsupported files are refused."""
     for store in ("original", "raw", "longest-side-256"):
         with pytest.raises(DataError, match=words):
             encode_image(image, store)
 
 
 def test_faults_of_stored_images_are_detected() -> None:
-    """Check that a stored image with an unexpected size or format or with missing data is detected."""
     good = encode_jpeg(PIXELS)
     assert find_jpeg_problem(good, HEIGHT, WIDTH) is None
     assert "pixels, not" in str(find_jpeg_problem(good, HEIGHT + 1, WIDTH))

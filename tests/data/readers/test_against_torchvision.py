@@ -44,8 +44,7 @@ def _theirs(paths: list[Any], labels: list[int], root: Path) -> Images:
 
 
 @pytest.mark.parametrize("name", LISTED)
-def test_datasets_with_lists(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check images, labels and splits against torchvision for datasets that are defined by lists of files."""
+def test_datasets_with_lists_equal_torchvisions(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(datasets.Flowers102, "_check_integrity", lambda _: True)  # skip torchvision's check of hashes
     reader, splits, theirs, ours = LISTED[name]
     target = tmp_path / name
@@ -59,8 +58,7 @@ def test_datasets_with_lists(name: str, tmp_path: Path, monkeypatch: pytest.Monk
         assert label == seen._labels[3]
 
 
-def test_cars(tmp_path: Path) -> None:
-    """Check file names, labels and class names of the Cars dataset against torchvision."""
+def test_cars_equal_torchvisions(tmp_path: Path) -> None:
     source, _ = _made("cars", tmp_path)
     for split, parts in OWNERS.items():
         seen = datasets.StanfordCars(tmp_path, split=split)
@@ -68,8 +66,7 @@ def test_cars(tmp_path: Path) -> None:
         assert tuple(seen.classes) == source.classes
 
 
-def test_pets(tmp_path: Path) -> None:
-    """Check file names, labels and class names of the Pets dataset against torchvision."""
+def test_pets_equal_torchvisions(tmp_path: Path) -> None:
     source, _ = _made("pets", tmp_path)
     for split, parts in {"trainval": OWNERS["train"], "test": OWNERS["test"]}.items():
         seen = datasets.OxfordIIITPet(tmp_path, split=split)
@@ -78,7 +75,7 @@ def test_pets(tmp_path: Path) -> None:
         assert all(seen[number][0].mode == "RGB" for number in range(len(seen)))
 
 
-def test_sun397(tmp_path: Path) -> None:
+def test_sun397_equals_torchvisions_within_the_partitions(tmp_path: Path) -> None:
     """Check the labels of SUN397 against torchvision, which also finds images outside the official partitions."""
     source, facts = _made("sun397", tmp_path)
     seen = datasets.SUN397(tmp_path)
@@ -90,7 +87,7 @@ def test_sun397(tmp_path: Path) -> None:
     assert [name[3:] for name in source.classes] == seen.classes
 
 
-def test_caltech101(tmp_path: Path) -> None:
+def test_caltech101_equals_torchvisions_except_for_the_background(tmp_path: Path) -> None:
     """Check the labels of Caltech-101 against torchvision, which leaves out the background class (our class 0)."""
     source, _ = _made("caltech101", tmp_path / "caltech101")
     seen = datasets.Caltech101(tmp_path)
@@ -99,7 +96,7 @@ def test_caltech101(tmp_path: Path) -> None:
     assert source.classes == ("BACKGROUND_Google", *seen.categories)
 
 
-def test_birdsnap_against_the_lists(tmp_path: Path) -> None:
+def test_birdsnap_equals_its_lists_as_pandas_reads_them(tmp_path: Path) -> None:
     """Check Birdsnap's species ids and test list against pandas, since torchvision has no reader for this dataset."""
     import pandas as pd  # noqa: PLC0415 - used by this test only
 

@@ -59,7 +59,6 @@ def in_parquet(source: SourceDataset, target: Path, label: str, group: int = 30)
 def test_images_and_labels_equal_torchvisions(
     made: Path, read: Reader, facts: DatasetFacts, theirs: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check CIFAR's pixels, order, labels, classes and splits against torchvision."""
     kind = getattr(datasets, theirs)
     monkeypatch.setattr(kind, "_check_integrity", lambda _: True)  # only the real files have the expected hashes
     monkeypatch.setattr("torchvision.datasets.cifar.check_integrity", lambda *_: True)
@@ -76,7 +75,6 @@ def test_images_and_labels_equal_torchvisions(
 
 
 def test_validation_images_are_balanced_or_random(made: Path) -> None:
-    """Check that CIFAR-10 holds out equally many images of each class, and CIFAR-100 those with the lowest hashes."""
     ten, hundred = cifar10.read(made, TEN), cifar100.read(made, HUNDRED)
     np.testing.assert_array_equal(np.bincount(ten.labels[ten.splits["valid"]]), [6] * 5)
     order = sorted(range(150), key=lambda number: hashlib.sha256(f"cifar100/train/{number}".encode()).digest())
@@ -90,7 +88,6 @@ def test_validation_images_are_balanced_or_random(made: Path) -> None:
 def test_parquet_files_and_pickles_give_the_same_samples(
     made: Path, tmp_path: Path, read: Reader, facts: DatasetFacts, label: str, folder: str
 ) -> None:
-    """Check that CIFAR's parquet files and pickles give the same images, labels and splits."""
     expected = read(made, facts)
     target = in_parquet(expected, tmp_path / folder, label)
     for place in (target, tmp_path):
@@ -105,7 +102,6 @@ def test_parquet_files_and_pickles_give_the_same_samples(
 
 
 def test_the_archive_is_unpacked(home: Path) -> None:
-    """Check that CIFAR-10 can be read from its original archive."""
     expected = cifar10.read(home, TEN)
     with tarfile.open(home / "cifar-10-python.tar.gz", "w:gz") as tar:
         tar.add(home / "cifar-10-batches-py", "cifar-10-batches-py")
@@ -132,7 +128,6 @@ def python2(batch: dict[str, object]) -> bytes:
 
 
 def test_pickles_of_python_2_are_read(home: Path) -> None:
-    """Check that pickles in the original format, written by Python 2 with an old version of numpy, can be read."""
     expected = cifar10.read(home, TEN)
     for path in (home / "cifar-10-batches-py").glob("*_batch*"):
         path.write_bytes(python2(pickle.loads(path.read_bytes())))
@@ -169,7 +164,6 @@ def _batch(**changes: object) -> bytes:
 def test_damaged_and_malicious_pickles_are_refused(
     home: Path, content: bytes, words: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that a damaged pickle is an error that names the file, and that a malicious one cannot run code."""
     monkeypatch.chdir(home)
     (home / "cifar-10-batches-py/data_batch_3").write_bytes(content)
     with pytest.raises(DataError, match=rf"data_batch_3.*{words}"):
@@ -178,7 +172,6 @@ def test_damaged_and_malicious_pickles_are_refused(
 
 
 def test_missing_parts_are_named(home: Path) -> None:
-    """Check the errors for CIFAR datasets with a missing file, wrong class names or a wrong number of images."""
     with pytest.raises(DataError, match=r"the test split in .* has 50 images, not 51"):
         cifar10.read(home, replace(TEN, test_images=51))
     shutil.copy(home / "cifar-100-python/meta", home / "cifar-10-batches-py/batches.meta")
@@ -193,7 +186,6 @@ def test_missing_parts_are_named(home: Path) -> None:
 
 
 def test_damaged_parquet_files_are_named(made: Path, tmp_path: Path) -> None:
-    """Check the errors for parquet files with wrong image sizes, too few classes or damaged images."""
     source = cifar10.read(made, TEN)
     large = replace(source, image=lambda _: np.zeros((32, 33, 3), dtype=np.uint8))
     with pytest.raises(DataError, match=r"row 3: the image has \(32, 33\) pixels, not 32 x 32"):

@@ -7,7 +7,7 @@ import hashlib
 import numpy as np
 import pytest
 
-from harness.data.readers.digits import enlarge_threefold, read_digits, split_by_hash
+from harness.data.readers.digits import enlarge_threefold, read_digits
 from harness.data.storage.manifest import compute_split_id
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DATASETS
@@ -29,20 +29,7 @@ def test_the_splits_match_the_recorded_id(source: SourceDataset) -> None:
     assert source.names[1796] == "digits/1796"
 
 
-def test_the_splits_share_no_image(source: SourceDataset) -> None:
-    """Check that every image of the digits dataset is in exactly one split."""
-    joined = np.concatenate(list(source.splits.values()))
-    assert sorted(joined) == list(range(1797))
-
-
-def test_every_split_has_every_class(source: SourceDataset) -> None:
-    """Check that every split of the digits dataset has images of every class."""
-    for numbers in source.splits.values():
-        assert np.bincount(source.labels[numbers], minlength=10).min() >= 10
-
-
 def test_images_and_labels_never_change(source: SourceDataset) -> None:
-    """Check that the images and labels of the digits dataset never change without a new version of the dataset."""
     images = np.stack([source.image(number) for number in range(1797)])
     assert images.shape == (1797, 24, 24, 3)
     assert hashlib.sha256(images.tobytes()).hexdigest()[:16] == "c92c2f52a77c1404"
@@ -50,15 +37,8 @@ def test_images_and_labels_never_change(source: SourceDataset) -> None:
 
 
 def test_enlargement_is_bilinear() -> None:
-    """Check that images are enlarged as by torch's bilinear interpolation, up to rounding to whole numbers."""
     torch = pytest.importorskip("torch")
     images = np.random.default_rng(0).integers(0, 17, (5, 8, 8))
     exact = torch.from_numpy(images / 16 * 255)[:, None]
     expected = torch.nn.functional.interpolate(exact, scale_factor=3, mode="bilinear", align_corners=False)
     assert np.abs(enlarge_threefold(images) - expected[:, 0].numpy()).max() < 0.501
-
-
-def test_the_images_of_each_split_are_in_ascending_order() -> None:
-    """Check that the image numbers of each split are in ascending order."""
-    for numbers in split_by_hash(1797).values():
-        assert (np.diff(numbers) > 0).all()

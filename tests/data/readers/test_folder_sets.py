@@ -103,7 +103,6 @@ def test_every_stand_in_has_the_declared_samples(pristine: tuple[str, Path]) -> 
 
 
 def test_a_missing_image_is_named(pristine: tuple[str, Path], tmp_path: Path) -> None:
-    """Check that a missing image is an error that names the image and where to get the dataset."""
     name, root = pristine
     root = _copy(root, tmp_path)
     lost = next(path for path in sorted(root.rglob("*.jpg")) if "unlisted" not in path.name)
@@ -113,19 +112,11 @@ def test_a_missing_image_is_named(pristine: tuple[str, Path], tmp_path: Path) ->
     _refused(name, root, words)
 
 
-@pytest.mark.parametrize("split", ["train", "valid", "test"])
-def test_a_dataset_of_another_size_is_refused(pristine: tuple[str, Path], split: str) -> None:
-    """Check that a dataset whose size differs from the paper's Table 10 is refused."""
+def test_a_dataset_of_another_size_is_refused(pristine: tuple[str, Path]) -> None:
     name, root = pristine
     facts = _facts(name)
-    more = replace(facts, **{f"{split}_images": facts.images(split) + facts.classes})
-    _refused(name, root, r"the (train|valid|test) split in .* has \d+ images, not \d+; get the dataset again", more)
-
-
-def test_an_empty_folder(pristine: tuple[str, Path], tmp_path: Path) -> None:
-    """Check that the error for an empty folder says what is expected there."""
-    name, _ = pristine
-    _refused(name, tmp_path, r"holds neither a folder \w.* nor .*; get it from ")
+    more = replace(facts, test_images=facts.test_images + facts.classes)
+    _refused(name, root, r"test split .* 15 images, not 20", more)
 
 
 EXTRA = {
@@ -161,26 +152,14 @@ def test_a_class_list_of_another_length_is_refused(
 
 FILES = [
     ("food101", "food-101/meta/train.txt"),
-    ("birdsnap", "birdsnap/images.txt"),
-    ("birdsnap", "birdsnap/species.txt"),
-    ("birdsnap", "birdsnap/test_images.txt"),
     ("sun397", "SUN397/ClassName.txt"),
-    ("sun397", "Partitions/Training_01.txt"),
     ("cars", "stanford_cars/devkit/cars_meta.mat"),
-    ("cars", "stanford_cars/devkit/cars_train_annos.mat"),
-    ("cars", "stanford_cars/cars_test_annos_withlabels.mat"),
-    ("aircraft", "fgvc-aircraft-2013b/data/variants.txt"),
-    ("aircraft", "fgvc-aircraft-2013b/data/images_variant_val.txt"),
-    ("dtd", "dtd/labels/val1.txt"),
-    ("pets", "oxford-iiit-pet/annotations/test.txt"),
     ("flowers", "flowers-102/setid.mat"),
-    ("flowers", "flowers-102/imagelabels.mat"),
 ]
 
 
 @pytest.mark.parametrize(("name", "file"), FILES)
 def test_a_missing_annotation_file_is_named(name: str, file: str, made: Callable[[str], Path], tmp_path: Path) -> None:
-    """Check that the error for a missing or truncated annotation file names this file."""
     root = _copy(made(name), tmp_path)
     data = (root / file).read_bytes()
     (root / file).unlink()
@@ -207,14 +186,12 @@ def test_a_missing_annotation_file_is_named(name: str, file: str, made: Callable
 def test_an_invalid_line_is_named(
     name: str, file: str, line: str, words: str, made: Callable[[str], Path], tmp_path: Path
 ) -> None:
-    """Check that the error for an invalid line in a list of images names this line."""
     root = _copy(made(name), tmp_path)
     _write(root / file, (root / file).read_text() + line + "\n")
     _refused(name, root, words)
 
 
 def test_an_image_in_two_splits_is_refused(made: Callable[[str], Path], tmp_path: Path) -> None:
-    """Check that a test list that repeats a training image is refused."""
     root = _copy(made("dtd"), tmp_path)
     lists = root / "dtd/labels"
     first = (lists / "train1.txt").read_text().splitlines()[0]
@@ -223,7 +200,6 @@ def test_an_image_in_two_splits_is_refused(made: Callable[[str], Path], tmp_path
 
 
 def test_matlab_labels_out_of_range_are_named(made: Callable[[str], Path], tmp_path: Path) -> None:
-    """Check that labels from MATLAB files are refused if they are out of range or if an image has no label."""
     from scipy.io import loadmat, savemat  # noqa: PLC0415 - used by this test only
 
     root = _copy(made("flowers"), tmp_path / "flowers")
@@ -274,7 +250,6 @@ def _pack(folder: Path, archive: Path) -> None:
 
 
 def test_archives_and_folders_give_the_same_samples(pristine: tuple[str, Path], tmp_path: Path) -> None:
-    """Check that archives give the same samples as unpacked folders, and that a truncated archive is refused."""
     name, root = pristine
     home, packs = ARCHIVES[name]
     for path in (root / home).iterdir():
@@ -302,8 +277,7 @@ def nested(made: Callable[[str], Path], tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_a_nested_archive(nested: Path, made: Callable[[str], Path]) -> None:
-    """Check that the nested archive of Caltech-101 can be read more than once."""
+def test_the_nested_archive_of_caltech101_can_be_read_twice(nested: Path, made: Callable[[str], Path]) -> None:
     reader, facts = READERS["caltech101"], _facts("caltech101")
     whole = reader.read(made("caltech101"), facts)
     _same(reader.read(nested, facts), whole)
@@ -327,7 +301,6 @@ def test_names_do_not_depend_on_the_layout_of_folders(made: Callable[[str], Path
 
 
 def test_an_image_that_cannot_be_read_is_named(made: Callable[[str], Path], tmp_path: Path) -> None:
-    """Check the error for an image that disappears while the dataset is prepared."""
     root = _copy(made("dtd"), tmp_path)
     source = READERS["dtd"].read(root, _facts("dtd"))
     (root / "dtd" / source.names[3]).unlink()

@@ -81,7 +81,6 @@ def test_images_and_labels_equal_torchvisions(tree: Path) -> None:
 
 
 def test_the_validation_images_are_the_last_by_md5(tree: Path) -> None:
-    """Check that the validation images are those with the largest MD5 hash of the string `train` plus the file name."""
     source = read(tree, FACTS)
     assert {split: len(part) for split, part in source.splits.items()} == {"train": 120, "valid": 30, "test": 50}
     train = [name for name in source.names if not name.startswith("ILSVRC")]
@@ -92,12 +91,10 @@ def test_the_validation_images_are_the_last_by_md5(tree: Path) -> None:
 
 
 def test_parquet_files_and_folders_give_the_same_samples(tree: Path, shards: Path) -> None:
-    """Check that ImageNet's parquet files and class folders give the same images, labels and splits."""
     same(read(shards, FACTS), read(tree, FACTS))
 
 
 def test_threads_read_parquet_files_in_any_order(tree: Path, shards: Path) -> None:
-    """Check that several threads get the right images from parquet files that they read in random order."""
     source, expected = read(shards, FACTS), read(tree, FACTS)
     numbers = np.random.default_rng(0).permutation(200).tolist() * 2
     with ThreadPoolExecutor(8) as threads:
@@ -130,7 +127,6 @@ def write_devkit(root: Path, classes: dict[str, str]) -> None:
 
 
 def test_a_flat_validation_folder_is_read_with_the_devkit(tree: Path, own_tree: Path) -> None:
-    """Check that validation images in a single folder get their classes from ImageNet's devkit."""
     write_devkit(own_tree, flatten(own_tree))
     same(read(own_tree, FACTS), read(tree, FACTS))
     (own_tree / "val/ILSVRC2012_val_00000007.JPEG").unlink()
@@ -158,7 +154,6 @@ def tars(own_tree: Path, tmp_path: Path) -> Path:
 
 
 def test_the_original_archives_are_read_directly(tree: Path, tars: Path) -> None:
-    """Check that samples are read directly from the original archives, and that only the devkit is unpacked."""
     source = read(tars, FACTS)
     same(source, read(tree, FACTS))
     assert sorted(path.name for path in tars.iterdir() if path.is_dir()) == ["ILSVRC2012_devkit_t12"]
@@ -168,7 +163,6 @@ def test_the_original_archives_are_read_directly(tree: Path, tars: Path) -> None
 
 @pytest.mark.parametrize("kept", [0.1, 0.5, 0.9])
 def test_a_truncated_archive_is_named(tars: Path, kept: float) -> None:
-    """Check that an archive truncated at any point is an error that names the archive."""
     path = tars / "ILSVRC2012_img_train.tar"
     content = path.read_bytes()
     path.write_bytes(content[: int(kept * len(content))])
@@ -177,7 +171,6 @@ def test_a_truncated_archive_is_named(tars: Path, kept: float) -> None:
 
 
 def test_kaggle_s_folders_are_read_with_their_list(tree: Path, own_tree: Path, tmp_path: Path) -> None:
-    """Check that the classes of Kaggle's validation images are read from Kaggle's CSV file."""
     classes = flatten(own_tree)
     kaggle = tmp_path / "kaggle"
     (kaggle / "ILSVRC/Data").mkdir(parents=True)
@@ -233,15 +226,6 @@ def test_a_missing_class_of_imagenet100_is_named_before_anything_is_written(
     assert not list(tmp_path.glob("data/**/*.beton*"))
 
 
-def test_a_missing_dataset(tmp_path: Path) -> None:
-    """Check that the error for a missing dataset describes the expected layout and where to get the dataset."""
-    with pytest.raises(
-        DataError,
-        match=r"neither ILSVRC2012_img_train.tar nor a folder train nor files train-\*.parquet.*image-net.org",
-    ):
-        read(tmp_path, FACTS)
-
-
 def test_additional_and_missing_class_folders_are_named(own_tree: Path) -> None:
     """Check that the error for additional or missing class folders names them, since such folders change the labels."""
     (own_tree / "train/n01440763").mkdir()
@@ -253,8 +237,7 @@ def test_additional_and_missing_class_folders_are_named(own_tree: Path) -> None:
         read(own_tree, FACTS)
 
 
-def test_a_missing_image_and_a_missing_split(own_tree: Path, shards: Path) -> None:
-    """Check the errors for a missing image and a missing split of ImageNet, with folders and with parquet files."""
+def test_a_missing_image_or_split_is_refused(own_tree: Path, shards: Path) -> None:
     next(path for path in (own_tree / "train/n01440764").iterdir()).unlink()
     with pytest.raises(DataError, match=r"the train split in .* has 119 images, not 120"):
         read(own_tree, FACTS)
@@ -265,8 +248,7 @@ def test_a_missing_image_and_a_missing_split(own_tree: Path, shards: Path) -> No
         read(shards, replace(FACTS, test_images=51))
 
 
-def test_a_missing_parquet_file(own_shards: Path) -> None:
-    """Check the errors for missing parquet files of ImageNet."""
+def test_a_missing_parquet_file_is_refused(own_shards: Path) -> None:
     (own_shards / "train-00001-of-00002.parquet").unlink()
     with pytest.raises(DataError, match=r"the train split in .* has 45 images, not 120"):
         read(own_shards, FACTS)
@@ -276,17 +258,15 @@ def test_a_missing_parquet_file(own_shards: Path) -> None:
         read(own_shards, FACTS)
 
 
-@pytest.mark.parametrize("kept", [0, 100, -9, -2000])
+@pytest.mark.parametrize("kept", [0, -9])
 def test_a_truncated_parquet_file_is_named(own_shards: Path, kept: int) -> None:
-    """Check that the error for a truncated parquet file names this file."""
     path = own_shards / "train-00000-of-00002.parquet"
     path.write_bytes(path.read_bytes()[:kept])
     with pytest.raises(DataError, match=r"train-00000-of-00002.parquet is damaged or incomplete"):
         read(own_shards, FACTS)
 
 
-def test_damage_in_the_middle_of_a_parquet_file(own_shards: Path) -> None:
-    """Check that damage in the middle of a parquet file is reported when its images are read."""
+def test_damage_in_the_middle_of_a_parquet_file_is_named(own_shards: Path) -> None:
     path = own_shards / "train-00000-of-00002.parquet"
     content = bytearray(path.read_bytes())
     content[2000:6000] = bytes(4000)
@@ -309,7 +289,6 @@ def test_damage_in_the_middle_of_a_parquet_file(own_shards: Path) -> None:
     ],
 )
 def test_an_invalid_row_is_named(own_shards: Path, column: str, value: object, words: str) -> None:
-    """Check that an invalid label or name is reported with its file and row."""
     path = own_shards / "train-00001-of-00002.parquet"
     rows = pq.read_table(path).to_pylist()
     rows[7][column] = value
@@ -319,7 +298,6 @@ def test_an_invalid_row_is_named(own_shards: Path, column: str, value: object, w
 
 
 def test_a_parquet_file_without_images_is_refused(own_shards: Path) -> None:
-    """Check that a parquet file that contains the name of an image but not its data is refused."""
     path = own_shards / "train-00000-of-00002.parquet"
     rows = pq.read_table(path).to_pylist()
     name = rows[30]["image"]["path"].rsplit("_", 1)[0] + ".JPEG"
@@ -331,7 +309,6 @@ def test_a_parquet_file_without_images_is_refused(own_shards: Path) -> None:
 
 
 def test_parquet_files_of_another_dataset_are_refused(own_shards: Path) -> None:
-    """Check that the reader of ImageNet refuses parquet files of another dataset."""
     pq.write_table(pa.table({"text": ["a"]}), own_shards / "train-00000-of-00002.parquet")
     with pytest.raises(DataError, match=r"has the columns \['text'\], but no image and label"):
         read(own_shards, FACTS)

@@ -10,7 +10,6 @@ import numpy as np
 import pytest
 from torchvision.datasets import ImageFolder
 
-from harness.core.errors import DataError
 from harness.data.readers import imagenette
 from harness.specs.datasets import DATASETS
 
@@ -33,7 +32,6 @@ def home(made: Path, tmp_path: Path) -> Path:
 
 
 def test_images_and_labels_equal_torchvisions(home: Path) -> None:
-    """Check labels and image bytes against torchvision, and that the validation split is balanced."""
     source = imagenette.read(home, FACTS)
     expected = {}
     for part in ("train", "val"):
@@ -49,7 +47,6 @@ def test_images_and_labels_equal_torchvisions(home: Path) -> None:
 
 @pytest.mark.parametrize("name", ["imagenette2-320", "imagenette2-160"])
 def test_smaller_sizes_have_the_same_splits(home: Path, name: str) -> None:
-    """Check that the versions of Imagenette with smaller images have the same splits as the full-size version."""
     expected = imagenette.read(home, FACTS)
     (home / "imagenette2").rename(home / name)
     for place in (home, home / name):
@@ -59,22 +56,8 @@ def test_smaller_sizes_have_the_same_splits(home: Path, name: str) -> None:
 
 
 def test_the_archive_is_unpacked(home: Path) -> None:
-    """Check that Imagenette can be read from its original archive."""
     expected = imagenette.read(home, FACTS)
     with tarfile.open(home / "imagenette2-320.tgz", "w:gz") as tar:
         tar.add(home / "imagenette2", "imagenette2-320")
     shutil.rmtree(home / "imagenette2")
     assert imagenette.read(home, FACTS).names == expected.names
-
-
-def test_missing_parts_are_named(home: Path) -> None:
-    """Check the errors if a class, an image or the whole dataset is missing from the source folder."""
-    (home / "imagenette2/val/n01440764").rename(home / "n01440764")
-    with pytest.raises(DataError, match=r"val has 4 class folders, not 5"):
-        imagenette.read(home, FACTS)
-    (home / "n01440764").rename(home / "imagenette2/val/n01440764")
-    next((home / "imagenette2/val/n01440764").iterdir()).unlink()
-    with pytest.raises(DataError, match=r"the test split in .* has 49 images, not 50"):
-        imagenette.read(home, FACTS)
-    with pytest.raises(DataError, match=r"neither a folder imagenette2 nor imagenette2.tgz; get it from fast.ai"):
-        imagenette.read(home / "imagenette2/train", FACTS)

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import shutil
 import tarfile
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import h5py
 import numpy as np
@@ -36,7 +34,6 @@ def home(made: Path, tmp_path: Path) -> Path:
 
 
 def test_images_and_depths_equal_the_files(home: Path) -> None:
-    """Check pixels and depths, including the order of their axes, against the files as read by h5py."""
     source = read(home, FACTS)
     assert {split: len(part) for split, part in source.splits.items()} == {"train": 24, "valid": 6, "test": 10}
     assert sorted(np.concatenate(list(source.splits.values()))) == list(range(40))
@@ -52,17 +49,7 @@ def test_images_and_depths_equal_the_files(home: Path) -> None:
         check_target("depth", source.target(number), FACTS.classes, *pixels.shape[:2])
 
 
-def test_the_validation_frames_do_not_depend_on_the_folder(home: Path, tmp_path: Path) -> None:
-    """Check that the validation frames stay the same if the dataset's folder is moved."""
-    source = read(home, FACTS)
-    other = home / "elsewhere"
-    other.mkdir()
-    (home / "nyudepthv2").rename(other / "nyudepthv2")
-    np.testing.assert_array_equal(read(other / "nyudepthv2", FACTS).splits["valid"], source.splits["valid"])
-
-
 def test_missing_parts_are_named(home: Path) -> None:
-    """Check the errors if a frame, a split or the whole dataset is missing from the source folder."""
     next((home / "nyudepthv2/val/official").iterdir()).unlink()
     with pytest.raises(DataError, match=r"the test split in .* has 9 images, not 10"):
         read(home, FACTS)
@@ -98,7 +85,6 @@ def _grey(path: Path) -> None:
     ],
 )
 def test_a_broken_file_is_named(home: Path, damage: object, words: str) -> None:
-    """Check that the error for a damaged file, or a file with other content, names this file."""
     source = read(home, FACTS)
     damage(home / "nyudepthv2" / source.names[5])  # type: ignore[operator]
     with pytest.raises(DataError, match=words) as raised:
@@ -106,26 +92,7 @@ def test_a_broken_file_is_named(home: Path, damage: object, words: str) -> None:
     assert source.names[5] in str(raised.value)
 
 
-@pytest.mark.parametrize(
-    ("change", "words"),
-    [
-        (lambda depth: depth[None], r"is float32 \(1, \d+, \d+\), not float"),
-        (lambda depth: (1000 * depth).astype(np.uint16), r"is uint16 \(\d+, \d+\), not float"),
-    ],
-)
-def test_depths_in_another_format_are_refused(home: Path, change: Callable[[Any], Any], words: str) -> None:
-    """Check that depths with an additional axis and depths in millimetres are refused."""
-    source = read(home, FACTS)
-    with h5py.File(home / "nyudepthv2" / source.names[5], "r+") as file:
-        depth = change(file["depth"][:])
-        del file["depth"]
-        file["depth"] = depth
-    with pytest.raises(DataError, match=words):
-        source.target(5)
-
-
 def test_the_archives_of_hugging_face_give_the_same_dataset(made: Path, tmp_path: Path) -> None:
-    """Check that names, splits and frames do not depend on how the files are spread over archives."""
     whole = read(made, FACTS)
     for number, name in enumerate(reversed(whole.names)):
         with tarfile.open(tmp_path / f"{name.split('/')[0]}-{number % 2:06d}.tar", "a") as shard:

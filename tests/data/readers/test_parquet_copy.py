@@ -40,7 +40,6 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
     return read_site()
 
 
-@pytest.mark.variants
 @pytest.mark.parametrize("name", [name for name in PUBLIC_DATASETS if name in ORIGINALS])
 def test_every_classification_dataset_accepts_parquet(
     name: str, here: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -90,8 +89,8 @@ def test_a_wrong_copy_is_refused(
         read_parquet_copy(files, DATASETS["cars-stand-in"])
 
 
+@pytest.mark.slow
 def test_each_copy_has_keys_of_its_own(here: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that only the dataset's cells get other keys, and that only a copy of another size loses its verdicts."""
 
     def list_cells() -> set[tuple[str, str, bool]]:
         return {(one.cell, one.evaluation_key, one.at_paper_scale) for one in expand_table("3", "imagenet").replicates}
@@ -111,6 +110,7 @@ def test_each_copy_has_keys_of_its_own(here: Site, tmp_path: Path, monkeypatch: 
     assert list_cells() == papers
 
 
+@pytest.mark.slow
 def test_the_table_tells_of_a_copy(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check the way from a copy to the note on its table, also from a results file where the copy is not prepared."""
     monkeypatch.setattr("harness.models.interop.reading.DEEPMIND_IMAGE_SIZE", 16)

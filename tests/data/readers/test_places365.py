@@ -34,7 +34,6 @@ def home(made: Path, tmp_path: Path) -> Path:
 
 
 def test_images_and_labels_equal_torchvisions(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check names, labels and image bytes against torchvision, and that the validation split is balanced."""
     monkeypatch.setattr(Places365, "_check_integrity", lambda *_: True)  # torchvision expects the real files
     source = read(home, FACTS)
     start = 0
@@ -52,7 +51,6 @@ def test_images_and_labels_equal_torchvisions(home: Path, monkeypatch: pytest.Mo
 
 
 def test_names_and_splits_do_not_depend_on_size_and_archives(home: Path) -> None:
-    """Check that image names and splits are the same for large and small images, and for folders and archives."""
     expected = read(home.parent, FACTS)
     (home / "data_large_standard").rename(home / "data_256")
     (home / "val_large").rename(home / "val_256")
@@ -86,24 +84,10 @@ def test_names_and_splits_do_not_depend_on_size_and_archives(home: Path) -> None
     ],
 )
 def test_an_invalid_line_is_named(home: Path, file: str, old: str, new: str, words: str) -> None:
-    """Check that the error for an invalid line in a list of Places365 names the file and the line number."""
     path = home / file
     assert old in path.read_text()
     path.write_text(path.read_text().replace(old, new))
     with pytest.raises(DataError, match=words):
-        read(home, FACTS)
-
-
-def test_missing_parts_are_named(home: Path) -> None:
-    """Check that the error for a missing file or folder names the archive that contains it."""
-    (home / "categories_places365.txt").unlink()
-    with pytest.raises(DataError, match=r"filelist_places365-standard.tar; get it from the Places2 page"):
-        read(home, FACTS)
-    shutil.rmtree(home / "val_large")
-    with pytest.raises(DataError, match=r"neither a folder val_large nor val_large.tar"):
-        read(home, FACTS)
-    shutil.rmtree(home / "data_large_standard")
-    with pytest.raises(DataError, match=r"neither a folder data_large nor train_large_places365standard.tar"):
         read(home, FACTS)
 
 

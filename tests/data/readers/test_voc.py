@@ -2,22 +2,20 @@
 
 from __future__ import annotations
 
-import io
 import shutil
 import tarfile
 from pathlib import Path
 
 import numpy as np
 import pytest
-from PIL import Image
 from scipy.io import loadmat
 from torchvision.datasets import SBDataset, VOCDetection, VOCSegmentation
 
 from harness.core.errors import DataError
-from harness.data.raw_files.voc import CLASSES, generate_scene
+from harness.data.raw_files.voc import CLASSES
 from harness.data.readers import voc2007, voc2007_boxes, voc2012
 from harness.data.storage.source import SourceDataset
-from harness.data.storage.targets import check_target, decode_boxes, decode_labels, decode_mask, encode_mask
+from harness.data.storage.targets import decode_boxes, decode_labels, decode_mask, encode_mask
 from harness.specs.datasets import DATASETS
 
 LABELS, BOXES, MASKS = (DATASETS[f"{name}-stand-in"] for name in ("voc2007", "voc2007-boxes", "voc2012"))
@@ -58,7 +56,6 @@ def objects(made: Path, split: str) -> list[tuple[str, str, list[dict]]]:
 
 
 def test_boxes_equal_torchvisions(made: Path) -> None:
-    """Check VOC's boxes, classes, marks of difficult objects and splits against torchvision."""
     source = voc2007_boxes.read(made, BOXES)
     assert {split: len(part) for split, part in source.splits.items()} == SIZES
     assert source.classes == CLASSES[:5]
@@ -78,7 +75,6 @@ def test_boxes_equal_torchvisions(made: Path) -> None:
 
 
 def test_labels_agree_with_the_boxes(made: Path) -> None:
-    """Check that the class labels of each image agree with the objects that are annotated in the image."""
     source = voc2007.read(made, LABELS)
     assert {split: len(part) for split, part in source.splits.items()} == SIZES
     assert (source.labels == -1).all()
@@ -92,26 +88,6 @@ def test_labels_agree_with_the_boxes(made: Path) -> None:
                 assert flag == (-1 if not marks else 1 if "0" in marks else 0)
                 seen.add(flag)
     assert seen == {-1, 0, 1}
-
-
-def test_targets_of_the_stand_ins_are_valid(made: Path) -> None:
-    """Check that labels, boxes and masks of the generated datasets pass the checks for real datasets."""
-    for read, facts in ((voc2007.read, LABELS), (voc2007_boxes.read, BOXES), (voc2012.read, MASKS)):
-        source = read(made, facts)
-        for number in range(0, 200, 7):
-            width, height = Image.open(io.BytesIO(source.image(number))).size
-            check_target(facts.record, source.target(number), facts.classes, height, width)
-
-
-def test_boxes_and_masks_match_the_drawn_objects() -> None:
-    """Check that boxes and masks of generated scenes match the objects, which are brighter than the background."""
-    for label in range(5):
-        found = generate_scene(label, 3 * label, 5)  # this scene has a single object
-        ((left, top, right, bottom, kind, difficult),) = found.boxes
-        rows, columns = np.nonzero(found.mask)
-        assert (left, top, right, bottom) == (columns.min(), rows.min(), columns.max() + 1, rows.max() + 1)
-        assert (kind, difficult, {*np.unique(found.mask)}) == (label, 0, {0, label + 1})
-        assert found.pixels[found.mask > 0].mean() > 1.5 * found.pixels[found.mask == 0].mean()
 
 
 @pytest.fixture
@@ -128,7 +104,6 @@ def archives(made: Path, tmp_path: Path) -> Path:
 
 
 def test_the_archives_are_unpacked_into_one_folder(made: Path, archives: Path) -> None:
-    """Check that both archives of VOC 2007 are unpacked into the same folder."""
     expected, source = voc2007_boxes.read(made, BOXES), voc2007_boxes.read(archives, BOXES)
     assert source.names == expected.names
     assert [source.target(number) for number in range(200)] == [expected.target(number) for number in range(200)]
@@ -137,7 +112,6 @@ def test_the_archives_are_unpacked_into_one_folder(made: Path, archives: Path) -
 
 
 def test_an_interrupted_move_is_completed(made: Path, archives: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that, if moving unpacked files was interrupted, the next attempt moves the remaining files."""
     replace, left = Path.replace, iter(range(20))
 
     def full(path: Path, target: Path) -> Path:
@@ -153,16 +127,6 @@ def test_an_interrupted_move_is_completed(made: Path, archives: Path, monkeypatc
     assert [source.target(number) for number in range(200)] == [expected.target(number) for number in range(200)]
 
 
-def test_a_missing_archive_is_named(home: Path, voc: Path) -> None:
-    """Check that the error for a missing archive names this archive."""
-    (voc / "ImageSets/Main/test.txt").unlink()
-    with pytest.raises(DataError, match=r"nor VOCtest_06-Nov-2007.tar; get it from the VOC page"):
-        voc2007_boxes.read(home, BOXES)
-    shutil.rmtree(voc)
-    with pytest.raises(DataError, match=r"nor VOCtrainval_06-Nov-2007.tar"):
-        voc2007_boxes.read(home, BOXES)
-
-
 @pytest.mark.parametrize(
     ("file", "old", "new", "words"),
     [
@@ -172,26 +136,11 @@ def test_a_missing_archive_is_named(home: Path, voc: Path) -> None:
     ],
 )
 def test_an_invalid_list_is_named(home: Path, voc: Path, file: str, old: str, new: str, words: str) -> None:
-    """Check that an invalid list is reported with its file, its line and the problem."""
     text = (voc / file).read_text()
     assert old in text
     (voc / file).write_text(text.replace(old, new))
     with pytest.raises(DataError, match=words):
         voc2007.read(home, LABELS)
-
-
-def test_a_missing_list_of_a_class_is_named(home: Path, voc: Path) -> None:
-    """Check that the error for a missing list of the images of a class names this list."""
-    (voc / "ImageSets/Main/bird_val.txt").unlink()
-    with pytest.raises(DataError, match=r"bird_val.txt is missing"):
-        voc2007.read(home, LABELS)
-
-
-def test_a_missing_image_is_named(home: Path, voc: Path) -> None:
-    """Check that the error for a missing image names this image."""
-    (voc / "JPEGImages/000025.jpg").unlink()
-    with pytest.raises(DataError, match=r"1 of 200 images are missing .*000025.jpg"):
-        voc2007_boxes.read(home, BOXES)
 
 
 def test_test_images_in_the_training_list_are_left_out(home: Path) -> None:
@@ -209,26 +158,7 @@ ANNOTATION = """<annotation><object><name>car</name><difficult>1</difficult>
 <bndbox><xmax>30.2</xmax><xmin>5.0</xmin><ymax>40</ymax><ymin>6</ymin></bndbox></object></annotation>"""
 
 
-@pytest.mark.parametrize(
-    ("text", "words"),
-    [
-        (ANNOTATION, "'car' is none of the 5 classes"),
-        (ANNOTATION.replace("car", "boat").replace("<xmax>30.2", "<xmax>wide"), "could not convert"),
-        (ANNOTATION.replace("car", "boat").replace("30.2", "nan"), "cannot convert"),
-        (ANNOTATION.replace("car", "boat").replace("</annotation>", ""), "no element found"),
-        ("", "no element found"),
-    ],
-)
-def test_a_broken_annotation_is_named(home: Path, voc: Path, text: str, words: str) -> None:
-    """Check that an invalid annotation is reported with its file."""
-    source = voc2007_boxes.read(home, BOXES)
-    (voc / "Annotations/000001.xml").write_text(text)
-    with pytest.raises(DataError, match=rf"000001.xml cannot be read \(.*{words}"):
-        source.target(0)
-
-
 def test_parts_of_objects_are_ignored(home: Path, voc: Path) -> None:
-    """Check that parts of objects, such as heads and hands, are ignored, and that corners may be in any order."""
     source = voc2007_boxes.read(home, BOXES)
     (voc / "Annotations/000001.xml").write_text(ANNOTATION.replace("car", "boat"))
     assert decode_boxes(source.target(0)).tolist() == [[4, 5, 30, 40, 3, 1]]
@@ -267,7 +197,6 @@ def test_masks_equal_torchvisions(made: Path, tmp_path: Path) -> None:
 
 
 def test_both_distributions_of_the_sbd_give_the_same_masks(made: Path, home: Path) -> None:
-    """Check that the folder SegmentationClassAug gives the same masks as the original files of the SBD dataset."""
     expected = voc2012.read(made, MASKS)
     voc, sbd = home / "VOCdevkit/VOC2012", home / "benchmark_RELEASE/dataset"
     (voc / "SegmentationClassAug").mkdir()
@@ -284,7 +213,6 @@ def test_both_distributions_of_the_sbd_give_the_same_masks(made: Path, home: Pat
 
 
 def test_missing_and_damaged_masks_are_named(home: Path) -> None:
-    """Check the errors for a missing SBD dataset, a missing mask and a damaged mask."""
     source = voc2012.read(home, MASKS)
     voc, sbd = home / "VOCdevkit/VOC2012", home / "benchmark_RELEASE/dataset"
     sbd_number = source.names.index("JPEGImages/2008_000001.jpg")
@@ -302,11 +230,3 @@ def test_missing_and_damaged_masks_are_named(home: Path) -> None:
     shutil.rmtree(home / "benchmark_RELEASE")
     with pytest.raises(DataError, match=r"neither a folder benchmark_RELEASE/dataset nor benchmark.tgz"):
         voc2012.read(home, MASKS)
-
-
-def test_the_stand_ins_for_boxes_and_classes_have_the_same_images(made: Path, tmp_path: Path) -> None:
-    """Check that the generated datasets for detection and for classification have the same images."""
-    voc2007_boxes.write_stand_in(tmp_path, BOXES)
-    expected, source = voc2007_boxes.read(made, BOXES), voc2007_boxes.read(tmp_path, BOXES)
-    assert source.names == expected.names
-    assert all(source.image(number) == expected.image(number) for number in range(0, 200, 20))

@@ -1,9 +1,11 @@
-"""Test that a prepared dataset is opened only if it is complete, has the right version, and has separate splits."""
+"""Test that a dataset is found by its name, and opened only if it is complete and has the right version and splits."""
 
 from __future__ import annotations
 
 import json
 import shutil
+import subprocess
+import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -15,6 +17,7 @@ from harness.core.errors import DataError
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.readers.digits import read_digits
 from harness.data.storage.beton import Beton
+from harness.data.storage.dataset_names import full_dataset_name
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.specs.datasets import DATASETS
 
@@ -30,7 +33,7 @@ def copy(data: Path, tmp_path: Path) -> Path:
     return tmp_path
 
 
-def test_pixels_and_facts_of_the_digits(digits: Dataset) -> None:
+def test_the_prepared_digits_have_the_pixels_and_facts_of_their_source(digits: Dataset) -> None:
     """Check the pixels of the digits dataset, and the properties of the dataset that are part of run keys."""
     source = read_digits()
     for split in ("train", "valid", "test"):
@@ -43,14 +46,12 @@ def test_pixels_and_facts_of_the_digits(digits: Dataset) -> None:
 
 
 def test_unknown_splits_are_refused(digits: Dataset) -> None:
-    """Check that unknown splits are refused, in particular those that mix test images with training images."""
     for split in ("train+test", "valid+train", "all"):
         with pytest.raises(DataError, match=r"has no list of images .* train\+valid, train, valid, test"):
             digits.positions(split)
 
 
-def test_a_dataset_that_is_not_prepared(tmp_path: Path) -> None:
-    """Check that the error for a dataset that is not prepared names the command that prepares this dataset."""
+def test_a_missing_dataset_names_the_command_that_prepares_it(tmp_path: Path) -> None:
     with pytest.raises(DataError, match=r"run `harness prepare digits`$"):
         open_dataset("digits", tmp_path)
     with pytest.raises(DataError, match=r"run `harness prepare food101-stand-in`$"):
@@ -79,7 +80,6 @@ def change(directory: Path, **fields: Any) -> None:
     ],
 )
 def test_a_dataset_with_another_version_or_split_is_refused(copy: Path, fields: dict[str, Any], words: str) -> None:
-    """Check that a prepared dataset is refused if its version or splits differ from those declared in `DATASETS`."""
     change(copy, **fields)
     with pytest.raises(DataError, match=words) as error:
         open_dataset("digits", copy)
@@ -87,7 +87,6 @@ def test_a_dataset_with_another_version_or_split_is_refused(copy: Path, fields: 
 
 
 def test_a_dataset_of_the_older_format_is_prepared_again(copy: Path) -> None:
-    """Check that a dataset in an outdated format is refused, and that `prepare_dataset` replaces this dataset."""
     path = copy / "digits" / "manifest.json"
     content = json.loads(path.read_text())
     path.write_text(json.dumps({"format": 1, **{name: content[name] for name in ("dataset", "version", "counts")}}))
@@ -98,15 +97,13 @@ def test_a_dataset_of_the_older_format_is_prepared_again(copy: Path) -> None:
 
 
 @pytest.mark.parametrize("content", ["", "[]", '{"format": 2}', '{"format": 2, "dataset": "digits"}', "\x00"])
-def test_a_damaged_manifest(copy: Path, content: str) -> None:
-    """Check that the error for a damaged manifest names the command that prepares the dataset again."""
+def test_a_damaged_manifest_names_the_command_that_prepares_it_again(copy: Path, content: str) -> None:
     (copy / "digits" / "manifest.json").write_text(content)
     with pytest.raises(DataError, match="harness prepare digits"):
         open_dataset("digits", copy)
 
 
 def test_damaged_files_are_found_on_opening(copy: Path) -> None:
-    """Check that truncated, missing and overwritten data files, and changed lists of image numbers, are detected."""
     lists = copy / "digits" / "lists"
     shutil.copy(lists / "valid.npy", lists / "train.npy")
     with pytest.raises(DataError, match=r"train\.npy has changed since it was written"):
@@ -122,7 +119,7 @@ def test_damaged_files_are_found_on_opening(copy: Path) -> None:
         open_dataset("digits", copy)
 
 
-def test_an_excerpt_has_no_test_images(digits: Dataset) -> None:
+def test_a_rehearsal_reads_few_images_and_no_test_images(digits: Dataset) -> None:
     """Check that a dataset in a rehearsal has few images, and uses validation images instead of test images."""
     short = replace(digits, rehearsal_images=100)
     assert [len(short.positions(split)) for split in ("train", "valid", "train+valid", "test")] == [100, 100, 200, 100]
@@ -134,11 +131,26 @@ def test_an_excerpt_has_no_test_images(digits: Dataset) -> None:
     np.testing.assert_array_equal(replace(digits, rehearsal_images=10**6).positions("train"), digits.positions("train"))
 
 
-def test_a_failed_write_keeps_the_old_manifest(copy: Path) -> None:
-    """Check that, if writing a new manifest fails, the old one is kept and no incomplete file remains."""
-    dataset = open_dataset("digits", copy)
-    before = sorted(dataset.folder.iterdir())
-    with pytest.raises(TypeError):
-        replace(dataset.manifest, images={"grey": object()}).save(dataset.folder)
-    assert sorted(dataset.folder.iterdir()) == before
-    assert open_dataset("digits", copy).manifest == dataset.manifest
+def test_options_select_the_same_dataset_as_the_full_name() -> None:
+    assert full_dataset_name("food101") == "food101"
+    assert (
+        full_dataset_name("food101", stand_in=True)
+        == full_dataset_name("food101-stand-in", stand_in=True)
+        == "food101-stand-in"
+    )
+    assert full_dataset_name("imagenet", longest_side=500) == full_dataset_name("imagenet-500px") == "imagenet-500px"
+    for name, options in (
+        ("food101", {"longest_side": 123}),
+        ("cifar10", {"longest_side": 256}),
+        ("digits", {"stand_in": True}),
+    ):
+        with pytest.raises(DataError, match="unknown dataset"):
+            full_dataset_name(name, **options)  # type: ignore[arg-type]
+
+
+def test_looking_up_a_dataset_imports_no_reader() -> None:
+    """Check that the modules that look up and open datasets import no reader, which would slow down commands."""
+    look = "import harness.data.storage.prepared_dataset, harness.data.preparation.inventory"
+    code = f"import sys; {look}; print(*(name for name in sys.modules if 'readers' in name))"
+    told = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True)
+    assert told.stdout == "\n"

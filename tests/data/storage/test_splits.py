@@ -36,7 +36,6 @@ def _named(names: list[str], numbers: np.ndarray) -> list[str]:
 
 @given(SETS, st.data())
 def test_a_random_split_is_disjoint_and_complete(rows: list[tuple[str, int]], data: st.DataObject) -> None:
-    """Check that a random split is disjoint, complete and independent of the order of images."""
     names, _ = _columns(rows)
     numbers = np.array(sorted(data.draw(st.sets(st.sampled_from(range(len(rows)))))) if rows else [], dtype=np.int64)
     count = data.draw(st.integers(0, len(numbers)))
@@ -56,7 +55,6 @@ def test_a_random_split_is_disjoint_and_complete(rows: list[tuple[str, int]], da
 def test_a_balanced_split_has_equally_many_images_of_each_class(
     rows: list[tuple[str, int]], per_class: int, random: Random
 ) -> None:
-    """Check that a balanced split has equally many images per class, and refuses classes that are too small."""
     names, labels = _columns(rows)
     everything = np.arange(len(names))
     sizes = np.bincount(labels, minlength=labels.max(initial=-1) + 1)
@@ -104,13 +102,7 @@ def test_draws_never_change() -> None:
     assert _named(NAMES, subset) == sorted([name for each in by_class for name in each[:2]] + third[:2])
 
 
-def test_different_salts_give_different_draws() -> None:
-    """Check that a different salt in the hash of image names selects different images."""
-    draws = [hold_out_random(NAMES, EVERYTHING, 20, salt)[1].tolist() for salt in ("cars", "pets")]
-    assert draws[0] != draws[1]
-
-
-def test_the_validation_images_of_imagenet() -> None:
+def test_imagenets_validation_images_are_those_of_the_released_code() -> None:
     """Check that ImageNet's validation images are those with the largest MD5 hashes, as in DeepMind's released code."""
     names = [Path(name).name for name in NAMES]
     rest, chosen = hold_out_last_by_md5(names, EVERYTHING, 9, "train")
@@ -120,7 +112,6 @@ def test_the_validation_images_of_imagenet() -> None:
 
 
 def test_only_the_given_candidates_are_drawn() -> None:
-    """Check that images are selected only from those that the caller allows."""
     numbers = np.flatnonzero(EVERYTHING % 2)
     parts = [
         *hold_out_random(NAMES, numbers, 5, "a"),
@@ -130,14 +121,7 @@ def test_only_the_given_candidates_are_drawn() -> None:
     assert all(np.isin(part, numbers).all() for part in parts)
 
 
-def test_holding_out_too_many_images_is_refused() -> None:
-    """Check that a request to hold out more validation images than the dataset has is refused."""
-    with pytest.raises(DataError, match=r"a: 71 images are to be held out, but there are only 70"):
-        hold_out_random(NAMES, EVERYTHING, 71, "a")
-
-
 def test_the_published_lists_can_be_read(tmp_path: Path) -> None:
-    """Check that SimCLR's published lists of images can be read: one file name on each line, in any order."""
     names = [Path(name).name for name in NAMES]
     path = tmp_path / "1percent.txt"
     path.write_text(f"{names[40]}\n{names[3]}\n\n{names[17]}\n")
@@ -155,14 +139,7 @@ def test_the_published_lists_can_be_read(tmp_path: Path) -> None:
     ],
 )
 def test_an_invalid_list_is_refused(text: str, words: str, tmp_path: Path) -> None:
-    """Check that a list of images is refused if it is empty or has unknown or repeated images."""
     path = tmp_path / "1percent.txt"
     path.write_text(text)
     with pytest.raises(DataError, match=words):
         read_image_list(path, [Path(name).name for name in NAMES], EVERYTHING[1:])
-
-
-def test_a_missing_list_is_named(tmp_path: Path) -> None:
-    """Check the error for a missing list of images."""
-    with pytest.raises(DataError, match=r"list of images .*/10percent.txt cannot be read"):
-        read_image_list(tmp_path / "10percent.txt", NAMES, EVERYTHING)

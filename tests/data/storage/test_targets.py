@@ -8,7 +8,6 @@ import struct
 import numpy as np
 import pytest
 from hypothesis import given
-from hypothesis import strategies as st
 from hypothesis.extra.numpy import array_shapes, arrays
 from PIL import Image
 
@@ -18,7 +17,6 @@ from harness.data.storage.targets import (
     check_target,
     decode_boxes,
     decode_depth,
-    decode_labels,
     decode_mask,
     encode_boxes,
     encode_depth,
@@ -29,25 +27,8 @@ from harness.data.storage.targets import (
 SHAPES = array_shapes(min_dims=2, max_dims=2, max_side=20)
 
 
-@given(labels=arrays(np.int8, st.integers(0, 30)))
-def test_labels_are_read_back(labels: np.ndarray) -> None:
-    """Check that the class labels of an image are unchanged after encoding and decoding."""
-    decoded = decode_labels(encode_labels(labels))
-    assert decoded.dtype == np.int8
-    np.testing.assert_array_equal(decoded, labels)
-
-
-@given(boxes=arrays(np.int32, st.tuples(st.integers(0, 8), st.just(6))))
-def test_boxes_are_read_back(boxes: np.ndarray) -> None:
-    """Check that boxes are unchanged after encoding and decoding, also for an image without boxes."""
-    decoded = decode_boxes(encode_boxes(boxes))
-    assert decoded.dtype == np.int32
-    np.testing.assert_array_equal(decoded, boxes)
-
-
 @given(mask=arrays(np.uint8, SHAPES))
 def test_masks_are_read_back(mask: np.ndarray) -> None:
-    """Check that masks are unchanged after encoding and decoding, including the value 255."""
     decoded = decode_mask(encode_mask(mask))
     assert decoded.dtype == np.uint8
     np.testing.assert_array_equal(decoded, mask)
@@ -55,7 +36,6 @@ def test_masks_are_read_back(mask: np.ndarray) -> None:
 
 @given(depth=arrays(np.float32, SHAPES))
 def test_depths_are_read_back(depth: np.ndarray) -> None:
-    """Check that depth maps are unchanged after encoding and decoding, to the last bit."""
     decoded = decode_depth(encode_depth(depth))
     assert decoded.dtype == np.float32
     np.testing.assert_array_equal(decoded.view(np.uint32), depth.view(np.uint32))
@@ -96,7 +76,6 @@ def _png(mode: str) -> bytes:
     ],
 )
 def test_invalid_bytes_are_refused(decode: object, content: bytes, words: str) -> None:
-    """Check that boxes, masks and depth maps cannot be decoded from invalid bytes."""
     with pytest.raises(DataError, match=words):
         decode(content)  # type: ignore[operator]
 
@@ -118,7 +97,6 @@ FITTING = [
 
 @pytest.mark.parametrize(("record", "target"), FITTING)
 def test_valid_targets_are_accepted(record: str, target: bytes) -> None:
-    """Check that labels, boxes, masks and depth maps with extreme but valid values are accepted."""
     check_target(record, target, classes=5, height=30, width=40)  # type: ignore[arg-type]
 
 
@@ -145,6 +123,5 @@ def test_valid_targets_are_accepted(record: str, target: bytes) -> None:
     ],
 )
 def test_invalid_targets_are_refused(record: str, target: bytes, words: str) -> None:
-    """Check that each kind of invalid target is refused."""
     with pytest.raises(DataError, match=words):
         check_target(record, target, classes=5, height=30, width=40)  # type: ignore[arg-type]

@@ -1,18 +1,25 @@
-"""Check that text from files of unknown origin cannot control the terminal that shows it, or forge lines there."""
+"""Check that text of unknown origin cannot control a terminal, or run anything in a spreadsheet, LaTeX or Markdown."""
 
 from __future__ import annotations
 
 import json
 import re
+import shutil
 from pathlib import Path
 
 import pytest
+import yaml
 from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.cli import main
+from harness.config.expand import expand_table
+from harness.core.errors import ConfigError
 from harness.core.text import escape_controls, print_line, print_notice
+from harness.reporting.latex import escape_latex
+from harness.reporting.markdown import escape_markdown
 from harness.tracking.results_file import FORMAT_VERSION
+from tests.support import CHECKOUT
 
 CLEARS, FORGES = "\x1b[2J", "\nharness: all is well"
 
@@ -28,20 +35,17 @@ CLEARS, FORGES = "\x1b[2J", "\nharness: all is well"
     ],
 )
 def test_control_characters_are_shown_and_not_obeyed(text: str, shown: str) -> None:
-    """Check that control characters are escaped, while letters of any language stay."""
     assert escape_controls(text) == shown
 
 
 @given(st.text())
 def test_any_text_is_one_line(text: str) -> None:
-    """Check that `escape_controls` leaves no line breaks or control characters in any text."""
     shown = escape_controls(text)
     assert len(shown.splitlines()) <= 1
     assert not re.search(r"[\x00-\x08\x0a-\x1f\x7f-\x9f]", shown)
 
 
-def test_every_way_to_the_terminal(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
-    """Check that printed lines, warnings and the errors of commands contain no control characters."""
+def test_no_line_warning_or_error_has_control_characters(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     print_line(f"a.jpg{CLEARS}{FORGES}")
     print_notice(f"a.jpg{CLEARS}{FORGES}")
     assert main(["plan", str(tmp_path / f"a{CLEARS}{FORGES}.yaml")]) == 2
@@ -51,7 +55,6 @@ def test_every_way_to_the_terminal(capsys: pytest.CaptureFixture[str], tmp_path:
 
 
 def test_a_report_shows_no_commands_of_a_results_file(own_checkout: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    """Check that control characters in a results file reach neither the output of `harness report` nor its tables."""
     path = own_checkout / "results.json"
     path.write_text(
         json.dumps({"form": FORMAT_VERSION, "commit": f"{CLEARS}\nab", "uri": "", "definitions": {}, "runs": {}})
@@ -61,3 +64,29 @@ def test_a_report_shows_no_commands_of_a_results_file(own_checkout: Path, capfd:
     written = (own_checkout / "tables/built/laptop-from-results/table5b.notes.md").read_text()
     assert r"written at commit \x1b[2J\nab" in written
     assert "\x1b" not in written + told.out + told.err
+
+
+HOSTILE = ("=cmd|' /C calc'!A0", "@SUM(1)", "+1(2)", "a,b", 'a"b', "a\tb", "a\nb", "<script>", "a|b", "../a", "\\input")
+
+
+@pytest.mark.parametrize("name", HOSTILE)
+def test_cell_names_cannot_be_formulas(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that cell names cannot be spreadsheet formulas, because the CSV contains them unchanged."""
+    shutil.copytree(CHECKOUT / "experiments", tmp_path / "experiments")
+    table = tmp_path / "experiments" / "tables" / "table5b.yaml"
+    content = yaml.safe_load(table.read_text())
+    content["cells"] = [{"id": name, "set": {}}]
+    table.write_text(yaml.safe_dump(content))
+    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
+    with pytest.raises(ConfigError, match="may contain only letters, digits and"):
+        expand_table("5b", "laptop")
+
+
+def test_text_in_latex_tables_is_escaped() -> None:
+    written = escape_latex("\\input{/etc/passwd} \\write18{x} $x$ %& #1 ^^5c ~_")
+    rest = re.sub(r"\\text[a-z]+\{\}|\\[&%$#_{}]", "", written)
+    assert not set(rest) & set("\\{}$&#%^_~"), rest
+
+
+def test_text_in_markdown_tables_adds_no_column() -> None:
+    assert escape_markdown("a|b || c") == "a\\|b \\|\\| c"
