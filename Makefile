@@ -19,11 +19,16 @@ JOB = $(if $(filter-out 0,$(call typed,SUBMIT)),--submit) $(call job_option,ACCO
   $(call job_option,TIME,time) $(call job_option,SBATCH,sbatch)
 # With exec, the SIGTERM that make passes on reaches the harness, and not a shell around it.
 HARNESS = exec .venv/bin/harness
+# What the tables $(1) need installed. At laptop, these tables and all figures read only the digits, and so need no FFCV.
+DIGITS_TABLES = 1 1a 1b 2 2a 2b 5 5a 5b 6 7 8 9 14% 15% 16 17 18 19 20 21 22 extras fractions% raft% simclr_steps figure%
+may_read_jpegs = $(filter-out laptop,$(PROFILE))$(filter --submit,$(JOB))$(findstring dataset,$(SET))$(filter-out $(DIGITS_TABLES),$(1:table%=%))
+needs = .venv/ready $(if $(call may_read_jpegs,$(1)),.venv/ffcv)
 
 .DEFAULT_GOAL := help
 .PHONY: help setup tables figures plan report status doctor ui sync test test-all test-cluster soak calibrate check bench-loader
 .PHONY: bench-step bench-frozen accept findings paper docs format lock try-fresh
 .DELETE_ON_ERROR:
+.SECONDEXPANSION:
 
 ##@ Begin
 help: ## list these commands
@@ -35,34 +40,39 @@ help: ## list these commands
 .venv/ready: requirements.lock pyproject.toml tools/setup.sh $(wildcard tools/torch/*.txt)
 	@bash tools/setup.sh
 
-setup: ## create .venv with the packages that make tables; run it again to add what was missing
+.venv/ffcv: .venv/ready tools/ffcv.sh
+	@bash tools/ffcv.sh
+
+setup: ## create .venv with all that tables need, also FFCV; run it again to add what was missing
 	@bash tools/setup.sh
+	@bash tools/ffcv.sh
 
 ##@ Make tables and figures
-table%: .venv/ready ## execute the missing runs of table5b (or another table) at PROFILE, then print the table
+table%: $$(call needs,$$*) ## execute the missing runs of table5b (or another table) at PROFILE, then print the table
 	@$(HARNESS) run $@ $(OPTIONS) $(JOB)
 
-figure%: .venv/ready ## execute the missing runs of figure3a (or another figure) at PROFILE, then draw the figure
+figure%: $(call needs) ## execute the missing runs of figure3a (or another figure) at PROFILE, then draw the figure
 	@$(HARNESS) run $@ $(OPTIONS) $(JOB)
 
-tables: .venv/ready ## make all tables and figures, and the HTML page; select with TABLES="5a table14 figure3b"
+tables: $(call needs,$(or $(TABLES),all)) ## make all tables and figures, and the HTML page; select with TABLES="5a table14 figure3b"
 	@$(HARNESS) run $(or $(TABLES),tables) $(OPTIONS) $(JOB)
 
-figures: .venv/ready ## make all figures
+figures: $(call needs) ## make all figures
 	@$(HARNESS) run figures $(OPTIONS) $(JOB)
 
 ##@ Plan and try before a long sweep
-plan-table% plan-figure%: .venv/ready ## say what one table or figure costs; starts nothing
+# At other profiles, a plan gets FFCV too, because it predicts the speed of the loader that is installed.
+plan-table% plan-figure%: $(call needs) ## say what one table or figure costs; starts nothing
 	@$(HARNESS) plan $(@:plan-%=%) $(OPTIONS) $(PLANNING)
 
-rehearse-table% rehearse-figure%: .venv/ready ## execute a few updates of each form of run in a table, and report problems
+rehearse-table% rehearse-figure%: $$(call needs,$$(subst rehearse-,,$$@)) ## execute a few updates of each form of run in a table, and report problems
 	@$(HARNESS) rehearse $(@:rehearse-%=%) $(OPTIONS) $(JOB)
 
 # Only a PROFILE on the command line counts: an exported one is meant for the tables.
-accept: .venv/ready ## train BYOL on ImageNet for 40 epochs, and compare it with the published result
+accept: .venv/ffcv ## train BYOL on ImageNet for 40 epochs, and compare it with the published result
 	@$(HARNESS) run experiments/accept.yaml --profile $(or $(call typed,PROFILE),imagenet) $(if $(SEEDS),--seeds $(SEEDS)) $(JOB)
 
-plan: .venv/ready ## list what tables cost [GPU=h100] [GPUS=64]; starts nothing
+plan: $(call needs) ## list what tables cost [GPU=h100] [GPUS=64]; starts nothing
 	@$(HARNESS) plan $(or $(TABLES),tables) $(OPTIONS) $(PLANNING)
 
 ##@ Write from finished runs
@@ -82,7 +92,7 @@ paper: .venv/ready ## typeset the findings and all finished tables and figures a
 status: .venv/ready ## show what is running; TABLES=table5b lists every run
 	@$(HARNESS) status $(TABLES) $(OPTIONS)
 
-doctor: .venv/ready ## check whether runs can work here or at RAY_ADDRESS; print problems and remedies
+doctor: $(call needs,$(or $(TABLES),all)) ## check whether runs can work here or at RAY_ADDRESS; print problems and remedies
 	@$(HARNESS) doctor $(or $(TABLES),tables) $(OPTIONS) $(JOB)
 
 sync: .venv/ready ## send all records and metrics to MLflow
@@ -107,21 +117,21 @@ PYTEST = OMP_NUM_THREADS=1 .venv/bin/python -m pytest
 CORES = $$(nproc)
 
 ##@ Test the code
-test: .venv/dev ## run the main tests, including a whole table and two workers; takes minutes
+test: .venv/dev .venv/ffcv ## run the main tests, including a whole table and two workers; takes minutes
 	@$(PYTEST) -n $$(($(CORES) + 1)) --dist worksteal -m "not (slow or server or browser or soak or calibrate or cluster)"
 
 # The tests of a file stay on one worker, where they share clusters and servers; tests/conftest.py orders the files.
-test-all: .venv/dev .venv/test_tools ## run what CI runs: the main tests, and those with faults, clusters, servers, browsers
+test-all: .venv/dev .venv/ffcv .venv/test_tools ## run what CI runs: the main tests, and those with faults, clusters, servers, browsers
 	@$(PYTEST) -n $$(($(CORES) + 2)) --dist loadfile --no-loadscope-reorder -m "not (soak or calibrate or cluster)"
 
-soak: .venv/dev .venv/test_tools ## run the exhaustive and random tests, then a sweep under random faults [SEED="0 1"]
+soak: .venv/dev .venv/ffcv .venv/test_tools ## run the exhaustive and random tests, then a sweep under random faults [SEED="0 1"]
 	@$(PYTEST) -n $$(($(CORES) + 2)) --dist worksteal -m soak
 	@.venv/bin/python -m tests.support.stress.chaos $(if $(SEED),--seed $(SEED))
 
 test-cluster: .venv/dev ## run the commands of docs/cluster.md on a real SLURM on this machine; needs root [CLUSTER_FOLDER=keep]
 	@$(PYTEST) --verbose --durations=0 -m cluster tests/cluster/test_real_slurm.py
 
-calibrate: .venv/dev ## compare the stored costs of networks and updates (operations, memory) with new counts
+calibrate: .venv/dev .venv/ffcv ## compare the stored costs of networks and updates (operations, memory) with new counts
 	@$(PYTEST) -n $(CORES) --dist worksteal -m calibrate
 
 check: .venv/dev ## check style, types, import contracts, shell scripts, and known vulnerabilities of the locked packages
@@ -139,11 +149,11 @@ check: .venv/dev ## check style, types, import contracts, shell scripts, and kno
 	@touch $@
 
 ##@ Measure speed
-bench-loader: .venv/bench/ready ## compare the data loader's speed with others: SAMPLE=a parquet file of JPEGs [JSON=FILE]
+bench-loader: .venv/bench/ready .venv/ffcv ## compare the data loader's speed with others: SAMPLE=a parquet file of JPEGs [JSON=FILE]
 	@.venv/bin/python bench/loader.py $(if $(SAMPLE),$(SAMPLE),$(error name a parquet of JPEGs: SAMPLE=FILE)) \
 	  $(if $(JSON),--json $(JSON))
 
-bench-step: .venv/dev ## compare the speed of an update with lightly's and plain torch's, on CPU or GPU [JSON=FILE]
+bench-step: .venv/dev .venv/ffcv ## compare the speed of an update with lightly's and plain torch's, on CPU or GPU [JSON=FILE]
 	@.venv/bin/python -W ignore -m bench.step --feed $(if $(JSON),--json $(JSON))
 	@.venv/bin/python -W ignore -m bench.step_host $(if $(JSON),--json $(basename $(JSON))-host.json)
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Compile FFCV into .venv without root, with a compiler and libraries from conda-forge; tools/setup.sh runs this script.
+# Compile FFCV into .venv without root, with a compiler and libraries from conda-forge; tools/ffcv.sh runs this script.
 # Only the libraries that FFCV loads are kept, in .venv/lib, where it finds them without an activated environment.
 #   tools/conda_ffcv.sh PROGRAM     PROGRAM is conda, mamba or micromamba
 set -euo pipefail

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Create .venv from requirements.lock: install the libraries that FFCV is compiled against, then the locked Python
-# packages. `make` runs this script on first use, and `make setup` runs it again, which only adds missing packages.
+# Create .venv with the Python packages of requirements.lock, except FFCV, which tools/ffcv.sh adds where it is needed.
+# `make` runs this script on first use, and `make setup` runs it again, which only adds missing packages.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -16,51 +16,6 @@ find_python() {
       return
     fi
   done
-  return 1
-}
-
-# Print the missing Debian packages that are needed to compile FFCV, which has no wheel.
-missing_for_ffcv() {
-  command -v c++ >/dev/null || echo g++
-  pkg-config --exists opencv4 libturbojpeg 2>/dev/null || echo pkg-config libopencv-dev libturbojpeg0-dev
-  .venv/bin/python - <<'PYTHON'
-import os, sys, sysconfig
-if not os.path.exists(os.path.join(sysconfig.get_paths()["include"], "Python.h")):
-    print(f"python{sys.version_info.major}.{sys.version_info.minor}-dev")
-PYTHON
-}
-
-# Install the Debian packages $1, if this user may.
-install_with_apt() {
-  local as_root=() command="apt-get update && apt-get install -y --no-install-recommends $1"
-  [ "$(id -u)" = 0 ] || as_root=(sudo -n)
-  { command -v apt-get && "${as_root[@]}" true; } >/dev/null 2>&1 || return 1
-  say "installing $1"
-  "${as_root[@]}" bash -c "export DEBIAN_FRONTEND=noninteractive; $command" >.venv/apt.log 2>&1 ||
-    { say "apt-get failed, see .venv/apt.log"; return 1; }
-}
-
-# Compile FFCV with packages of conda-forge. Conda is often a shell function, whose program only a variable names.
-install_with_conda() {
-  local conda
-  conda=${HARNESS_CONDA:-$(command -v micromamba mamba "${MAMBA_EXE:-}" conda "${CONDA_EXE:-}" | sed -n '\|/|{p;q}')}
-  [ -n "$conda" ] || return 1
-  say "compiling FFCV with packages of conda-forge, through $conda"
-  bash tools/conda_ffcv.sh "$conda" >.venv/conda.log 2>&1 || { say "that failed, see .venv/conda.log"; return 1; }
-  touch .venv/conda_ffcv
-}
-
-# Provide FFCV or the system packages that it needs; fail if the setup must continue without FFCV.
-install_for_ffcv() {
-  local packages
-  [ ! -e .venv/conda_ffcv ] || return 0
-  packages=$(missing_for_ffcv | xargs)
-  if [ -z "${HARNESS_CONDA:-}" ] && { [ -z "$packages" ] || install_with_apt "$packages"; }; then
-    return 0
-  fi
-  install_with_conda && return 0
-  say "going on without FFCV, so images load more slowly; to have it, run \`make setup\` again with conda, mamba or" \
-    "micromamba on the PATH${packages:+, or after root has installed what Debian calls $packages}"
   return 1
 }
 
@@ -97,15 +52,11 @@ if [ -z "${UV_CACHE_DIR:-}" ] && [ ! -d "$(.venv/bin/uv cache dir)" ]; then
   export UV_CACHE_DIR=$PWD/.venv/cache
   trap 'rm -rf .venv/cache' EXIT
 fi
-left_out=
-if [ -n "${HARNESS_WITHOUT_FFCV:-}" ] || ! install_for_ffcv; then
-  left_out=ffcv
-fi
 lock=.venv/installed.lock
 if [ "$torch" = cuda12 ]; then
-  lock_without "${left_out:-none}" >"$lock"
+  lock_without ffcv >"$lock"
 else
-  lock_without "$torch_packages${left_out:+|$left_out}" | cat - tools/torch/newest.txt >"$lock"
+  lock_without "$torch_packages|ffcv" | cat - tools/torch/newest.txt >"$lock"
 fi
 say "installing the locked Python packages with HARNESS_TORCH=$torch (torch brings several GB)"
 if [ "$torch" != "$installed_torch" ]; then
@@ -117,10 +68,6 @@ fi
 echo "$torch" >.venv/torch
 .venv/bin/uv pip install --quiet --python .venv/bin/python --require-hashes -r "$lock"
 .venv/bin/uv pip install --quiet --python .venv/bin/python --no-deps --editable .
-rm -rf .venv/cache # before the byte code adds its files
-# Compile the byte code now, in parallel, instead of module by module when a process first imports it.
-# A quarter of all source is in folders from which little or nothing is ever imported.
-.venv/bin/python -m compileall -q -j 0 -x '/site-packages/(.*/tests|transformers/models|ray/rllib|torch/testing/_internal)/' \
-  .venv/lib >/dev/null || say "some package could not be byte-compiled (harmless)"
+# No byte code is compiled ahead: a table imports only a fraction of the files, and Python compiles these when it does.
 touch .venv/ready
 say "done in $((SECONDS - started)) s"

@@ -14,9 +14,9 @@ roots=${FRESH_ROOTS:-$(mktemp -d)}
 mkdir -p "$roots"
 micromamba=$(command -v micromamba || true)
 import_ffcv=".venv/bin/python -c 'import harness.data.loading.ffcv_reader'"
-commands=${FRESH_COMMANDS:-"make table5b SEEDS=1 && ${micromamba:+$import_ffcv && }make test"}
+commands=${FRESH_COMMANDS:-"time make table5b && test ! -e .venv/ffcv && time make test${micromamba:+ && $import_ffcv}"}
 # Only the packages that the README asks for.
-readme_packages=git,make,g++,python3,python3-venv,python3-pip,ca-certificates
+readme_packages=git,make,python3,python3-venv,ca-certificates
 
 # Create a bare system, unless an earlier test has left one.
 bare_system() {

@@ -34,8 +34,6 @@ jobs:
   docs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
-    env:
-      HARNESS_WITHOUT_FFCV: "1" # the site reads no images
     steps:
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:

@@ -43,16 +43,16 @@ COPY harness harness
 RUN uv pip install --python .venv/bin/python --no-deps --no-build-isolation --editable . \
  && .venv/bin/python -m compileall -q harness
 COPY Makefile ./
-COPY tools/setup.sh tools/setup.sh
+COPY tools/setup.sh tools/ffcv.sh tools/
 COPY cluster/docker/stop_jobs.py cluster/docker/stop_jobs.py
 COPY examples examples
 COPY experiments experiments
 COPY tables tables
 # Runs write only to the volumes /harness and /data, and to tables/built; root owns the code.
-# `make` does not run the setup if .venv/ready exists.
+# `make` does not run the setup if .venv/ready and .venv/ffcv exist.
 RUN mkdir --parents tables/built /harness /data \
  && chown harness:harness tables/built /harness /data \
- && touch .venv/ready
+ && touch .venv/ready .venv/ffcv
 
 # ---- the harness. KubeRay's probes need wget.
 FROM python AS runtime

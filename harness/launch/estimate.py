@@ -182,6 +182,8 @@ def announce_work(plan: Plan, say: Say, with_ray: bool = True) -> None:
     if with_ray and plan.speeds.machine.memory_gb is None:
         time += ", plus a few minutes to start Ray and compile the loader"
     say(time)
+    if plan.speeds.loader_speed < 1 and any(run.spec.data.store != "raw" for run in plan.missing):
+        say("FFCV is not installed, so these runs decode their JPEG files more slowly; `make setup` installs it")
     schedule = simulate_schedule(plan.missing)
     if schedule.peak_disk_bytes >= NOTABLE_DISK_BYTES:
         say(_describe_disk(schedule))

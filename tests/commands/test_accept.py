@@ -52,6 +52,14 @@ def test_make_passes_on_what_is_typed_and_no_exported_profile(
     monkeypatch.setenv("PROFILE", "cifar10")
     for inherited in ("MAKEFLAGS", "SEEDS"):
         monkeypatch.delenv(inherited, raising=False)
-    command = ["make", "--silent", "--dry-run", "--old-file=.venv/ready", "accept", *words.split()]
+    command = [
+        "make",
+        "--silent",
+        "--dry-run",
+        "--old-file=.venv/ready",
+        "--old-file=.venv/ffcv",
+        "accept",
+        *words.split(),
+    ]
     printed = subprocess.check_output(command, cwd=CHECKOUT, text=True)
     assert printed.split() == f"exec .venv/bin/harness run experiments/accept.yaml {options}".split()

@@ -132,6 +132,15 @@ def test_options_never_contradict_each_other(
 
 
 def test_make_takes_a_job_only_from_its_command_line() -> None:
-    command = ["make", "--silent", "--dry-run", "--old-file=.venv/ready", "table5b", "SUBMIT=1", "NODES=2"]
+    command = [
+        "make",
+        "--silent",
+        "--dry-run",
+        "--old-file=.venv/ready",
+        "--old-file=.venv/ffcv",
+        "table5b",
+        "SUBMIT=1",
+        "NODES=2",
+    ]
     printed = subprocess.check_output(command, cwd=CHECKOUT, text=True, env={"PATH": os.defpath, "TIME": "%E"})
     assert shlex.split(printed)[-2:] == ["--submit", "--nodes=2"]

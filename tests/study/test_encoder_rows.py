@@ -243,7 +243,17 @@ def test_runs_and_size_notes_name_the_row(tmp_path: Path, capfd: pytest.CaptureF
 
 @pytest.mark.parametrize("target", ["table3", "plan-table3", "rehearse-table3", "report-table3", "status", "doctor"])
 def test_make_passes_encoders_and_label(target: str) -> None:
-    command = ["make", "-sn", "-o", ".venv/ready", target, "ENCODER=a/b epoch=9.ckpt", "LABEL=Jo's net"]
+    command = [
+        "make",
+        "-sn",
+        "-o",
+        ".venv/ready",
+        "-o",
+        ".venv/ffcv",
+        target,
+        "ENCODER=a/b epoch=9.ckpt",
+        "LABEL=Jo's net",
+    ]
     typed = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout
     parsed = parse_arguments(shlex.split(typed.removeprefix("exec "))[1:])
     assert (parsed.encoder, parsed.labels) == (["a/b", "epoch=9.ckpt"], {"epoch=9.ckpt": "Jo's net"})

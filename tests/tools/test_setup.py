@@ -1,4 +1,4 @@
-"""Check the script of `make setup`."""
+"""Test what `make` installs and when, with programs in the place of uv and Python that install nothing."""
 
 from __future__ import annotations
 
@@ -14,8 +14,13 @@ import pytest
 from packaging.requirements import Requirement
 from packaging.specifiers import SpecifierSet
 
+from harness import Study
+from harness.config.experiment import table_ids
 from harness.core.lease import hold_packages
+from harness.launch.estimate import announce_work
 from tests.support import CHECKOUT
+
+pytestmark = pytest.mark.usefixtures("elsewhere")
 
 # In place of uv: keep the file that would be installed, name some installed packages, and note which are removed.
 UV = """case $2 in
@@ -36,18 +41,27 @@ def read_lock_file(lock: Path) -> dict[str, SpecifierSet]:
     return versions
 
 
-def run_setup(folder: Path, **variables: str) -> subprocess.CompletedProcess[str]:
-    """Run a copy of the script that installs nothing."""
-    shutil.copytree(CHECKOUT / "tools", folder / "tools", dirs_exist_ok=True)
-    shutil.copy(CHECKOUT / "requirements.lock", folder)
+def run_make(folder: Path, *words: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    """Run make in a copy of the files that it needs to install."""
+    if not (folder / "Makefile").exists():
+        shutil.copytree(CHECKOUT / "tools", folder / "tools")
+        for name in ("Makefile", "requirements.lock", "pyproject.toml"):
+            shutil.copy(CHECKOUT / name, folder)
     programs = folder / ".venv" / "bin"
     programs.mkdir(parents=True, exist_ok=True)
-    for name, body in {"python": "", "uv": UV}.items():
+    for name, body in {"python": "", "harness": "", "uv": UV}.items():
         (programs / name).write_text(f"#!/usr/bin/env bash\n{body}\n")
         (programs / name).chmod(0o755)
-    environment = {"PATH": f"{programs}:{os.environ['PATH']}", "HARNESS_PYTHON": "true", "HARNESS_WITHOUT_FFCV": "1"}
-    command = ["bash", str(folder / "tools" / "setup.sh")]
-    return subprocess.run(command, env=environment | variables, capture_output=True, text=True, check=False)
+    # A conda that fails keeps the scripts from calling apt-get.
+    environment = {"PATH": f"{programs}:{os.environ['PATH']}", "HARNESS_PYTHON": "true", "HARNESS_CONDA": "false"}
+    command = ["make", *words]
+    return subprocess.run(command, cwd=folder, env=environment | variables, capture_output=True, text=True, check=False)
+
+
+def installs_ffcv(folder: Path, *words: str) -> bool:
+    ended = run_make(folder, "--dry-run", *words)
+    assert ended.returncode == 0, ended.stderr
+    return "tools/ffcv.sh" in ended.stdout
 
 
 def requested_cuda(folder: Path) -> list[str]:
@@ -55,25 +69,11 @@ def requested_cuda(folder: Path) -> list[str]:
     return re.findall(r"^nvidia-cudnn-cu(\d+)==", (folder / "requested").read_text(), re.MULTILINE)
 
 
-def test_the_setup_checks_every_hash() -> None:
-    """Check that `make setup` verifies the hash of every package that it installs, including uv and setuptools."""
-    lines = (CHECKOUT / "tools" / "setup.sh").read_text().splitlines()
-    installs = [line for line in lines if "pip install" in line]
-    assert len(installs) == 3
-    assert all("--require-hashes" in line or line.endswith("--no-deps --editable .") for line in installs)
-    (constraint,) = (
-        number for number, line in enumerate(lines) if "export UV_BUILD_CONSTRAINT=requirements.lock" in line
-    )
-    assert constraint < lines.index(installs[1])
-    for file, tool in ((CHECKOUT / "tools" / "uv.txt", "uv"), (CHECKOUT / "requirements.lock", "setuptools")):
-        assert re.search(rf"^{tool}==\S+ \\\n    --hash=sha256:", file.read_text(), re.MULTILINE), tool
-
-
 @pytest.mark.parametrize(("variables", "cuda"), [({}, "12"), ({"HARNESS_TORCH": "newest"}, "13")])
 def test_torch_is_built_for_cuda_12_unless_the_newest_is_asked_for(
     tmp_path: Path, variables: dict[str, str], cuda: str
 ) -> None:
-    ended = run_setup(tmp_path, **variables)
+    ended = run_make(tmp_path, "setup", **variables)
     assert ended.returncode == 0, ended.stderr
     assert requested_cuda(tmp_path) == [cuda]
     names = re.findall(r"^(torch|torchvision|triton|ray|ffcv)==", (tmp_path / "requested").read_text(), re.MULTILINE)
@@ -81,27 +81,19 @@ def test_torch_is_built_for_cuda_12_unless_the_newest_is_asked_for(
 
 
 def test_a_chosen_torch_is_kept_until_another_is_chosen(tmp_path: Path) -> None:
-    run_setup(tmp_path, HARNESS_TORCH="newest")
+    run_make(tmp_path, "setup", HARNESS_TORCH="newest")
     (tmp_path / "removed").unlink()
-    run_setup(tmp_path)
+    run_make(tmp_path, "setup")
     assert requested_cuda(tmp_path) == ["13"]
-    assert "HARNESS_TORCH=cuda11 is unknown" in run_setup(tmp_path, HARNESS_TORCH="cuda11").stderr
+    assert "HARNESS_TORCH=cuda11 is unknown" in run_make(tmp_path, "setup", HARNESS_TORCH="cuda11").stderr
     assert not (tmp_path / "removed").exists()
-    run_setup(tmp_path, HARNESS_TORCH="cuda12")
-    assert requested_cuda(tmp_path) == ["12"]
-    assert (tmp_path / "removed").read_text().split() == ["nvidia-nccl-cu13", "torch"]
-
-
-def test_the_default_of_an_earlier_version_is_replaced(tmp_path: Path) -> None:
-    (tmp_path / ".venv").mkdir()
-    (tmp_path / ".venv" / "torch").write_text("cuda13\n")
-    run_setup(tmp_path)
+    run_make(tmp_path, "setup", HARNESS_TORCH="cuda12")
     assert requested_cuda(tmp_path) == ["12"]
     assert (tmp_path / "removed").read_text().split() == ["nvidia-nccl-cu13", "torch"]
 
 
 def test_the_newest_torch_is_allowed_and_has_hashes(tmp_path: Path) -> None:
-    run_setup(tmp_path, HARNESS_TORCH="newest")
+    run_make(tmp_path, "setup", HARNESS_TORCH="newest")
     own = (CHECKOUT / "tools" / "torch" / "newest.txt").read_text()
     shared, found, _ = (tmp_path / "requested").read_text().partition(own)
     assert found
@@ -114,28 +106,58 @@ def test_the_newest_torch_is_allowed_and_has_hashes(tmp_path: Path) -> None:
 
 
 def test_no_package_is_replaced_under_a_running_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    run_setup(tmp_path)
+    run_make(tmp_path, "setup")
     (tmp_path / "requested").unlink()
     monkeypatch.setattr(sys, "prefix", str(tmp_path / ".venv"))
     with hold_packages():
-        assert run_setup(tmp_path).returncode == 0
+        assert run_make(tmp_path, "setup").returncode == 0
         assert not (tmp_path / "requested").exists()
-    run_setup(tmp_path)
+    run_make(tmp_path, "setup")
     assert (tmp_path / "requested").exists()
 
 
-def test_a_failing_conda_leaves_a_setup_without_ffcv(tmp_path: Path) -> None:
-    """Check that the setup names the log, installs all other packages, and tries again the next time."""
-    for _ in range(2):
-        ended = run_setup(tmp_path, HARNESS_WITHOUT_FFCV="", HARNESS_CONDA="false")
-        assert ended.returncode == 0, ended.stderr
-        assert ".venv/conda.log" in ended.stdout
-        assert {"ffcv", "ray"} & read_lock_file(tmp_path / "requested").keys() == {"ray"}
-
-
 def test_tables_do_not_install_the_packages_for_tests() -> None:
-    """Check that the packages for tests have their own lock, which replaces no package under a running command."""
     tables, tests = (read_lock_file(CHECKOUT / name).keys() for name in ("requirements.lock", "tests/requirements.txt"))
     assert {"pytest", "mypy", "kubernetes-validate"} <= tests
     assert not tables & tests
     assert "opencv-python" not in tables | tests, "it cannot be imported on a node without libGL"
+
+
+def test_every_package_is_installed_by_its_hash() -> None:
+    for name in ("Makefile", "tools/setup.sh", "tools/ffcv.sh", "tools/conda_ffcv.sh", "cluster/docker/Dockerfile"):
+        installs = re.findall(r"pip install.*", (CHECKOUT / name).read_text())
+        assert installs, name
+        for command in installs:
+            assert "--require-hashes" in command or "--editable ." in command, name
+
+
+def test_ffcv_is_tried_once_when_it_is_first_needed_and_again_only_on_request(tmp_path: Path) -> None:
+    tried = []
+    for target in ("table5b", "table3", "table3", "setup"):
+        ended = run_make(tmp_path, target)
+        assert ended.returncode == 0, ended.stderr
+        tried.append(".venv/conda.log" in ended.stderr)
+    assert tried == [False, True, False, True]
+
+
+@pytest.mark.parametrize(
+    "words",
+    ["table5b PROFILE=imagenet", "table5b SUBMIT=1", "table5b SET=data.dataset=pets", "tables", "rehearse-table3"],
+)
+def test_ffcv_is_installed_before_jpeg_files_may_be_read(tmp_path: Path, words: str) -> None:
+    assert installs_ffcv(tmp_path, *words.split())
+
+
+@pytest.mark.slow
+def test_only_tables_and_figures_on_the_digits_go_without_ffcv(tmp_path: Path) -> None:
+    for target in ("figures", *(f"table{table}" for table in table_ids())):
+        datasets = {run.dataset for run in Study(target).plan().plan.runs}
+        assert installs_ffcv(tmp_path, target) == (datasets != {"digits"}), target
+
+
+def test_a_run_that_reads_jpeg_files_without_ffcv_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("harness.launch.estimate.find_spec", lambda _name: None)
+    for target, is_said in (("table5b", False), ("table4a", True)):
+        said: list[str] = []
+        announce_work(Study(target).plan().plan, said.append)
+        assert any("FFCV" in line for line in said) == is_said
