@@ -17,7 +17,6 @@ pytestmark = [pytest.mark.soak, pytest.mark.ray]
 @pytest.mark.timeout(1200)
 @pytest.mark.skipif(find_postgres() is None, reason=NO_POSTGRES_REASON)
 def test_a_sweep_survives_a_fault_of_each_kind(tmp_path: Path) -> None:
-    """Check that a sweep is unaffected when processes are killed or frozen, and when a checkpoint is damaged."""
     said: list[str] = []
     chaos = ChaosTest(tmp_path, said.append, cells={"byol": {}}, epochs=6)
     faults = [

@@ -23,7 +23,6 @@ TESTED = {
 @pytest.mark.ray
 @pytest.mark.soak
 def test_every_evaluation_learns_own_classes(tmp_path: Path) -> None:
-    """Check that each evaluation scores three own classes clearly above guessing, and that no run uses other data."""
     checkout = Checkout(tmp_path, cells={name: {"data.dataset": "mine"} for name in TESTED})
     with edit_yaml(checkout.root / "experiments" / "tables" / "table5b.yaml") as table:
         for cell in table["cells"]:

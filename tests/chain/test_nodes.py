@@ -166,7 +166,6 @@ def fake_other_torch(folder: Path) -> str:
 def test_a_node_with_another_version_of_torch_is_refused(
     checkout: Checkout, cluster: Cluster, other_code: str, tmp_path: Path
 ) -> None:
-    """Check that a node with another version of torch, which would change results, is refused before any run starts."""
     node = cluster.add_node(num_cpus=1, env_vars=python_path(fake_other_torch(tmp_path), other_code))
     with start_driver(checkout, cluster, tmp_path / "said") as driver:
         _, complaint = driver.communicate()
@@ -206,7 +205,6 @@ def test_a_run_that_advances_survives_its_nodes(cluster: Cluster, other_code: st
 
 @pytest.mark.slow
 def test_a_rehearsal_finds_a_fault_at_the_end_of_a_run(cluster: Cluster, tmp_path: Path) -> None:
-    """Check that an encoder that cannot be saved, which would cost a whole training, is found on the nodes."""
     assert_rehearsal_finds(("unsaved",), tmp_path, **cluster_variables(cluster))
 
 
@@ -312,8 +310,7 @@ def test_a_late_node_with_other_versions_gets_no_more_runs(tmp_path: Path) -> No
 
 
 @pytest.mark.slow
-def test_the_end_of_the_driver_and_of_the_head(cluster: Cluster, tmp_path: Path) -> None:
-    """Check that SIGTERM ends a sweep after saving its progress, and that a dead head ends it too."""
+def test_sigterm_and_a_dead_head_both_end_a_sweep(cluster: Cluster, tmp_path: Path) -> None:
     checkout = Checkout(tmp_path, epochs=100, cells={"long": {}}, pause_s=0.2)
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     command = checkout.command(*COMMAND, **cluster_variables(cluster), RAY_gcs_rpc_server_reconnect_timeout_s="8")

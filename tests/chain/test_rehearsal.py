@@ -26,7 +26,6 @@ def test_faults_at_the_end_of_a_run_are_found(tmp_path: Path) -> None:
 
 @pytest.mark.soak
 def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
-    """Check that a rehearsal reports the reason if one of two ranks dies or hangs in the last update."""
     checkout = Checkout(tmp_path, cells={"dying": {}, "hanging": {"objective.normalization": "layer"}})
     checkout.change("launch/rehearse.py", "RANK_TIMEOUT_S = 300.0", "RANK_TIMEOUT_S = 20.0")
     checkout.plant(
@@ -44,7 +43,7 @@ def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
 
 
 @pytest.mark.soak
-def test_a_table_without_faults(tmp_path: Path) -> None:
+def test_a_sound_table_is_trained_killed_resumed_and_timed(tmp_path: Path) -> None:
     """Check that `harness rehearse` really trains, resumes a killed run and measures the speed if it finds no problem.
 
     The rehearsal kills and resumes a pretraining that runs on two workers. After the rehearsal, `harness plan` uses the
@@ -74,7 +73,6 @@ def test_a_batch_that_does_not_fit_is_refused(tmp_path: Path) -> None:
 
 
 def test_an_incompatible_dataset_is_reported_at_once(tmp_path: Path) -> None:
-    """Check that a dataset prepared by an incompatible version is reported before Ray starts."""
     checkout = Checkout(tmp_path)
     folder = checkout.home / "data" / "imagenet"
     folder.mkdir(parents=True)

@@ -25,7 +25,6 @@ def end_times(runs: RunsFolder) -> dict[str, float | None]:
 @pytest.mark.ray
 @pytest.mark.timeout(1200)
 def test_a_killed_search_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a search whose driver is killed twice repeats no finished run, and ends like an undisturbed one."""
     for name in ("killed", "undisturbed"):
         (tmp_path / name).mkdir()
     checkout, undisturbed = Checkout(tmp_path / "killed", epochs=8), Checkout(tmp_path / "undisturbed", epochs=8)

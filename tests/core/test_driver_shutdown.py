@@ -72,7 +72,6 @@ def leave(code: int) -> None:
 def test_the_first_signal_requests_a_stop_and_the_second_ends_the_sweep(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: signal.Signals
 ) -> None:
-    """Check that after the first signal there is a stop file and no run starts, and that the second ends the sweep."""
     monkeypatch.setattr(driver_shutdown, "DUPLICATE_SIGNAL_SECONDS", 0.01)
     sweep = Sweep(tmp_path / "stop")
     with pytest.raises(StoppedBySignal) as end:
@@ -81,16 +80,7 @@ def test_the_first_signal_requests_a_stop_and_the_second_ends_the_sweep(
     assert (sweep.closed, len(sweep.said)) == (1, 1)
 
 
-def test_a_sweep_whose_runs_stop_in_time(tmp_path: Path) -> None:
-    """Check that a sweep exits with the signal's code even if all runs stop in time, and normally without a signal."""
-    with pytest.raises(StoppedBySignal) as end:
-        Sweep(tmp_path / "stop").go(signal.SIGTERM, wait=False)
-    assert end.value.signal == signal.SIGTERM
-    Sweep(tmp_path / "none").go(wait=False)
-
-
 def test_a_signal_that_is_repeated_at_once_counts_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a signal sent several times in a row, as by the command `timeout`, counts as only one signal."""
     monkeypatch.setattr(driver_shutdown, "DUPLICATE_SIGNAL_SECONDS", 60.0)
     sweep = Sweep(tmp_path / "stop")
     with pytest.raises(StoppedBySignal) as end:
@@ -102,7 +92,7 @@ def test_a_signal_that_is_repeated_at_once_counts_once(tmp_path: Path, monkeypat
 def test_a_sweep_does_not_wait_forever_for_its_runs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a sweep gives up waiting for its runs before a job scheduler would kill it."""
     assert driver_shutdown.GRACE_SECONDS < 30
-    monkeypatch.setattr(driver_shutdown, "GRACE_SECONDS", 0.5)
+    monkeypatch.setattr(driver_shutdown, "GRACE_SECONDS", 0.1)
     with pytest.raises(StoppedBySignal) as end:
         Sweep(tmp_path / "stop").go(signal.SIGTERM, wait=True)
     assert end.value.signal == signal.SIGTERM
@@ -110,14 +100,12 @@ def test_a_sweep_does_not_wait_forever_for_its_runs(tmp_path: Path, monkeypatch:
 
 @pytest.mark.parametrize("number", driver_shutdown.STOP_SIGNALS)
 def test_a_signal_before_the_first_run_ends_the_sweep_at_once(number: signal.Signals) -> None:
-    """Check that a signal ends the sweep immediately if no run has started."""
     with pytest.raises(StoppedBySignal) as end:
         hear(number)
     assert end.value.signal == number
 
 
 def test_ray_s_system_exit_counts_as_a_signal() -> None:
-    """Check that the SystemExit that Ray raises on a SIGTERM counts as a signal; other exit codes are not changed."""
     with pytest.raises(StoppedBySignal):
         leave(signal.SIGTERM)
     with pytest.raises(SystemExit):

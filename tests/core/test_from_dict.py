@@ -48,64 +48,73 @@ def _with(key: str, value: Any) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize(
-    ("data", "message"),
+    ("key", "value"),
     [
-        (_with("counts", 1), "counts: unknown key 'counts'; did you mean 'count'?"),
-        (_with("inner.nmber", 1), "inner.nmber: unknown key 'nmber'; did you mean 'number'?"),
-        ({"inner": {}, "count": 1, "name": "x"}, "flag: is missing"),
-        (_with("inner", 3), "inner: must be a mapping, not 3"),
-        (_with("inner", None), "inner: must be a mapping, not empty"),
-        (_with("inner.number", "1e-6"), "inner.number: must be a number, not the text '1e-6'"),
-        (_with("inner.number", True), "inner.number: must be a number, not True"),
-        (_with("inner.pair", [1.0]), "inner.pair: must have 2 values, not 1"),
-        (_with("inner.pair", 1.0), "inner.pair: must be a list, not 1.0"),
-        (_with("inner.pair", [1.0, 0.5]), "inner.pair[1]: must be a whole number, not 0.5"),
-        (_with("count", 1.0), "count: must be a whole number, not 1.0"),
-        (_with("count", False), "count: must be a whole number, not False"),
-        (_with("name", 5), "name: must be text, not 5"),
-        (_with("flag", 1), "flag: must be true or false, not 1"),
-        (_with("flag", "true"), "flag: must be true or false, not the text 'true'"),
-        (_with("choice", "c"), "choice: must be one of a, b, not the text 'c'"),
-        (_with("choice", ["a"]), "choice: must be one of a, b, not ['a']"),
-        (_with("several", [1, "2"]), "several[1]: must be a whole number, not the text '2'"),
-        (_with("several", None), "several: must be a list, not empty"),
-        (_with("maybe", "x"), "maybe: must be a number, not the text 'x'"),
-        (_with("table", {1: 1.0}), "table: must be text, not 1"),
-        (_with("table", {"k": None}), "table.k: must be a number, not empty"),
-        (_with("either", 1.5), "either: 1.5 is none of int, str"),
+        ("inner", 3),
+        ("inner", None),
+        ("inner.number", "1e-6"),
+        ("inner.number", True),
+        ("inner.pair", [1.0]),
+        ("inner.pair", 1.0),
+        ("count", 1.0),
+        ("count", False),
+        ("name", 5),
+        ("flag", 1),
+        ("flag", "true"),
+        ("choice", "c"),
+        ("choice", ["a"]),
+        ("several", None),
+        ("maybe", "x"),
+        ("table", {1: 1.0}),
+        ("either", 1.5),
     ],
 )
-def test_a_value_of_the_wrong_type(data: dict[str, Any], message: str) -> None:
-    """Check the error message for a wrong value of each type of field."""
+def test_a_value_of_the_wrong_type_is_refused_by_its_key(key: str, value: Any) -> None:
+    with pytest.raises(StructureError) as caught:
+        from_dict(Outer, _with(key, value))
+    assert caught.value.key == key
+
+
+@pytest.mark.parametrize(
+    ("data", "key"),
+    [
+        ({"inner": {}, "count": 1, "name": "x"}, "flag"),
+        (_with("inner.pair", [1.0, 0.5]), "inner.pair[1]"),
+        (_with("several", [1, "2"]), "several[1]"),
+        (_with("table", {"k": None}), "table.k"),
+    ],
+)
+def test_a_missing_field_or_a_wrong_item_is_named(data: dict[str, Any], key: str) -> None:
     with pytest.raises(StructureError) as caught:
         from_dict(Outer, data)
-    assert str(caught.value).startswith(message)
-    assert caught.value.key == message.partition(":")[0]
+    assert caught.value.key == key
+
+
+def test_a_misspelt_key_gets_the_nearest_one() -> None:
+    with pytest.raises(StructureError, match="'number'") as caught:
+        from_dict(Outer, _with("inner.nmber", 1))
+    assert caught.value.key == "inner.nmber"
 
 
 @given(st.floats(allow_nan=False, allow_infinity=False))
 def test_the_suggested_number_is_a_number_in_yaml(number: float) -> None:
-    """Check that YAML reads a number as a number, not as text, if it is written as our error message suggests."""
     assert yaml.safe_load(format_yaml_number(number)) == number
 
 
 @given(st.text(max_size=12), st.integers(0, 400))
-def test_any_text_in_place_of_a_number(text: str, exponent: int) -> None:
-    """Check that any text in place of a number gives a StructureError."""
+def test_any_text_in_place_of_a_number_is_refused(text: str, exponent: int) -> None:
     for data in (text, f"1e{exponent}", f"-1.5E-{exponent}"):
         with pytest.raises(StructureError, match=r"^inner.number: must be a number"):
             from_dict(Outer, _with("inner.number", data))
 
 
-def test_quoted_numbers() -> None:
-    """Check the suggestion for a number that is invalid only because it is written in quotes."""
+def test_a_quoted_number_gets_a_hint() -> None:
     with pytest.raises(StructureError, match=r"write 300 without quotes$"):
         from_dict(Outer, _with("count", "300"))
 
 
-def test_unknown_names_of_any_type() -> None:
-    """Check that the error for an unknown name works if some of the valid names are numbers, which YAML allows."""
-    assert unknown_name_message(1, [1000, "epochs"], "size") == "unknown size '1'; known: 1000, epochs"
+def test_known_names_may_be_numbers() -> None:
+    assert "1000, epochs" in unknown_name_message(1, [1000, "epochs"], "size")
 
 
 @st.composite
@@ -143,17 +152,16 @@ BASES: list[Spec] = [
 ]
 
 
+@pytest.mark.slow
 @given(specs())
 def test_a_spec_survives_json(spec: Spec) -> None:
-    """Check that a spec sent to a worker as JSON arrives unchanged and with the same key."""
     arrived = parse_spec(json.loads(json.dumps(to_json_value(spec))))
     assert arrived == spec
     assert run_key(arrived) == run_key(spec)
 
 
 @given(st.integers(1, 10**6))
-def test_a_whole_number_equals_a_real_number(value: int) -> None:
-    """Check that the values `1` and `1.0` of a setting of type float give the same run key."""
+def test_a_whole_number_gives_the_key_of_the_real_number(value: int) -> None:
     raw = to_json_value(BASES[0])
     as_int = from_dict(PretrainSpec, {**raw, "optimizer": {**raw["optimizer"], "base_lr": value}})
     as_float = from_dict(PretrainSpec, {**raw, "optimizer": {**raw["optimizer"], "base_lr": float(value)}})

@@ -69,7 +69,6 @@ def elsewhere(folder: Path) -> None:
 
 
 def test_a_process_deletes_its_lease_when_it_stops(tmp_path: Path, owner: subprocess.Popen[str]) -> None:
-    """Check that a folder counts as abandoned only after its process has stopped and deleted the lease."""
     assert not is_abandoned(tmp_path)
     owner.communicate("\n", timeout=20)
     assert is_abandoned(tmp_path)
@@ -77,7 +76,6 @@ def test_a_process_deletes_its_lease_when_it_stops(tmp_path: Path, owner: subpro
 
 
 def test_a_killed_process_is_noticed_at_once(tmp_path: Path, owner: subprocess.Popen[str]) -> None:
-    """Check that a process on this machine counts as dead immediately after it was killed."""
     os.kill(owner.pid, signal.SIGKILL)
     owner.wait(timeout=10)
     assert is_abandoned(tmp_path)
@@ -86,7 +84,6 @@ def test_a_killed_process_is_noticed_at_once(tmp_path: Path, owner: subprocess.P
 
 @pytest.mark.parametrize("years", [-30, 0, 30])
 def test_the_clock_of_another_machine_does_not_matter(tmp_path: Path, clock: list[float], years: int) -> None:
-    """Check that a process on another machine counts as dead after a timeout, whatever that machine's clock shows."""
     elsewhere(tmp_path)
     beat = time.time() + years * 365 * 86_400
     for _ in range(3):
@@ -99,8 +96,7 @@ def test_the_clock_of_another_machine_does_not_matter(tmp_path: Path, clock: lis
     assert is_abandoned(tmp_path)
 
 
-def test_a_guess_without_waiting(tmp_path: Path, clock: list[float]) -> None:
-    """Check that `seems_abandoned` trusts the age of a lease, but `is_abandoned` first watches it for a while."""
+def test_a_guess_trusts_the_age_of_a_lease_but_a_decision_watches_it(tmp_path: Path, clock: list[float]) -> None:
     elsewhere(tmp_path)
     before = (tmp_path / lease.LEASE_FILE).stat()
     assert not seems_abandoned(tmp_path)
@@ -111,10 +107,9 @@ def test_a_guess_without_waiting(tmp_path: Path, clock: list[float]) -> None:
     assert (tmp_path / lease.LEASE_FILE).stat().st_ino == before.st_ino
 
 
-def test_waiting_until_each_folder_is_known(
+def test_waiting_ends_when_a_lease_is_renewed_or_has_expired(
     tmp_path: Path, owner: subprocess.Popen[str], clock: list[float], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that `find_abandoned` waits only until a living process renews its lease, or a dead process times out."""
     dead = tmp_path / "dead"
     dead.mkdir()
     elsewhere(dead)
@@ -126,7 +121,6 @@ def test_waiting_until_each_folder_is_known(
 
 
 def test_heartbeats_continue_after_a_storage_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a process continues to renew its lease after a storage error."""
     beats = Mock(side_effect=[OSError(errno.ESTALE, "Stale file handle"), None, None])
     monkeypatch.setattr(lease.os, "utime", beats)
     monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.01)
@@ -141,7 +135,6 @@ def test_heartbeats_continue_after_a_storage_error(tmp_path: Path, monkeypatch: 
 def test_an_owner_counts_as_alive_if_proc_is_unreadable(
     tmp_path: Path, owner: subprocess.Popen[str], monkeypatch: pytest.MonkeyPatch, hidden: int
 ) -> None:
-    """Check that the process that owns a lease counts as alive until it has ended, even if /proc is unreadable."""
     read = Path.read_text
 
     def no_proc(path: Path, *arguments: str, **options: str) -> str:
@@ -161,7 +154,6 @@ def test_an_owner_counts_as_alive_if_proc_is_unreadable(
 
 @pytest.mark.parametrize("visible", [True, False])
 def test_an_owner_in_another_container_counts_as_alive(tmp_path: Path, visible: bool) -> None:
-    """Check that a process in another PID namespace counts as alive, although its process id does not exist here."""
     with subprocess.Popen([sys.executable, "-c", ""]) as ended:
         pass
     space = pid_namespace_id() if visible else "another boot or namespace"
@@ -170,8 +162,9 @@ def test_an_owner_in_another_container_counts_as_alive(tmp_path: Path, visible: 
     assert is_abandoned(tmp_path) == visible
 
 
-def test_a_folder_that_only_another_user_may_read(tmp_path: Path, forbid: Callable[[Path], None]) -> None:
-    """Check that a folder that only another user may read counts as in use, without waiting for a timeout."""
+def test_a_folder_that_only_another_user_may_read_counts_as_in_use(
+    tmp_path: Path, forbid: Callable[[Path], None]
+) -> None:
     write_lease(tmp_path)
     forbid(tmp_path)
     assert not is_abandoned(tmp_path)
@@ -181,7 +174,6 @@ def test_a_folder_that_only_another_user_may_read(tmp_path: Path, forbid: Callab
 
 @pytest.mark.parametrize("content", ["", "{", "[]", '{"token": "1"}'])
 def test_an_incomplete_lease_has_to_expire(tmp_path: Path, clock: list[float], content: str) -> None:
-    """Check that a folder whose lease is incomplete after a power failure counts as abandoned after the timeout."""
     (tmp_path / lease.LEASE_FILE).write_text(content)
     assert read_lease(tmp_path) is None
     assert not is_abandoned(tmp_path)

@@ -12,7 +12,7 @@ from harness.core.paths import output_root, project_root
 from tests.support import CHECKOUT
 
 
-def test_how_the_checkout_is_found(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_checkout_is_found_from_its_subfolders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a checkout is found from its subfolders, and that the code's own one only serves other folders.
 
     Commands in other folders read the experiments beside the imported code, but write no results there.

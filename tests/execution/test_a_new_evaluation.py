@@ -54,11 +54,11 @@ def _listed(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(RUNNERS, "nearest_mean", run_nearest_mean)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_listed")
 def test_a_toy_evaluation_from_its_cell_to_its_number(
     tmp_path: Path, data: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Check that a toy evaluation is planned, executed and printed in a table, although no other code mentions it."""
     root, home = tmp_path / "checkout", tmp_path / "home"
     copy_declarations(root)
     for file, text in (

@@ -104,8 +104,7 @@ def carried_out(tmp_path_factory: pytest.TempPathFactory, data: Path) -> Path:
 @pytest.mark.slow
 @pytest.mark.timeout(1200)  # the first test executes all kinds of runs
 @pytest.mark.parametrize("kind", CELLS)
-def test_every_kind_of_run_on_one_device(kind: str, carried_out: Path) -> None:
-    """Check that a run of each kind works on one device, from the first batch to the results, and can be resumed."""
+def test_every_kind_of_run_stops_and_resumes_on_one_device(kind: str, carried_out: Path) -> None:
     runs = RunsFolder(carried_out / kind / "runs")
     for spec in runs_of(kind):
         record = runs.read(run_key(spec))
@@ -118,12 +117,10 @@ def test_every_kind_of_run_on_one_device(kind: str, carried_out: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("kind", PRETRAININGS)
-def test_exported_encoder_needs_no_device(kind: str, carried_out: Path, tmp_path: Path) -> None:
-    """Check that an encoder trained on the simulated device is exported to a file that other machines can load."""
-    (spec,) = runs_of(kind)
+def test_exported_encoder_needs_no_device(carried_out: Path, tmp_path: Path) -> None:
+    (spec,) = runs_of("byol")
     assert isinstance(spec, PretrainSpec)
-    site = Site(home=carried_out / kind, data=tmp_path, tracking_uri="")
+    site = Site(home=carried_out / "byol", data=tmp_path, tracking_uri="")
     export_encoder(run_key(spec), "safetensors", tmp_path / "encoder.safetensors", site.runs, lambda _: None)
     ResNet(spec.model.encoder, spec.model.width).load_state_dict(load_file(tmp_path / "encoder.safetensors"))
 
@@ -149,7 +146,6 @@ def carried_out_by_two(folder: Path, data: Path, specs: list[Spec], stop_at: int
 
 @pytest.mark.soak
 def test_every_kind_of_run_on_two_ranks(tmp_path: Path, data: Path) -> None:
-    """Check that every kind of run works on several GPUs."""
     specs = [spec for kind in CELLS for spec in runs_of(kind)]
     for spec in specs:
         prepare_dataset(spec.data.dataset, data, lambda _: None)  # type: ignore[union-attr]
@@ -162,8 +158,9 @@ def test_every_kind_of_run_on_two_ranks(tmp_path: Path, data: Path) -> None:
 
 
 @pytest.mark.slow
-def test_resumption_on_two_ranks(tiny: tuple[PretrainSpec, LinearSpec], tmp_path: Path, data: Path) -> None:
-    """Check that a pretraining on two ranks, stopped near its end and resumed, gives the same results as on one."""
+def test_a_run_that_resumes_on_two_ranks_agrees_with_one_rank(
+    tiny: tuple[PretrainSpec, LinearSpec], tmp_path: Path, data: Path
+) -> None:
     subject, evaluation = tiny
     # A large learning rate would amplify rounding errors with every update.
     optimizer = replace(subject.optimizer, base_lr=0.01 * subject.optimizer.base_lr)

@@ -86,10 +86,10 @@ def prepare_digits(folder: Path, shift: int) -> None:
         prepare.prepare_dataset("digits", folder, lambda _: None)
 
 
+@pytest.mark.slow
 def test_an_evaluation_does_not_outlive_its_encoder(
     runs: RunsFolder, short: Tiny, execute: Execute, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that other weights lead to a new evaluation, equal weights do not, and the old attempt stays."""
     subject, first = execute(short[0]).key, execute(short[1])
     companion = execute(replace(short[1], momentum=0.5))
     shutil.rmtree(runs.run_folder(subject))
@@ -110,10 +110,10 @@ def test_an_evaluation_does_not_outlive_its_encoder(
     )
 
 
+@pytest.mark.slow
 def test_an_evaluation_does_not_resume_with_another_encoder(
     runs: RunsFolder, short: Tiny, execute: Execute, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that classifiers trained on the earlier encoder are dropped: the result is that of an undisturbed run."""
     subject, key = execute(short[0]).key, run_key(short[1])
     with pytest.raises(Stopped):
         execute(short[1], stop_requested=lambda: any(runs.attempt_folder(key).glob("checkpoints/*")))
@@ -127,12 +127,12 @@ def test_an_evaluation_does_not_resume_with_another_encoder(
 
 
 def test_a_replaced_encoder_file_is_refused(runs: RunsFolder, short: Tiny, execute: Execute) -> None:
-    """Check that a valid file with other weights is not evaluated under the digest of the recorded weights."""
     save_encoder(runs.attempt_folder(execute(short[0]).key) / "encoder.safetensors", ResNet(*short[0].architecture))
     with pytest.raises(DataError, match="has changed since it was written"):
         execute(short[1])
 
 
+@pytest.mark.slow
 def test_a_choice_follows_its_candidates(
     runs: RunsFolder, short: Tiny, execute: Execute, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -155,6 +155,7 @@ def test_a_choice_follows_its_candidates(
     assert read_status(runs, first.key, choice) == "done"
 
 
+@pytest.mark.slow
 def test_a_deleted_network_is_trained_again(runs: RunsFolder, short: Tiny, execute: Execute) -> None:
     """Check that a grid of one candidate can be tested after the whole grid has chosen another one."""
     subject = execute(short[0]).key
@@ -180,10 +181,10 @@ def test_a_deleted_network_is_trained_again(runs: RunsFolder, short: Tiny, execu
     assert read_status(runs, chosen.key, whole) == "done"
 
 
+@pytest.mark.slow
 def test_results_follow_the_content_of_their_dataset(
     runs: RunsFolder, short: Tiny, execute: Execute, tmp_path: Path
 ) -> None:
-    """Check that other labels under the same key outdate results, and that the same files or none do not."""
     first = execute(short[0])
     prepare_digits(tmp_path / "data", shift=0)
     assert read_status(runs, first.key, short[0]) == "done"
@@ -194,6 +195,7 @@ def test_results_follow_the_content_of_their_dataset(
     assert read_status(runs, first.key, short[0]) == "done"
 
 
+@pytest.mark.slow
 def test_the_order_in_which_images_were_read_outdates_nothing(
     runs: RunsFolder, short: Tiny, execute: Execute, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -208,6 +210,7 @@ def test_the_order_in_which_images_were_read_outdates_nothing(
     assert read_status(runs, key, short[0]) == "done"
 
 
+@pytest.mark.slow
 def test_an_outdated_encoder_is_not_handed_out_silently(
     runs: RunsFolder,
     short: Tiny,
@@ -216,7 +219,6 @@ def test_an_outdated_encoder_is_not_handed_out_silently(
     monkeypatch: pytest.MonkeyPatch,
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    """Check `harness export` and `load_encoder`, which give no number that a table could leave out."""
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
     monkeypatch.setenv("HARNESS_DATA", str(tmp_path / "data"))
     key = execute(short[0]).key
@@ -234,7 +236,6 @@ def test_an_outdated_encoder_is_not_handed_out_silently(
 def test_a_dataset_that_is_replaced_during_a_run_fails_it(
     runs: RunsFolder, short: Tiny, execute: Execute, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that no result is recorded that may have come from two datasets."""
     pretrain = run_module.pretrain
 
     def disturbed(run: ActiveRun, spec: PretrainSpec) -> Record:
@@ -248,10 +249,10 @@ def test_a_dataset_that_is_replaced_during_a_run_fails_it(
     assert read_status(runs, run_key(short[0]), short[0]) == "failed"
 
 
+@pytest.mark.slow
 def test_a_run_refuses_other_images_than_its_key_names(
     runs: RunsFolder, short: Tiny, execute: Execute, tmp_path: Path
 ) -> None:
-    """Check that a waiting run fails if own images were prepared again, and that a finished run keeps its result."""
 
     def prepare_images(first: int) -> None:
         for label in range(2):

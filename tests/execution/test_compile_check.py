@@ -81,6 +81,7 @@ def test_runs_compile_after_a_check_and_compare_nothing(
         assert (record.state, record.environment["compiled"], record.notes) == ("done", True, ())
 
 
+@pytest.mark.slow
 def test_wrong_numbers_are_reported_by_every_check_and_run(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     key = write_spec(runs, tiny[0])
     note = check(key, place, negate_outputs)
@@ -92,7 +93,7 @@ def test_wrong_numbers_are_reported_by_every_check_and_run(runs: RunsFolder, pla
     assert (record.state, record.environment["compiled"], record.notes) == ("done", False, (note,))
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("table", "kind"), [("5b", "linear"), ("2a", "finetune"), ("4a", "segmentation"), ("4b", "depth")]
 )
@@ -105,7 +106,7 @@ def test_evaluations_are_checked_before_their_encoder_is_trained(
     assert check(key, place) is None
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["pretrain", "linear", "finetune"])
 def test_the_check_keeps_its_tensors_on_the_device(
     kind: str, accelerator: ModuleType, runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
@@ -126,6 +127,7 @@ def test_a_frozen_encoder_that_skips_its_norms_is_found(
     assert check(write_evaluation(runs, "5b", "linear"), place) is not None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("precision", ["bfloat16", "float16"])
 @pytest.mark.parametrize("sign", [1, -1])
 def test_one_wrong_bias_is_found_in_fine_tuning(
@@ -139,7 +141,7 @@ def test_one_wrong_bias_is_found_in_fine_tuning(
     assert (note is None) == (sign == 1)
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["least squares", *(name for name in MECHANISMS if name != "least squares")])
 def test_no_loss_or_learning_rate_spoils_the_verdict(
     name: str, runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
@@ -166,6 +168,7 @@ def test_other_pretrainings_pass_only_with_a_correct_compiler(
     assert check(key, place) is None
 
 
+@pytest.mark.slow
 def test_a_failing_compiler_is_an_error_and_no_verdict(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     key = write_spec(runs, tiny[0])
     with pytest.raises(ConfigError, match="HARNESS_COMPILE=0"):
@@ -198,6 +201,7 @@ def test_colours_that_cannot_be_compiled_are_an_error(
         execute_run(write_spec(runs, tiny[0]), place)
 
 
+@pytest.mark.slow
 def test_a_rehearsal_stores_the_verdict_for_the_real_runs(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     real = replace(tiny[0], seed=7, schedule=replace(tiny[0].schedule, update_batch=256, statistics_batch=128))
     compiles, note = decide_compilation(real, place)

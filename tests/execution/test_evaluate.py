@@ -11,11 +11,9 @@ from harness.specs.kinds import KINDS
 
 
 def test_every_evaluation_has_the_runner_for_its_spec() -> None:
-    """Check that no evaluation can be planned that a worker cannot execute, or executes as another kind."""
     accepted = {kind: list(get_type_hints(runner).values())[1] for kind, runner in RUNNERS.items()}
     assert accepted == {kind: cls for kind, cls in KINDS.items() if issubclass(cls, EvaluationSpec)}
 
 
 def test_every_candidate_can_be_trained_again() -> None:
-    """Check that a choice with `retrain` finds the training of every kind of candidate."""
     assert set(CANDIDATE_TRAININGS) == {kind for kind, cls in KINDS.items() if issubclass(cls, CandidateSpec)}

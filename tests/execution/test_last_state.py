@@ -91,6 +91,7 @@ def test_a_loaded_method_has_the_loss_of_the_trained_one(
     assert all(isinstance(layer, nn.BatchNorm1d | nn.BatchNorm2d) for layer in norms)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("owner", "step"), [(pretrain, "save_last_state"), (Attempt, "end")])
 def test_a_run_that_is_killed_at_its_end_keeps_the_same_state(
     owner: object, step: str, train: Train, trained: list[Method]
@@ -125,6 +126,7 @@ def test_a_changed_state_is_refused_and_executes_nothing(train: Train, runs: Run
     assert not (tmp_path / "attacked").exists()
 
 
+@pytest.mark.slow
 def test_clean_deletes_states_only_on_request_and_nothing_with_them(
     train: Train, runs: RunsFolder, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -90,7 +90,6 @@ def check(path: Path, spec: PretrainSpec | None = None, home: Path | None = None
 
 @pytest.mark.parametrize("fault", FAULTS)
 def test_faults_are_refused_with_their_cause(fault: str, tmp_path: Path) -> None:
-    """Check that each way to hide state or to lose a gradient is refused in one sentence that names the culprit."""
     lines, message = FAULTS[fault]
     with pytest.raises(ConfigError, match=message) as refusal:
         check(write_module_method(tmp_path, **lines))
@@ -105,10 +104,9 @@ def test_harmless_habits_pass(tmp_path: Path) -> None:
     assert len(list((tmp_path / METHOD_CHECKS_FOLDER).glob("*.json"))) == 1
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize("name", EXAMPLE_METHODS)
 def test_the_examples_pass(name: str, tmp_path: Path) -> None:
-    """Check that no example is refused, and that the home notes its pass."""
     check(EXAMPLE_METHODS[name], example_spec(name), home=tmp_path)
     (verdict,) = (tmp_path / METHOD_CHECKS_FOLDER).glob("*.json")
     assert example_spec(name).objective.method.sha256 in verdict.read_text()
@@ -123,7 +121,6 @@ def test_schedules_are_as_long_as_those_of_the_run(tmp_path: Path) -> None:
 
 
 def test_a_run_refuses_a_queue_in_a_global(runs: RunsFolder, place: RunContext, tmp_path: Path) -> None:
-    """Check that MoCo with a global queue, whose accuracy would depend on a Ctrl-C, fails before its first update."""
     path = tmp_path / "moco.py"
     path.write_text(GLOBAL_QUEUE)
     key, after_update = write_spec(runs, custom_method_spec(path)), Mock(return_value=True)
@@ -135,8 +132,9 @@ def test_a_run_refuses_a_queue_in_a_global(runs: RunsFolder, place: RunContext, 
     assert (record.state, "the global `QUEUE`" in str(record.error)) == ("failed", True)
 
 
-def test_a_method_is_checked_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that other schedules share a verdict, but that an edited or a refused method is checked again."""
+def test_a_method_is_checked_once_unless_it_was_edited_or_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(method_check, "check_method", checked := Mock())
     path = tmp_path / "mine.py"
     shutil.copy(EXAMPLE_METHODS["vicreg"], path)
@@ -158,7 +156,6 @@ def _refusal_of_a_rank(_rank: int, path: Path) -> str:
 
 @pytest.mark.slow
 def test_all_processes_learn_of_a_refusal(tmp_path: Path) -> None:
-    """Check that the first of two processes checks alone, and that the other does not wait for it for ever."""
     path = tmp_path / "moco.py"
     path.write_text(GLOBAL_QUEUE)
     assert ["the global `QUEUE`" in said for said in run_on_two_ranks(_refusal_of_a_rank, path)] == [True, True]
@@ -212,7 +209,7 @@ def test_a_loss_that_gathers_may_share_its_batch(loss: str, runs: RunsFolder, tm
     method_check.check_shared_batch(custom_method_spec(path), path, runs)
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize("name", EXAMPLE_METHODS)
 def test_the_examples_may_share_their_batch(name: str, runs: RunsFolder) -> None:
     for spec in (example_spec(name), with_tiny_vit(example_spec(name), drop_path_rate=0.5)):
@@ -228,10 +225,9 @@ def _end_of_a_rank(_rank: int, key: str, place: RunContext) -> str:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("statistics", "end"), [(256, "refused"), (128, "done")])
-def test_two_processes_need_gather(
+def test_local_negatives_are_refused_unless_each_process_has_whole_groups(
     statistics: int, end: str, runs: RunsFolder, place: RunContext, tmp_path: Path
 ) -> None:
-    """Check that local negatives are refused, unless each process has whole groups of images."""
     spec = custom_method_spec(
         write_module_method(tmp_path, loss=LOCAL_NEGATIVES), epochs=1, update=256, statistics=statistics
     )

@@ -41,12 +41,12 @@ def list_measured_steps(folder: Path) -> list[int]:
 
 
 def test_neighbours_are_those_of_scikit_learn() -> None:
-    """Check the order of the neighbours by cosine, among which an image itself is not."""
     features = torch.randn(50, 8, generator=torch.Generator().manual_seed(0)) * torch.arange(1, 51)[:, None]
     expected = NearestNeighbors(n_neighbors=4, metric="cosine").fit(features.numpy()).kneighbors(return_distance=False)
     assert find_neighbours(features, torch.tensor([7, 0, 49])).tolist() == expected[[7, 0, 49]].tolist()
 
 
+@pytest.mark.slow
 def test_only_custom_pretrainings_are_watched(
     place: RunContext, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -72,6 +72,7 @@ def test_only_custom_pretrainings_are_watched(
     assert failed.notes == ("the picture of nearest neighbours was not drawn: out of memory",)
 
 
+@pytest.mark.slow
 def test_a_requested_knn_accuracy_begins_before_the_training(place: RunContext, tmp_path: Path) -> None:
     plain, _ = train(place, tmp_path / "plain")
     watched, folder = train(replace(place, online_knn=True), tmp_path / "watched")
@@ -79,6 +80,7 @@ def test_a_requested_knn_accuracy_begins_before_the_training(place: RunContext, 
     assert (watched.output, watched.results) == (plain.output, plain.results)
 
 
+@pytest.mark.slow
 def test_each_part_of_the_picture_shows_what_it_says(
     digits: Dataset, accelerator: ModuleType, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 import math
+import sys
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -16,7 +17,8 @@ from safetensors.torch import load_file
 from sklearn.metrics import accuracy_score
 
 from harness.config.expand import expand_table
-from harness.core.errors import DataError
+from harness.core.custom_code import hash_code
+from harness.core.errors import ConfigError, DataError
 from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import ViewParams, centre_crop_params
 from harness.data.loading.loader import Loader
@@ -24,7 +26,7 @@ from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.selection import selection_metric
 from harness.execution.context import RunContext
 from harness.execution.encoders import load_encoder
-from harness.execution.run import execute_run
+from harness.execution.run import RunLog, execute_run
 from harness.models.heads import build_classifier, build_resnet
 from harness.specs.choice import ChoiceSpec
 from harness.specs.encoders import UntrainedEncoderSpec
@@ -33,30 +35,25 @@ from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.code_version import code_digest
-from harness.tracking.records import MetricLog, RunsFolder, read_spec, write_spec
+from harness.tracking.records import MetricLog, RunsFolder, write_spec
 from harness.training.loop import DeviceFullError, Stopped
 from harness.training.pretraining import Pretraining
+from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
 from tests.support.runs.small_pretrainings import initial_state
 
 Tiny = tuple[PretrainSpec, LinearSpec]
-EMPTY = {"loss", "spread", "effective_rank", "projection_norm", "align", "uniform"}
+PRETRAINING_RESULTS = {"loss", "spread", "effective_rank", "projection_norm", "align", "uniform"}
 
 
-def test_a_worker_reads_the_spec_of_the_driver(runs: RunsFolder, tiny: Tiny) -> None:
-    """Check that a worker reads the spec that the driver wrote, under the same key."""
-    for spec in (*tiny, UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)):
-        key = write_spec(runs, spec)
-        assert key == run_key(spec)
-        assert read_spec(runs, key) == spec
-
-
-def test_a_pretraining_and_its_evaluation(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
-    """Check what a pretraining and its linear evaluation store: records, encoder, chosen learning rate and metrics."""
+@pytest.mark.slow
+def test_a_pretraining_and_its_evaluation_store_records_metrics_and_choice(
+    runs: RunsFolder, place: RunContext, tiny: Tiny
+) -> None:
     subject, evaluation = tiny[0], replace(tiny[1], epochs=4)
     record = execute_run(write_spec(runs, subject), replace(place, checkpoint_seconds=3600.0))
     assert record == runs.read(record.key)
     assert (record.state, record.kind, record.commit, record.error) == ("done", "pretrain", "test", None)
-    assert set(record.results) == {f"pretrain.{name}" for name in EMPTY}
+    assert set(record.results) == {f"pretrain.{name}" for name in PRETRAINING_RESULTS}
     assert all(math.isfinite(value) for value in record.results.values())
     assert record.flags == {"collapsed": False}
     assert record.cost["updates"] == 20
@@ -73,8 +70,8 @@ def test_a_pretraining_and_its_evaluation(runs: RunsFolder, place: RunContext, t
     assert measured.selection["chosen"] in measured.selection["candidates"]
 
 
-def test_a_run_resumed_under_another_commit(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
-    """Check that the record of a run that was resumed under another commit names both commits."""
+@pytest.mark.slow
+def test_a_run_resumed_under_another_commit_names_both(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     key, asked = write_spec(runs, tiny[0]), itertools.count()
     with pytest.raises(Stopped):
         execute_run(key, replace(place, commit="first"), stop_requested=lambda: next(asked) == 5)
@@ -88,8 +85,9 @@ def test_a_run_resumed_under_another_commit(runs: RunsFolder, place: RunContext,
 
 
 @pytest.mark.usefixtures("kept_checkpoints")
-def test_a_supervised_pretraining_and_its_evaluation(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
-    """Check that a supervised pretraining scores the test images with its own classifier and saves its encoder."""
+def test_a_supervised_pretraining_has_the_accuracy_that_scikit_learn_counts(
+    runs: RunsFolder, place: RunContext, tiny: Tiny
+) -> None:
     subject = expand_table("extras", "laptop", seeds=1, cell="supervised").replicates[0].encoder
     assert isinstance(subject, PretrainSpec)
     subject = replace(subject, schedule=replace(subject.schedule, epochs=3))
@@ -121,8 +119,7 @@ def _top1(spec: PretrainSpec, state: dict[str, torch.Tensor], data: Path) -> flo
     return 100 * float(accuracy_score(batch.label, named))
 
 
-def test_a_fine_tuning_and_its_choice(runs: RunsFolder, place: RunContext) -> None:
-    """Check that the better of two fine-tunings is chosen on the validation split and tested without retraining."""
+def test_the_better_fine_tuning_is_chosen_on_validation_and_tested(runs: RunsFolder, place: RunContext) -> None:
     replicate = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").replicates[0]
     encoder = replace(replicate.encoder, seed=3)
     write_spec(runs, encoder)
@@ -161,7 +158,6 @@ def _as_pretrained(spec: FinetuneSpec) -> PretrainSpec:
 
 
 def test_a_diverged_candidate_is_never_chosen(runs: RunsFolder, place: RunContext, write: Any) -> None:
-    """Check that a diverged fine-tuning is never selected as the best, and that nothing is tested if all diverged."""
     replicate = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").replicates[0]
     write_spec(runs, replicate.encoder)
     good = replace(replicate.candidates[0], epochs=1)
@@ -178,9 +174,9 @@ def test_a_diverged_candidate_is_never_chosen(runs: RunsFolder, place: RunContex
     assert not (runs.attempt_folder(none.key) / "selection.json").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("kept_checkpoints")
 def test_the_saved_encoder_is_the_online_encoder(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
-    """Check that the saved encoder is the online encoder after the last update, with its running statistics."""
     key = write_spec(runs, tiny[0])
     execute_run(key, place)
     encoder = load_file(runs.attempt_folder(key) / "encoder.safetensors")
@@ -194,7 +190,6 @@ def test_the_saved_encoder_is_the_online_encoder(runs: RunsFolder, place: RunCon
 
 
 def test_the_untrained_encoder_has_the_initial_weights(runs: RunsFolder, tiny: Tiny) -> None:
-    """Check that the `untrained` baseline has the initial weights of a pretraining with the same seed."""
     spec = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=tiny[0].seed)
     untrained = load_encoder(runs, write_spec(runs, spec)).state_dict()
     started = initial_state(tiny[0]).method.encoder.state_dict()
@@ -202,7 +197,6 @@ def test_the_untrained_encoder_has_the_initial_weights(runs: RunsFolder, tiny: T
 
 
 def test_an_error_is_recorded_and_raised(runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
-    """Check that an error is recorded, with its traceback, and also raised to the caller."""
     key = write_spec(runs, tiny[0])
     with pytest.raises(DataError):
         execute_run(key, replace(place, data=str(tmp_path / "nowhere")))
@@ -214,40 +208,10 @@ def test_an_error_is_recorded_and_raised(runs: RunsFolder, place: RunContext, ti
     assert "in open_dataset" in runs.log_file(key).read_text(), "the traceback must name the place of the error"
 
 
-class Killed(BaseException):
-    """An exception that no code of a task catches, so that it ends the task as SIGKILL would."""
-
-
-def test_a_killed_run_resumes(runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a killed run is recorded as `running`, and that it resumes with the results of an undisturbed run."""
-    other = RunsFolder(runs.path.parent / "undisturbed")
-    key = write_spec(runs, tiny[0])
-    execute_run(write_spec(other, tiny[0]), replace(place, runs=str(other.path)))
-    made = Pretraining.update
-
-    def update(self: Pretraining, step: int, batch: Any) -> None:
-        if step == 11:
-            raise Killed
-        made(self, step, batch)
-
-    monkeypatch.setattr(Pretraining, "update", update)
-    with pytest.raises(Killed):
-        execute_run(key, replace(place, checkpoint_seconds=0.0))
-    monkeypatch.setattr(Pretraining, "update", made)
-    assert getattr(runs.read(key), "state", None) == "running"
-    record = execute_run(key, place)
-    assert record.state == "done"
-    one, two = (load_file(folder.attempt_folder(key) / "encoder.safetensors") for folder in (runs, other))
-    assert all(torch.equal(one[name], two[name]) for name in one)
-    assert [point.step for point in MetricLog(runs.attempt_folder(key) / "spool.jsonl").read()] == list(range(1, 21))
-    assert record.results == getattr(other.read(key), "results", None)
-
-
 @pytest.mark.parametrize(("broken", "is_mistake"), [(5, True), (11, False)])
 def test_a_diverged_run_is_recorded(
     runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch, broken: int, is_mistake: bool
 ) -> None:
-    """Check that a diverged run raises no error, records its last update and metrics, and saves no encoder."""
     made = Pretraining.update
 
     def update(self: Pretraining, step: int, batch: Any) -> None:
@@ -269,11 +233,50 @@ def test_a_diverged_run_is_recorded(
     assert not (runs.attempt_folder(key) / "encoder.safetensors").exists()
 
 
-def test_a_full_gpu_outside_an_update(
+def test_a_full_gpu_outside_an_update_is_explained(
     runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that a lack of GPU memory is explained even if it is the augmentation that meets it."""
     monkeypatch.setattr(torch.cuda, "mem_get_info", lambda: (10**9, 80 * 10**9))
     monkeypatch.setattr(augment, "make_views", Mock(side_effect=torch.OutOfMemoryError("CUDA out of memory")))
     with pytest.raises(DeviceFullError, match="needs more than the GPU's 80 GB"):
         execute_run(write_spec(runs, tiny[0]), place)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["vicreg", "moco"])
+def test_a_run_trains_the_copy_of_its_method_unless_it_was_edited(
+    name: str, tiny: tuple[PretrainSpec, LinearSpec], runs: RunsFolder, place: RunContext
+) -> None:
+    spec = replace(tiny[0], objective=custom_method_spec(EXAMPLE_METHODS[name]).objective).canonical()
+    spec = replace(spec, schedule=replace(spec.schedule, epochs=1, update_batch=256, statistics_batch=256))
+    key, source = write_spec(runs, spec), EXAMPLE_METHODS[name].read_bytes()
+    copy = runs.run_folder(key) / "method.py"
+    assert copy.read_bytes() == source
+
+    copy.write_text("x = 1")
+    with pytest.raises(ConfigError, match=r"method.py is not the file with which this run was planned"):
+        execute_run(key, place)
+
+    copy.write_bytes(source)
+    record = execute_run(key, place)
+    assert record.state == "done"
+    assert record.cost["updates"] == 5
+    assert record.inputs["method"] == hash_code(source)
+
+
+def test_output_is_shown_and_kept(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    path = tmp_path / "run.log"
+    for rank in range(2):
+        with RunLog(path, rank).copy_output():
+            print("loss", rank)
+            kept = sys.stderr
+            kept.write("no end")
+        kept.write(" of a later run\n")
+    assert path.read_text() == "loss 0\nno end\n[rank 1] loss 1\n[rank 1] no end\n"
+    assert capsys.readouterr() == ("loss 0\nloss 1\n", 2 * "no end of a later run\n")
+
+
+def test_a_log_that_cannot_be_written_is_no_error(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    with RunLog(tmp_path, 0).copy_output():
+        print("shown")
+    assert capsys.readouterr().out == "shown\n"

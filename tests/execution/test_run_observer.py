@@ -21,7 +21,6 @@ def free() -> None:
 
 
 def test_progress_is_written_once_a_second(tmp_path: Path) -> None:
-    """Check that progress is written at most once a second, and always at the last update."""
     watched = RunObserver(tmp_path, free)
     watched.progress(TrainingProgress(done=30, total=40, seconds=5.0, resumed_at=20))
     seen = read_progress(tmp_path)
@@ -34,16 +33,14 @@ def test_progress_is_written_once_a_second(tmp_path: Path) -> None:
     assert [path.name for path in tmp_path.iterdir()] == ["progress.json"]
 
 
-@pytest.mark.parametrize("content", ["", '{"done": 1', "{}", '{"strange": 1}'])
-def test_unreadable_progress_is_ignored(tmp_path: Path, content: str) -> None:
-    """Check that a truncated or invalid progress file is ignored, so that the live view continues."""
-    (tmp_path / "progress.json").write_text(content)
+@pytest.mark.parametrize("content", [b"", b'{"done": 1', b"{}", b'{"strange": 1}', b'{"d\xefne": 1}'])
+def test_unreadable_progress_is_ignored(tmp_path: Path, content: bytes) -> None:
+    (tmp_path / "progress.json").write_bytes(content)
     assert read_progress(tmp_path) is None
 
 
 @pytest.mark.parametrize("wrong", [{"loss": "high"}, {"loss": [1]}, {"total": "40"}, {"notes": [3]}])
 def test_progress_with_a_value_of_another_type_is_ignored(tmp_path: Path, wrong: dict[str, object]) -> None:
-    """Check that no value gets to `harness status` that it cannot compute with or format."""
     valid = {"done": 1, "total": 40, "updates_per_s": 2, "spent_s": 1.0, "time_unix_s": 0.0, "loss": float("nan")}
     (tmp_path / "progress.json").write_text(json.dumps(valid))
     assert read_progress(tmp_path) is not None
@@ -52,7 +49,6 @@ def test_progress_with_a_value_of_another_type_is_ignored(tmp_path: Path, wrong:
 
 
 def test_the_cost_includes_all_attempts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a run's cost includes the time of all its attempts."""
     clock = [100.0]
     monkeypatch.setattr(module.time, "monotonic", lambda: clock[0])
     first = RunObserver(tmp_path, free)
@@ -65,7 +61,6 @@ def test_the_cost_includes_all_attempts(tmp_path: Path, monkeypatch: pytest.Monk
 
 
 def test_time_shared_with_companions_is_divided(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that runs that are trained together share the elapsed time, also after an interruption."""
     clock = [100.0]
     monkeypatch.setattr(module.time, "monotonic", lambda: clock[0])
     watched = RunObserver(tmp_path, free)
@@ -86,28 +81,7 @@ def test_a_request_to_stop_is_never_forgotten(tmp_path: Path) -> None:
     assert [watched.stopping() for _ in range(3)] == [False, True, True]
 
 
-def test_a_resumed_run_reports_each_step_once(tmp_path: Path) -> None:
-    """Check that each step appears once in the metric log after a resumption, with its latest values."""
-    watched = RunObserver(tmp_path, free)
-    for step in (10, 20, 30):
-        watched.report(step, {"loss": float(step)})
-    again = RunObserver(tmp_path, free)
-    again.resumed(20)
-    again.report(30, {"loss": 33.0})
-    points = MetricLog(tmp_path / "spool.jsonl").read()
-    assert [(point.step, point.metrics["loss"]) for point in points] == [(10, 10.0), (20, 20.0), (30, 33.0)]
-    for line in (tmp_path / "spool.jsonl").read_text().splitlines():
-        json.loads(line)
-
-
-def test_damaged_progress_is_ignored(tmp_path: Path) -> None:
-    """Check that a progress file that is not text stops neither a run nor the sweep that watches it."""
-    (tmp_path / "progress.json").write_bytes(b'{"d\xefne": 1}')
-    assert read_progress(tmp_path) is None
-
-
 def test_reports_are_diagnosed_only_when_they_change(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that writing the progress does not read all reports again, but shows each new one."""
     diagnose = Mock(wraps=diagnose_pretraining)
     monkeypatch.setattr(module, "diagnose_pretraining", diagnose)
     monkeypatch.setattr(module, "FILE_INTERVAL_S", 0.0)

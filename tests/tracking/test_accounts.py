@@ -158,8 +158,9 @@ def test_each_account_writes_its_own_experiments_and_reads_all(
 
 @pytest.mark.timeout(600)
 @pytest.mark.parametrize(("name", "password"), [("harness", "no/sesame@home"), ("nobody", PASSWORD), ("", "")])
-def test_wrong_credentials(server: str, name: str, password: str, log_in: Callable[[str, str], None]) -> None:
-    """Check that the error for wrong credentials is one sentence that names the variables to set, but no password."""
+def test_wrong_credentials_get_one_sentence_without_the_password(
+    server: str, name: str, password: str, log_in: Callable[[str, str], None]
+) -> None:
     log_in(name, password)
     with pytest.raises(TrackingError, match="refuses this account: MLFLOW_TRACKING_USERNAME and") as refused:
         Mlflow(server, Path()).list_experiments()
@@ -168,7 +169,7 @@ def test_wrong_credentials(server: str, name: str, password: str, log_in: Callab
 
 
 @pytest.mark.timeout(600)
-def test_requests_for_an_unknown_host_name(server: str) -> None:
+def test_a_request_for_an_unknown_host_name_is_refused(server: str) -> None:
     """Check that requests for an unknown host name are refused, which protects from DNS rebinding."""
     page = f"{server}/api/2.0/mlflow/experiments/get-by-name?experiment_name=Default"
     assert _status(page, account=f"admin:{ADMIN}") == 200

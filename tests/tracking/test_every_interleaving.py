@@ -188,8 +188,9 @@ SOAK = [pytest.mark.soak, pytest.mark.timeout(1800)]
         pytest.param((ONE, TWO, look), 1, marks=SOAK, id="two owners and look"),
     ],
 )
-def test_every_interleaving(storage: Path, works: Sequence[Callable[[RunsFolder], None]], most_switches: float) -> None:
-    """Check after each operation that a finished run stays unchanged, and that a new process can finish the run."""
+def test_no_interleaving_changes_a_finished_run_or_blocks_an_unfinished_one(
+    storage: Path, works: Sequence[Callable[[RunsFolder], None]], most_switches: float
+) -> None:
     runs, known = RunsFolder(storage), set[tuple[object, ...]]()
     waiting: list[tuple[tuple[int, ...], float, Record | None]] = [((), most_switches, None)]
     while waiting:

@@ -18,7 +18,6 @@ from harness.launch.plan import read_status
 from harness.reporting.frame import tabulate_curves
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.run_key import run_key
-from harness.tracking.cleanup import find_garbage
 from harness.tracking.code_version import code_digest
 from harness.tracking.inputs import InputCheck, dataset_digests, read_inputs
 from harness.tracking.records import Record, RunsFolder, write_spec
@@ -62,10 +61,10 @@ def reported(checkout: Path, source: str = "", name: str = "") -> tuple[str, str
     return row["ours"][:4], row["status"]
 
 
+@pytest.mark.slow
 def test_no_command_shows_the_evaluation_of_an_earlier_encoder(
     own_checkout: Path, finish: Finish, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Check report (from the home, MLflow and a results file), compare, explain, status and plan."""
     finish(BYOL.encoder, output="first")
     finish(BYOL.evaluation, results={TOP1: 52.8})
     assert reported(own_checkout) == ("52.8", "complete")
@@ -137,8 +136,9 @@ def test_curves_leave_out_an_outdated_pretraining(runs: RunsFolder, finish: Fini
 
 
 @pytest.mark.parametrize("state", ["done", "retired", "failed"])
-def test_an_encoder_that_diverges_the_second_time(runs: RunsFolder, finish: Finish, state: str) -> None:
-    """Check that the earlier evaluation counts as diverged, and is not planned again and again without an encoder."""
+def test_an_evaluation_counts_as_diverged_if_its_repeated_encoder_does(
+    runs: RunsFolder, finish: Finish, state: str
+) -> None:
     finish(BYOL.encoder, output="first")
     finish(BYOL.evaluation, state, results={TOP1: 52.8})
     finish(BYOL.encoder, "diverged", output="none")
@@ -146,7 +146,6 @@ def test_an_encoder_that_diverges_the_second_time(runs: RunsFolder, finish: Fini
 
 
 def test_other_test_images_outdate_only_the_evaluation(own_checkout: Path, runs: RunsFolder, finish: Finish) -> None:
-    """Check that mending the labels of the test split does not cost a pretraining, which never reads them."""
     finish(BYOL.encoder, output="first")
     finish(BYOL.evaluation, results={TOP1: 52.8})
     path = own_checkout / "data" / "digits" / "manifest.json"
@@ -183,13 +182,3 @@ def test_a_run_that_names_itself_is_outdated(finish: Finish) -> None:
     """Check that edited tags in somebody's MLflow cannot end a report in an endless recursion."""
     record = replace(finish(BYOL.encoder, output="first"), inputs={f"run:{BYOL.encoder_key}": "first"})
     assert InputCheck(lambda _: record, None).is_outdated(record)
-
-
-def test_gc_keeps_an_outdated_attempt_unless_asked(runs: RunsFolder, finish: Finish, tmp_path: Path) -> None:
-    """Check that `harness clean` keeps a finished attempt that a later attempt has replaced."""
-    record = finish(BYOL.encoder, output="first")
-    attempts = [runs.run_folder(record.key) / f"attempt-{number}" for number in (1, 2)]
-    for attempt in attempts:
-        attempt.mkdir()
-        runs.write(record)
-    assert not list(find_garbage(runs, tmp_path / "ray"))

@@ -76,6 +76,7 @@ def test_a_sweep_has_a_row_for_each_cell_and_seed_with_settings_validation_resul
     assert "optimizer.base_lr" in (folder / "experiment.yaml").read_text()
 
 
+@pytest.mark.slow
 def test_a_growing_curve_is_not_sent_again(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     (replicate,) = write_sweep((0.1,), finished=False).replicates
     write_run(site.runs, replicate.encoder, "running")
@@ -93,6 +94,7 @@ def test_a_growing_curve_is_not_sent_again(site: Site, monkeypatch: pytest.Monke
     assert_each_point_once(site)
 
 
+@pytest.mark.slow
 def test_only_a_finished_row_has_a_green_tick(site: Site) -> None:
     states = ("diverged", "failed", "stopped", "running", "done", "done")
     replicates = write_sweep((0.1, 0.2, 0.3, 0.4, 0.5, 0.6), finished=False).replicates
@@ -136,6 +138,7 @@ def test_mlflow_alone_gives_the_frames_and_the_table_of_the_records(
     assert harness.curves("rates", source=source).equals(curves)
 
 
+@pytest.mark.slow
 def test_a_record_wins_and_mends_mlflow(site: Site) -> None:
     write_sweep((0.1, 0.2, 0.3))
     assert main(SYNC) == 0
@@ -150,6 +153,7 @@ def test_a_record_wins_and_mends_mlflow(site: Site) -> None:
     assert len(find_runs(site, condition="")) == 4
 
 
+@pytest.mark.slow
 def test_a_row_grows_in_place_until_a_resumed_run_drops_points(site: Site) -> None:
     first, _ = write_sweep(finished=False).replicates
     run_ids = []
@@ -171,6 +175,7 @@ def test_a_row_grows_in_place_until_a_resumed_run_drops_points(site: Site) -> No
     assert run_ids[0] == run_ids[1] != run_ids[2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("calls", range(4))
 def test_a_sync_that_is_killed_at_any_call_is_completed_by_the_next(
     site: Site, calls: int, monkeypatch: pytest.MonkeyPatch
@@ -194,6 +199,7 @@ def test_a_sync_that_is_killed_at_any_call_is_completed_by_the_next(
     assert [row.data.tags["state"] for row in find_runs(site)] == ["pending", "pending"]
 
 
+@pytest.mark.slow
 def test_a_command_with_outdated_points_cannot_add_them_to_the_present_ones(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -218,6 +224,7 @@ def test_a_command_with_outdated_points_cannot_add_them_to_the_present_ones(
     assert_each_point_once(site)
 
 
+@pytest.mark.slow
 def test_retired_and_deleted_runs_leave_mlflow(site: Site) -> None:
     retired, deleted, _ = write_sweep((0.1, 0.2, 0.3)).replicates
     assert main(SYNC) == 0
@@ -229,6 +236,7 @@ def test_retired_and_deleted_runs_leave_mlflow(site: Site) -> None:
     assert alone["value"].dropna().tolist() == [30.0]
 
 
+@pytest.mark.slow
 def test_a_damaged_file_leaves_its_row_as_it_is(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     first, second = write_sweep().replicates
     assert main(SYNC) == 0
@@ -241,6 +249,7 @@ def test_a_damaged_file_leaves_its_row_as_it_is(site: Site, capsys: pytest.Captu
     assert second.encoder_key in warnings
 
 
+@pytest.mark.slow
 def test_damaged_tags_are_named_and_left_out(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     write_sweep((0.1, 0.2, 0.3))
     assert main(SYNC) == 0
@@ -252,6 +261,7 @@ def test_damaged_tags_are_named_and_left_out(site: Site, capsys: pytest.CaptureF
     assert capsys.readouterr().err.count("damaged") == 2
 
 
+@pytest.mark.slow
 def test_without_an_answer_the_records_give_the_same_table_with_one_notice(
     site: Site, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -276,6 +286,7 @@ def test_a_report_without_runs_creates_no_database(site: Site) -> None:
     assert not (site.home / "mlflow.db").exists()
 
 
+@pytest.mark.slow
 def test_a_read_only_database_is_reported_at_once(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     expansion = write_sweep()
     assert main(SYNC) == 0
@@ -295,6 +306,7 @@ def test_a_full_disk_leaves_no_half_made_database(tmp_path: Path) -> None:
         assert [path.name for path in small.iterdir()] == ["filler"]
 
 
+@pytest.mark.slow
 def test_rows_are_sent_while_they_run_and_are_not_read_before_or_after(
     site: Site, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -336,6 +348,7 @@ def test_an_outage_gets_one_notice_and_does_not_end_the_sending(
     assert len(capsys.readouterr().err.splitlines()) == notices
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("store", ["database", "server"])
 @pytest.mark.parametrize("location", ["file://{folder}", "http://{host}/a", "mlflow-artifacts://{host}/a"])
 def test_a_store_cannot_choose_where_artifacts_go(
@@ -363,6 +376,7 @@ def test_a_store_cannot_choose_where_artifacts_go(
     assert ("rates" in Mlflow(uri, site.home).read_definitions("laptop", print)) == (store == "database")
 
 
+@pytest.mark.slow
 def test_mlflow_alone_leaves_out_what_a_new_dataset_has_outdated(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     first, _ = write_sweep().replicates
     images = "dataset:cifar10:1:official:32:test"
@@ -377,6 +391,7 @@ def test_mlflow_alone_leaves_out_what_a_new_dataset_has_outdated(site: Site, mon
     assert alone.equals(recorded)
 
 
+@pytest.mark.slow
 def test_an_experiment_gets_no_rows_for_the_seeds_of_another(site: Site) -> None:
     best = replace(write_sweep(seeds=4).experiment, name="best", seeds=(1,), seed_count=None, test="all")
     save_experiment(best, expand_experiment(best, "laptop"))
@@ -385,6 +400,7 @@ def test_an_experiment_gets_no_rows_for_the_seeds_of_another(site: Site) -> None
     assert {row.data.params["seed"] for row in find_runs(site, "best (laptop)")} == {"1", "2"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["running", "done"])
 def test_a_home_with_only_the_pretraining_keeps_the_finished_row(site: Site, state: RunState) -> None:
     expansion = write_sweep()
@@ -421,6 +437,7 @@ def test_the_end_of_the_runs_does_not_wait_for_a_hanging_mlflow(site: Site, monk
     assert answered == [True], "the second row is left to the report"
 
 
+@pytest.mark.slow
 def test_an_odd_name_of_a_metric_keeps_no_other_row_from_mlflow(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     refused, renamed, _ = write_sweep((0.1, 0.2, 0.3)).replicates
     site.runs.metric_log(refused.encoder_key).append(4, {"pretrain.a//b": 1.0})
@@ -434,6 +451,7 @@ def test_an_odd_name_of_a_metric_keeps_no_other_row_from_mlflow(site: Site, caps
     assert refused.cell in notice
 
 
+@pytest.mark.slow
 def test_a_report_announces_many_rows_and_leaves_the_late_ones_to_sync(
     site: Site, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -455,6 +473,7 @@ def test_a_report_announces_many_rows_and_leaves_the_late_ones_to_sync(
     assert len(find_runs(site)) == 3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("tabulate", [harness.results, harness.curves])
 def test_a_frame_warns_of_changed_code(
     tabulate: Callable[[str], object], monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
@@ -465,6 +484,7 @@ def test_a_frame_warns_of_changed_code(
     assert "edited.py" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_dropped_cell_leaves_the_chart_unless_mlflow_has_its_only_copy(site: Site) -> None:
     _, purged, _ = write_sweep((0.1, 0.2, 0.3)).replicates
     assert main(SYNC) == 0
@@ -477,6 +497,7 @@ def test_a_dropped_cell_leaves_the_chart_unless_mlflow_has_its_only_copy(site: S
     assert [row.data.metrics[VALID_TOP1] for row in find_runs(site)] == [10.0, 20.0, 30.0]
 
 
+@pytest.mark.slow
 def test_sync_sends_the_tables_that_were_written_during_an_outage(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     write_sweep()
     with monkeypatch.context() as patch:

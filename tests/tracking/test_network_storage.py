@@ -91,6 +91,7 @@ def create_experiment(mlflow: Mlflow, table: str) -> None:
     mlflow.send_rows(expand_table(table, "laptop", seeds=1), [], Results(), pytest.fail)
 
 
+@pytest.mark.slow
 def test_the_database_is_used_in_turns_and_closed_after_each(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A file that stays open does not show the writes of other hosts; replacing it has the same effect."""
     file = tmp_path / "mlflow.db"
@@ -105,6 +106,7 @@ def test_the_database_is_used_in_turns_and_closed_after_each(tmp_path: Path, mon
         store.list_experiments()
 
 
+@pytest.mark.slow
 def test_storage_without_file_locks_is_used_without_them(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     file = tmp_path / "my home" / "mlflow.db"
     monkeypatch.setattr(fcntl, "lockf", Mock(side_effect=OSError(errno.ENOSYS, "not implemented")))

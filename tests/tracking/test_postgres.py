@@ -55,8 +55,7 @@ def _kill_in_turn(services: list[PostgresServer | MlflowServer], counts: AnswerC
 
 
 @pytest.mark.timeout(600)
-def test_the_database_is_killed_while_processes_write(postgres: PostgresServer, tmp_path: Path) -> None:
-    """Check that no metric value is lost or duplicated if the database is killed while several processes write."""
+def test_no_point_is_lost_or_doubled_if_the_database_is_killed(postgres: PostgresServer, tmp_path: Path) -> None:
     runs = RunsFolder(tmp_path / "runs")
     refusals = run_writers(postgres.uri, runs.path, WRITERS, partial(_kill_in_turn, [postgres]))
     found = compare_with_mlflow(runs, postgres.uri)
@@ -68,8 +67,7 @@ def test_the_database_is_killed_while_processes_write(postgres: PostgresServer, 
 
 @pytest.mark.soak  # the test above kills the database alone, and test_server.py the server
 @pytest.mark.timeout(600)
-def test_database_and_server_are_killed_while_processes_write(empty: PostgresServer, tmp_path: Path) -> None:
-    """Check that no metric value is lost or duplicated if first the database and then the MLflow server is killed."""
+def test_no_point_is_lost_or_doubled_if_database_and_server_are_killed(empty: PostgresServer, tmp_path: Path) -> None:
     runs = RunsFolder(tmp_path / "runs")
     with MlflowServer(tmp_path, empty.uri) as server:
         refusals = run_writers(server.uri, runs.path, WRITERS, partial(_kill_in_turn, [empty, server]))
@@ -85,7 +83,6 @@ def test_a_dead_database_is_reported_at_once(
     capfd: pytest.CaptureFixture[str],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Check that a dead database gives a one-sentence error immediately, without MLflow's 100 seconds of retries."""
     monkeypatch.setattr("mlflow.store.db.utils.MAX_RETRY_COUNT", 10**6)  # with retries, this test would time out
     before = Mlflow(postgres.uri, tmp_path)
     experiments = before.list_experiments()

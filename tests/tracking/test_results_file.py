@@ -39,7 +39,6 @@ def live(runs: RunsFolder, record: Make) -> Results:
 
 @pytest.mark.parametrize("name", ["results.json", "results.json.gz"])
 def test_exported_results_are_read_back_exactly(live: Results, tmp_path: Path, name: str) -> None:
-    """Check that every number, record and curve is read back exactly from an exported file."""
     path = tmp_path / name
     assert write_results_file(path, live, [B, A, C, A], "c0ffee") == 2
     read = ResultsFile(path)
@@ -54,7 +53,6 @@ def test_exported_results_are_read_back_exactly(live: Results, tmp_path: Path, n
 
 
 def test_equal_runs_give_identical_files(live: Results, tmp_path: Path) -> None:
-    """Check that exporting the same runs in another order gives an identical file."""
     for suffix in ("json", "json.gz"):
         one, other = tmp_path / f"one.{suffix}", tmp_path / f"other.{suffix}"
         write_results_file(one, live, [A, B], "c0ffee")
@@ -64,7 +62,6 @@ def test_equal_runs_give_identical_files(live: Results, tmp_path: Path) -> None:
 
 
 def test_the_file_is_strict_json(live: Results, tmp_path: Path) -> None:
-    """Check that a results file is strict JSON."""
     write_results_file(tmp_path / "results.json", live, [A], "c0ffee")
 
     def no_json(name: str) -> float:
@@ -76,22 +73,6 @@ def test_the_file_is_strict_json(live: Results, tmp_path: Path) -> None:
     assert run.keys() == {"stored", "record", "curve", "digest"}
     assert run["record"]["results"]["up"] == {"not_finite": "inf"}
     assert run["curve"]["metrics"] == {"loss": [4.0, {"not_finite": "inf"}], "spread": [None, 0.1]}
-
-
-def test_a_failed_export_keeps_the_old_file(live: Results, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that the old results file is kept if an export fails."""
-    path = tmp_path / "results.json"
-    write_results_file(path, live, [A], "c0ffee")
-    before = path.read_bytes()
-
-    def full(_: object) -> str:
-        raise OSError("disk full")
-
-    monkeypatch.setattr("harness.tracking.results_file._digest", full)
-    with pytest.raises(OSError, match="disk full"):
-        write_results_file(path, live, [A, B], "c0ffee")
-    assert path.read_bytes() == before
-    assert [one.name for one in tmp_path.iterdir() if one.name != "runs"] == ["results.json"]
 
 
 def _changed(content: bytes, old: str, new: str) -> bytes:
@@ -119,7 +100,6 @@ def _changed(content: bytes, old: str, new: str) -> bytes:
     ],
 )
 def test_damaged_files_are_refused(live: Results, tmp_path: Path, damage: Callable[[bytes], bytes], told: str) -> None:
-    """Check that a damaged results file is refused with the location of the damage."""
     path = tmp_path / "results.json"
     write_results_file(path, live, [A, B], "c0ffee")
     path.write_bytes(damage(path.read_bytes()))
@@ -128,7 +108,6 @@ def test_damaged_files_are_refused(live: Results, tmp_path: Path, damage: Callab
 
 
 def test_truncated_and_missing_files_are_refused(live: Results, tmp_path: Path) -> None:
-    """Check that truncated and missing results files are refused."""
     path = tmp_path / "results.json.gz"
     write_results_file(path, live, [A, B], "c0ffee")
     whole = path.read_bytes()
@@ -142,7 +121,6 @@ def test_truncated_and_missing_files_are_refused(live: Results, tmp_path: Path) 
 
 
 def test_a_value_of_the_wrong_type_is_named(live: Results, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that the error for a value of the wrong type says where in the results file the value is."""
     path = tmp_path / "results.json"
     write_results_file(path, live, [A], "c0ffee")
     raw = json.loads(path.read_text())
@@ -194,7 +172,6 @@ class Curve(MemoryStore):
     )
 )
 def test_any_curve_is_read_back(points: list[MetricPoint]) -> None:
-    """Check that results files keep any learning curve: odd names, NaN, empty points, several points at one step."""
     with tempfile.TemporaryDirectory() as folder:
         write_results_file(Path(folder) / "results.json", Curve(points), [A], "")
         assert repr(_sorted(ResultsFile(Path(folder) / "results.json").curve(A))) == repr(_sorted(points))

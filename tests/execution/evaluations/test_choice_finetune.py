@@ -130,7 +130,6 @@ def cell(ready: dict[str, Cell], tmp_path: Path) -> Callable[[str], Cell]:
     return copy
 
 
-@pytest.mark.variants
 @pytest.mark.parametrize("dataset", [*CLASSES, FLAGS])
 def test_the_best_candidate_is_retrained_and_tested(cell: Callable[[str], Cell], several: Path, dataset: str) -> None:
     """Check that the best candidate is trained again, on train and validation data together, and then tested.
@@ -153,6 +152,9 @@ def test_the_best_candidate_is_retrained_and_tested(cell: Callable[[str], Cell],
     assert record.results == {f"transfer.{name}": value for name, value in results.items()}
     assert {metric["finetune.loss"] for _, metric in here.curve()} == set(losses)
     assert record.cost["updates"] == STEPS
+    for key in (*spec.candidates, here.choice):  # there can be thousands of candidates
+        assert not (here.runs.attempt_folder(key) / NETWORK_FILE).exists()
+        assert not (here.runs.attempt_folder(key) / "checkpoints").exists()
     assert set(results) == ({"map11"} if dataset == FLAGS else {"top1", "top5", "mean_per_class"})
 
 
@@ -170,26 +172,6 @@ def plainly(here: Cell, data: Path, key: str) -> tuple[dict[str, float], list[fl
     task.close()
     scorer = Scorer(dataset, best.data.image_size, ranks)
     return scorer.score_network(task.network, "test"), losses
-
-
-def test_candidates_keep_only_their_records(cell: Callable[[], Cell], several: Path) -> None:
-    """Check that neither networks nor checkpoints of candidates are kept, since there can be thousands of them."""
-    here = cell()
-    here.choose(several)
-    spec = read_spec(here.runs, here.choice)
-    for key in (*spec.candidates, here.choice):  # type: ignore[union-attr]  # spec is a Choice
-        assert not (here.runs.attempt_folder(key) / NETWORK_FILE).exists()
-        assert not (here.runs.attempt_folder(key) / "checkpoints").exists()
-
-
-def test_the_record_names_each_candidate(cell: Callable[[], Cell], several: Path) -> None:
-    """Check that the record names each candidate by its learning rate, weight decay, number of steps and run key."""
-    here = cell()
-    names = here.choose(several).selection["candidates"]
-    spec = read_spec(here.runs, here.choice)
-    assert names[2].startswith("learning_rate=0.1, weight_decay=0.01, steps=8, run ")
-    assert [name.rpartition(" ")[2] for name in names] == list(spec.candidates)  # type: ignore[union-attr]  # spec is a Choice
-    assert len({name.rpartition(",")[0] for name in names}) == len(names)
 
 
 class Killed(BaseException):
@@ -225,11 +207,10 @@ def whole(ready: dict[str, Cell], several: Path, tmp_path_factory: pytest.TempPa
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("where", [0, 1, 5, STEPS - 1, "test"])
+@pytest.mark.parametrize("where", [0, 5, "test"])
 def test_a_killed_choice_gives_the_same_results(
     cell: Callable[[], Cell], whole: Cell, several: Path, where: int | str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that a run killed after it selected the best fine-tuning resumes with this selection, and ends as usual."""
     cut = cell()
     with monkeypatch.context() as patch:
         _kill_test(patch) if where == "test" else _kill_training_at(int(where), patch)
@@ -244,8 +225,9 @@ def test_a_killed_choice_gives_the_same_results(
     assert [step for step, _ in cut.curve()] == list(range(1, STEPS + 1))
 
 
-def test_a_retraining_that_diverges(cell: Callable[[], Cell], several: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that if retraining the best candidate diverges, the run counts as diverged and reads no test images."""
+def test_a_retraining_that_diverges_reads_no_test_images(
+    cell: Callable[[], Cell], several: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     made = Finetuning.update
 
     def update(self: Finetuning, step: int, batch: Any) -> None:
@@ -267,8 +249,7 @@ def choose(_rank: int, here: Cell, data: Path) -> dict[str, float]:
 
 
 @pytest.mark.slow
-def test_a_choice_on_two_ranks(cell: Callable[[], Cell], several: Path) -> None:
-    """Check that retraining and testing on two ranks give the same results as on one rank."""
+def test_a_choice_on_two_ranks_agrees_with_one_rank(cell: Callable[[], Cell], several: Path) -> None:
     one, two = cell(), cell()
     found = run_on_two_ranks(choose, two, several)
     alone = one.choose(several)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import shutil
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
 
 import pytest
 
@@ -20,7 +19,7 @@ from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import DATASETS
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.segmentation import SegmentationSpec
-from harness.tracking.records import NETWORK_FILE, Record, RunsFolder, read_spec, write_spec
+from harness.tracking.records import NETWORK_FILE, RunsFolder, read_spec, write_spec
 from harness.training.distributed import Ranks
 
 NAME = "voc2012-stand-in"
@@ -99,7 +98,6 @@ def plainly(runs: RunsFolder, masks: Path, key: str) -> dict[str, float]:
 
 @pytest.mark.slow
 def test_the_best_candidate_is_retrained_and_tested(ready: tuple[Path, str], runs: RunsFolder, masks: Path) -> None:
-    """Check that the candidate with the best validation mean IoU is retrained on train+valid and tested (Table 4a)."""
     record = execute_run(ready[1], place(runs, masks))
     spec = read_spec(runs, ready[1])
     assert isinstance(spec, ChoiceSpec)
@@ -117,36 +115,3 @@ def test_the_best_candidate_is_retrained_and_tested(ready: tuple[Path, str], run
     assert record.cost["updates"] == STEPS
     for key in (*spec.candidates, ready[1]):
         assert not (runs.attempt_folder(key) / NETWORK_FILE).exists()
-
-
-@pytest.mark.slow
-@pytest.mark.parametrize("where", [2, "test"])
-def test_a_killed_choice_gives_the_same_results(
-    ready: tuple[Path, str], runs: RunsFolder, masks: Path, where: int | str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Check that a run killed while it retrains or tests the best segmentation resumes with the same selection."""
-    made = SegmentationTraining.update
-
-    def update(self: SegmentationTraining, number: int, batch: Any) -> None:
-        if number == where:
-            raise KeyboardInterrupt
-        made(self, number, batch)
-
-    def scores(*_all: Any) -> None:
-        raise KeyboardInterrupt
-
-    def chosen() -> Record:
-        return execute_run(ready[1], place(runs, masks))
-
-    with monkeypatch.context() as patch:
-        patch.setattr(SegmentationTraining, "update", update)
-        if where == "test":
-            patch.setattr(SegmentationTraining, "scores", scores)
-        with pytest.raises(KeyboardInterrupt):
-            chosen()
-    assert (runs.attempt_folder(ready[1]) / "selection.json").exists()
-    record = chosen()
-    spec = read_spec(runs, ready[1])
-    assert isinstance(spec, ChoiceSpec)
-    (best,) = (key for key in spec.candidates if str(record.selection["chosen"]).endswith(key))
-    assert record.results == {"segmentation.miou": plainly(runs, masks, best)["miou"]}

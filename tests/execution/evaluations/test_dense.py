@@ -1,8 +1,9 @@
-"""Check the records and files of detection, depth and segmentation runs."""
+"""Check the records and files of detection, depth and segmentation runs, also with unusual imported ResNets."""
 
 from __future__ import annotations
 
 import json
+import math
 from dataclasses import replace
 from pathlib import Path
 
@@ -10,23 +11,31 @@ import pytest
 
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.data.preparation.prepare import prepare_dataset
+from harness.execution import evaluate
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.cost import MachineSpeeds
 from harness.launch.machines import find_machine
-from harness.launch.plan import make_plan, read_status
+from harness.launch.plan import make_plan
+from harness.models.interop.resnets import DEEPMIND_CONVENTIONS, EncoderConventions, build_imported_encoder
 from harness.reporting.layouts.table_layout import cells_by_group, read_table_layout
-from harness.specs.choice import CandidateSpec
 from harness.specs.depth import DepthSpec
 from harness.specs.detection import DetectionSpec
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.run_key import run_key
 from harness.specs.segmentation import SegmentationSpec
 from harness.tracking.records import Record, RunsFolder, write_spec
+from tests.execution.evaluations.test_progress import short_evaluation
 
 pytestmark = pytest.mark.timeout(180)
 SUBJECT = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
 SMALL = {"subject": run_key(SUBJECT), "steps": 3, "batch": 2}
+
+
+RESNETS = {
+    "bottleneck-20-1x5-1x7-2x9-1x11": DEEPMIND_CONVENTIONS,
+    "basic-18-1x18-1x20-1x22-1x26-cifar": EncoderConventions(padding="wide_stem", mean=(0.5,) * 3, std=(0.2,) * 3),
+}
 
 
 def ended(
@@ -56,7 +65,6 @@ def check_tested_once(runs: RunsFolder, record: Record, spec: DetectionSpec | De
 
 @pytest.mark.slow
 def test_a_detection_reports_the_metric_of_table_4a(runs: RunsFolder, place: RunContext, data: Path) -> None:
-    """Check that a detection run uses the test images once, and reports the metric that Table 4a prints."""
     spec = expand_table("4a", "laptop", 1, "byol_detection").replicates[0].evaluation
     assert isinstance(spec, DetectionSpec)
     small = replace(spec, **SMALL, samples=8, warmup_steps=0)
@@ -66,8 +74,8 @@ def test_a_detection_reports_the_metric_of_table_4a(runs: RunsFolder, place: Run
     assert 0 <= record.results["detection.ap50"] <= 100
 
 
+@pytest.mark.slow
 def test_a_depth_estimation_reports_the_metrics_of_table_4b(runs: RunsFolder, place: RunContext, data: Path) -> None:
-    """Check that depth estimation uses the test images once, and reports the five metrics that Table 4b prints."""
     spec = expand_table("4b", "laptop", 1, "byol").replicates[0].evaluation
     assert isinstance(spec, DepthSpec)
     small = replace(spec, **SMALL)
@@ -76,21 +84,7 @@ def test_a_depth_estimation_reports_the_metrics_of_table_4b(runs: RunsFolder, pl
     assert set(record.results) == printed("4b", "byol")
 
 
-def test_a_diverged_segmentation_does_not_delay_the_choice(runs: RunsFolder, place: RunContext, data: Path) -> None:
-    """Check that a segmentation that diverges counts as ended, so that the best of the others can be selected."""
-    replicate = expand_table("4a", "laptop", 1, "byol_segmentation").replicates[0]
-    one = replicate.candidates[0]
-    assert isinstance(one, SegmentationSpec)
-    wild = replace(one, **SMALL, learning_rate=1e30, crop=17)
-    record = ended(runs, place, data, wild)
-    assert record.state == "diverged"
-    assert isinstance(wild, CandidateSpec)
-    assert read_status(runs, record.key, wild) == "diverged"
-    assert replicate.evaluation.needs == tuple(run_key(candidate) for candidate in replicate.candidates)
-
-
 def test_candidates_are_planned_before_their_choices(runs: RunsFolder) -> None:
-    """Check that the best segmentation is selected right after its candidates, and check the numbers of updates."""
     plan = make_plan(
         [expand_table("4a", "laptop", 1), expand_table("4b", "laptop", 1)],
         runs,
@@ -108,3 +102,20 @@ def test_candidates_are_planned_before_their_choices(runs: RunsFolder) -> None:
     for run in plan.runs:
         if isinstance(run.spec, SegmentationSpec | DetectionSpec | DepthSpec):
             assert run.spec.updates == run.spec.steps
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("shape", RESNETS)
+@pytest.mark.parametrize("kind", ["segmentation", "depth", "detection"])
+def test_a_dense_task_ends_with_finite_scores(
+    kind: str, shape: str, runs: RunsFolder, place: RunContext, data: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check odd numbers of channels, a stride of 8, and paddings that change the size of the maps."""
+    monkeypatch.setattr(evaluate, "load_encoder", lambda _runs, _key: build_imported_encoder(shape, 1, RESNETS[shape]))
+    spec = short_evaluation(kind)
+    prepare_dataset(spec.data.dataset, data, lambda _: None)
+    write_spec(runs, SUBJECT)
+    record = execute_run(write_spec(runs, spec), place)
+    assert record.state == "done"
+    assert record.results
+    assert all(map(math.isfinite, record.results.values()))

@@ -35,8 +35,7 @@ def _table(own_checkout: Path) -> None:
     (own_checkout / "experiments" / "tables" / "tableneighbours.yaml").write_text(TABLE)
 
 
-def test_the_cost_at_the_papers_scale() -> None:
-    """Check that the evaluation costs less than 1 % of a pretraining with 300 epochs, and fits on a GPU with 16 GB."""
+def test_it_costs_a_hundredth_of_a_pretraining_and_fits_into_16_gb() -> None:
     (replicate,) = expand_table("neighbours", "imagenet", cell="byol").replicates
     assert isinstance(replicate.encoder, PretrainSpec)
     scale = MachineSpeeds(find_machine("a100", "here"))
@@ -59,8 +58,7 @@ def test_transfer_has_the_images_of_the_logistic_regression(own_checkout: Path) 
         assert (votes.data, votes.crop, votes.precision) == (fits.data, "largest", "float32"), profile.stem
 
 
-def test_the_record_of_an_untrained_encoder(runs: RunsFolder, data: Path) -> None:
-    """Check the evaluation of an untrained encoder at the laptop profile, from its spec to its record."""
+def test_an_untrained_encoder_is_evaluated_from_spec_to_record(runs: RunsFolder, data: Path) -> None:
     (replicate,) = expand_table("neighbours", "laptop", cell="random").replicates
     assert isinstance(replicate.evaluation, KnnSpec)
     write_spec(runs, replicate.encoder)

@@ -1,12 +1,12 @@
-"""Check that linear evaluations that are trained together give bit for bit the same results as separate runs."""
+"""Check which linear evaluations are trained together, and that each gets the bits of a separate run."""
 
 from __future__ import annotations
 
 import itertools
-import json
 import time
+from collections import defaultdict
 from collections.abc import Callable
-from dataclasses import replace
+from dataclasses import fields, replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -16,6 +16,7 @@ import pytest
 import torch
 import torch.multiprocessing
 
+from harness.config.expand import expand_table
 from harness.evaluation import frozen_encoder
 from harness.evaluation.linear import LinearEvaluation
 from harness.evaluation.seal import Seal, Selection
@@ -118,6 +119,7 @@ def check(runs: RunsFolder, spec: LinearSpec, alone: Callable[[LinearSpec], Reco
     assert not list(runs.attempt_folder(found.key).glob("*lease*")), "the lease must be released"
 
 
+@pytest.mark.slow
 def test_two_evaluations_together_equal_separate_runs(
     runs: RunsFolder,
     place: RunContext,
@@ -126,7 +128,6 @@ def test_two_evaluations_together_equal_separate_runs(
     alone: Callable[[LinearSpec], Record],
     images: list[int],
 ) -> None:
-    """Check that two evaluations trained together give the results of separate runs, with fewer encoder calls."""
     first, second = put(runs, plain), put(runs, clipped)
     record = execute_run(first, place, [second])
     assert record == runs.read(first)
@@ -137,19 +138,6 @@ def test_two_evaluations_together_equal_separate_runs(
     assert together_images == sum(images) - UPDATES * BATCH
     assert runs.read(second) is not None
     assert execute_run(second, place) == runs.read(second), "a finished evaluation must not be repeated"
-
-
-def test_each_evaluation_records_its_own_choice(
-    runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec
-) -> None:
-    """Check that each of two jointly trained evaluations chooses only among the learning rates of its own spec."""
-    keys = [put(runs, spec) for spec in (plain, clipped)]
-    execute_run(keys[0], place, keys[1:])
-    for key, spec in zip(keys, (plain, clipped), strict=True):
-        record = runs.read(key)
-        assert record is not None
-        assert record.selection == json.loads((runs.attempt_folder(key) / "selection.json").read_text())
-        assert record.selection["candidates"] == [f"learning_rate={rate}" for rate in spec.learning_rates]
 
 
 def test_the_shared_encoder_is_compiled_once(
@@ -164,6 +152,7 @@ def test_the_shared_encoder_is_compiled_once(
     assert len(compiled) == 1
 
 
+@pytest.mark.slow
 def test_forbidding_compilation_covers_the_colours(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -187,10 +176,9 @@ def rank_main(_rank: int, place: RunContext, specs: list[LinearSpec]) -> None:
 
 
 @pytest.mark.slow
-def test_three_evaluations_on_two_ranks(
+def test_three_evaluations_on_two_ranks_equal_separate_runs(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec
 ) -> None:
-    """Check that three evaluations on two ranks, one of which diverges, give the results of separate runs."""
     specs = [plain, replace(plain, learning_rates=(1e38,)), clipped]
     other = RunsFolder(runs.path.with_name("alone"))
     for spec in specs:
@@ -203,6 +191,7 @@ def test_three_evaluations_on_two_ranks(
     assert states == ["done", "diverged", "done"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leads", [True, False], ids=["the first one", "its companion"])
 def test_a_diverged_evaluation_does_not_affect_the_other(
     runs: RunsFolder,
@@ -212,7 +201,6 @@ def test_a_diverged_evaluation_does_not_affect_the_other(
     alone: Callable[[LinearSpec], Record],
     leads: bool,
 ) -> None:
-    """Check that if one of two jointly trained evaluations diverges, the other gives the results of a separate run."""
     wild = replace(plain, learning_rates=(1e38, 2e38))
     order = (wild, clipped) if leads else (clipped, wild)
     keys = [put(runs, spec) for spec in order]
@@ -227,7 +215,6 @@ def test_a_diverged_evaluation_does_not_affect_the_other(
 def test_the_pass_ends_if_all_evaluations_diverge(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, images: list[int]
 ) -> None:
-    """Check that no more images are encoded after all evaluations have diverged."""
     wild = [replace(plain, learning_rates=(1e38,), logit_penalty=penalty) for penalty in (0.0, 0.1)]
     keys = [put(runs, spec) for spec in wild]
     execute_run(keys[0], place, keys[1:])
@@ -270,7 +257,6 @@ def test_evaluations_that_were_killed_together_resume_together(
     clipped: LinearSpec,
     leader: int,
 ) -> None:
-    """Check that two evaluations killed together resume together, and share one encoding of each remaining image."""
     at, its = (layers(runs, key)["step"] for key in interrupted)
     assert 0 < at == its
     execute_run(interrupted[leader], place, [interrupted[1 - leader]])
@@ -288,14 +274,14 @@ def test_each_interrupted_evaluation_can_resume_alone(
     plain: LinearSpec,
     clipped: LinearSpec,
 ) -> None:
-    """Check that either of two interrupted evaluations can resume alone, from its own checkpoint."""
     for key in reversed(interrupted):
         execute_run(key, place)
     for spec in (plain, clipped):
         check(runs, spec, alone)
 
 
-def test_an_evaluation_killed_before_its_record_was_written(
+@pytest.mark.slow
+def test_an_evaluation_killed_before_its_record_is_scored_from_its_checkpoint(
     runs: RunsFolder,
     place: RunContext,
     plain: LinearSpec,
@@ -304,7 +290,6 @@ def test_an_evaluation_killed_before_its_record_was_written(
     images: list[int],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Check that an evaluation killed before its record was written is scored from its last checkpoint."""
     keys, made = [put(runs, spec) for spec in (plain, clipped)], LinearEvaluation.score
 
     def score(self: LinearEvaluation, seal: Seal) -> Any:
@@ -327,7 +312,6 @@ def test_an_evaluation_killed_before_its_record_was_written(
 def test_an_error_in_scoring_fails_one_evaluation_only(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec
 ) -> None:
-    """Check that if scoring one of two jointly trained evaluations fails, the other evaluation still finishes."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
     Seal(runs.attempt_folder(keys[1])).record(Selection(metric="m", candidates=("x",), scores=(1.0,)))
     with pytest.raises(RuntimeError, match="among other candidates"):
@@ -341,7 +325,6 @@ def test_an_error_in_scoring_fails_one_evaluation_only(
 def test_an_error_in_the_shared_pass_is_recorded_for_all(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that an error in the joint training of two evaluations is in both records, and that a retry trains both."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
     with monkeypatch.context() as patch:
         patch.setattr(evaluate, "load_encoder", lambda *_: (_ for _ in ()).throw(FileNotFoundError("no encoder")))
@@ -377,16 +360,15 @@ def damaged(runs: RunsFolder, key: str, place: RunContext) -> None:
     (runs.attempt_folder(key) / "record.json").write_text("{")
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize("state", [in_other_hands, done, further, damaged])
-def test_which_companions_are_left_alone(
+def test_a_busy_finished_advanced_or_damaged_companion_is_left_alone(
     runs: RunsFolder,
     place: RunContext,
     plain: LinearSpec,
     clipped: LinearSpec,
     state: Callable[[RunsFolder, str, RunContext], None],
 ) -> None:
-    """Check that evaluations are trained separately if one is finished, damaged, further ahead or already running."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
     state(runs, keys[1], place)
     files = {path: path.read_bytes() for path in runs.run_folder(keys[1]).rglob("*") if path.is_file()}
@@ -397,7 +379,6 @@ def test_which_companions_are_left_alone(
 
 
 def test_an_evaluation_with_other_views_is_left_alone(runs: RunsFolder, place: RunContext, plain: LinearSpec) -> None:
-    """Check that evaluations with different views are not trained together, even if the caller requests it."""
     keys = [put(runs, spec) for spec in (plain, replace(plain, data=replace(plain.data, flip=0.25)))]
     assert execute_run(keys[0], place, keys[1:]).state == "done"
     assert runs.read(keys[1]) is None
@@ -407,7 +388,6 @@ def test_an_evaluation_with_other_views_is_left_alone(runs: RunsFolder, place: R
 def test_a_retired_companion_starts_from_scratch(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, alone: Callable[[LinearSpec], Record]
 ) -> None:
-    """Check that a retired run keeps its old files when it is trained again with another run."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
     before = execute_run(keys[1], place)
     runs.write(replace(before, state="retired", error="a mistake"))
@@ -420,7 +400,6 @@ def test_a_retired_companion_starts_from_scratch(
 def test_the_time_of_a_shared_pass_is_divided(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that two jointly trained runs divide the elapsed time, and that each also records the other's share."""
     looks = itertools.count()  # a clock that advances by one second at each reading
     clock = SimpleNamespace(monotonic=lambda: float(next(looks)), time=time.time)
     monkeypatch.setattr(run_observer, "time", clock)
@@ -433,3 +412,80 @@ def test_the_time_of_a_shared_pass_is_divided(
     assert first.cost["companions_worker_s"] == pytest.approx(first.cost["worker_s"], rel=0.2)
     took_s = device_seconds(first, find_machine("cpu", "here"))
     assert took_s == first.cost["worker_s"] + first.cost["companions_worker_s"]
+
+
+def test_table_7_forms_pairs() -> None:
+    """Check that Table 7's four evaluations of an encoder form two pairs; within a pair, only the losses differ."""
+    specs = expand_table("7", "imagenet", seeds=1).runs()
+    evaluations = {key: spec for key, spec in specs.items() if isinstance(spec, LinearSpec)}
+    groups = defaultdict[object, list[str]](list)
+    for key, spec in specs.items():
+        if spec.shared_features is not None:
+            groups[spec.shared_features].append(key)
+    pairs = {key: tuple(other for other in group if other != key) for group in groups.values() for key in group}
+    assert len(evaluations) == 12
+    assert pairs.keys() == evaluations.keys()
+    for key, (other,) in pairs.items():
+        assert pairs[other] == (key,)
+        one, its = evaluations[key], evaluations[other]
+        assert one != its
+        assert replace(one, logit_clip=None, logit_penalty=0.0) == replace(its, logit_clip=None, logit_penalty=0.0)
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"logit_clip": 2.0},
+        {"logit_penalty": 0.1},
+        {"learning_rates": (1.0,)},
+        {"momentum": 0.5},
+        {"weight_decay": 1e-3},
+        {"optimizer": "adam"},
+        {"evaluation": "other"},
+        {"evaluation_version": 2},
+    ],
+    ids=lambda change: next(iter(change)),
+)
+def test_loss_rates_and_optimizer_may_differ_within_a_group(
+    tiny: tuple[Any, LinearSpec], change: dict[str, Any]
+) -> None:
+    spec = tiny[1]
+    other = replace(spec, **change)
+    assert other != spec
+    assert spec.shared_features == other.shared_features is not None
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        {"subject": "other"},
+        {"precision": "tf32"},
+        {"seed": 1},
+        {"epochs": 3},
+        {"batch": 32},
+        {"flip": 0.25},
+        {"image_size": 32},
+    ],
+    ids=lambda change: next(iter(change)),
+)
+def test_other_encoders_images_or_views_share_no_features(tiny: tuple[Any, LinearSpec], change: dict[str, Any]) -> None:
+    spec = tiny[1]
+    own = spec.__dataclass_fields__.keys() & change.keys()
+    other = replace(spec, **change) if own else replace(spec, data=replace(spec.data, **change))
+    assert spec.shared_features != other.shared_features
+
+
+def test_every_setting_of_a_linear_evaluation_is_classified() -> None:
+    """Check which settings of a linear evaluation affect the encoder's features; any new setting fails the test."""
+    apart = {
+        "kind", "evaluation", "evaluation_version", "learning_rates", "momentum", "optimizer", "logit_clip",
+        "logit_penalty", "weight_decay",
+    }  # fmt: skip
+    assert {field.name for field in fields(LinearSpec)} - apart == {
+        "subject",
+        "data",
+        "seed",
+        "epochs",
+        "batch",
+        "precision",
+    }

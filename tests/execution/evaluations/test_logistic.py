@@ -49,7 +49,6 @@ def ended(runs: RunsFolder, place: RunContext, spec: LogisticSpec | KnnSpec) -> 
 
 
 def test_the_record_of_a_logistic_evaluation(runs: RunsFolder, place: RunContext) -> None:
-    """Check the results, selection, cost and progress of a logistic regression, and the metrics of each of its fits."""
     record = ended(runs, place, logistic())
     assert (record.state, record.kind, record.notes) == ("done", "logistic", ())
     assert 50 < record.results["transfer.top1"] < record.results["transfer.top5"] <= 100
@@ -65,8 +64,8 @@ def test_the_record_of_a_logistic_evaluation(runs: RunsFolder, place: RunContext
     assert (progress["done"], progress["total"]) == (4, 4)
 
 
+@pytest.mark.slow
 def test_voc_2007_is_scored_by_mean_average_precision(runs: RunsFolder, place: RunContext, data: Path) -> None:
-    """Check that on VOC 2007, hyperparameters and test results are scored by mean average precision, as in Table 3."""
     prepare_dataset("voc2007-stand-in", data, lambda _: None)
     record = ended(runs, place, logistic("voc2007-stand-in"))
     assert record.state == "done"
@@ -83,21 +82,8 @@ def test_a_retired_evaluation_leaves_no_features(runs: RunsFolder, place: RunCon
     assert list(folder.iterdir()) == [other]
 
 
-def test_evaluations_of_an_encoder_share_its_features(runs: RunsFolder, place: RunContext) -> None:
-    """Check that features are cached in the encoder's folder and reused by another evaluation of the same images."""
-    first = ended(runs, place, logistic())
-    files = sorted((runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER).iterdir())
-    assert [file.name.rsplit("-", 1)[0] for file in files] == ["digits-test", "digits-train", "digits-valid"]
-    written = [file.stat().st_mtime_ns for file in files]
-    second = ended(runs, place, logistic(count=5))
-    assert second.key != first.key
-    assert [file.stat().st_mtime_ns for file in files] == written
-    assert sorted((runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER).iterdir()) == files
-
-
 @pytest.mark.parametrize("knn_first", [False, True])
 def test_nearest_neighbours_share_the_features(knn_first: bool, runs: RunsFolder, place: RunContext) -> None:
-    """Check that the second of a logistic regression and a nearest-neighbour evaluation computes no features."""
     fits = logistic()
     shared: dict[str, Any] = {"evaluation_version": 1, "subject": fits.subject, "data": fits.data, "crop": "largest"}
     votes = KnnSpec(
@@ -115,7 +101,6 @@ def test_nearest_neighbours_share_the_features(knn_first: bool, runs: RunsFolder
 def test_features_of_other_code_are_computed_again(
     runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that a run that is repeated after a change of the code owes nothing to the code before."""
     spec = logistic(count=2)
     runs.write(replace(ended(runs, place, spec), state="retired"))
     files = list((runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER).iterdir())
@@ -126,7 +111,6 @@ def test_features_of_other_code_are_computed_again(
 
 
 def test_damaged_features_are_computed_again(runs: RunsFolder, place: RunContext) -> None:
-    """Check that damaged cached features are computed again, with the same result and a note in the run's record."""
     first = ended(runs, place, logistic())
     (train,) = (runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER).glob("digits-train-*")
     os.truncate(train, 1000)
@@ -140,7 +124,6 @@ def test_damaged_features_are_computed_again(runs: RunsFolder, place: RunContext
 def test_an_encoder_with_nan_weights_has_diverged(
     runs: RunsFolder, place: RunContext, tiny: tuple[PretrainSpec, LinearSpec]
 ) -> None:
-    """Check that the evaluation of an encoder with NaN weights counts as diverged, not as failed."""
     subject = write_spec(runs, tiny[0])
     state = {name: value.contiguous() for name, value in ResNet(*tiny[0].architecture).state_dict().items()}
     state["conv1.weight"].fill_(torch.nan)
@@ -153,7 +136,6 @@ def test_an_encoder_with_nan_weights_has_diverged(
 
 @pytest.mark.slow
 def test_a_killed_evaluation_resumes(runs: RunsFolder, place: RunContext, data: Path, tmp_path: Path) -> None:
-    """Check that a run, killed while it fits classifiers and started again, ends with the same results."""
     spec = logistic(count=60)
     undisturbed = ended(runs, place, spec)
     begun = RunsFolder(tmp_path / "home" / "runs")

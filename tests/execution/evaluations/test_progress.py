@@ -54,13 +54,11 @@ def short_evaluation(kind: str) -> Any:
     return replace(spec, subject=run_key(SUBJECT), **changes)
 
 
-@pytest.mark.parametrize(
-    "kind", [pytest.param(kind, marks=[pytest.mark.slow] * (kind == "detection")) for kind in PHASES]
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", PHASES)
 def test_every_phase_counts_its_images(
     kind: str, runs: RunsFolder, place: RunContext, data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that each phase counts from 0 to the size of its split, and that the share of the whole run only rises."""
     spec, written, write = short_evaluation(kind), list[RunProgress](), run_observer.write_atomically
 
     def write_and_read(path: Path, content: bytes) -> None:

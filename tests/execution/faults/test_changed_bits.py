@@ -43,7 +43,6 @@ def flip(path: Path, place: int) -> None:
 
 
 def test_a_changed_encoder_fails_its_evaluation(runs: RunsFolder, place: RunContext, tiny: Tiny, encoder: Path) -> None:
-    """Check that the evaluation is recorded as failed, and not as done or diverged."""
     flip(encoder, encoder.stat().st_size // 2)
     key = write_spec(runs, tiny[1])
     with pytest.raises(DataError, match=re.escape(f"{encoder} has changed since it was written")):

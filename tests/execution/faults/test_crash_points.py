@@ -154,7 +154,6 @@ def process() -> Iterator[Pool]:
 )
 @pytest.mark.parametrize("how", MOMENTS)
 def test_no_crash_changes_a_result(how: str, stride: int, tiny: Tiny, place: RunContext, process: Pool) -> None:
-    """Check that results, curves and weights are the same to the bit, at whichever operation the process has died."""
     subject = pretrain_spec(BYOL, update=2 * BATCH, statistics=2 * BATCH, epochs=1)
     specs = subject, replace(tiny[1], subject=run_key(subject), batch=BATCH)
     first = MOMENTS.index(how) * stride // len(MOMENTS)  # the three samples have no point in common

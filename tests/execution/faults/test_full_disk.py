@@ -47,10 +47,9 @@ def undisturbed(data: Path, tiny: Tiny, tmp_path_factory: pytest.TempPathFactory
 
 @pytest.mark.slow
 @pytest.mark.parametrize("where", ["checkpoint", "spool", "record"])
-def test_a_full_disk(
+def test_a_full_disk_is_reported_and_the_run_resumes_with_the_same_results(
     where: str, small: Path, place: RunContext, tiny: Tiny, undisturbed: Record, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that a run reports a full disk and, once there is space, ends with the results of an undisturbed run."""
     there = RunsFolder(small / "runs")
     key = write_spec(there, tiny[0])
     place = replace(place, runs=str(there.path), checkpoint_seconds=0.0)
@@ -82,8 +81,7 @@ def test_a_full_disk(
     assert not [path for path in (small / "runs").rglob(".*") if path.is_file()], "partial files must be deleted"
 
 
-def test_a_read_only_home(small: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a read-only results folder is reported before any training, and that the error names HARNESS_HOME."""
+def test_a_read_only_home_is_named_before_any_training(small: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     subprocess.run(["mount", "-o", "remount,ro", str(small)], check=True)
     monkeypatch.setenv("HARNESS_HOME", str(small / "home"))
     with pytest.raises(ConfigError, match=r"HARNESS_HOME=.* cannot be written \(Read-only file system\)"):

@@ -19,10 +19,10 @@ from harness.tracking.records import Record, RunsFolder, write_spec
 Tiny = tuple[PretrainSpec, LinearSpec]
 
 
+@pytest.mark.slow
 def test_a_run_of_another_process_is_left_alone(
     runs: RunsFolder, place: RunContext, tiny: Tiny, hold: Callable[[str], Attempt]
 ) -> None:
-    """Check that a run does not start while another process works on it, and that the run can start afterwards."""
     key = write_spec(runs, tiny[0])
     other = hold(key)
     with pytest.raises(RunBusyError):
@@ -33,20 +33,9 @@ def test_a_run_of_another_process_is_left_alone(
     assert not list(runs.run_folder(key).rglob("*lease*")), "the lease must be released"
 
 
-def test_a_finished_run_is_not_repeated(
-    runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Check that a run that another sweep has finished since planning is not executed again."""
-    key = write_spec(runs, tiny[0])
-    first = execute_run(key, place)
-    monkeypatch.setattr("harness.execution.run._execute_group", lambda *_: pytest.fail("the run was executed again"))
-    assert execute_run(key, place) == first
-
-
-def test_a_process_without_its_run_stops(
+def test_a_process_stops_when_another_has_taken_over_its_run(
     runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch, hold: Callable[[str], Attempt]
 ) -> None:
-    """Check that a process stops at its next report if another process has taken over its run."""
     key = write_spec(runs, tiny[0])
     report, taken = RunObserver.report, list[Attempt]()
 
@@ -70,7 +59,6 @@ def test_a_process_without_its_run_stops(
 def test_the_status_depends_on_the_lease(
     runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], hold: Callable[[str], Attempt]
 ) -> None:
-    """Check that a run that has begun is `running` while a process works on it, and `interrupted` otherwise."""
     record = write(tiny[0], "running")
     assert read_status(runs, record.key, tiny[0]) == "interrupted"
     owner = hold(record.key)

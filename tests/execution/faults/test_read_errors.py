@@ -72,7 +72,6 @@ def test_passing_errors_cost_no_update(files: str, key: str, runs: RunsFolder, p
 def test_a_lasting_error_fails_the_run_and_deletes_nothing(
     files: str, calls: tuple[str, ...], code: int, key: str, runs: RunsFolder, place: RunContext
 ) -> None:
-    """Check that the error is reported as it is, and that the run is free to resume from the same checkpoints."""
     before = read_checkpoints(runs, key)
     with failing(files, calls=calls, code=code), pytest.raises(OSError, match=f"Errno {code}"):
         execute_run(key, place)
@@ -88,6 +87,7 @@ def test_a_lack_of_memory_is_no_damage(tmp_path: Path, monkeypatch: pytest.Monke
         Checkpoints(tmp_path).latest()
 
 
+@pytest.mark.slow
 def test_a_finished_run_does_not_seem_unfinished(key: str, runs: RunsFolder, place: RunContext) -> None:
     """Check that started.json does not take the place of record.json, after which the run would be trained again."""
     done, said = execute_run(key, place), list[str]()
@@ -99,7 +99,6 @@ def test_a_finished_run_does_not_seem_unfinished(key: str, runs: RunsFolder, pla
 
 
 def test_a_curve_is_not_left_out_silently(runs: RunsFolder, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that reports and exports name a spool that cannot be read."""
     runs.metric_log("key").append(1, {"loss": 0.5})
     with failing("*/spool.jsonl"):
         assert Results(runs).curve("key") == []
@@ -122,7 +121,6 @@ def test_tensors_do_not_seem_missing(tmp_path: Path, monkeypatch: pytest.MonkeyP
 
 
 def test_features_are_not_replaced(tmp_path: Path, digits: Dataset) -> None:
-    """Check that stored features which cannot be read are not computed again."""
     encoder = ResNet("resnet_tiny", 1, "batch")
     first, second = (FeatureCache(tmp_path, encoder, digits, 16, ranks=Ranks.split(1), note=pytest.fail) for _ in "12")
     first.prepare("valid")

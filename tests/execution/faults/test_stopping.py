@@ -1,12 +1,15 @@
-"""Check which data a run has saved after a request to stop, and how the run resumes."""
+"""Check that a run that was asked to stop, or was killed, resumes and ends as if undisturbed."""
 
 from __future__ import annotations
 
+import itertools
+import os
 import signal
 import subprocess
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import torch
@@ -21,12 +24,14 @@ from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
+from harness.tracking.attempts import find_busy_attempts
 from harness.tracking.records import MetricLog, RunsFolder, write_spec
 from harness.training.loop import Stopped
 from tests.support.checkout import Checkout
 from tests.support.curves import read_curve
 from tests.support.processes import Child
-from tests.support.ranks import run_on_two_ranks
+from tests.support.ranks import preloaded_process_context, run_on_two_ranks
+from tests.support.runs.custom_methods import example_spec, with_tiny_vit
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 UPDATES, SEEN = 40, 5
@@ -68,8 +73,8 @@ def test_sigterm_saves_a_training_which_then_ends_as_if_undisturbed(
     assert forgotten == 0, "a resumed run must not repeat any update"
 
 
+@pytest.mark.slow
 def test_a_stop_file_ends_a_run(runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
-    """Check that a stop file makes a run save a checkpoint and end, and that the resumed run loses nothing."""
     key, stop = write_spec(runs, tiny[0]), tmp_path / "stop"
     stop.touch()
     with pytest.raises(Stopped) as end:
@@ -123,11 +128,11 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
     return given
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("kept_checkpoints")
 def test_companions_stop_together(
     runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path, asked: list[bool]
 ) -> None:
-    """Check that jointly trained evaluations stop at the same update, and end with the results of separate runs."""
     encoder = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
     first = replace(tiny[1], subject=run_key(encoder))
     both = (first, replace(first, logit_clip=2.0, logit_penalty=0.05))
@@ -149,3 +154,45 @@ def test_companions_stop_together(
         for mine, theirs in zip(last[0]["state"]["heads"], last[1]["state"]["heads"], strict=True):
             assert all(torch.equal(mine[name], theirs[name]) for name in theirs)
         assert read_curve(runs.attempt_folder(key)) == read_curve(other.attempt_folder(key))
+
+
+KILLED_AFTER, METHOD_UPDATES = 3, 5
+
+
+def run_until_killed(key: str, place: RunContext) -> None:
+    """Execute a run, and kill this process without warning after KILLED_AFTER updates."""
+    updates = itertools.count(1)
+
+    def kill_when_due() -> bool:
+        if next(updates) == KILLED_AFTER:
+            os.kill(os.getpid(), signal.SIGKILL)
+        return False
+
+    execute_run(key, place, stop_requested=kill_when_due)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("name", "is_vit"), [("moco", False), ("dino", False), ("dino", True)])
+def test_killed_and_resumed_equals_undisturbed(name: str, is_vit: bool, data: Path, tmp_path: Path) -> None:
+    """Check the encoder and all results after SIGKILL; the ViT has dropout and stochastic depth."""
+    spec = example_spec(name, update=256, statistics=256, epochs=1)
+    spec = with_tiny_vit(spec, drop_path_rate=0.5, proj_drop_rate=0.1) if is_vit else spec
+    whole, killed = (RunsFolder(tmp_path / home / "runs") for home in ("whole", "killed"))
+    first, second = (
+        RunContext(runs=str(runs.path), data=str(data), commit="test", checkpoint_seconds=0.0)
+        for runs in (whole, killed)
+    )
+    undisturbed = execute_run(write_spec(whole, spec), first)
+    assert (undisturbed.state, undisturbed.cost["updates"]) == ("done", METHOD_UPDATES)
+
+    key = write_spec(killed, spec)
+    process = preloaded_process_context().Process(target=run_until_killed, args=(key, second), daemon=True)
+    process.start()
+    process.join()
+    assert process.exitcode == -signal.SIGKILL
+    assert not find_busy_attempts([killed.attempt_folder(key)])
+    resumed = execute_run(key, second, stop_requested=(after_update := Mock(return_value=False)))
+    assert METHOD_UPDATES - KILLED_AFTER <= after_update.call_count < METHOD_UPDATES, (
+        "the run must continue from a checkpoint"
+    )
+    assert (resumed.output, resumed.results) == (undisturbed.output, undisturbed.results)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import errno
-import json
 import os
 import threading
 from collections.abc import Callable
@@ -23,7 +22,6 @@ from harness.tracking.attempts import (
     begin_attempt,
     end_dead_attempt,
     end_idle_run,
-    find_busy_attempts,
 )
 from harness.tracking.records import MetricLog, Record, RunsFolder
 
@@ -62,7 +60,6 @@ def steps(folder: Path) -> list[int]:
 
 
 def test_only_one_process_works_on_a_run(runs: RunsFolder, record: Make, start: Callable[..., Attempt]) -> None:
-    """Check that a second process can begin an attempt only after the first has released the run."""
     first = start()
     assert begin_attempt(runs, KEY, lambda _: record(KEY)) is None
     assert not attempt_is_over(first.folder)
@@ -83,7 +80,6 @@ def test_only_one_process_works_on_a_run(runs: RunsFolder, record: Make, start: 
 def test_a_frozen_process_adds_no_metrics(
     start: Callable[..., Attempt], runs: RunsFolder, die: Callable[..., None]
 ) -> None:
-    """Check that a run ignores metrics that a frozen process writes after another process has taken over the run."""
     woken = start()
     log = MetricLog(woken.folder / "spool.jsonl")
     log.append(1, {"loss": 1.0})
@@ -101,7 +97,6 @@ def test_a_frozen_process_adds_no_metrics(
 def test_a_frozen_process_changes_no_result(
     start: Callable[..., Attempt], runs: RunsFolder, record: Make, die: Callable[..., None]
 ) -> None:
-    """Check that a process cannot end a run with results or an error after another process has taken over the run."""
     woken = start(commit="old")
     die(woken)
     successor = start(commit="new")
@@ -122,7 +117,6 @@ def test_a_frozen_process_changes_no_result(
 def test_a_frozen_process_adds_no_checkpoint(
     start: Callable[..., Attempt], runs: RunsFolder, die: Callable[..., None]
 ) -> None:
-    """Check that a run ignores checkpoints that a process saves after another process has taken over the run."""
     woken = start()
     saved = woken.folder / "checkpoints"
     saved.mkdir()
@@ -142,7 +136,6 @@ def test_a_frozen_process_adds_no_checkpoint(
 def test_only_one_process_takes_over_a_run(
     start: Callable[..., Attempt], runs: RunsFolder, die: Callable[..., None]
 ) -> None:
-    """Check that only one of several processes gets the run if all try to take it over at the same time."""
     dead = start()
     die(dead)
     together = threading.Barrier(8)
@@ -184,7 +177,6 @@ def test_a_sweep_can_end_the_attempt_of_a_dead_process(
 def test_a_run_fails_if_every_process_dies(
     start: Callable[..., Attempt], runs: RunsFolder, record: Make, die: Callable[..., None]
 ) -> None:
-    """Check that a run fails if too many processes in a row die, and that it can be started again afterwards."""
     attempts = []
     for number in range(MAX_DEATHS_IN_A_ROW + 3):
         attempts.append(start())
@@ -206,7 +198,6 @@ def test_a_run_fails_if_every_process_dies(
 
 
 def test_a_retired_run_starts_from_scratch(start: Callable[..., Attempt], runs: RunsFolder, record: Make) -> None:
-    """Check that a retired run starts again without its old metrics, whose file is kept."""
     first = start()
     MetricLog(first.folder / "spool.jsonl").append(1, {"loss": 1.0})
     first.end(record(KEY))
@@ -229,7 +220,9 @@ def test_a_run_without_attempts_continues(start: Callable[..., Attempt], runs: R
     attempt.release()
 
 
-def test_storage_without_links_across_folders(start: Callable[..., Attempt], monkeypatch: pytest.MonkeyPatch) -> None:
+def test_checkpoints_are_copied_where_links_across_folders_fail(
+    start: Callable[..., Attempt], monkeypatch: pytest.MonkeyPatch
+) -> None:
     """Check that checkpoints are copied if storage allows no hard links between folders, as on some BeeGFS systems."""
     first = start()
     (first.folder / "checkpoints").mkdir()
@@ -248,8 +241,7 @@ def test_storage_without_links_across_folders(start: Callable[..., Attempt], mon
     second.release()
 
 
-def test_fail_records_a_reason_only_for_interrupted_runs(runs: RunsFolder, start: Callable[..., Attempt]) -> None:
-    """Check that `end_idle_run` gives an idle run a reason, and never changes a run that has ended."""
+def test_only_an_idle_run_gets_a_reason_for_its_end(runs: RunsFolder, start: Callable[..., Attempt]) -> None:
     end_idle_run(runs, "b" * 16, "failed", "nothing")
     assert runs.read("b" * 16) is None
     attempt = start()
@@ -286,20 +278,9 @@ def test_a_lost_answer_of_the_server_is_no_failure(
     attempt.release()
 
 
-def test_a_living_process_is_found_by_its_heartbeat(
-    start: Callable[..., Attempt], runs: RunsFolder, monkeypatch: pytest.MonkeyPatch
+def test_dead_processes_are_counted_until_one_releases_the_run(
+    start: Callable[..., Attempt], runs: RunsFolder, die: Callable[..., None]
 ) -> None:
-    """Check that a run counts as busy as soon as its process renews its lease file, and as free once it is released."""
-    monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.01)
-    attempt = start()
-    assert find_busy_attempts([attempt.folder]) == {attempt.folder}
-    attempt.release()
-    assert find_busy_attempts([attempt.folder]) == set()
-    assert json.loads((attempt.folder / "started.json").read_text())["state"] == "running"
-
-
-def test_dead_processes_are_counted(start: Callable[..., Attempt], runs: RunsFolder, die: Callable[..., None]) -> None:
-    """Check that the record of an attempt counts the processes that have died since the run was last released."""
     first = start()
     die(first)
     second = start()

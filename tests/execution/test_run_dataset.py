@@ -81,7 +81,6 @@ def change(file: Path, pixels: int) -> str:
 def test_only_the_files_that_a_run_reads_are_copied(
     opened: Callable[..., Dataset], shared: Path, scratch: Path, observer: RunObserver
 ) -> None:
-    """Check that only files that a run reads are copied to the node's disk; a pretraining copies no test images."""
     dataset = opened()
     assert dataset.file_name("test") == "test.beton"
     assert copies(scratch) == []
@@ -93,10 +92,10 @@ def test_only_the_files_that_a_run_reads_are_copied(
     assert observer.notes == []
 
 
-def test_a_run_reads_the_copy(
+@pytest.mark.slow
+def test_a_run_gives_the_same_results_from_a_copy_and_replaces_a_damaged_one(
     runs: RunsFolder, shared: Path, scratch: Path, tiny: tuple[PretrainSpec, LinearSpec], place: RunContext
 ) -> None:
-    """Check that a run gives the same results with a local copy of its dataset, and replaces a damaged copy."""
     spec = tiny[0]
     place = replace(place, data=str(shared), scratch=str(scratch))
     elsewhere = [RunsFolder(runs.path.with_name(name)) for name in ("shared", "changed")]
@@ -120,7 +119,6 @@ def test_an_original_is_never_discarded(shared: Path, place: RunContext) -> None
 
 
 def test_a_folder_that_others_can_write_is_not_read(scratch: Path, opened: Callable[..., Dataset]) -> None:
-    """Check that copies get a new private folder if other users can write to the old one, or have made a link."""
     old = opened().beton_path("train").parents[2]
     old.chmod(0o777)
     (scratch / "other").mkdir(mode=0o700)
@@ -131,7 +129,6 @@ def test_a_folder_that_others_can_write_is_not_read(scratch: Path, opened: Calla
 
 
 def test_the_name_of_the_folder_cannot_be_guessed(opened: Callable[..., Dataset]) -> None:
-    """Check that later runs find the folder of the copies, but that nobody can take its name in advance."""
     first = opened().beton_path("train")
     assert opened().beton_path("train") == first
     shutil.rmtree(first.parents[2])
@@ -159,7 +156,6 @@ def test_a_process_that_is_overtaken_uses_the_folder_of_the_other(
 
 @pytest.mark.slow
 def test_two_processes_share_one_copy(shared: Path, scratch: Path, tmp_path: Path) -> None:
-    """Check that if two trials start together on a node, one copies the dataset and the other waits for the copy."""
     program = f"""
 import pathlib, time
 from harness.execution import run_dataset
@@ -194,7 +190,6 @@ print(run_dataset.open_run_dataset("digits", place, watched).beton_path("train")
 def test_a_truncated_copy_is_replaced(
     torn: str, opened: Callable[..., Dataset], shared: Path, scratch: Path, observer: RunObserver
 ) -> None:
-    """Check that a copy truncated by a killed process or a crash is replaced."""
     copy = opened().beton_path("train")
     copy.unlink()
     copy.with_name(torn).write_bytes(b"torn")
@@ -205,7 +200,6 @@ def test_a_truncated_copy_is_replaced(
 
 
 def test_new_data_gets_a_new_copy(opened: Callable[..., Dataset], shared: Path, scratch: Path) -> None:
-    """Check that a dataset that is prepared again is copied again, but not if only a list of images was added."""
     before = opened()
     first = before.beton_path("train")
     stated = before.manifest.files["train.beton"]
@@ -224,7 +218,6 @@ def test_new_data_gets_a_new_copy(opened: Callable[..., Dataset], shared: Path, 
 def test_a_damaged_dataset_is_detected_while_copying(
     opened: Callable[..., Dataset], shared: Path, scratch: Path
 ) -> None:
-    """Check that a damaged dataset file is detected while copying, so that no run trains on it."""
     change(shared / "digits" / "train.beton", 1)
     with pytest.raises(
         DataError, match=r"train.beton has changed since it was written.*harness prepare digits --check"
@@ -265,7 +258,6 @@ def test_a_run_reads_the_shared_file_if_copying_fails(
     observer: RunObserver,
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Check that a run reads the shared file if no copy can be made, and notes the reason once in its record."""
     trouble(monkeypatch, scratch)
     dataset = opened()
     for _ in range(2):
@@ -297,20 +289,18 @@ def test_large_files_are_copied_to_a_disk(
     assert opened().beton_path("train").is_relative_to(scratch)
 
 
-@pytest.mark.parametrize("waiting", [False, True], ids=["while it copies", "while it waits"])
+@pytest.mark.parametrize("waiting", [False, True], ids=["before it copies", "while it waits"])
 def test_a_requested_stop_ends_the_copying(
-    waiting: bool, runs: RunsFolder, shared: Path, scratch: Path, tmp_path: Path
+    waiting: bool, opened: Callable[..., Dataset], shared: Path, scratch: Path, tmp_path: Path
 ) -> None:
-    """Check that a requested stop ends copying or waiting for a copy, so that the run can stop at its next update."""
-    place = RunContext(runs=str(runs.path), data=str(shared), commit="test", scratch=str(scratch))
+    copy = opened().beton_path("train")
+    copy.unlink()
+    place = RunContext(runs="", data=str(shared), commit="test", scratch=str(scratch))
     asked = RunObserver(tmp_path / "run", lambda: None, lambda: True)
-    dataset = open_run_dataset("digits", place, asked)
-    folder = scratch / "digits" / dataset.manifest.files["train.beton"]["sha256"][:16]
-    folder.mkdir(parents=True)
-    with (folder / ".lock").open("w") as lock:
+    with copy.with_name(".lock").open("w") as lock:
         if waiting:
             fcntl.flock(lock, fcntl.LOCK_EX)
-        assert dataset.beton_path("train") == shared / "digits" / "train.beton"
+        assert open_run_dataset("digits", place, asked).beton_path("train") == shared / "digits" / "train.beton"
     assert copies(scratch) == []
     assert asked.notes == []
 
@@ -393,7 +383,6 @@ def test_no_rank_is_silent_while_nodes_copy_the_test_images(
 
 
 def test_the_scratch_folder_must_be_absolute(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Check that HARNESS_SCRATCH must be absolute; a relative path would differ between processes."""
     for text, wanted in (("", ""), (str(tmp_path), str(tmp_path))):
         monkeypatch.setenv("HARNESS_SCRATCH", text)
         assert read_site().scratch == wanted

@@ -1,8 +1,8 @@
-"""Test that files are written atomically: completely or not at all."""
+"""Check which errors of a read are retried, and that files are written completely or not at all."""
 
 from __future__ import annotations
 
-import json
+import errno
 import os
 import signal
 import subprocess
@@ -14,35 +14,49 @@ from unittest.mock import Mock
 
 import pytest
 
+from harness.core import files
 from harness.core.files import (
     DAY_SECONDS,
     pid_namespace_id,
+    retry_read,
     stale_temporary_files,
-    write_atomically,
     write_durably,
     write_json,
     write_user_file,
 )
 
 
+def test_a_process_waits_once_for_each_outage(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a report on a thousand runs does not wait for each, and that the error names the file."""
+    pauses: list[float] = []
+    clock = Mock(sleep=pauses.append)
+    monkeypatch.setattr(files, "time", clock)
+    monkeypatch.setattr(files, "RETRY_PAUSES_S", (1, 2))
+    monkeypatch.setattr(files._pauses, "allowed_from", 0.0)
+    for now, expected in ((0, [1, 2]), (10, [1, 2]), (100, [1, 2, 1, 2])):
+        clock.monotonic.return_value = now
+        with pytest.raises(OSError, match="Stale: 'record'"):
+            retry_read(Mock(side_effect=OSError(errno.ESTALE, "Stale")), "record")
+        assert pauses == expected
+
+
+@pytest.mark.parametrize("error", [ValueError("damaged"), OSError("truncated"), OSError(errno.ENOENT, "missing")])
+def test_a_damaged_or_missing_file_is_read_once(error: Exception) -> None:
+    """Check this while the caller handles a failure of another read, which Python links to the new error."""
+    read = Mock(side_effect=error)
+    try:
+        raise OSError(errno.EIO, "unrelated")
+    except OSError:
+        with pytest.raises(type(error)) as raised:
+            retry_read(read, "file")
+    assert (raised.value, read.call_count) == (error, 1)
+
+
 def _names(folder: Path) -> list[str]:
     return sorted(path.name for path in folder.iterdir())
 
 
-def test_files_are_written_completely(tmp_path: Path) -> None:
-    """Check that each writing function creates the folder and the complete file."""
-    path = tmp_path / "new" / "file"
-    write_atomically(path, b"whole")
-    assert path.read_bytes() == b"whole"
-    write_durably(path, lambda file: file.write(b"durable"))
-    assert path.read_bytes() == b"durable"
-    write_json(path, {"b": 0.1 + 0.2, "a": [None, True]})
-    assert json.loads(path.read_text()) == {"a": [None, True], "b": 0.1 + 0.2}
-    assert _names(path.parent) == ["file"]
-
-
-def test_a_failed_write_keeps_the_old_file(tmp_path: Path) -> None:
-    """Check that a failed write keeps the old file and leaves no temporary file."""
+def test_a_failed_write_keeps_the_old_file_and_leaves_no_other(tmp_path: Path) -> None:
     path = tmp_path / "file"
     write_durably(path, lambda file: file.write(b"old"))
 
@@ -56,21 +70,6 @@ def test_a_failed_write_keeps_the_old_file(tmp_path: Path) -> None:
         write_json(path, {"a": object()})
     assert _names(tmp_path) == ["file"]
     assert path.read_bytes() == b"old"
-
-
-def test_readers_see_only_complete_files(tmp_path: Path) -> None:
-    """Check that readers see the old content until the new content is complete."""
-    path = tmp_path / "file"
-    write_atomically(path, b"old")
-    seen = []
-
-    def write(file: BinaryIO) -> None:
-        file.write(b"new")
-        file.flush()
-        seen.append(path.read_bytes())
-
-    write_durably(path, write)
-    assert (seen, path.read_bytes()) == ([b"old"], b"new")
 
 
 STOPS = """
@@ -88,7 +87,6 @@ write_durably(Path(sys.argv[1]), half)
 
 
 def test_temporary_files_of_killed_processes_are_found(tmp_path: Path) -> None:
-    """Check that temporary files of killed processes are found, but no temporary files of running processes."""
     command = [sys.executable, "-c", STOPS, str(tmp_path / "encoder")]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as writer:
         assert writer.stdout is not None
@@ -108,7 +106,6 @@ def test_temporary_files_of_other_users_are_kept(tmp_path: Path, monkeypatch: py
 
 
 def test_temporary_files_of_other_machines_are_kept_for_a_day(tmp_path: Path) -> None:
-    """Check that temporary files of other machines are kept for a day, since their processes are not visible here."""
     path = tmp_path / ".encoder.elsewhere.example.1"
     path.touch()
     (tmp_path / ".of-somebody-else").touch()

@@ -1,27 +1,33 @@
-"""Check which files `harness clean` may delete."""
+"""Check which files `harness clean` may delete, and how it retires runs."""
 
 from __future__ import annotations
 
+import errno
 import subprocess
 import sys
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.core import lease
+from harness.core.errors import ConfigError
 from harness.core.files import pid_namespace_id
 from harness.core.lease import Heartbeat, write_lease
+from harness.execution.context import RunContext
+from harness.execution.run import execute_run
+from harness.launch.plan import read_status
 from harness.specs.encoders import ImportedEncoderSpec
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.attempts import Attempt
 from harness.tracking.cleanup import driver_is_running, find_garbage, retire_run
-from harness.tracking.records import FEATURES_FOLDER, NETWORK_FILE, Record, RunsFolder
+from harness.tracking.records import FEATURES_FOLDER, NETWORK_FILE, Record, RunsFolder, write_spec
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 
@@ -33,7 +39,6 @@ def test_unreadable_runs_of_other_users_are_left_alone(
     two_cells: ExpandedTable,
     forbid: Callable[[Path], None],
 ) -> None:
-    """Check that files that only another user may read are not offered for deletion, and cause no error."""
     theirs, mine = (write(replicate.encoder, "done").key for replicate in two_cells.replicates[:2])
     sweep = tmp_path / "ray" / "sweep-theirs"
     for folder in (sweep, *(runs.attempt_folder(key) / "checkpoints" for key in (theirs, mine))):
@@ -47,7 +52,6 @@ def test_unreadable_runs_of_other_users_are_left_alone(
 def test_networks_of_candidates_are_deleted_after_the_choice(
     runs: RunsFolder, write: Callable[..., Record], tmp_path: Path
 ) -> None:
-    """Check that fine-tuned networks are deleted once the best one has been selected, while their records stay."""
     replicate = expand_table("8", "laptop", seeds=1, cell="byol").replicates[0]
     for spec in (replicate.encoder, *replicate.candidates):
         write(spec, "done")
@@ -84,8 +88,9 @@ def test_features_are_deleted_and_their_encoders_stay(
     assert list(find_garbage(runs, tmp_path / "ray")) == []
 
 
-def test_which_files_are_deleted(runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path) -> None:
-    """Check that only old checkpoints, partial files and Ray's temporary files are deleted."""
+def test_only_old_checkpoints_partial_files_and_rays_files_are_deleted(
+    runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
+) -> None:
     retired = runs.run_folder(run_key(tiny[0])) / "attempt-1"
     retired.mkdir(parents=True)
     write(tiny[0], "retired", results={})
@@ -139,7 +144,6 @@ def test_checkpoints_from_which_a_run_will_continue_are_kept(
 def test_a_run_with_a_damaged_record_is_kept(
     runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], tmp_path: Path
 ) -> None:
-    """Check that a run with a damaged record is never deleted automatically."""
     folder = runs.attempt_folder(write(tiny[0], "done").key)
     (folder / "record.json").write_bytes(b"\x7b\xff")
     (folder / "checkpoints").mkdir()
@@ -154,7 +158,6 @@ def test_files_that_are_in_use_are_kept(
     hold: Callable[[str], Attempt],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    """Check that running runs, and files that a running sweep uses or may still need, are kept."""
     record, idle = write(tiny[0], "running"), write(tiny[1], "done")
     (runs.attempt_folder(idle.key) / FEATURES_FOLDER).mkdir()
     (scratch := tmp_path / "ray" / "sweep-1").mkdir(parents=True)
@@ -168,3 +171,75 @@ def test_files_that_are_in_use_are_kept(
         runs.attempt_folder(idle.key) / FEATURES_FOLDER,
         scratch,
     }
+
+
+def test_retiring_an_encoder_retires_its_evaluations(
+    runs: RunsFolder, two_cells: ExpandedTable, write: Callable[..., Record]
+) -> None:
+    for replicate in two_cells.replicates[:2]:
+        write(replicate.encoder, "done")
+        write(replicate.evaluation, "done")
+    mine, other = two_cells.replicates[:2]
+    retired = retire_run(runs, mine.encoder_key, "wrong data")
+    assert {record.key for record in retired} == {mine.encoder_key, mine.evaluation_key}
+    for replicate, expected in ((mine, "missing"), (other, "done")):
+        assert read_status(runs, replicate.encoder_key, replicate.encoder) == expected
+        assert read_status(runs, replicate.evaluation_key, replicate.evaluation) == expected
+    record = runs.read(mine.encoder_key)
+    assert record is not None
+    assert record.error == "wrong data"
+
+
+def test_retiring_in_a_read_only_home_gets_one_sentence(
+    runs: RunsFolder, tiny: Tiny, write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    key = write(tiny[0], "done").key
+    monkeypatch.setattr(Path, "replace", Mock(side_effect=OSError(errno.EROFS, "Read-only file system")))
+    with pytest.raises(ConfigError, match=r"cannot be written \(Read-only file system\); run this command as a user"):
+        retire_run(runs, key, "wrong data")
+
+
+def test_retiring_a_candidate_retires_the_choice(runs: RunsFolder, write: Callable[..., Record]) -> None:
+    replicate = expand_table("8", "laptop", seeds=1, cell="byol").replicates[0]
+    for spec in replicate.specs.values():
+        write(spec, "done")
+    first, second = (run_key(candidate) for candidate in replicate.candidates)
+    assert {record.key for record in retire_run(runs, first, "wrong")} == {first, replicate.evaluation_key}
+    assert read_status(runs, second, replicate.candidates[1]) == "done"
+    assert {record.key for record in retire_run(runs, replicate.encoder_key, "wrong")} == set(replicate.keys)
+
+
+@pytest.mark.slow
+def test_a_retired_run_starts_from_scratch(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
+    key = write_spec(runs, tiny[0])
+    first = execute_run(key, place)
+    (runs.attempt_folder(key) / FEATURES_FOLDER).mkdir()
+    retire_run(runs, key, "try again")
+    again = execute_run(key, place)
+    assert again.started_unix_s > first.started_unix_s
+    assert again.results == first.results
+    aside = runs.run_folder(key) / "attempt-1"
+    assert {"record.json", "spool.jsonl", "encoder.safetensors", FEATURES_FOLDER} <= {
+        path.name for path in aside.iterdir()
+    }
+    assert not (runs.attempt_folder(key) / FEATURES_FOLDER).exists(), (
+        "the cached features of the retired encoder must be gone"
+    )
+    steps = [point.step for point in runs.metric_log(key).read()]
+    assert steps == sorted(set(steps)), "the old and the new metrics are mixed"
+
+
+def test_a_running_or_unknown_run_cannot_be_retired(
+    runs: RunsFolder,
+    tiny: Tiny,
+    write: Callable[..., Record],
+    hold: Callable[[str], Attempt],
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    with pytest.raises(ConfigError, match="there is no run nonsense"):
+        retire_run(runs, "nonsense", "why not")
+    record = write(tiny[0], "running")
+    monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.01)
+    hold(record.key)
+    with pytest.raises(ConfigError, match="is running"):
+        retire_run(runs, record.key, "why not")
