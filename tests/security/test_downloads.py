@@ -116,6 +116,7 @@ def test_one_command_prepares_what_a_table_can_get(server: DatasetServer, tmp_pa
     assert not server.asked
 
 
+@pytest.mark.slow
 def test_a_copy_replaces_a_dead_owner_but_no_mirror(server: DatasetServer, published: Path) -> None:
     server.add_repository(*HUB_COPIES["pets"], read_shards(published))
     assert main(["prepare", "pets", "--download", f"{server.url}/mistyped"]) == 2

@@ -48,6 +48,7 @@ def test_tags_are_refused(content: str, words: str, tmp_path: Path, monkeypatch:
     assert not (tmp_path / "ran").exists()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("content", "words"),
     [

@@ -152,6 +152,7 @@ def test_an_address_is_masked_before_a_message_is_truncated(monkeypatch: pytest.
     assert PART not in str(caught.value)
 
 
+@pytest.mark.slow
 def test_the_web_interface_hides_the_password_from_ps(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the web interface hides the database address and its password from `ps`, and listens only on loopback.
 
