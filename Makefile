@@ -134,12 +134,21 @@ test-cluster: .venv/dev ## run the commands of docs/cluster.md on a real SLURM o
 calibrate: .venv/dev .venv/ffcv ## compare the stored costs of networks and updates (operations, memory) with new counts
 	@$(PYTEST) -n $(CORES) --dist worksteal -m calibrate
 
-check: .venv/dev ## check style, types, import contracts, shell scripts, and known vulnerabilities of the locked packages
+SCHEMA = .venv/bin/check-jsonschema --force-filetype yaml
+
+check: .venv/dev ## check style, types, import contracts, shell scripts, schemas, and known vulnerabilities of the locked packages
 	@.venv/bin/ruff check
 	@.venv/bin/ruff format --check
 	@.venv/bin/mypy
 	@.venv/bin/lint-imports
 	@.venv/bin/shellcheck --external-sources --shell=bash .ci/run bench/*.sh cluster/*/*.sbatch tools/*.sh tests/support/*/*.sh
+	@.venv/bin/hadolint --failure-threshold info cluster/docker/Dockerfile
+	@$(SCHEMA) --builtin-schema vendor.github-workflows .github/workflows/*
+	@$(SCHEMA) --builtin-schema vendor.github-issue-forms .github/ISSUE_TEMPLATE/*
+	@$(SCHEMA) --builtin-schema vendor.citation-file-format CITATION.cff
+	@$(SCHEMA) --schemafile .venv/lib/python*/site-packages/ray/autoscaler/ray-schema.json cluster/ray/*
+	@$(SCHEMA) --schemafile tools/rayjob.schema.yaml cluster/kubernetes/rayjob.yaml
+	@.venv/bin/python tools/check_kubernetes.py
 	@.venv/bin/python tools/audit.py
 
 # What only the benchmarks or the site need is installed on first use, into a folder of its own.
@@ -181,5 +190,5 @@ format: .venv/dev ## format the code with ruff
 try-fresh: ## test the README's first commands in bare Debian systems; needs root, debootstrap [FRESH="trixie:root"]
 	@bash tools/try_fresh.sh $(FRESH)
 
-lock: .venv/ready ## update requirements.lock, the locks of tests/ and docs/, and the newest torch in tools/torch/ from pyproject.toml
+lock: .venv/ready ## update requirements.lock, and the locks of tests/, docs/, tools/torch/ and the image, from pyproject.toml
 	@bash tools/lock.sh

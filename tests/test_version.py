@@ -16,9 +16,3 @@ def test_the_citation_names_this_version() -> None:
 
 def test_the_newest_release_in_the_changelog_is_this_version() -> None:
     assert re.findall(r"^## (\d[\w.]*)", (CHECKOUT / "CHANGELOG.md").read_text(), re.MULTILINE)[0] == VERSION
-
-
-def test_the_pages_tag_images_with_this_version() -> None:
-    """Check the commands that build the images which the manifests in cluster/ name."""
-    pages = "".join(page.read_text() for page in (CHECKOUT / "docs").glob("*.md"))
-    assert set(re.findall(r"byol-(?:harness|mlflow):([\d.]+)", pages)) == {VERSION}

@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Update requirements.lock from pyproject.toml, and then tools/torch/newest.txt, which locks the newest torch with its
 # CUDA libraries; tools/setup.sh can install these in place of those in requirements.lock.
-# tests/requirements.txt and docs/requirements.txt lock what the tests and `make docs` need in addition.
+# tests/requirements.txt and docs/requirements.txt lock what the tests and `make docs` need in addition, and
+# cluster/docker/ray.txt what Ray needs on Kubernetes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -16,6 +17,7 @@ resolve pyproject.toml --extra data --extra ffcv --extra cluster --extra trackin
 locked=$(sed -nE 's/^([^ ].*) \\$/\1/p' requirements.lock)
 mapfile -t left_out < <(sed -E 's/==.*//; s/^/--no-emit-package=/' <<<"$locked")
 resolve pyproject.toml --extra dev --constraint - "${left_out[@]}" --output-file tests/requirements.txt <<<"$locked"
+resolve - --constraint requirements.lock "${left_out[@]}" --output-file cluster/docker/ray.txt <<<'ray[default]'
 
 # All other packages keep their versions, and stand only in requirements.lock.
 shared=$(sed -nE '/^(torch==|torchvision==|triton==|nvidia-|cuda-)/d; s/^([^ ].*) \\$/\1/p' requirements.lock)

@@ -58,7 +58,7 @@ if [ "$torch" = cuda12 ]; then
 else
   lock_without "$torch_packages|ffcv" | cat - tools/torch/newest.txt >"$lock"
 fi
-say "installing the locked Python packages with HARNESS_TORCH=$torch (torch brings several GB)"
+say "installing the locked Python packages with HARNESS_TORCH=$torch (about 9 GB, most of it torch)"
 if [ "$torch" != "$installed_torch" ]; then
   # The libraries for CUDA 12 and 13 are different packages that write the same files, so the old ones must go first.
   rm -f .venv/ready

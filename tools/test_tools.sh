@@ -1,7 +1,6 @@
 #!/usr/bin/env bash
-# Install the programs that some tests need: a headless Chromium for the HTML page, LaTeX for the tables, PostgreSQL for
-# MLflow, and actionlint for GitHub's workflow. `make test-all` and `make soak` first run this script. Tests are skipped if
-# their program is missing.
+# Install the programs that some tests need: a headless Chromium for the HTML page, LaTeX for the tables, and PostgreSQL for
+# MLflow. `make test-all` and `make soak` first run this script. Tests are skipped if their program is missing.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -22,16 +21,6 @@ if [ ${#packages[@]} -gt 0 ]; then
     say "installing ${packages[*]}"
     "${as_root[@]}" bash -c "export DEBIAN_FRONTEND=noninteractive; $command" >.venv/test_tools.log 2>&1 ||
       say "apt-get failed, see .venv/test_tools.log; what needs ${packages[*]} will not be tested"
-  fi
-fi
-# Debian has no actionlint, but conda-forge has
-if [ ! -x .venv/actionlint/bin/actionlint ] && ! command -v actionlint >/dev/null; then
-  if installer=$(command -v micromamba || command -v conda); then
-    say "installing actionlint"
-    "$installer" create --yes --prefix "$PWD/.venv/actionlint" --override-channels --channel conda-forge actionlint \
-      >.venv/actionlint.log 2>&1 || say "$installer failed, see .venv/actionlint.log; what needs actionlint will not be tested"
-  else
-    say "actionlint: what needs it will not be tested; for that, install it, or micromamba"
   fi
 fi
 touch .venv/test_tools

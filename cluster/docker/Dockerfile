@@ -1,6 +1,5 @@
-# Three images, built in the checkout (docs/cluster.md): `cpu` and `cuda` run the harness, `mlflow` the tracking server.
-# `cpu` and `cuda` have nearly the same layers and differ in the devices that a container sees. The base image has no CUDA,
-# because torch's wheels contain the CUDA libraries and the node provides the driver.
+# The harness for CPUs and GPUs. The base image has no CUDA, because torch brings its libraries and the node the driver.
+#   docker build -f cluster/docker/Dockerfile --build-arg HARNESS_COMMIT=$(git rev-parse HEAD) --tag registry.example/byol-harness .
 # Python is Debian's own 3.11, which gets security updates with the base image. To use other package indexes, pass their
 # settings as secrets of the build (`--secret id=pip,src=pip.conf --secret id=uv,src=uv.toml`), which no layer contains.
 ARG DEBIAN=debian:bookworm-slim
@@ -14,8 +13,8 @@ RUN apt-get update \
  && groupadd --gid 10001 harness \
  && useradd --uid 10001 --gid 10001 --create-home harness
 
-# ---- the compiler, for FFCV with OpenCV and libjpeg-turbo
-FROM python AS compiler
+# ---- the Python packages; FFCV is compiled with OpenCV and libjpeg-turbo
+FROM python AS build
 # hadolint ignore=DL3008
 RUN apt-get update \
  && apt-get install --yes --no-install-recommends g++ libopencv-dev libturbojpeg0-dev pkg-config python3-dev python3-venv \
@@ -25,10 +24,9 @@ RUN --mount=type=secret,id=pip,target=/etc/pip.conf \
     python3 -m venv /opt/uv \
  && /opt/uv/bin/python -m pip install --no-cache-dir --require-hashes --requirement /tmp/uv.txt
 ENV PATH=/opt/uv/bin:${PATH} UV_LINK_MODE=copy UV_PYTHON_DOWNLOADS=never
-
-FROM compiler AS build
 WORKDIR /opt/harness
 COPY requirements.lock pyproject.toml README.md LICENSE ./
+# ray.txt adds what Ray's dashboard needs to accept jobs and to answer KubeRay's probes.
 COPY cluster/docker/ray.txt cluster/docker/ray.txt
 # The lock file gives versions and hashes; the extras of pyproject.toml select the packages, without those for development.
 RUN --mount=type=secret,id=uv,target=/etc/uv/uv.toml \
@@ -54,12 +52,12 @@ RUN mkdir --parents tables/built /harness /data \
  && chown harness:harness tables/built /harness /data \
  && touch .venv/ready .venv/ffcv
 
-# ---- the harness. KubeRay's probes need wget.
-FROM python AS runtime
+# ---- the image. Triton compiles a little C for each GPU kernel, and KubeRay's probes need wget.
+FROM python
 # hadolint ignore=DL3008
 RUN apt-get update \
  && apt-get install --yes --no-install-recommends \
-      libopencv-core406 libopencv-imgproc406 libturbojpeg0 make wget \
+      gcc libc6-dev libpython3-dev libopencv-core406 libopencv-imgproc406 libturbojpeg0 make wget \
  && rm -rf /var/lib/apt/lists/*
 COPY --from=build /opt/harness /opt/harness
 COPY --from=build --chown=harness:harness /harness /harness
@@ -68,6 +66,8 @@ COPY --from=build --chown=harness:harness /data /data
 ARG HARNESS_COMMIT=unknown
 ENV PATH=/opt/harness/.venv/bin:${PATH} \
     PYTHONSAFEPATH=1 \
+    NVIDIA_VISIBLE_DEVICES=all \
+    NVIDIA_DRIVER_CAPABILITIES=compute,utility \
     HARNESS_ROOT=/opt/harness \
     HARNESS_HOME=/harness \
     HARNESS_DATA=/data \
@@ -81,48 +81,3 @@ RUN python -c 'import ffcv, mlflow, psycopg2, ray.dashboard.optional_deps, ray.t
  && bash -lc 'ray --version'
 ENTRYPOINT ["tini", "--"]
 CMD ["harness", "--help"]
-
-FROM runtime AS cpu
-# Hide the node's GPUs, which the container would otherwise see if NVIDIA's runtime is the default.
-ENV NVIDIA_VISIBLE_DEVICES=void
-
-FROM runtime AS cuda
-ENV NVIDIA_VISIBLE_DEVICES=all NVIDIA_DRIVER_CAPABILITIES=compute,utility
-USER 0
-# For each GPU kernel, Triton compiles a little C code with Python's headers.
-# hadolint ignore=DL3008
-RUN apt-get update \
- && apt-get install --yes --no-install-recommends gcc libc6-dev libpython3-dev \
- && rm -rf /var/lib/apt/lists/* \
- && test -e "$(python -c 'import sysconfig; print(sysconfig.get_paths()["include"])')/Python.h"
-USER 10001:10001
-
-# ---- the tracking server: MLflow with accounts, and a PostgreSQL client
-FROM compiler AS mlflow-build
-WORKDIR /opt/mlflow
-COPY requirements.lock ./
-RUN --mount=type=secret,id=uv,target=/etc/uv/uv.toml \
-    --mount=type=cache,target=/root/.cache/uv \
-    python3 -m venv --without-pip .venv \
- && grep --only-matching --extended-regexp '^(mlflow|flask-wtf|psycopg2-binary)==[^ ]+' requirements.lock >/tmp/wanted.txt \
- && uv pip install --python .venv/bin/python --require-hashes --constraint requirements.lock --requirement /tmp/wanted.txt \
- && .venv/bin/python -m compileall -q -j 0 .venv/lib
-
-FROM python AS mlflow
-COPY --from=mlflow-build /opt/mlflow /opt/mlflow
-COPY cluster/docker/accounts.ini /etc/mlflow/accounts.ini
-RUN mkdir /artifacts && chown harness:harness /artifacts
-# With the first two variables after PATH, neither Python nor the web server imports modules from the working folder.
-ENV PATH=/opt/mlflow/.venv/bin:${PATH} \
-    PYTHONSAFEPATH=1 \
-    UVICORN_APP_DIR=/dev/null \
-    MLFLOW_AUTH_CONFIG_PATH=/etc/mlflow/accounts.ini \
-    MLFLOW_DISABLE_TELEMETRY=true \
-    MLFLOW_SERVER_ENABLE_JOB_EXECUTION=false
-WORKDIR /tmp
-USER 10001:10001
-EXPOSE 5000
-HEALTHCHECK --interval=10s --timeout=5s --start-period=120s \
-  CMD ["python3", "-c", "from urllib.request import urlopen; urlopen('http://127.0.0.1:5000/health', timeout=4)"]
-ENTRYPOINT ["tini", "--", "mlflow"]
-CMD ["server", "--help"]

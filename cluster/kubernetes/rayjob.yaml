@@ -1,123 +1,88 @@
-# One sweep, on a Ray cluster that is removed when the sweep ends (docs/cluster.md). Fill in the command (entrypoint)
-# and the number of nodes (replicas). If the Ray cluster dies, it is replaced, and the command continues from the last
-# checkpoints.
+# One table, on a Ray cluster that KubeRay removes at the end. Apply namespace.yaml first, and fill in the command
+# (entrypoint), the image and the number of nodes (replicas). If the cluster dies, a new one resumes from the checkpoints.
 apiVersion: ray.io/v1
 kind: RayJob
-metadata:
-  name: table5b
-  namespace: byol
+metadata: {name: table5b, namespace: byol}
 spec:
   entrypoint: harness run table5b --profile imagenet
-  submissionMode: K8sJobMode
   backoffLimit: 5
   shutdownAfterJobFinishes: true
   ttlSecondsAfterFinished: 600
   submitterPodTemplate:
-    metadata:
+    metadata: &labels
       labels: {app: harness}
     spec:
       automountServiceAccountToken: false
-      enableServiceLinks: false
       restartPolicy: Never
-      securityContext:
+      securityContext: &user
         runAsNonRoot: true
         runAsUser: 10001
         runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: ray-job-submitter
-          image: registry.example/byol-harness:0.3.0-cpu
+          image: &image registry.example/byol-harness
+          env: &no_gpus # NVIDIA's runtime would show all GPUs of the node to a pod that asks for none
+            - {name: NVIDIA_VISIBLE_DEVICES, value: void}
           resources:
-            requests: {cpu: 500m, memory: 1Gi}
             limits: {cpu: "1", memory: 2Gi}
-          securityContext:
+          securityContext: &confined
             allowPrivilegeEscalation: false
             capabilities: {drop: [ALL]}
   rayClusterSpec:
-    rayVersion: 2.60.0
     headGroupSpec:
       rayStartParams:
-        num-cpus: "0" # the head executes the sweep's driver, but no runs
+        num-cpus: "0" # the head executes the command, but no runs
         num-gpus: "0"
         dashboard-host: 0.0.0.0
-        object-store-memory: "200000000" # small, because runs exchange data through files, not through Ray
+        object-store-memory: "200000000" # small, because runs exchange data through files
       template:
-        metadata:
-          labels: {app: harness}
+        metadata: *labels
         spec:
           automountServiceAccountToken: false
-          enableServiceLinks: false
           terminationGracePeriodSeconds: 90
-          securityContext: &person
-            runAsNonRoot: true
-            runAsUser: 10001
-            runAsGroup: 10001
-            fsGroup: 10001
-            fsGroupChangePolicy: OnRootMismatch
-            seccompProfile: {type: RuntimeDefault}
+          securityContext: *user
           containers:
             - name: ray-head
-              image: registry.example/byol-harness:0.3.0-cpu
-              envFrom: &site
-                - configMapRef: {name: site}
-                - secretRef: {name: account} # MLFLOW_TRACKING_USERNAME, MLFLOW_TRACKING_PASSWORD
-              ports:
-                - {name: gcs, containerPort: 6379}
-                - {name: dashboard, containerPort: 8265}
-                - {name: client, containerPort: 10001}
-              # Before the pod stops, let sweeps save their runs and end.
-              lifecycle:
-                preStop:
-                  exec:
-                    command: [python, /opt/harness/cluster/docker/stop_jobs.py, "http://127.0.0.1:8265"]
+              image: *image
+              env: *no_gpus
+              envFrom: [{configMapRef: {name: site}}]
+              lifecycle: # before the pod stops, let the command save its runs and end
+                preStop: {exec: {command: [python, /opt/harness/cluster/docker/stop_jobs.py, "http://127.0.0.1:8265"]}}
               resources:
-                requests: {cpu: "4", memory: 16Gi}
                 limits: {cpu: "4", memory: 16Gi}
-              securityContext: &confined
-                allowPrivilegeEscalation: false
-                capabilities: {drop: [ALL]}
+              securityContext: *confined
               volumeMounts:
                 - {name: home, mountPath: /harness}
-                - {name: home, mountPath: /opt/harness/tables/built, subPath: tables} # keeps the tables when the pod is gone
+                - {name: home, mountPath: /opt/harness/tables/built, subPath: tables} # so that the tables outlive the pod
                 - {name: data, mountPath: /data}
                 - {name: shm, mountPath: /dev/shm}
           volumes:
-            - name: home
-              persistentVolumeClaim: {claimName: home}
-            - name: data
-              persistentVolumeClaim: {claimName: data}
-            - name: shm
-              emptyDir: {medium: Memory, sizeLimit: 1Gi}
+            - {name: home, persistentVolumeClaim: {claimName: home}}
+            - {name: data, persistentVolumeClaim: {claimName: data}}
+            - {name: shm, emptyDir: {medium: Memory, sizeLimit: 1Gi}}
     workerGroupSpecs:
-      # A fixed number of pods, one for each node to use. Ray's autoscaler would never add a node, because the harness only
-      # starts runs for which there is room.
       - groupName: gpu
-        replicas: 4
+        replicas: 4 # a fixed number, because the harness only starts runs for which there is room
         minReplicas: 4
         maxReplicas: 4
-        rayStartParams:
-          object-store-memory: "200000000"
+        rayStartParams: {object-store-memory: "200000000"}
         template:
-          metadata:
-            labels: {app: harness}
+          metadata: *labels
           spec:
             automountServiceAccountToken: false
-            enableServiceLinks: false
             terminationGracePeriodSeconds: 90
-            securityContext: *person
-            tolerations:
-              - {key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}
+            securityContext: *user
+            tolerations: [{key: nvidia.com/gpu, operator: Exists, effect: NoSchedule}]
             containers:
               - name: ray-worker
-                image: registry.example/byol-harness:0.3.0-cuda
-                envFrom: *site
-                # When the cluster is deleted, its runs get time to save their progress.
-                lifecycle:
-                  preStop:
-                    exec:
-                      command: [sleep, "40"]
+                image: *image
+                envFrom: [{configMapRef: {name: site}}]
+                lifecycle: # when the cluster is deleted, its runs get time to save their progress
+                  preStop: {exec: {command: [sleep, "40"]}}
                 resources:
-                  requests: {cpu: "96", memory: 480Gi, nvidia.com/gpu: "8"}
                   limits: {cpu: "96", memory: 480Gi, nvidia.com/gpu: "8"}
                 securityContext: *confined
                 volumeMounts:
@@ -126,11 +91,7 @@ spec:
                   - {name: scratch, mountPath: /scratch}
                   - {name: shm, mountPath: /dev/shm}
             volumes:
-              - name: home
-                persistentVolumeClaim: {claimName: home}
-              - name: data
-                persistentVolumeClaim: {claimName: data}
-              - name: scratch # on the node's own disk
-                emptyDir: {sizeLimit: 500Gi}
-              - name: shm # used by NCCL between the GPUs of a node
-                emptyDir: {medium: Memory, sizeLimit: 32Gi}
+              - {name: home, persistentVolumeClaim: {claimName: home}}
+              - {name: data, persistentVolumeClaim: {claimName: data}}
+              - {name: scratch, emptyDir: {sizeLimit: 500Gi}} # on the node's own disk
+              - {name: shm, emptyDir: {medium: Memory, sizeLimit: 32Gi}} # for NCCL between the GPUs of a node

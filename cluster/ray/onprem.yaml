@@ -5,12 +5,10 @@ cluster_name: byol
 provider:
   type: local
   head_ip: head.cluster.example
-  worker_ips: [gpu1.cluster.example, gpu2.cluster.example]
+  worker_ips: [gpu1.cluster.example, gpu2.cluster.example]  # all are started at once
 auth:
   ssh_user: byol  # a user for this purpose only: `ray down` ends every Ray of this user on the head
   ssh_private_key: ~/.ssh/id_ed25519
-min_workers: 2  # as many as worker_ips, because a sweep only uses machines that are running
-max_workers: 2
 
 setup_commands:
   # `ray down` runs `ray stop` on the head, so ray must be in PATH. The workers stop a minute after they lose the head.
@@ -26,7 +24,7 @@ head_setup_commands:
 head_start_ray_commands:
   # Ray lets every user write to its folder, so that folder is put into one that only this user can enter.
   - mkdir -p -m 700 /tmp/byol-ray && test ! -L /tmp/byol-ray && test -O /tmp/byol-ray && chmod 700 /tmp/byol-ray
-  # Version 2 of Ray's autoscaler counts the head as one of min_workers, and would leave one machine unused.
+  # Version 2 of Ray's autoscaler counts the head as one of the workers, and would leave one machine unused.
   - >-
     ulimit -Sn "$(ulimit -Hn)"; PYTHONSAFEPATH=1 RAY_AUTH_MODE=token RAY_AUTH_TOKEN_PATH=/shared/byol/ray-token RAY_USAGE_STATS_ENABLED=0
     RAY_enable_autoscaler_v2=0

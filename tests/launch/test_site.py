@@ -157,7 +157,7 @@ def test_the_example_sites_are_valid(path: Path, file: Path) -> None:
     keys = [line for line in lines if line.partition(":")[0] in SITE_VARIABLES]
     file.write_text("\n".join(keys))
     with variables(HARNESS_SITE=str(path), USER="ann", HOME="/home/ann"):
-        assert read_site().threads == (2 if path.stem == "laptop" else None), "a fixed number can leave GPUs idle"
+        assert read_site().threads is None, "a fixed number can leave GPUs idle"
     with variables(HARNESS_SITE=str(file), USER="ann", HOME="/home/ann"):
         read_site()
         assert len(read_site_settings()) == len(keys)

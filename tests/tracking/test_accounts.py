@@ -1,11 +1,10 @@
-"""Start the MLflow server and PostgreSQL as compose.yaml describes them, and check which accounts get access."""
+"""Start an MLflow server with accounts on PostgreSQL, and check which accounts get access."""
 
 from __future__ import annotations
 
 import base64
 import json
 import os
-import re
 import signal
 import subprocess
 import sys
@@ -14,76 +13,69 @@ import urllib.error
 import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 from urllib.parse import unquote, urlsplit
 
 import psycopg2
 import pytest
-import yaml
 
 import harness
 from harness.cli import main
 from harness.tracking.mlflow import Mlflow
 from harness.tracking.results import TrackingError
-from tests.support import CHECKOUT
 from tests.support.programs.ports import free_port
 from tests.support.programs.postgres import NO_POSTGRES_REASON, PostgresServer, find_postgres
 from tests.support.written_runs import write_sweep
 
 pytestmark = [pytest.mark.server, pytest.mark.skipif(find_postgres() is None, reason=NO_POSTGRES_REASON)]
-DOCKER = CHECKOUT / "cluster" / "docker"
+ACCOUNTS_CONFIG = """\
+[mlflow]
+database_uri = postgresql+psycopg2:///mlflow_accounts
+default_permission = READ
+admin_username = admin
+authorization_function = mlflow.server.auth:authenticate_request_basic_auth
+auth_cache_ttl_seconds = 60
+"""
 ADMIN = "an-admin's-password"
 PASSWORD = "open/sesame@home"
 START_SECONDS = 240
 
 
-def _filled(value: str, **told: str) -> str:
-    """Substitute variables as Docker Compose does: ${NAME:?why} is required, ${NAME:-default} optional."""
-    required = re.sub(r"\$\{(\w+):\?[^}]*\}", lambda found: told[found[1]], value)
-    return re.sub(r"\$\{(\w+):-([^}]*)\}", lambda found: told.get(found[1], found[2]), required)
-
-
 @pytest.fixture(scope="module")
-def compose() -> dict[str, Any]:
-    document: dict[str, Any] = yaml.safe_load((DOCKER / "compose.yaml").read_text())
-    return document
-
-
-@pytest.fixture(scope="module")
-def database(compose: dict[str, Any]) -> Iterator[dict[str, str]]:
-    """Start PostgreSQL, execute the SQL of compose.yaml, and return the login as environment variables of libpq."""
+def database() -> Iterator[dict[str, str]]:
+    """Start PostgreSQL with a database for accounts, and return the login as environment variables of libpq."""
     with PostgresServer() as postgres:
         where = urlsplit(postgres.uri)
         connection = psycopg2.connect(postgres.uri.replace("+psycopg2", ""))
         connection.autocommit = True
-        (script,) = compose["services"]["postgresql"]["configs"]
-        connection.cursor().execute(compose["configs"][script["source"]]["content"])
+        connection.cursor().execute("CREATE DATABASE mlflow_accounts;")
         connection.close()
         login = {"PGHOST": "127.0.0.1", "PGPORT": str(where.port), "PGUSER": str(where.username)}
         yield login | {"PGPASSWORD": unquote(str(where.password))}
 
 
 @pytest.fixture(scope="module")
-def server(
-    compose: dict[str, Any], database: dict[str, str], tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[str]:
-    """Start the MLflow server as compose.yaml does, except for its host, port and folder; return its address."""
-    folder, port = tmp_path_factory.mktemp("server"), free_port()
-    service = compose["services"]["mlflow"]
-    ours = {"--host": "127.0.0.1", "--port": str(port), "--artifacts-destination": str(folder / "artifacts")}
-    words = [word.partition("=")[0] for word in service["command"]]
-    assert ours.keys() <= set(words)
+def server(database: dict[str, str], tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
+    """Start the MLflow server, and return its address."""
+    folder = tmp_path_factory.mktemp("server")
+    port = free_port()
+    (folder / "accounts.ini").write_text(ACCOUNTS_CONFIG)
     command = [
-        f"{word}={ours[word]}" if word in ours else whole for word, whole in zip(words, service["command"], strict=True)
+        "server",
+        "--backend-store-uri=postgresql+psycopg2:///mlflow",
+        f"--artifacts-destination={folder / 'artifacts'}",
+        "--app-name=basic-auth",
+        "--host=127.0.0.1",
+        f"--port={port}",
+        "--workers=1",
     ]
-    secrets = {
-        "POSTGRES_PASSWORD": "not used here",
-        "MLFLOW_ADMIN_PASSWORD": ADMIN,
-        "MLFLOW_SECRET_KEY": "a long random word",
+    environment = database | {
+        "MLFLOW_AUTH_CONFIG_PATH": str(folder / "accounts.ini"),
+        "MLFLOW_AUTH_ADMIN_PASSWORD": ADMIN,
+        "MLFLOW_FLASK_SERVER_SECRET_KEY": "a long random word",
+        "MLFLOW_SERVER_ALLOWED_HOSTS": "localhost:*,127.0.0.1:*",
+        "MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false",
+        "MLFLOW_DISABLE_TELEMETRY": "true",
     }
-    environment = {name: _filled(value, **secrets) for name, value in service["environment"].items()}
-    environment |= {**database, "MLFLOW_AUTH_CONFIG_PATH": str(DOCKER / "accounts.ini")}
-    environment |= {"MLFLOW_SERVER_ENABLE_JOB_EXECUTION": "false", "MLFLOW_DISABLE_TELEMETRY": "true"}
     inherited = {name: value for name, value in os.environ.items() if not name.startswith(("MLFLOW_", "PG"))}
     with (folder / "log").open("w") as log:
         process = subprocess.Popen(

@@ -1,6 +1,5 @@
-# A schema of the fields of ray.io/v1 that our manifests use, written after KubeRay's API reference for RayCluster and RayJob.
-# All other fields are rejected, because KubeRay's operator silently ignores misspelt ones. Pod templates are plain objects
-# here; the test validates them separately, as pods.
+# The fields of KubeRay's RayJob that cluster/kubernetes/rayjob.yaml uses, after its API reference. All others are rejected,
+# because the operator silently ignores misspelt ones. check_kubernetes.py checks the pod templates.
 $schema: https://json-schema.org/draft/2020-12/schema
 $defs:
   metadata:
@@ -23,9 +22,8 @@ $defs:
   cluster:
     type: object
     additionalProperties: false
-    required: [rayVersion, headGroupSpec, workerGroupSpecs]
+    required: [headGroupSpec, workerGroupSpecs]
     properties:
-      rayVersion: {type: string}
       headGroupSpec:
         type: object
         additionalProperties: false
@@ -53,7 +51,6 @@ $defs:
     required: [entrypoint, rayClusterSpec]
     properties:
       entrypoint: {type: string, minLength: 1}
-      submissionMode: {enum: [K8sJobMode, HTTPMode, InteractiveMode, SidecarMode]}
       backoffLimit: {$ref: "#/$defs/count"}
       shutdownAfterJobFinishes: {type: boolean}
       ttlSecondsAfterFinished: {$ref: "#/$defs/count"}
@@ -64,9 +61,6 @@ additionalProperties: false
 required: [apiVersion, kind, metadata, spec]
 properties:
   apiVersion: {const: ray.io/v1}
-  kind: {enum: [RayCluster, RayJob]}
+  kind: {const: RayJob}
   metadata: {$ref: "#/$defs/metadata"}
-  spec: {}
-oneOf:
-  - properties: {kind: {const: RayCluster}, spec: {$ref: "#/$defs/cluster"}}
-  - properties: {kind: {const: RayJob}, spec: {$ref: "#/$defs/job"}}
+  spec: {$ref: "#/$defs/job"}
