@@ -26,7 +26,7 @@ Rows of other methods are [only quoted](protocol.md#what-is-only-quoted).
 
 The [data](data.md#public-datasets), seeds and hours are those at the paper's scale. **The hours are predictions**, by
 `harness plan NAME --profile imagenet --gpu h100`. Tables share many runs, so all of them together take only
-{total} H100-hours, and `SEEDS=1` saves more.
+{total} H100-hours, and less with `SEEDS=1`.
 
 ## Tables
 
