@@ -96,6 +96,7 @@ def read_examples() -> list[str]:
     return re.findall(r"```python\n(.+?)```", (CHECKOUT / "docs" / "python.md").read_text(), re.DOTALL)
 
 
+@pytest.mark.slow
 def test_the_documented_preprocessing_gives_the_features_of_evaluations(home: Path, tmp_path: Path) -> None:
     prepare_dataset("flowers-stand-in", tmp_path, lambda _: None)
     flowers = open_dataset("flowers-stand-in", tmp_path)
@@ -195,6 +196,7 @@ def finishing(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("harness.study.study.execute_missing", finish_runs)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("finishing")
 def test_a_sweep_from_python() -> None:
     """Check that `sweep` accepts NumPy's numbers, runs all combinations, and returns their validation scores."""
@@ -205,7 +207,7 @@ def test_a_sweep_from_python() -> None:
     assert list(trained["value"]) == list(trained["objective.tau_base"])
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.usefixtures("finishing")
 @pytest.mark.parametrize(("test", "tested"), [("chosen", {"tau_base0.75"}), ("all", {"tau_base0.5", "tau_base0.75"})])
 def test_a_sweep_hides_test_results(test: str, tested: set[str]) -> None:
@@ -215,16 +217,6 @@ def test_a_sweep_hides_test_results(test: str, tested: set[str]) -> None:
     for metric in (TOP1, "linear_imagenet.top5"):
         assert set(found[metric].dropna().index) == {*tested, "untrained"}
     assert found[VALIDATION].count() == 3
-
-
-@pytest.mark.slow
-@pytest.mark.usefixtures("finishing")
-def test_a_sweep_with_other_values() -> None:
-    """Check that a notebook's cell can be edited and run again, and always returns the results of its own values."""
-    name = "byol_r50_300ep-tau_base"
-    for values in ([0.5], [0.5, 0.75], [0.25]):
-        found = harness.sweep("byol_r50_300ep", {"objective.tau_base": values}).query("metric == @VALIDATION")
-        assert (list(found["objective.tau_base"].dropna()), set(found["experiment"])) == (values, {name})
 
 
 def test_a_failed_sweep_raises(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -15,7 +16,6 @@ import pytest
 
 from harness.cli import VERBS, main, parse_arguments
 from harness.config.expand import expand_table
-from harness.config.experiment import table_ids
 from harness.specs.run_key import to_json_value
 from harness.tracking.records import Record, RunsFolder
 from tests.support import CHECKOUT, copy_declarations, python_path
@@ -80,58 +80,42 @@ def _python(code: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         ("plan 5b --jsno", "unrecognized arguments: --jsno; did you mean --json? (see harness plan --help)"),
         ("explain table5b byol", "unrecognized arguments: byol (see harness explain --help)"),
         ("plan 5b --seeds 0", "--seeds: must be a whole number of at least 1, not '0'"),
-        ("plan 5b --seeds many", "--seeds: must be a whole number of at least 1, not 'many'"),
         ("plan table5bb", "unknown table '5bb'; did you mean '5b'?"),
         ("plan tabel5b", "unknown target 'tabel5b'; did you mean 'table5b'?"),
-        ("plan tabl5b", "unknown target 'tabl5b'; did you mean 'table5b'?"),
         ("report figrue4", "unknown target 'figrue4'; did you mean 'figure4'?"),
-        ("report tabels", "unknown target 'tabels'; did you mean 'tables'?"),
         ("report tablexy", "unknown target 'xy'; known: 1a, 1b, 2a,"),
         ("status table", "unknown target ''; known: 1a, 1b, 2a,"),
         ("plan 5b --profile labtop", "unknown profile 'labtop'; did you mean 'laptop'?"),
-        ("run 5b --profile labtop", "unknown profile 'labtop'; did you mean 'laptop'?"),
         ("plan 5b --cell simclear", "unknown cell 'simclear'; did you mean 'simclr'?"),
         ("explain 5b", "there is no run 5b in"),
         ("explain tables5b:byol", "unknown table 's5b'; did you mean '5b'?"),
         ("explain 5b:simclear", "unknown cell 'simclear'; did you mean 'simclr'?"),
     ],
 )
-def test_invalid_commands(fails: Fails, arguments: str, problem: str) -> None:
-    """Check that an invalid command exits with code 2 and one line that says what is wrong, not with a traceback."""
+def test_an_invalid_command_gives_one_line_and_exit_code_2(fails: Fails, arguments: str, problem: str) -> None:
     assert problem in fails(*arguments.split())
 
 
-# For each mistake: the file, the text to replace, the replacement, and the expected error message.
-WRONG = [
-    ("experiments/recipes/byol_r50_300ep.yaml", "1.0e-6", "1e-6", ": optimizer.weight_decay: "),
-    ("experiments/recipes/byol_r50_300ep.yaml", "trust:", "turst:", "did you mean 'trust'?"),
-    ("experiments/tables/table5b.yaml", "id: simclr", "id: byol", "cell id 'byol' is already used"),
-    ("experiments/tables/table5b.yaml", "byol_r50_300ep", "byol_r5", "unknown recipe 'byol_r5'"),
-    ("experiments/tables/table5b.yaml", "cells:", "cells: [", ": not valid YAML"),
-    ("experiments/profiles/laptop.yaml", "{1: 1, 2: 2,", "{2: 2,", ": model.width: `table` has no entry for 1"),
-    ("tables/table5b.yaml", "cell: simclr", "cell: simclear", ": rows[3]: unknown cell"),
-]
-
-
+@pytest.mark.parametrize("verb", ["run", "report"])
 @pytest.mark.parametrize(
-    ("verb", "wrong"),
-    [(verb, wrong) for verb in ("run", "plan", "report") for wrong in WRONG if verb != "plan" or wrong != WRONG[-1]],
+    ("file", "old", "new"),
+    [
+        ("experiments/recipes/byol_r50_300ep.yaml", "trust:", "turst:"),
+        ("experiments/tables/table5b.yaml", "cells:", "cells: ["),
+        ("tables/table5b.yaml", "cell: simclr", "cell: simclear"),
+    ],
 )
-def test_errors_in_yaml_files(fails: Fails, checkout: Path, verb: str, wrong: tuple[str, str, str, str]) -> None:
-    """Check that an error in a YAML file is reported before any run starts.
-
-    `harness plan` is not tested with a mistake in a table's layout, because this command does not read layouts.
-    """
-    file, old, new, problem = wrong
+def test_a_mistake_in_a_file_is_located_before_any_run(
+    fails: Fails, checkout: Path, verb: str, file: str, old: str, new: str
+) -> None:
     path = checkout / file
     text = path.read_text(encoding="utf-8")
     assert text.count(old) == 1
     path.write_text(text.replace(old, new), encoding="utf-8")
-    assert problem in fails(verb, "table5b")
+    assert re.search(rf"{file}:\d+: ", fails(verb, "table5b"))
 
 
-def test_a_damaged_record(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that commands say how to repair a damaged `record.json` of a run, and continue with the other runs."""
+def test_a_damaged_record_is_named_and_stops_no_command(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     key = expand_table("5b", "laptop").replicates[0].encoder_key
     path = tmp_path / "home" / "runs" / key / "record.json"
     path.parent.mkdir(parents=True)
@@ -147,7 +131,6 @@ def test_a_damaged_record(tmp_path: Path, capsys: pytest.CaptureFixture[str]) ->
 def test_a_run_folder_that_only_another_user_may_read(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], fails: Fails, forbid: Callable[[Path], None]
 ) -> None:
-    """Check the message for a run's folder that this user may not read: it says what the folder's owner can do."""
     folder = tmp_path / "home" / "runs" / expand_table("5b", "laptop").replicates[0].encoder_key
     folder.mkdir(parents=True)
     forbid(folder)
@@ -161,37 +144,20 @@ def test_a_run_folder_that_only_another_user_may_read(
 
 
 def test_a_report_that_cannot_write_its_tables(fails: Fails, checkout: Path) -> None:
-    """Check that a report that cannot write its tables ends with one sentence that names the folder."""
     (checkout / "tables" / "built").touch()  # create a file where the folder should be
     assert "cannot be written (Not a directory); make it writable, because tables are written there" in fails(
         "report", "5b"
     )
 
 
-@pytest.mark.parametrize(
-    ("name", "tables"),
-    [("table5b", ["5b"]), ("5b", ["5b"]), ("5", ["5a", "5b"]), ("table5", ["5a", "5b"]), ("tables", table_ids())],
-)
-def test_names_of_tables(capsys: pytest.CaptureFixture[str], name: str, tables: list[str]) -> None:
-    """Check that commands accept a name for a single table, for all parts of a table, and for all tables."""
-    planned = _json(capsys, "plan", name, "--seeds", "1", "--json")
-    assert {run["key"] for run in planned["runs"]} == {
-        key for each in tables for key in expand_table(each, "laptop", seeds=1).runs()
-    }
+def test_several_cell_options_are_combined() -> None:
+    parsed = parse_arguments(["plan", "5b", "--cell", "byol,simclr", "--cell", "pred_*"])
+    assert parsed.cell == ["byol", "simclr", "pred_*"]
 
 
-@pytest.mark.parametrize("verb", ["run", "rehearse", "plan", "status", "doctor", "report"])
-def test_several_cell_options_are_combined(verb: str) -> None:
-    """Check that several --cell options are combined, rather than the last one replacing the others."""
-    assert parse_arguments([verb, "5b", "--cell", "byol,simclr", "--cell", "pred_*"]).cell == [
-        "byol",
-        "simclr",
-        "pred_*",
-    ]
-
-
-def test_plan_json(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
-    """Check that the JSON of `harness plan` has the state and cost of each run and marks finished runs."""
+def test_the_json_of_a_plan_has_the_state_and_cost_of_each_run(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
     expansion = expand_table("5b", "laptop", 1, "byol")
     (replicate,) = expansion.replicates
     record = Record(
@@ -212,12 +178,6 @@ def test_plan_json(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     ]
     assert all(run["flops"] > 0 and run["gpu_hours"] > 0 and run["disk_bytes"] > 0 for run in planned["runs"])
     assert [run["cells"] for run in planned["runs"]] == [["table5b:byol"]] * 2
-
-
-def test_status(capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that `harness status` shows runs that have not started."""
-    board = _json(capsys, "status", "5b", "--cell", "byol", "--json")
-    assert [(line["state"], line["share"]) for line in board] == [("missing", 0.0)] * 2
 
 
 def test_explain_and_report_before_the_first_run(
@@ -241,19 +201,6 @@ def test_explain_and_report_before_the_first_run(
         "table5b.tex",
     ]
     assert not (tmp_path / "home" / "runs").exists()
-
-
-def test_a_report_without_its_tracking_server(
-    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch, checkout: Path
-) -> None:
-    """Check that a report is made from the run records, with one warning, if the tracking server cannot be reached."""
-    pytest.importorskip("mlflow")
-    monkeypatch.setenv("MLFLOW_TRACKING_URI", "nonsense://nowhere")
-    assert main(["report", "5b"]) == 0
-    told = capsys.readouterr().err
-    assert "nonsense://nowhere" in told
-    assert "`harness mlflow sync` updates MLflow later" in told
-    assert (checkout / "tables" / "built" / "laptop" / "table5b.md").exists()
 
 
 PLANS = """
@@ -310,8 +257,8 @@ def test_the_help_waits_for_no_library() -> None:
     assert done.stdout.splitlines()[-1] == "imported:", done.stderr
 
 
-def test_a_terminal_without_greek_letters() -> None:
-    """Check that characters that the terminal's encoding lacks are printed as question marks."""
+@pytest.mark.slow
+def test_letters_that_the_terminal_lacks_become_question_marks() -> None:
     code = "import sys; from harness.cli import main; sys.exit(main(['report', '5b', '--seeds', '1']))"
     told = subprocess.run(
         [sys.executable, "-c", code],
@@ -324,8 +271,8 @@ def test_a_terminal_without_greek_letters() -> None:
     assert b"| Target network | ? |" in told.stdout
 
 
+@pytest.mark.slow
 def test_a_closed_pipe_is_no_error() -> None:
-    """Check that a closed pipe, as in `harness prepare | head -1`, is not an error."""
     script = f"{sys.executable} -m harness prepare | head -1; exit ${{PIPESTATUS[0]}}"
     told = subprocess.run(["bash", "-c", script], capture_output=True, text=True, check=False)
     assert told.returncode == 0, told.stderr

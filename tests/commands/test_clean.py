@@ -39,7 +39,6 @@ def test_without_a_terminal_nothing_is_removed(
 def test_files_are_removed_only_after_a_yes(
     home_with_garbage: tuple[Path, Path], monkeypatch: pytest.MonkeyPatch, answer: str, stays: bool
 ) -> None:
-    """Check that files are removed only if the user answers yes."""
     spent, other = home_with_garbage
     asked: list[str] = []
     monkeypatch.setattr(sys.stdin, "isatty", lambda: True)

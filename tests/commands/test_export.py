@@ -12,10 +12,9 @@ from harness.tracking.records import RunsFolder
 from tests.support.checkout import Checkout
 
 
-def test_export_of_a_seed(
+def test_the_encoder_of_the_given_seed_is_exported(
     checkout: Checkout, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Check that `harness export` needs no format, and takes the encoder of the given seed."""
     monkeypatch.chdir(checkout.elsewhere)
     trained, missing, _ = (replicate.encoder_key for replicate in expand_table("5b", "laptop", cell="byol").replicates)
     assert main(["export", "table5b:byol", "--seed", "0"]) == 0
@@ -26,10 +25,9 @@ def test_export_of_a_seed(
     assert "already names a seed" in capsys.readouterr().err
 
 
-def test_results_to_an_unwritable_folder(
+def test_an_unwritable_results_file_gives_one_sentence(
     elsewhere: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Check that a results file that cannot be written gives one line and exit code 2."""
     assert main(["export", "results"]) == 2
     assert "no runs" in capsys.readouterr().err
     monkeypatch.setattr(RunsFolder, "keys", lambda _: ["0" * 16])

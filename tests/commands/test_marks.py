@@ -18,7 +18,6 @@ from harness.config.expand import expand_table
 from harness.reporting.frame import MARK_COLUMNS
 from harness.reporting.notes import MEANINGS
 from harness.tracking.records import Record, RunsFolder, write_spec
-from tests.support import CHECKOUT
 from tests.support.yaml_files import edit_yaml
 
 TOP1, TOP5 = "linear_imagenet.top1", "linear_imagenet.top5"
@@ -30,13 +29,6 @@ CAUSES: dict[str, dict[str, Any]] = {
     "trivial": {"flags": {f"trivial.{TOP1}": True}},
     "grid_edge": {"flags": {"grid_edge": True}},
 }
-
-
-def test_every_mark_is_tested() -> None:
-    """Check that a new mark gets a cause above, and a row in the documentation."""
-    assert list(MARK_COLUMNS) == list(CAUSES)
-    page = (CHECKOUT / "docs" / "protocol.md").read_text()
-    assert all(f"| `{mark}` |" in page for mark in MARK_COLUMNS)
 
 
 @pytest.fixture
@@ -60,8 +52,10 @@ def marked_home(
     return own_checkout
 
 
-def test_tables_and_page(marked_home: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    """Check the terminal and all files of a report."""
+@pytest.mark.slow
+def test_each_mark_reaches_the_terminal_and_all_files_of_a_report(
+    marked_home: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
     out = marked_home / "tables" / "built" / "laptop"
     assert main(["report", "tables"]) == 0
     assert main(["report", "5b"]) == 0

@@ -32,8 +32,7 @@ def home(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.delenv("MLFLOW_TRACKING_URI", raising=False)
 
 
-def test_a_port_in_use(capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that a port that another program uses gives a one-sentence error before MLflow starts."""
+def test_a_port_in_use_is_refused_before_mlflow_starts(capsys: pytest.CaptureFixture[str]) -> None:
     with socket.socket() as other:
         other.bind(("127.0.0.1", 0))
         other.listen()
@@ -43,8 +42,9 @@ def test_a_port_in_use(capsys: pytest.CaptureFixture[str]) -> None:
     assert capsys.readouterr() == ("", told)
 
 
-def test_the_page_of_a_server(monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that only the address of the runs is printed, without the password, if the site uses an MLflow server."""
+def test_the_address_of_a_server_is_printed_without_its_password(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
     monkeypatch.setenv("MLFLOW_TRACKING_URI", "https://ann:secret@mlflow.example/")
     monkeypatch.setattr("harness.tracking.mlflow.Mlflow.list_pages", lambda _: {"rates (laptop, ann)": "#/page"})
     monkeypatch.setattr(subprocess, "Popen", lambda *_, **__: pytest.fail("a program was started"))

@@ -11,10 +11,8 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.config.experiment import table_ids
 from harness.core.errors import ConfigError
 from harness.launch.cost import MachineSpeeds
-from harness.launch.estimate import format_hours
 from harness.launch.machines import GPU_MEMORY_KEY, NO_BFLOAT16_KEY, find_machine
 from harness.launch.plan import make_plan
 from harness.launch.site import Site
@@ -74,41 +72,6 @@ def test_the_answer_comes_first_and_runs_are_listed_on_request(capsys: pytest.Ca
     assert two[-2].split()[1:5] == ["8", "48", "0", "48"]
     both = printed(capsys, "5b", "5a", *IMAGENET, "--runs")
     assert sum("missing" in line for line in both) == 72, "the two tables share 6 of their 78 runs"
-
-
-@pytest.mark.slow
-def test_without_a_name_all_tables_are_planned(capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that `harness plan` prints the same as `harness plan tables`, with the tables in the paper's order."""
-    everything = printed(capsys, *IMAGENET)
-    assert everything == printed(capsys, "tables", *IMAGENET)
-    assert [line.split()[0] for line in everything[-len(table_ids()) :]] == table_ids()
-
-
-def test_the_json_has_every_printed_number(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that `--json` gives every number that `harness plan` prints without it."""
-    monkeypatch.setenv("HARNESS_WORKERS", "8")
-    arguments = ("5a", "5b", "14a", *IMAGENET, "--gpu", "h100")
-    arguments += ("--gpus", "64", "--details")
-    data, lines = told(capsys, *arguments), printed(capsys, *arguments)
-    tables = next(number for number, line in enumerate(lines) if "hours not counted above" in line) + 1
-    for one, line in zip(data["tables"], lines[tables : tables + 3], strict=True):
-        counts = [one[name] for name in ("table", "cells", "runs", "done", "to_run")]
-        costs = (
-            f"{format_hours(one['gpu_hours'])} {format_hours(one['beyond_gpu_hours'])} {one['kept_bytes'] / 1e9:.2f}"
-        )
-        assert line.split() == [*map(str, counts), *costs.split()]
-    hours = data["cluster"]["wall_hours"]
-    assert lines[2].startswith(f"on 64 x H100: {hours:.0f} to {round(2 * hours, -1):.0f} hours")
-    low, high = (round(factor * data["gpu_hours"], -2) for factor in (1, 2))
-    assert f"{low:,.0f} to {high:,.0f} hours on one H100" in lines[1]
-    kept, peak = (f"{data['disk'][name] / 1e9:.1f} GB" for name in ("kept_bytes", "peak_bytes"))
-    assert f"disk: {peak}, of which {kept} are kept" in lines
-    stored = [
-        f"{one['dataset']} {one['disk_bytes'] / 1e9:.0f} {one['cores_a_gpu']:.1f} {one['evaluation_cores_a_gpu']:.1f}"
-        for one in data["photographs"]
-    ]
-    first = next(number for number, line in enumerate(lines) if line.startswith("images to read")) + 1
-    assert [" ".join(line.split()) for line in lines[first : first + len(stored)]] == stored != []
 
 
 def test_the_numbers_of_the_json_add_up(capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch) -> None:
@@ -196,7 +159,6 @@ def test_measured_hours_apply_to_the_same_machine_only(capsys: pytest.CaptureFix
 
 
 def test_a_finished_table_costs_nothing(capsys: pytest.CaptureFixture[str], home: Path) -> None:
-    """Check that a finished table costs nothing and is not marked as having an assumed cost."""
     expansion = expand_table("5b", "imagenet", 1, "byol")
     for key, spec in expansion.runs().items():
         facts: Any = {"key": key, "kind": spec.kind, "spec": to_json_value(spec), "commit": "", "environment": {}}

@@ -49,8 +49,9 @@ def test_a_read_only_home_without_an_mlflow_database(
     assert csv_matches_golden(built, checkout.home / "table5b.csv")
 
 
-def test_a_figure_without_results(own_checkout: Path, capfd: pytest.CaptureFixture[str]) -> None:
-    """Check that the output names a requested figure without results, and that no file is written for the figure."""
+def test_a_figure_without_results_is_named_and_not_written(
+    own_checkout: Path, capfd: pytest.CaptureFixture[str]
+) -> None:
     assert main(["report", "figure7", "--from", str(RESULTS)]) == 0
     assert capfd.readouterr().out.splitlines()[-1].endswith("figures 7")
     assert not list(own_checkout.rglob("figure7.svg"))
@@ -102,6 +103,7 @@ def installation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     return root
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("installation")
 def test_without_latex_the_sources_replace_an_earlier_pdf(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PATH", "")
@@ -117,6 +119,7 @@ def test_without_latex_the_sources_replace_an_earlier_pdf(monkeypatch: pytest.Mo
     assert re.findall(r"\\input\{(.*?)\.tex", text) == ["findings", "tables/table5b"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("installation")
 def test_the_paper_holds_what_is_finished(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check the paper after Tables 5a and 5b, whose runs also fill a few rows of a dozen other tables."""
@@ -170,6 +173,7 @@ def test_no_pdf_if_nothing_has_finished(installation: Path, capsys: pytest.Captu
     assert not list(installation.rglob("paper.tex"))
 
 
+@pytest.mark.slow
 @needs_pdflatex
 @pytest.mark.parametrize(
     ("preamble", "message"),

@@ -1,17 +1,23 @@
-"""Test how the YAML file of a table defines its runs, including grids and shared runs."""
+"""Test how the file of a table, or the options of a sweep, define cells and their runs."""
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
+from typing import Any
 
+import numpy as np
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
-from harness.config.cells import UNTRAINED_CELL
+from harness.config.cells import UNTRAINED_CELL, DeclaredCell, list_rows, vary_rows
 from harness.config.expand import declared_cell_ids, expand_table
-from harness.config.experiment import table_ids
+from harness.config.experiment import Experiment, format_yaml, read_experiment, table_ids
+from harness.config.modifiers import modify_experiment, parse_modifiers
 from harness.core.errors import ConfigError
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.linear import LinearSpec
@@ -24,7 +30,6 @@ Write = Callable[[str], None]
 
 
 def test_the_baseline_has_the_values_of_the_paper() -> None:
-    """Check every value of the paper's 300-epoch baseline (its appendices A to C and Table 6)."""
     byol = pretrainings_by_cell(expand_table("5b", "imagenet", 1, "byol"))["byol"]
     assert (byol.data.dataset, byol.data.split, byol.data.image_size) == ("imagenet", "train+valid", 224)
     assert (byol.model.encoder, byol.model.width) == ("resnet50", 1)
@@ -69,7 +74,6 @@ def test_large_supervised_baselines_have_randaugment() -> None:
 
 
 def test_a_cell_can_set_optional_fields(table: Write) -> None:
-    """Check that a cell can set optional fields that its recipe does not name."""
     table("  - {id: only, set: {objective.normalization: none, schedule.decay: none}, evaluate: {optimizer: adam}}\n")
     replicate = expand_table("5b", "laptop", 1, "only").replicates[0]
     assert isinstance(replicate.encoder, PretrainSpec)
@@ -77,8 +81,7 @@ def test_a_cell_can_set_optional_fields(table: Write) -> None:
     assert replicate.evaluation.optimizer == "adam"
 
 
-def test_grid(table: Write) -> None:
-    """Check the order, the ids and the values of the cells that a grid produces."""
+def test_a_grid_gives_cells_with_their_ids_and_values_in_order(table: Write) -> None:
     table(
         '  - {id: "b{beta}_t{temperature}", set: {objective.predictor: false},'
         " grid: {objective.beta: [0.5, 1.0], objective.temperature: [0.1, 0.3]}}\n"
@@ -102,7 +105,7 @@ def test_grid(table: Write) -> None:
         ("{id: x, grid: {schedule.epochs: [100, 300]}}", "cell id 'x' is already used at"),
     ],
 )
-def test_invalid_grids(table: Write, cell: str, problem: str) -> None:
+def test_a_grid_without_cells_or_with_equal_ids_is_refused(table: Write, cell: str, problem: str) -> None:
     """Check that a grid is refused if its cells would have the same id, or if it has no cells."""
     table(f"  - {cell}\n")
     with pytest.raises(ConfigError) as caught:
@@ -112,7 +115,6 @@ def test_invalid_grids(table: Write, cell: str, problem: str) -> None:
 
 
 def test_cells_with_other_evaluations_share_their_pretraining(table: Write) -> None:
-    """Check that two cells that differ only in their evaluation share one pretraining."""
     table("  - {id: a, set: {}}\n  - {id: b, set: {}, evaluate: {epochs: 90}}\n")
     expansion = expand_table("5b", "imagenet", 1)
     a, b = expansion.replicates
@@ -122,7 +124,6 @@ def test_cells_with_other_evaluations_share_their_pretraining(table: Write) -> N
 
 
 def test_a_cell_can_name_its_own_evaluation(table: Write) -> None:
-    """Check that a cell can use another evaluation than the rest of its table, as in Table 13."""
     table("  - {id: a}\n  - {id: b, evaluation: linear_places365, evaluate: {epochs: 90}}\n")
     a, b = (replicate.evaluation for replicate in expand_table("5b", "imagenet", 1).replicates)
     assert isinstance(a, LinearSpec)
@@ -132,8 +133,7 @@ def test_a_cell_can_name_its_own_evaluation(table: Write) -> None:
     assert (b.evaluation, b.data.dataset, b.epochs) == ("linear_places365", "places365", 90)
 
 
-def test_a_cell_without_an_evaluation(table: Write) -> None:
-    """Check that a cell with `evaluation: none` has no evaluation and shows the accuracy that its training reports."""
+def test_a_cell_without_an_evaluation_shows_its_training(table: Write) -> None:
     table("  - {id: byol}\n  - {id: supervised, recipe: supervised_r50, evaluation: none}\n")
     expansion = expand_table("5b", "imagenet", 1)
     byol, supervised = expansion.replicates
@@ -151,8 +151,7 @@ def test_a_cell_without_an_evaluation(table: Write) -> None:
         ("{id: x, evaluation: none, evaluate: {epochs: 1}}", "has no settings"),
     ],
 )
-def test_cells_that_need_an_evaluation(table: Write, cell: str, problem: str) -> None:
-    """Check that `evaluation: none` is refused for untrained encoders and for cells that change evaluation settings."""
+def test_no_evaluation_is_refused_for_a_cell_that_needs_one(table: Write, cell: str, problem: str) -> None:
     table(f"  - {cell}\n")
     with pytest.raises(ConfigError) as caught:
         expand_table("5b", "imagenet")
@@ -174,7 +173,6 @@ def test_an_evaluation_can_use_the_views_of_pretraining(table: Write) -> None:
 
 @pytest.mark.parametrize("view", ["byol", "byol.third"])
 def test_an_evaluation_must_name_one_of_the_two_views(table: Write, view: str) -> None:
-    """Check that `data.view` must name one of the two views of pretraining."""
     table(f"  - {{id: x, evaluate: {{data.view: {view}}}}}\n")
     with pytest.raises(ConfigError, match=r"table5b.yaml:7: data.view: .* byol.first or byol.second"):
         expand_table("5b", "imagenet")
@@ -187,8 +185,7 @@ def test_a_cell_can_change_its_views(table: Write) -> None:
     assert (views.first.blur, views.second.blur) == (1.0, 0.5)
 
 
-def test_seeds_and_one_cell() -> None:
-    """Check that SEEDS and CELL select runs without changing their keys."""
+def test_selecting_seeds_and_a_cell_changes_no_key() -> None:
     full = expand_table("5b", "laptop")
     few = expand_table("5b", "laptop", 2, "simclr")
     assert few.seeds == (0, 1)
@@ -197,8 +194,7 @@ def test_seeds_and_one_cell() -> None:
     assert all(replicate.evaluation.subject == replicate.encoder_key for replicate in full.replicates)
 
 
-def test_the_untrained_encoder() -> None:
-    """Check that a profile can add a cell for the untrained encoder, which has evaluations but no training."""
+def test_a_profile_adds_an_untrained_encoder_that_needs_no_training() -> None:
     full = expand_table("5b", "laptop")
     rows = [replicate for replicate in full.replicates if replicate.cell == UNTRAINED_CELL]
     assert full.cells[-1] == UNTRAINED_CELL
@@ -210,7 +206,6 @@ def test_the_untrained_encoder() -> None:
 
 
 def test_a_table_can_declare_untrained_encoders(table: Write) -> None:
-    """Check that a profile adds no untrained encoder to a table that declares untrained encoders itself."""
     table("  - {id: rand, untrained: true}\n  - {id: small, recipe: raft_r18_300ep, untrained: true}\n")
     for profile in ("laptop", "imagenet"):
         expansion = expand_table("5b", profile, 2)
@@ -233,7 +228,6 @@ def test_an_untrained_encoder_has_no_settings(table: Write, change: str) -> None
 
 
 def test_tables_are_in_the_order_of_the_paper(edit: Callable[[str, str, str], None]) -> None:
-    """Check that tables are listed in the order of the paper, so that 5b comes before 14a."""
     for table in Path("experiments/tables").iterdir():
         table.unlink()
     for name in ("raft1", "14a", "10", "5b", "extras", "5a"):
@@ -270,8 +264,82 @@ def test_a_grid_can_change_the_evaluation(table: Callable[[str], None]) -> None:
         ("untrained: true, grid: {model.width: [1, 2]}", "an untrained encoder has no settings"),
     ],
 )
-def test_invalid_grids_of_evaluations(table: Callable[[str], None], cell: str, message: str) -> None:
-    """Check that mistakes in a grid of evaluations are reported with file, line and key."""
+def test_a_mistake_in_a_grid_of_evaluations_is_located(table: Callable[[str], None], cell: str, message: str) -> None:
     table(f"  - {{id: only, evaluation: transfer_linear, {cell}}}\n")
     with pytest.raises(ConfigError, match=rf"table5b\.yaml:7: .*{re.escape(message)}"):
         expand_table("5b", "imagenet")
+
+
+VALUES = st.one_of(
+    st.lists(st.floats(1e-6, 1e6), min_size=1, max_size=4, unique=True),
+    st.builds("log:{}:{}:{}".format, st.integers(1, 9), st.integers(10, 99), st.integers(2, 5)),
+)
+
+
+def read(**told: Any) -> Experiment:
+    """Return a recipe with modifiers, as if the user had typed them."""
+    return modify_experiment(Experiment(recipe="byol_r50_300ep"), parse_modifiers({"name": "mine", **told}))
+
+
+def list_cells(experiment: Experiment) -> list[DeclaredCell]:
+    return vary_rows(experiment, list(list_rows(experiment)), find_key=lambda cell: repr(cell.typed))
+
+
+def combinations(**told: Any) -> list[dict[str, Any]]:
+    """Return the values of each cell of a sweep."""
+    return [{name: change.value for name, change in cell.typed.items()} for cell in list_cells(read(**told))]
+
+
+def test_a_grid_gives_all_combinations_and_paired_values_stay_together() -> None:
+    found = combinations(grid={"a.x": [1, 2]}, paired={"a.y": [3, 4], "a.z": [5, 6]})
+    assert found == [{"a.x": x, "a.y": y, "a.z": z} for x in (1, 2) for y, z in ((3, 5), (4, 6))]
+    assert combinations() == [{}]
+
+
+def test_ranges_equal_numpys() -> None:
+    """Check the values of logarithmic and linear ranges, which are rounded to three digits."""
+    log = [one["a"] for one in combinations(grid={"a": "log:0.003:2:7"})]
+    linear = [one["a"] for one in combinations(grid={"a": "linear:10:50:5"})]
+    np.testing.assert_allclose(log, np.geomspace(0.003, 2, 7), rtol=5e-3)
+    assert linear == [10, 20, 30, 40, 50]
+    assert all(isinstance(value, int) for value in linear)
+    assert all(float(f"{value:.3g}") == value for value in log)
+
+
+@given(grid=st.dictionaries(st.sampled_from(["a.x", "b.x", "c"]), VALUES), seeds=st.integers(1, 9))
+def test_a_written_sweep_is_read_as_the_same(
+    grid: dict[str, Any], seeds: int, tmp_path_factory: pytest.TempPathFactory
+) -> None:
+    """Check that a sweep that is written to a file and read again is equal, and that its cells have distinct names."""
+    sweep = read(grid=grid, seeds=seeds)
+    path = tmp_path_factory.mktemp("written") / "mine.yaml"
+    path.write_text(format_yaml(sweep.to_dict()))
+    again = read_experiment(path)
+    assert again == sweep
+    cells = list_cells(again)
+    assert len({cell.name for cell in cells}) == len(cells)
+    assert len(cells) == math.prod(int(told[-1]) if isinstance(told, str) else len(told) for told in grid.values())
+
+
+@pytest.mark.parametrize(
+    ("told", "problem"),
+    [
+        ({"name": "5b"}, r"^--name: '5b' is the name of a table"),
+        ({"name": "../x"}, r"^--name: '../x' must be a short word of letters"),
+        ({"seeds": 0}, r"^SEEDS=0: must be 1 to 1000"),
+        ({"grid": {"a": []}}, r"^--grid: a: must list values, or be a range such as log:0.01:1:5"),
+        ({"grid": {"a": "log:0:1:5"}}, r"^--grid: a: must list values"),
+        ({"grid": {"a": "log:1e999:1:2"}}, r"^--grid: a: must list values"),
+        ({"grid": {"a": "linear:1:1e999:2"}}, r"^--grid: a: must list values"),
+        ({"grid": {"a": "log:1:2:1"}}, r"^--grid: a: must list values"),
+        ({"paired": {"a": [1, 2], "b": [1]}}, r"^--paired: needs the same number .* not 2 of a, 1 of b"),
+        ({"grid": {"a": [1]}, "paired": {"a": [1]}}, r"^--paired: a: is also in grid"),
+        ({"grid": {"a": [1]}, "set": {"a": 1}}, r"^--set: a: also has several values"),
+        ({"grid": dict.fromkeys("abc", "linear:1:99:99")}, r"^--grid: has more than 10000 combinations"),
+        ({"gird": {}}, r"unknown modifier 'gird'; did you mean 'grid'"),
+    ],
+)
+def test_a_mistake_is_reported_with_its_option(told: dict[str, Any], problem: str) -> None:
+    """Check the error for each mistake in a sweep that was typed as a command."""
+    with pytest.raises(ConfigError, match=problem):
+        combinations(**told)

@@ -1,17 +1,26 @@
-"""Test how the file of a custom method is read: what follows from it, and which files are refused."""
+"""Test what follows from the file of a method, and how its recipe meets the profile and a user's own values."""
 
 from __future__ import annotations
 
 from contextlib import chdir
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from harness.cli import main
+from harness.config.expand import expand_table
 from harness.config.method_file import read_method, read_method_copy
+from harness.config.names import experiment_file_names
 from harness.core.custom_code import hash_code
 from harness.core.errors import ConfigError
 from harness.specs.custom_method import MethodSource
+from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
+from harness.study.study import Study
+from tests.support import CHECKOUT
+from tests.support.runs.custom_methods import EXAMPLE_METHODS
+from tests.support.sweeps import declare
 
 HEAD = "from harness.methods import method\n"
 ONLINE = f"{HEAD}@method(predictor=False, target='online')\n"
@@ -65,25 +74,14 @@ def test_a_file_is_read_without_executing_it(tmp_path: Path) -> None:
         (WITH.format("bounds={'weigth': (0, 1)}"), r"^mine.py:3: bounds: unknown .* did you mean 'weight'"),
         (WITH.format("loss_range=(1, 0)"), r"^mine.py:3: \(1.0, 0.0\) must be \(lowest, highest\)"),
         (WITH.format("requires=('einops>=0.8',)"), r"^mine.py:3: requires: 'einops>=0.8' must name one version"),
-    ],
-)
-def test_a_mistake_is_reported_with_its_line(text: str, problem: str, tmp_path: Path) -> None:
-    """Check the error for each kind of mistake in a file."""
-    with pytest.raises(ConfigError, match=problem):
-        read(tmp_path, text)
-
-
-@pytest.mark.parametrize(
-    ("text", "problem"),
-    [
         (f"{HEAD}@method()\nclass M(Method): ...", r"^mine.py:3: M needs `def __init__\(self, spec, encoder"),
         (f"{HEAD}@method()\nclass M(Method):\n def __init__(self): ...", r"^mine.py:4: .* self, spec and encoder"),
         (f"{HEAD}@method(extra_values=-1)\nclass M(Method): ...", r"^mine.py:2: extra_values: must be at least 0"),
         (WITH.format("symmetric=False"), r"^mine.py:2: symmetric: applies only to a class"),
     ],
 )
-def test_a_mistake_in_a_class_is_reported(text: str, problem: str, tmp_path: Path) -> None:
-    """Check the errors that concern the form of a module."""
+def test_a_mistake_is_reported_with_its_line(text: str, problem: str, tmp_path: Path) -> None:
+    """Check the error for each kind of mistake in a file."""
     with pytest.raises(ConfigError, match=problem):
         read(tmp_path, text)
 
@@ -104,3 +102,157 @@ def test_a_recipe_cannot_name_a_file(tmp_path: Path) -> None:
     """Check that views are not taken from whichever folder a later command works in."""
     with pytest.raises(ConfigError, match=r"^mine.py:2: recipe: data.views: .*--set data.views=views.yaml"):
         read(tmp_path, WITH.format("recipe={'data.views': 'views.yaml'}"))
+
+
+@pytest.fixture(autouse=True)
+def _here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HARNESS_ROOT", str(CHECKOUT))
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
+    monkeypatch.chdir(tmp_path)
+
+
+def pretrainings(method: str, profile: str, *options: str) -> list[PretrainSpec]:
+    """Return the pretrainings of a sweep with an example."""
+    path = str(EXAMPLE_METHODS[method])
+    declare(["sweep", "byol_r50_300ep", "--method", path, "--name", profile, "--profile", profile, *options])
+    return [one.pretraining for one in expand_table(profile, profile).replicates if one.pretraining]
+
+
+def test_the_recipe_is_the_papers_at_full_scale() -> None:
+    """Compare MoCo's run with the settings that its paper gives."""
+    (spec,) = pretrainings("moco", "imagenet")
+    optimizer, view = spec.optimizer, spec.data.views.second
+    assert (optimizer.name, optimizer.base_lr, optimizer.weight_decay, spec.update_batch) == ("sgd", 0.03, 1e-4, 256)
+    assert (spec.model.projector, spec.model.predictor, spec.objective.tau_base) == ((2048, 128), None, 0.999)
+    assert (view.crop_area, view.blur, view.solarize) == ((0.2, 1.0), 0.5, 0.0)
+
+
+@pytest.mark.parametrize(("profile", "large", "small", "flip"), [("imagenet", 224, 96, 0.5), ("laptop", 16, 8, 0.0)])
+def test_further_views_follow_the_profile(profile: str, large: int, small: int, flip: float) -> None:
+    """Check DINO's crops at both scales, and that a person can change their number."""
+    (spec,) = pretrainings("dino", profile, "--set", "data.views.further.local.count=3")
+    assert [(size, view.flip) for view, size in spec.sized_views()] == 2 * [(large, flip)] + 3 * [(small, flip)]
+
+
+def test_a_profile_gives_another_optimizer_its_batch_and_heads_but_not_the_decay_of_lars() -> None:
+    (spec,) = pretrainings("moco", "laptop")
+    assert spec.optimizer.weight_decay == 1e-4
+    assert (spec.update_batch, spec.statistics_batch, spec.model.projector) == (128, 128, (128, 12))
+    assert pretrainings("lejepa", "cifar10")[0].optimizer.weight_decay == 5e-4
+    assert pretrainings("moco", "gpu-day")[0].update_batch == 256  # BYOL has 512
+
+
+def test_a_profile_converts_the_rate_of_lars_and_unknown_widths() -> None:
+    """Check that the rate keeps its ratio to BYOL's, and that 8192 is converted like 4096."""
+    (spec,) = pretrainings("barlow_twins", "laptop")
+    assert spec.optimizer.base_lr == pytest.approx(0.2 / 0.3)
+    assert spec.model.projector == (256, 256, 256)
+
+
+def test_a_persons_values_win_and_stay_out_of_other_rows() -> None:
+    """Check `--set` and `--grid` against the recipe, and that the row beside the method keeps its own recipe."""
+    options = ["--set", "data.views=crop_only", "--set", "optimizer.base_lr=0.5", "--method", "byol"]
+    short, long, byol = pretrainings("moco", "laptop", *options, "--grid", "objective.settings.queue=8,16")
+    assert [one.objective.settings["queue"] for one in (short, long)] == [8, 16]
+    assert (short.optimizer.name, short.optimizer.base_lr, short.data.views.first.jitter) == ("sgd", 0.5, 0.0)
+    assert byol.optimizer.name == "lars"
+
+
+def test_the_untrained_row_follows_the_recipe() -> None:
+    """Check that it has the method's encoder, and that BYOL's predictor does not forbid another projector."""
+    source = EXAMPLE_METHODS["dino"].read_text().replace("recipe={", 'recipe={"model.width": 2,')
+    Path("wide.py").write_text(source)
+    declare(["sweep", "byol_r50_300ep", "--method", "wide.py", "--set", "model.projector=8,8", "--name", "wide"])
+    trained, untrained = expand_table("wide", "laptop").replicates
+    assert trained.encoder.architecture == untrained.encoder.architecture == ("resnet_tiny", 2, "batch")
+
+
+def probes(method: str, profile: str, **modifiers: Any) -> list[Any]:
+    """Return the evaluations of an example, of BYOL beside it and, at a small profile, of the untrained encoder."""
+    study = Study(method=[EXAMPLE_METHODS[method], "byol"], profile=profile, seeds=1, **modifiers)
+    return [one.evaluation_config for one in study.selection.expansions[0].replicates]
+
+
+@pytest.mark.parametrize(
+    ("name", "rate", "released"),
+    [
+        ("moco", 30, ("sgd", 0, 100, 256)),
+        ("simsiam", 0.1, ("lars", 0, 90, 4096)),
+        ("barlow_twins", 0.3, ("sgd", 1e-6, 100, 256)),
+        ("vicreg", 0.02, ("sgd", 1e-6, 100, 256)),
+    ],
+)
+def test_an_example_has_the_probe_of_its_release(name: str, rate: float, released: tuple[object, ...]) -> None:
+    """Check the released settings, that it has no more candidates than BYOL, and that BYOL keeps its probe."""
+    own, byol = probes(name, "imagenet")
+    assert (own.optimizer, own.weight_decay, own.epochs, own.batch) == released
+    assert rate in sorted(own.learning_rates)[1:-1]
+    assert len(own.learning_rates) == len(byol.learning_rates)
+    assert byol == expand_table("5b", "imagenet", 1, "byol").replicates[0].evaluation_config
+
+
+def test_a_profile_shortens_a_probe_but_keeps_its_rates() -> None:
+    own, byol, untrained = probes("simsiam", "laptop")
+    assert (own.optimizer, own.epochs, own.batch) == ("lars", byol.epochs, byol.batch)
+    assert own.learning_rates == (*byol.learning_rates, 0.05)
+    assert untrained == byol
+    own, byol = probes("moco", "imagenet-short")
+    assert (30 in own.learning_rates, own.batch, byol.learning_rates) == (True, 256, (0.2,))
+
+
+def test_a_persons_evaluation_wins_over_the_probe() -> None:
+    own, _ = probes("moco", "imagenet", set={"evaluate.epochs": 3})
+    assert (own.epochs, own.batch) == (3, 256)
+    Path("same.yaml").write_text("extends: linear_imagenet\n")
+    for evaluation in ("same.yaml", "linear_raft", "knn_imagenet"):
+        own, byol = probes("moco", "imagenet", evaluate=evaluation)
+        assert own == byol
+
+
+def test_the_multi_crop_examples_follow_their_releases() -> None:
+    """Compare with DINO's command for ResNet-50 and LeJEPA's table of views, both in the README of the release."""
+    study = Study(method=[EXAMPLE_METHODS["dino"], EXAMPLE_METHODS["lejepa"]], profile="imagenet", seeds=1)
+    dino, lejepa = (one.pretraining for one in study.selection.expansions[0].replicates if one.pretraining)
+    assert (dino.optimizer.name, dino.optimizer.base_lr, dino.optimizer.weight_decay) == ("sgd", 0.03, 1e-4)
+    assert [view.crop_area for view, _ in dino.sized_views()] == 2 * [(0.14, 1)] + 8 * [(0.05, 0.14)]
+    assert [(view.blur, view.solarize) for view, _ in lejepa.sized_views()] == 8 * [(0.5, 0.2)]
+
+
+def test_a_class_keeps_a_decay_rate_of_one() -> None:
+    """Check that a sweep up to a constant teacher leaves the number that the class reads."""
+    assert pretrainings("moco", "laptop", "--set", "objective.tau_base=1")[0].objective.tau_base == 1
+
+
+def test_a_function_refuses_further_views(capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that the short form with multi-crop gives one sentence before anything trains."""
+    options = ["--method", str(EXAMPLE_METHODS["vicreg"]), "--set", "data.views=dino"]
+    assert main(["plan", "byol_r50_300ep", *options]) == 2
+    assert "this loss takes no further views; use a method that is a class" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("name", EXAMPLE_METHODS)
+def test_every_profile_can_convert_the_examples(name: str) -> None:
+    """Check that no profile lacks a rule for a value in the recipe of an example."""
+    for profile in experiment_file_names("profiles"):
+        assert pretrainings(name, profile)[0].objective.name == "own"
+
+
+@pytest.mark.parametrize(
+    ("recipe", "problem"),
+    [
+        ("{'optimizer.base_rl': 1}", "mine.py:2: optimizer.base_rl: unknown key 'base_rl'"),
+        ("{'optimizer.base_lr': -1}", "mine.py:2, converted by "),
+        ("{'objective.target': 'ema'}", "mine.py:2: recipe: objective.target: follows from the other arguments"),
+        ("{'linear.data.flip': 0}", "mine.py:2: recipe: linear.data.flip: is no setting of its probe"),
+        ("{'linear.learning_rates': 30}", "mine.py:2: learning_rates: "),
+        ("{'data.dataset': 'cifar10'}", "mine.py:2: recipe: data.dataset: is no setting of a method"),
+    ],
+)
+def test_a_mistake_names_the_methods_file(recipe: str, problem: str, capsys: pytest.CaptureFixture[str]) -> None:
+    """Check that a wrong recipe gives one line with its place."""
+    definition = "class Mine(Method):\n    def __init__(self, spec, encoder): ...\n"
+    Path("mine.py").write_text(f"from harness.methods import Method, method\n@method(recipe={recipe})\n{definition}")
+    assert main(["plan", "byol_r50_300ep", "--method", "mine.py"]) == 2
+    (line,) = capsys.readouterr().err.splitlines()
+    assert problem in line

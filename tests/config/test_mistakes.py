@@ -146,8 +146,7 @@ MISTAKES: dict[str, tuple[str, ...]] = {
 
 
 @pytest.mark.parametrize("mistake", MISTAKES)
-def test_a_mistake_in_a_file(edit: Edit, mistake: str) -> None:
-    """Check that a mistake in a file is reported in one sentence with its file, its line and the remedy."""
+def test_a_mistake_in_a_file_is_reported_with_its_line(edit: Edit, mistake: str) -> None:
     file, old, new, *named = MISTAKES[mistake]
     before = Path("experiments", file).read_text(encoding="utf-8").partition(old)[0]
     edit(file, old, new)
@@ -184,8 +183,7 @@ CHANGES = [
 
 @pytest.mark.parametrize("profile", ["laptop", "imagenet"])
 @pytest.mark.parametrize("change", CHANGES)
-def test_a_mistake_in_a_cell(table: Callable[[str], None], change: str, profile: str) -> None:
-    """Check that the error for an invalid setting of a cell names the file, the line and the setting."""
+def test_a_mistake_in_a_cell_is_reported_with_its_line(table: Callable[[str], None], change: str, profile: str) -> None:
     table(f"  - id: only\n    set: {{{change}}}\n")
     with pytest.raises(
         ConfigError, match=rf"^experiments/tables/table5b\.yaml:8: {re.escape(change.split(':', maxsplit=1)[0])}: "
@@ -211,7 +209,6 @@ UNSUPERVISED = [
 
 @pytest.mark.parametrize("change", UNSUPERVISED)
 def test_settings_without_effect_on_supervised_training_are_refused(table: Callable[[str], None], change: str) -> None:
-    """Check that settings without effect on supervised training are refused."""
     table(f"  - id: only\n    recipe: supervised_r50\n    set: {{{change}}}\n")
     with pytest.raises(
         ConfigError, match=rf"^experiments/tables/table5b\.yaml:9: {re.escape(change.split(':', maxsplit=1)[0])}: "

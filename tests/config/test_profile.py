@@ -77,7 +77,6 @@ def test_a_profile_extends_another() -> None:
 
 
 def test_conversions_of_the_laptop_profile() -> None:
-    """Check the values that the laptop profile computes from the paper's values, for every kind of conversion."""
     byol = pretrainings_by_cell(expand_table("5b", "laptop", 1, "byol"))["byol"]
     assert (byol.data.dataset, byol.data.image_size, byol.model.encoder) == ("digits", 16, "resnet_tiny")
     assert byol.data.views.second.crop_area == (0.4, 1.0)
@@ -123,7 +122,6 @@ def test_a_value_of_0_stays_0(table: Write) -> None:
 
 
 def test_a_recipe_s_own_conversions_take_precedence(table: Write) -> None:
-    """Check that a profile's rules for a single recipe take precedence over its rules for all recipes."""
     table("  - {id: byol, set: {}}\n  - {id: raft, recipe: raft_r18_300ep, set: {optimizer.base_lr: 6.0e-4}}\n")
     cells = pretrainings_by_cell(expand_table("5b", "laptop"))
     assert (cells["byol"].optimizer.base_lr, cells["raft"].optimizer.base_lr) == (1.0, 2e-3)
@@ -168,11 +166,10 @@ def test_no_profile_is_tuned_for_single_rows(profile: str) -> None:
     assert not [key for maps in (parsed.section("pretrain"), *parsed.own.values()) for key in maps if maps[key].when]
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize("profile", profile_names())
 @pytest.mark.parametrize("recipe", RECIPES)
 def test_every_profile_can_convert_every_recipe(table: Write, recipe: str, profile: str) -> None:
-    """Check that every profile can convert every recipe, including recipes that no table uses yet."""
     table(f"  - {{id: only, recipe: {recipe}, set: {{}}}}\n")
     assert pretrainings_by_cell(expand_table("5b", profile))["only"].optimizer.base_lr > 0
 
@@ -187,7 +184,6 @@ def test_null_values_are_not_converted(table: Write) -> None:
     ("table", "profile", "cells"), [("5b", "imagenet", 8), ("5b", "cifar10", 0), ("raft1", "cifar10", 15)]
 )
 def test_which_cells_are_at_the_paper_s_scale(table: str, profile: str, cells: int) -> None:
-    """Check that a cell counts as being at the paper's scale only if the profile changes none of its settings."""
     replicates = expand_table(table, profile).replicates
     assert len({m.cell for m in replicates if m.at_paper_scale and m.cell != UNTRAINED_CELL}) == cells
 

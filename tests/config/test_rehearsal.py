@@ -17,9 +17,9 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 
 
+@pytest.mark.slow
 @given(st.sampled_from(table_ids()), st.sampled_from(["laptop", "imagenet"]))
 def test_every_cell_has_a_short_run(table: str, profile: str) -> None:
-    """Check that a rehearsal has a short run for every cell, with a key that no real run has."""
     whole = expand_table(table, profile, seeds=1)
     (short,) = shorten_for_rehearsal([whole])
     assert [replicate.cell for replicate in short.replicates] == [replicate.cell for replicate in whole.replicates]
@@ -48,7 +48,6 @@ def test_runs_that_differ_in_real_numbers_share_a_short_run() -> None:
 
 @pytest.mark.parametrize("field", ["batch", "learning_rates"])
 def test_runs_that_differ_in_memory_have_separate_short_runs(field: str) -> None:
-    """Check that a rehearsal has separate short runs for settings that need different amounts of memory."""
     whole = expand_table("5b", "imagenet", seeds=1, cell="byol")
     (replicate,) = whole.replicates
     assert isinstance(replicate.evaluation, LinearSpec)

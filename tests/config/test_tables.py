@@ -4,20 +4,23 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from functools import cache
 from itertools import pairwise
 
 import pytest
 
-from harness.config.cells import UNTRAINED_CELL
 from harness.config.expand import declared_cell_ids, expand_table
-from harness.config.expanded_table import ExpandedTable
+from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.config.experiment import table_ids
 from harness.config.names import profile_names
 from harness.reporting.layouts.table_layout import LabelValue, TableLayout, cells_by_group, read_table_layout
 from harness.reporting.table import build_table
+from harness.specs.choice import ChoiceSpec
+from harness.specs.datasets import DATASETS
+from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.linear import LinearSpec
+from harness.specs.logistic import LogisticSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.results import Results
 from tests.support import GOLDEN_FOLDER
@@ -141,15 +144,6 @@ def _layout(table: str) -> TableLayout:
     return read_table_layout(table, declared_cell_ids(table))
 
 
-@cache
-def _recorded_keys(table: str) -> dict[str, dict[str, dict[str, dict[str, str]]]]:
-    """Return the recorded keys of a table's runs, by profile, cell and seed."""
-    keys: dict[str, dict[str, dict[str, dict[str, str]]]] = json.loads(
-        (GOLDEN_FOLDER / "keys" / f"table{table}.json").read_text(encoding="utf-8")
-    )
-    return keys
-
-
 def _keys(expansion: ExpandedTable) -> dict[str, str]:
     return {replicate.cell: replicate.encoder_key for replicate in expansion.replicates}
 
@@ -204,19 +198,17 @@ def test_tables_that_share_a_run_print_the_same_number(paper_scale: dict[str, Ex
     assert sorted(in_order, key=str) == sorted((dict(sorted(one.items())) for one in KNOWN_TO_DIFFER), key=str)
 
 
-@pytest.mark.parametrize("profile", profile_names())
 @pytest.mark.parametrize("table", table_ids())
-def test_the_cells_of_a_table_have_different_runs(table: str, profile: str) -> None:
-    """Check that the cells of a table have different runs at every profile, except for known cases in `SAME_AT`.
-
-    The test reads the recorded keys, because another test compares them with the keys of all runs.
-    """
-    cells: dict[str, tuple[str, ...]] = {}
-    for cell, seeds in _recorded_keys(table)[profile].items():
-        key = next(iter(seeds.values()))["evaluation"]
-        cells[key] = (*cells.get(key, ()), cell)
-    same = {names for names in cells.values() if len(names) > 1}
-    assert set(map(frozenset, same)) == set(map(frozenset, SAME_AT.get((profile, table), set())))
+def test_the_cells_of_a_table_have_different_runs(table: str) -> None:
+    """Read the recorded keys, which another test compares with those of the runs; `SAME_AT` has the exceptions."""
+    recorded = json.loads((GOLDEN_FOLDER / "keys" / f"table{table}.json").read_text(encoding="utf-8"))
+    for profile in profile_names():
+        cells_by_key: dict[str, set[str]] = {}
+        for cell, seeds in recorded[profile].items():
+            first_seed = next(iter(seeds.values()))
+            cells_by_key.setdefault(first_seed["evaluation"], set()).add(cell)
+        same = {frozenset(cells) for cells in cells_by_key.values() if len(cells) > 1}
+        assert same == set(map(frozenset, SAME_AT.get((profile, table), ()))), profile
 
 
 TIMES = "\N{MULTIPLICATION SIGN}"
@@ -256,7 +248,6 @@ SAID: dict[tuple[str, str], Said] = {
 
 @pytest.mark.parametrize(("table", "column"), SAID)
 def test_a_row_prints_the_setting_of_its_run(paper_scale: dict[str, ExpandedTable], table: str, column: str) -> None:
-    """Check that the settings printed in a table's row are those with which the row's network is trained."""
     rows = _labels(table, column)
     for replicate in paper_scale[table].replicates:
         if isinstance(replicate.encoder, PretrainSpec):
@@ -264,7 +255,6 @@ def test_a_row_prints_the_setting_of_its_run(paper_scale: dict[str, ExpandedTabl
 
 
 def test_a_row_of_table_7_prints_the_changes_of_its_evaluation(paper_scale: dict[str, ExpandedTable]) -> None:
-    """Check that each row of Table 7 says whether its linear evaluation uses extra augmentations and regularisation."""
     views, logits = _labels("7", "augmentations"), _labels("7", "regularization")
     for replicate in paper_scale["7"].replicates:
         evaluation, subject = replicate.evaluation, replicate.encoder
@@ -285,7 +275,6 @@ TITLED: dict[str, Said] = {
 
 @pytest.mark.parametrize("table", TITLED)
 def test_the_title_of_a_group_describes_its_runs(paper_scale: dict[str, ExpandedTable], table: str) -> None:
-    """Check that the title above a group of table columns describes the runs in these columns."""
     layout = _layout(table)
     titles = {cell: layout.groups[group].title for row in layout.rows for group, cell in cells_by_group(row).items()}
     for replicate in paper_scale[table].replicates:
@@ -398,10 +387,120 @@ def test_raft_computes_in_float32(profile: str) -> None:
     assert [spec.precision for spec in (replicate.encoder, replicate.evaluation)] == ["float32", "float32"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("profile", profile_names())
-def test_raft_s_runs_are_the_same_at_full_scale(profile: str) -> None:
-    """Check that the RAFT paper's runs are the same at all profiles that train on CIFAR-10 at full scale."""
-    expansion = expand_table("raft1", profile, 1)
-    assert UNTRAINED_CELL not in expansion.cells, "the table declares the untrained encoder itself"
-    same = _keys(expansion) == _keys(expand_table("raft1", "imagenet", 1))
-    assert same == (profile in ("imagenet", "imagenet-node", "imagenet-short", "cifar10"))
+@pytest.mark.parametrize("table", ["3", "13"])
+def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> None:
+    """Check that each cell uses the dataset of its column (or its stand-in), and prints the metric of this dataset."""
+    layout = _layout(table)
+    groups = {cell: group for row in layout.rows for group, cell in cells_by_group(row).items()}
+    transfers = [
+        (replicate.cell, replicate.evaluation.data.dataset)
+        for replicate in expand_table(table, profile).replicates
+        if isinstance(replicate.evaluation, LogisticSpec | ChoiceSpec) and replicate.evaluation.evaluation == "transfer"
+    ]
+    assert len(transfers) == {"3": 84, "13": 33}[table]
+    for cell, dataset in transfers:
+        assert dataset == groups[cell] + "-stand-in" * (profile == "laptop")
+        assert layout.group_metrics(groups[cell]) == (f"transfer.{DATASETS[dataset].metric}",)
+
+
+def test_the_rows_name_the_protocol_and_the_method() -> None:
+    rows = {cell: row for row in _layout("3").rows for cell in cells_by_group(row).values()}
+    for replicate in expand_table("3", "imagenet").replicates:
+        logistic, subject = isinstance(replicate.evaluation, LogisticSpec), replicate.encoder
+        assert rows[replicate.cell]["protocol"] == ("Linear evaluation" if logistic else "Fine-tuned")
+        if isinstance(subject, UntrainedEncoderSpec):
+            assert (rows[replicate.cell]["method"], subject.encoder) == ("Random init", "resnet50")
+            continue
+        assert isinstance(subject, PretrainSpec)
+        method = "BYOL" if subject.objective.predictor else "SimCLR (repro)"
+        expected = ("Supervised-IN", 200) if subject.objective.name == "supervised" else (method, 1000)
+        assert (rows[replicate.cell]["method"], subject.schedule.epochs) == expected
+        assert subject.data.dataset == "imagenet"
+
+
+def test_the_two_tables_share_runs() -> None:
+    """Check that Table 13 reuses the runs of Table 3's linear BYOL row, except for VOC 2007, which it leaves out."""
+    three, thirteen = (
+        {m.cell: m.evaluation_key for m in expand_table(table, "imagenet").replicates} for table in ("3", "13")
+    )
+    pairs = {cell: cell.replace("linear_byol", "byol_imagenet") for cell in three if cell.startswith("linear_byol")}
+    assert {cell for cell, other in pairs.items() if thirteen.get(other) != three[cell]} == {"linear_byol_voc2007"}
+    assert len(pairs) == 12
+
+
+def _replicate(address: str) -> CellReplicate:
+    table, _, cell = address.partition(":")
+    return expand_table(table, "imagenet", 1, cell).replicates[0]
+
+
+def _pretraining(address: str) -> PretrainSpec:
+    spec = _replicate(address).pretraining
+    assert spec is not None
+    return spec
+
+
+@pytest.mark.parametrize(
+    ("address", "trained_for", "first_number"),
+    [
+        ("1a:simclr", "3:linear_simclr_repro_pets", 69.3),
+        ("2a:simclr_1pct", "3:linear_simclr_repro_pets", 48.3),
+        ("2a:simclr_10pct", "3:linear_simclr_repro_pets", 65.6),
+        ("3:linear_supervised_pets", "9:supervised_50x1", 91.5),
+        ("3:finetune_supervised_pets", "9:supervised_50x1", 92.1),
+        ("4a:supervised_detection", "9:supervised_50x1", 74.4),
+        ("4a:supervised_segmentation", "9:supervised_50x1", 74.4),
+        ("4b:supervised", "9:supervised_50x1", 81.1),
+        ("8:supervised", "9:supervised_50x1", 76.5),
+        ("11:supervised_detection", "9:supervised_50x1", 74.4),
+        ("12:supervised", "9:supervised_50x1", 81.1),
+    ],
+)
+def test_a_quoted_row_uses_an_encoder_that_is_trained_anyway(
+    address: str, trained_for: str, first_number: float
+) -> None:
+    """Check that our run of a quoted row needs no new pretraining, and that a note says how the two differ."""
+    assert _replicate(address).encoder_key == _replicate(trained_for).encoder_key
+    table, _, cell = address.partition(":")
+    layout = _layout(table)
+    assert next(iter(layout.paper[cell].values())).mean == first_number
+    method = "simclr" if "simclr" in cell else "supervised"
+    assert any("quotes" in note and method in note.lower() for note in layout.notes)
+
+
+@pytest.mark.parametrize("part", ["1pct", "10pct"])
+def test_the_supervised_row_of_table_2a_sees_no_other_labels(part: str) -> None:
+    """Check that this row starts from random weights: the supervised encoder of Table 9 has seen all labels."""
+    supervised, byol = _replicate(f"2a:supervised_{part}"), _replicate(f"2a:byol_{part}")
+    assert isinstance(supervised.encoder, UntrainedEncoderSpec)
+    assert {run.data for run in supervised.candidates} == {run.data for run in byol.candidates}
+
+
+@pytest.mark.parametrize("percent", [1, 10])
+def test_the_supervised_baseline_of_figure_4_is_that_of_table_2a(percent: int) -> None:
+    """Check that they differ only in their images: the short protocol of fine-tuning would leave it untrained."""
+    figure, table = _replicate(f"fractions:supervised_{percent}"), _replicate(f"2a:supervised_{percent}pct")
+    differing = {name for name, value in figure.settings.items() if table.settings[name] != value}
+    assert differing == {"evaluate.evaluation", "evaluate.data.train"}
+
+
+def test_the_numbers_in_the_paper_s_text_have_cells() -> None:
+    """Check the settings and numbers of Appendix H, of Section 5's optimal predictor, and of group norm."""
+    small, group = _pretraining("extras:batch_512"), _pretraining("extras:group_norm_1000ep")
+    assert (small.schedule.epochs, small.schedule.update_batch) == (1000, 512)
+    assert (small.optimizer.base_lr, small.objective.tau_base) == (0.4, 0.9995)
+    assert (group.schedule.epochs, group.model.norm) == (1000, "group")
+    optimal = _pretraining("extras:optimal_linear_predictor_256")
+    assert (optimal.objective.predictor_fit, optimal.objective.target) == ("least_squares", "stop_gradient")
+    assert optimal.model.projector == _pretraining("5b:byol").model.projector
+    printed = {cell: numbers["linear_imagenet.top1"].mean for cell, numbers in _layout("extras").paper.items()}
+    assert printed.items() >= {("batch_512", 73.7), ("group_norm_1000ep", 73.9), ("optimal_linear_predictor_256", 52.5)}
+
+
+@pytest.mark.parametrize("method", ["byol", "simclr"])
+def test_only_the_weight_decay_is_removed(method: str) -> None:
+    """Check that the runs that should diverge differ from the baselines of Table 16 in nothing else."""
+    baseline = _pretraining(f"16:{method}_4096")
+    without = replace(baseline, optimizer=replace(baseline.optimizer, weight_decay=0.0))
+    assert _pretraining(f"extras:{method}_no_weight_decay") == without

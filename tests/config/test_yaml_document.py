@@ -21,8 +21,7 @@ def _read(tmp_path: Path, text: str | bytes) -> Any:
     return read_yaml(path)
 
 
-def test_line_numbers(tmp_path: Path) -> None:
-    """Check the line numbers of keys, list items and dotted keys, and the nearest line for a missing key."""
+def test_each_value_has_its_line_and_a_missing_one_that_of_its_section(tmp_path: Path) -> None:
     document = _read(tmp_path, "# a comment\na: 1\nb:\n  c.d: [1, 2]\n  e:\n    - x: 1\n      y: 2\n    - 3\n")
     assert document.data == {"a": 1, "b": {"c.d": [1, 2], "e": [{"x": 1, "y": 2}, 3]}}
     lines = {"a": 2, "b": 3, "b.c.d": 4, "b.c.d[1]": 4, "b.e[0]": 6, "b.e[0].y": 7, "b.e[1]": 8}
@@ -54,8 +53,7 @@ def test_line_numbers(tmp_path: Path) -> None:
         (b"a: \x00\n", "file.yaml: not valid YAML: "),
     ],
 )
-def test_invalid_yaml(tmp_path: Path, text: str | bytes, problem: str) -> None:
-    """Check that invalid YAML and repeated keys are reported in one sentence, without a traceback of PyYAML."""
+def test_invalid_yaml_and_repeated_keys_give_one_sentence(tmp_path: Path, text: str | bytes, problem: str) -> None:
     with pytest.raises(ConfigError) as caught:
         _read(tmp_path, text)
     assert problem in str(caught.value)
@@ -63,7 +61,6 @@ def test_invalid_yaml(tmp_path: Path, text: str | bytes, problem: str) -> None:
 
 
 def test_errors_name_a_relative_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that an error names a file relative to the working directory."""
     monkeypatch.chdir(tmp_path)
     with pytest.raises(ConfigError, match=r"^sub/none.yaml does not exist$"):
         read_yaml(tmp_path / "sub" / "none.yaml")
@@ -78,7 +75,6 @@ _VALUES = st.recursive(
 
 @given(st.dictionaries(_NAMES, _VALUES, min_size=1), st.booleans())
 def test_valid_yaml_is_read_like_pyyaml_reads_it(data: dict[str, Any], flow: bool) -> None:
-    """Check that valid YAML is read as PyYAML's own loader reads it."""
     with tempfile.TemporaryDirectory() as folder:
         text = yaml.safe_dump(data, default_flow_style=flow)
         assert _read(Path(folder), text).data == data
@@ -86,7 +82,6 @@ def test_valid_yaml_is_read_like_pyyaml_reads_it(data: dict[str, Any], flow: boo
 
 @given(st.text("ab:-[]{}?&*!|>'\"#%@`, \n\t.<1e0_~", max_size=30))
 def test_any_text_gives_a_document_or_one_sentence(text: str) -> None:
-    """Check that any text is either read as YAML or refused with a one-sentence error that names the file."""
     with tempfile.TemporaryDirectory() as folder:
         try:
             document = _read(Path(folder), text)

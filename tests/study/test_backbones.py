@@ -87,6 +87,7 @@ def test_a_continued_training_starts_with_the_weights_and_shows_them_as_a_row(di
     assert expansion.row_names[before.cell] == "Before: start.pth"
 
 
+@pytest.mark.slow
 def test_both_networks_start_with_calibrated_norms(digits: Dataset, accelerator: ModuleType) -> None:
     """Check on a device that training mode gives the file's features, and that random weights ignore the setting."""
     given = ResNet("resnet_tiny").eval()
@@ -101,7 +102,7 @@ def test_both_networks_start_with_calibrated_norms(digits: Dataset, accelerator:
     assert run_key(pretraining("model.calibrate_norms=true", name="random")) == run_key(pretraining(name="plain"))
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("options", "before"),
     [
@@ -194,6 +195,7 @@ def test_a_trained_vit_is_evaluated_exported_and_continued(data: Path, digits: D
         torch.testing.assert_close(task.state.method.encoder.eval()(images), theirs(images))
 
 
+@pytest.mark.slow
 def test_the_masks_of_an_update_do_not_depend_on_the_generator_before(digits: Dataset) -> None:
     """Check what makes a resume exact on a GPU and in further processes, whose generators no checkpoint holds."""
     spec, ends = pretraining(*TINY_VIT), []
@@ -214,6 +216,7 @@ def test_each_view_has_its_own_statistics_in_a_foreign_batch_norm(digits: Datase
         torch.testing.assert_close(*(method.loss(first, other)[1]["representations"] for other in (second, second + 3)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("settings", "message"),
     [

@@ -49,6 +49,7 @@ def test_a_mistake_is_located_in_the_users_file(capsys: pytest.CaptureFixture[st
     assert " mine.py: line 15 (z = zz): NameError" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_grid_is_checked_once(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that neither more cells nor a repeated command check again, and that the caller's generator is kept."""
     write_module_method(Path())
@@ -67,6 +68,7 @@ def test_a_package_may_be_installed_only_on_the_cluster(monkeypatch: pytest.Monk
     assert main(SWEEP.split()) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("layer", "sizes"), [("nn.Identity()", {64}), ("nn.Linear(96, 96)", {64, 96})])
 def test_a_backbone_gets_small_images_if_it_can(layer: str, sizes: set[int], monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the method check stays short, and that a network for a single size is checked at that size."""
@@ -79,6 +81,7 @@ def test_a_backbone_gets_small_images_if_it_can(layer: str, sizes: set[int], mon
     assert seen == sizes
 
 
+@pytest.mark.slow
 def test_views_that_are_too_small_are_refused(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that the sentence names the model as it was typed, and the setting of the small crops."""
     settings = ["--set", "model.encoder=timm/convnext_atto", "--set", "data.image_size=32"]
@@ -88,6 +91,7 @@ def test_views_that_are_too_small_are_refused(capsys: pytest.CaptureFixture[str]
     assert "data.views.further.NAME.size" in said
 
 
+@pytest.mark.slow
 def test_a_rehearsal_finds_the_given_weights() -> None:
     """Check that the method check, which builds the encoder as a run does, finds the import in the rehearsal's home."""
     write_python_encoder(Path("net.py"))

@@ -14,18 +14,21 @@ from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.experiment import Experiment
 from harness.config.modifiers import modify_experiment
+from harness.config.rehearsal import shorten_for_rehearsal
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.site import read_site
 from harness.specs.encoders import ImportedEncoderSpec
-from harness.study import references
+from harness.study import references, rehearsal
 from harness.study.report import Report
 from harness.study.study import Study
 from harness.tracking.records import Record, write_spec
 from tests.support import CHECKOUT, GOLDEN_FOLDER
+from tests.support.foreign_encoders import IMAGE_SIZE, write_timm_folder, write_transformers_folder
 from tests.support.sweeps import declare, saved_file
 
 
+@pytest.mark.slow
 def test_imported_encoders_are_compared(
     own_checkout: Path, write: Callable[..., Record], capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -102,24 +105,6 @@ def test_the_example_puts_the_released_ablations_beside_the_paper(
     assert not any(replicate.pretraining for replicate in selection.expansions[0].replicates)
 
 
-def test_an_imported_encoder_beside_a_recipe(own_checkout: Path) -> None:
-    """Check that the file of a sweep can compare both, and that each row has its own name."""
-    assert main(["import", str(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl"), "--as", "tiny"]) == 0
-    saved_file("both").parent.mkdir(parents=True)
-    declared = "name: both\nrecipe: byol_r50_300ep\nencoders: [tiny]\nmethods: [simclr_r50_300ep]\n"
-    saved_file("both").write_text(declared)
-    names = expand_table("both", "laptop").row_names
-    assert (names["tiny"], names["simclr_r50_300ep"]) == ("tiny", "SimCLR")
-
-
-def test_mistakes(own_checkout: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that an unknown encoder gives one sentence."""
-    assert main(["evaluate", "theirs"]) == 2
-    (line,) = capsys.readouterr().err.splitlines()
-    assert "ENCODER" in line
-    assert "theirs" in line
-
-
 def test_a_missing_file_is_reported_before_any_download(
     own_checkout: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -139,3 +124,33 @@ def test_names_and_lists_of_files_stay_short() -> None:
     report = Report({})
     report.add_files("written", files)
     assert report.lines == [f"written: out/{name}.{{numbers.tex,csv}}, out/index.html"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("write_folder", "family", "evaluations"),
+    [
+        (write_timm_folder, "vit", ("knn_imagenet", "linear_imagenet", "transfer_linear", "finetune_semi")),
+        (write_transformers_folder, "dinov2", ("finetune_semi",)),
+    ],
+)
+def test_classification_takes_a_foreign_encoder(
+    write_folder: Callable[[Path, str], object],
+    family: str,
+    evaluations: tuple[str, ...],
+    own_checkout: Path,
+    data: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Check the way from a library's folder to test results, in the home of a rehearsal and at the encoder's size."""
+    write_folder(own_checkout / "theirs", family)
+    name, real = references.resolve_encoder(str(own_checkout / "theirs"), "laptop").name, read_site()
+    context = RunContext(runs=str(real.rehearsal.runs.path), data=str(data), commit="test")
+    for evaluation in evaluations:
+        study = Study(encoder=name, evaluate=evaluation, set={"evaluate.data.dataset": "digits"})
+        short = shorten_for_rehearsal(study.selection.requested)
+        plan = rehearsal._reset_and_plan(short, "laptop", real.rehearsal, real.runs)
+        assert {run.cost.shape.image_size for run in plan.runs} == {IMAGE_SIZE}
+        records = [execute_run(write_spec(real.rehearsal.runs, run.spec), context) for run in plan.runs]
+        assert {record.state for record in records} == {"done"}, evaluation
+        assert records[-1].results

@@ -37,7 +37,6 @@ def subjects(sweep: str) -> list[PretrainSpec]:
 
 
 def test_an_edited_method_makes_new_runs(runs: RunsFolder) -> None:
-    """Check that an edit changes no sweep until the command is repeated, whose runs are then all new."""
     name = "byol_r50_300ep-mine-weight"
     grid = ["--grid", "objective.settings.weight=0.005,1"]
     declare([*SWEEP, *grid])
@@ -77,8 +76,9 @@ def test_a_sweep_file_names_its_method_relative_to_itself(tmp_path: Path) -> Non
         (["--method", "none.py"], "none.py: cannot be read (No such file or directory)"),
     ],
 )
-def test_mistakes(options: list[str], problem: str, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that each mistake gives one line and exit code 2."""
+def test_a_wrong_method_or_setting_gives_one_sentence(
+    options: list[str], problem: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     Path("other").mkdir()
     shutil.copy(EXAMPLE_METHODS["vicreg"], "other/mine.py")
     assert main(["plan", *SWEEP[1:], *options]) == 2
@@ -86,6 +86,7 @@ def test_mistakes(options: list[str], problem: str, capsys: pytest.CaptureFixtur
     assert line.startswith(f"harness: {problem}")
 
 
+@pytest.mark.slow
 def test_plans_do_not_import_torch() -> None:
     """Check that a sweep with a custom method is planned without torch, and thus without executing the method."""
     program = f"import sys; from harness.cli import main; main({['plan', *SWEEP[1:]]}); print('torch' in sys.modules)"
@@ -93,6 +94,7 @@ def test_plans_do_not_import_torch() -> None:
     assert done.stdout.splitlines()[-1] == "False"
 
 
+@pytest.mark.slow
 def test_methods_beside_each_other(tmp_path: Path) -> None:
     """Check that custom methods and recipes become rows of one table, with the runs that each has alone.
 
@@ -128,4 +130,3 @@ def test_the_sweep_of_the_examples(profile: str) -> None:
     assert run_key(rows["byol"]) in expand_table("5b", profile, cell="byol").runs()
     for name in ("barlow_twins", "vicreg"):
         assert rows[name].objective.method.name == name
-        assert len(EXAMPLE_METHODS[name].read_text().splitlines()) < 40

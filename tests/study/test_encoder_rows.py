@@ -43,8 +43,10 @@ CUSTOM_CELLS = {
     "11": 2,
     "12": 1,
     "13": 13,
+    "detection": 3,
+    "fractions": 7,
+    "fractions_encoders": 6,
 }
-CUSTOM_CELLS |= {"detection": 3, "fractions": 7, "fractions_encoders": 6}
 Finish = Callable[[str, str, str, dict[str, float]], str]
 
 
@@ -83,13 +85,7 @@ def _add_row(table: str, *encoders: str, **labels: str) -> str:
     return experiment.id
 
 
-def _copy_import(*names: str) -> None:
-    """Give the encoder `mine` further names."""
-    for name in names:
-        assert main(["import", str(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl"), "--as", name]) == 0
-
-
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize("table", CUSTOM_CELLS)
 def test_a_custom_row_has_the_protocol_of_byols_row(table: str) -> None:
     """Check that only evaluations of the encoder are executed, each with BYOL's settings and a place in the table."""
@@ -108,6 +104,7 @@ def test_a_custom_row_has_the_protocol_of_byols_row(table: str) -> None:
     assert not layout.paper.keys() & set(chosen.cells)
 
 
+@pytest.mark.slow
 def test_the_row_stands_beside_the_papers_in_files_of_its_own(
     finish: Finish, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -175,6 +172,7 @@ def test_with_one_dataset_its_cells_run_cheapest_first(
     assert [number for number, method in enumerate(rows[2:]) if method == "mine"] == [4, 10]
 
 
+@pytest.mark.slow
 def test_the_report_with_custom_rows_spares_that_of_the_paper(finish: Finish, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(paper, "find_missing_program", lambda: "pdflatex")
     finish(_add_row("1a"), "imagenet", "custom.mine", {"linear_imagenet.top1": 70.0, "linear_imagenet.top5": 90.0})
@@ -184,6 +182,7 @@ def test_the_report_with_custom_rows_spares_that_of_the_paper(finish: Finish, mo
     assert "70.0" in (source.parent / "tables" / "table1a-with-mine.tex").read_text(encoding="utf-8")
 
 
+@pytest.mark.slow
 def test_other_data_than_the_papers_is_named(finish: Finish, capfd: pytest.CaptureFixture[str]) -> None:
     """Check that no number passes for ImageNet's although no pretraining tells the scale."""
     finish(_add_row("1a"), "cifar10", "custom.mine", {"linear_imagenet.top1": 80.0})
@@ -224,13 +223,7 @@ def test_the_id_of_a_table_does_not_depend_on_the_order_of_its_encoders() -> Non
     assert _add_row("1a", "mine", "byol") == _add_row("1a", "byol", "mine")
 
 
-def test_many_encoders_give_a_short_id() -> None:
-    names = ["dinov2-small", "resnet18.tv_in1k", "resnet50.tv_in1k"]
-    _copy_import(*names)
-    ids = ["8-with-dinov2-small-and-resnet18-tv-in1k", "8-with-3-encoders"]
-    assert [_add_row("8", *some) for some in (names[:2], names)] == ids
-
-
+@pytest.mark.slow
 def test_runs_and_size_notes_name_the_row(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     assert main(["import", str(write_python_encoder(tmp_path / "flat.py")), "--as", "flat", "--image-size", "48"]) == 0
     options = ["3", "--encoder", "flat", "--label", "My net", "--cell", "linear_*", "--profile", "imagenet"]

@@ -163,20 +163,6 @@ def test_a_namesake_in_the_working_folder_is_not_trained_on() -> None:
     assert find_pretraining(harness.experiment(EXAMPLE, data="other/photos", evaluate="none", set=TINY)).images == 40
 
 
-def test_data_notices_a_change_of_its_folder() -> None:
-    before = harness.experiment("byol_r50_300ep", data="photos", evaluate="none").data
-    Path("photos/rose-1.jpg").unlink()
-    after = harness.experiment("byol_r50_300ep", data="photos", evaluate_on="digits")
-    assert (before, after.data != before, after.evaluate_on) == ("photos", True, "digits")
-
-
-def test_a_folder_does_not_hide_a_public_dataset() -> None:
-    Path("garden").rename("imagenet")
-    with pytest.raises(harness.ConfigError, match="dataset:imagenet"):
-        harness.experiment("byol_r50_300ep", data="imagenet")
-    assert harness.experiment("byol_r50_300ep", data="dataset:imagenet").data == "imagenet"
-
-
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
@@ -187,8 +173,9 @@ def test_a_folder_does_not_hide_a_public_dataset() -> None:
         ("sweep byol_r50_300ep --evaluate none --evaluate-on digits", "none leaves no score"),
     ],
 )
-def test_bad_input(arguments: str, words: str, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that bad input ends in one sentence before a sweep is saved."""
+def test_unusable_images_give_one_sentence_and_save_nothing(
+    arguments: str, words: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     assert main(["prepare", "bare", "--imagefolder", "garden", "--no-labels"]) == 0
     assert main(arguments.split()) == 2
     (line,) = capsys.readouterr().err.splitlines()
@@ -208,6 +195,7 @@ def test_a_sweep_on_images_without_labels() -> None:
     assert alone.keys == (other.encoder_key,)
 
 
+@pytest.mark.slow
 def test_the_report_is_not_named_after_a_profile() -> None:
     declare(make_command("run", "--data photos --evaluate none"))
     for profile in ("laptop", "imagenet"):

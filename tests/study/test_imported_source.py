@@ -162,6 +162,7 @@ def test_byol_can_be_subclassed() -> None:
     check_method(custom_method_spec(MINE), MINE, read_site().runs)
 
 
+@pytest.mark.slow
 def test_a_run_records_every_version_of_its_packages(
     runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -174,6 +175,7 @@ def test_a_run_records_every_version_of_its_packages(
         monkeypatch.setattr("harness.execution.active_run.find_versions", lambda _: {"numpy": "99"})
 
 
+@pytest.mark.slow
 def test_features_of_other_versions_are_computed_again(place: RunContext, monkeypatch: pytest.MonkeyPatch) -> None:
     runs, encoder, files = read_site().runs, resolve_encoder(str(NET), "laptop").key, set()
     for count, expected in ((2, version("torch")), (3, "99")):

@@ -73,6 +73,7 @@ def test_results_with_other_settings_are_named_before_any_cost(
     assert difference in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_shared_run_is_deleted_only_by_its_key_or_with_all_its_experiments(runs: RunsFolder) -> None:
     assert main(["run", "5b", "--cell", "byol", "--cell", "simclr", "--seeds", "1"]) == 0
     assert main(["run", "byol_r50_300ep", "--name", "mine"]) == 0
@@ -176,6 +177,7 @@ def test_an_export_fails_if_the_storage_hides_a_run(pulled: dict[str, Record], m
     assert not Path("results.json.gz").exists()
 
 
+@pytest.mark.slow
 def test_an_untrained_row_alone_does_not_replace_a_table() -> None:
     """Check a table in which one row is unaffected by the change of its recipe."""
     assert main(["run", "byol_r50_300ep", "--name", "mine"]) == 0

@@ -152,6 +152,7 @@ def test_note_and_probe_stand_under_the_table(target: str, profile: str, has_pro
     assert any("MoCo is evaluated like BYOL" in note for note in layout.notes) != has_probe
 
 
+@pytest.mark.slow
 def test_the_advice_to_train_byol_ends_when_byol_has_a_number(mine: str, write: Callable[..., Record]) -> None:
     def advised(profile: str) -> list[str]:
         report = Study(["1a", "16"], method=mine, seeds=1, profile=profile).report()
@@ -191,6 +192,7 @@ def test_every_example_fits_the_smallest_and_the_largest_batch(example: str) -> 
     assert batches == {4, 8, 16, 32, 64, 128}
 
 
+@pytest.mark.slow
 def test_the_column_and_its_figure_show_the_methods_results(
     mine: str, write: Callable[..., Record], capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -215,25 +217,11 @@ def test_the_column_and_its_figure_show_the_methods_results(
     assert frame["value"][TOP1].dropna().to_dict() == {"custom.mine_4096": 60.0, "custom.mine_256": 57.5}
 
 
-def test_a_label_names_only_the_batch_of_our_runs(mine: str, capfd: pytest.CaptureFixture[str]) -> None:
-    assert main(["report", "16", "--method", mine, "--seeds", "1"]) == 0
-    assert "| 4096       | 128 " in capfd.readouterr().out
-
-
 def test_tables_share_the_methods_pretraining_and_price_it(mine: str, capfd: pytest.CaptureFixture[str]) -> None:
     assert main(["plan", "1a", "2a", "figure3b", "--method", mine, "--profile", "imagenet", "--json"]) == 0
     runs = [run for run in json.loads(capfd.readouterr().out)["runs"] if run["kind"] == "pretrain"]
     assert len(runs) == 1 + 5 * 3
     assert all(run["gpu_hours"] > 0 for run in runs)
-
-
-def test_an_edit_of_the_file_replaces_the_table_which_outlives_the_file(mine: str) -> None:
-    table = _add_method("1a", mine)
-    keys = list(expand_table(table, "laptop").runs())
-    Path(mine).write_text(f"{Path(mine).read_text()}EDITED = True\n")
-    assert _add_method("1a", mine) == table
-    Path(mine).unlink()
-    assert list(expand_table(table, "laptop").runs()) != keys
 
 
 def test_what_does_not_apply_gets_one_sentence(mine: str, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:

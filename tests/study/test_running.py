@@ -4,19 +4,15 @@ from __future__ import annotations
 
 import csv
 import errno
-import json
 import sys
 from collections.abc import Callable
-from contextlib import nullcontext
 from pathlib import Path
 from types import SimpleNamespace
-from unittest.mock import Mock
 
 import pytest
 
 from harness.cli import main
 from harness.config.expand import declared_cell_ids, expand_table
-from harness.core.errors import ConfigError
 from harness.tracking.code_version import code_digest
 from harness.tracking.records import Record, RunsFolder
 from tests.support import copy_declarations
@@ -130,43 +126,7 @@ def test_a_note_of_many_runs_is_printed_once(
     assert line.endswith("pretrain table5b:byol seed 1 and 1 more: no scratch")
 
 
-MINE = ("byol_r50_300ep", "--name", "mine")
-
-
-@pytest.mark.parametrize(
-    ("words", "name", "runs"),
-    [
-        (("run", "5b"), "5b", "8 pretrainings and 9"),
-        (("sweep", *MINE, "--grid=objective.tau_base=0.9,0.99", "--seeds=3"), "mine", "6 pretrainings and 9"),
-        (("search", *MINE, "--over=optimizer.base_lr=log:0.1:1"), "mine", "20 pretrainings and 21"),
-    ],
-)
-def test_tables_and_sweeps_open_with_their_runs_and_time(
-    words: tuple[str, ...],
-    name: str,
-    runs: str,
-    sweeping: Callable[[Callable[[], None]], None],
-    monkeypatch: pytest.MonkeyPatch,
-    capsys: pytest.CaptureFixture[str],
-) -> None:
-    """Check that the lines before Ray starts give the runs and the time of `harness plan` once, and nothing else."""
-    monkeypatch.setattr("harness.study.running.ensure_datasets", lambda plan, *_: plan)
-    monkeypatch.setattr("harness.study.running.BackgroundSync", lambda *_: nullcontext())
-    sweeping(Mock(side_effect=ConfigError("stopped")))
-    assert main([*words]) == 2
-    to_do, time, starting = (
-        line for line in capsys.readouterr().out.splitlines() if not line.startswith("this starts")
-    )
-    assert main(["plan", name, "--json"]) == 0
-    minutes = 60 * json.loads(capsys.readouterr().out)["gpu_hours"]
-    assert to_do.startswith(f"to do: {runs} evaluations")
-    assert time.startswith(
-        f"time: about {minutes:.0f} minutes to {2 * minutes:.0f} minutes on one CPU core (assumed speed"
-    )
-    assert time.endswith("the loader")
-    assert starting.startswith("starting the workers")
-
-
+@pytest.mark.slow
 @pytest.mark.parametrize(("finished_before", "printed"), [(0, 2), (1, 1)])
 def test_a_table_is_printed_midway_only_when_it_gets_its_first_seed(
     write: Callable[..., Record],

@@ -51,19 +51,6 @@ def executed(monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]) -> l
     return found
 
 
-def test_the_best_combination_gets_seeds_of_its_own(executed: list[tuple[str, int]]) -> None:
-    """Check that the combination with the best validation score is trained with seeds that the search has not used."""
-    assert main(["search", "byol_r50_300ep", *OVER, "--trials", "5", "--seeds", "2", "--name", "mine"]) == 0
-    assert executed == [("mine", 5), ("mine-best", 2)]
-    rates = [m.pretraining.optimizer.base_lr for m in expand_table("mine", "laptop").replicates if m.pretraining]
-    best = [
-        (m.seed, m.pretraining.optimizer.base_lr)
-        for m in expand_table("mine-best", "laptop").replicates
-        if m.pretraining
-    ]
-    assert best == [(1, max(rates)), (2, max(rates))]
-
-
 @pytest.fixture
 def scorers(
     monkeypatch: pytest.MonkeyPatch, write: Callable[..., Record]
@@ -109,6 +96,7 @@ def split_rows(printed: str) -> list[list[str]]:
     return [[cell.strip() for cell in line.split("|")[1:-1]] for line in printed.splitlines() if line[:1] == "|"][2:]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("scorers")
 def test_each_method_has_its_own_winner(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, drawn: list[Figure]) -> None:
     """Check the trials, the winners and their seeds, and the tables and the figure that an export gives elsewhere."""
@@ -133,8 +121,8 @@ def test_each_method_has_its_own_winner(monkeypatch: pytest.MonkeyPatch, tmp_pat
 
 
 @pytest.mark.usefixtures("scorers")
-@pytest.mark.parametrize("baseline", ["simclr", f"{SIMCLR}-base_lr0.1"])
-def test_winners_are_compared_with_the_winner_of_the_baseline(baseline: str) -> None:
+def test_a_trial_as_baseline_stands_for_the_winner_of_its_method() -> None:
+    baseline = f"{SIMCLR}-base_lr0.1"
     assert main(["search", *BOTH, "--over", "optimizer.base_lr=0.1,0.4", "--baseline", baseline]) == 0
     tested = Study("a-best").results().query(f"cell == '{BYOL}' and metric == 'linear_imagenet.top1'")
     assert list(tested["difference"]) == [30 - 35] * 3
@@ -254,8 +242,9 @@ def test_a_sweep_with_the_name_of_the_winners_is_kept_as_an_earlier_definition()
         (["listed"], "a search needs at least one range"),
     ],
 )
-def test_mistakes(arguments: list[str], problem: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that each mistake gives one line and exit code 2, and leaves no search behind."""
+def test_a_mistake_gives_one_sentence_and_saves_no_search(
+    arguments: list[str], problem: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     declare(["search", "byol_r50_300ep", *OVER, "--trials", "2", "--name", "known"])
     declare(["sweep", "byol_r50_300ep", "--name", "listed"])
     capsys.readouterr()

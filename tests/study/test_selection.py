@@ -26,14 +26,12 @@ pytestmark = pytest.mark.usefixtures("elsewhere")
     ],
 )
 def test_names_select_tables_and_figures(names: list[str], tables: list[str], figures: list[str]) -> None:
-    """Check that names on the command line select each table and figure only once, in the order of the names."""
     experiments, drawn, everything = read_targets(names, Importer("laptop", print))
     assert ([one.id for one in experiments], drawn, everything) == (tables, figures, False)
 
 
 @pytest.mark.parametrize("names", [[], ["tables"], ["5b", "tables"]])
-def test_which_requests_select_everything(names: list[str]) -> None:
-    """Check that `tables`, or no name at all, selects all tables and figures, so that the HTML page is written too."""
+def test_tables_or_no_target_selects_everything(names: list[str]) -> None:
     experiments, figures, everything = read_targets(names, Importer("laptop", print))
     assert everything
     assert sorted(one.id for one in experiments) == sorted(table_layout_ids())
@@ -41,7 +39,6 @@ def test_which_requests_select_everything(names: list[str]) -> None:
 
 
 def test_a_figure_runs_only_its_own_cells() -> None:
-    """Check that a request for a figure runs only the cells that the figure shows, not a whole table."""
     (expansion,) = Study(["figureraft4"]).selection.requested
     assert expansion.table == "raft1"
     assert set(expansion.cells) == {"byol", "byol_lp", "byol_lpi", "byol_np"}
@@ -49,13 +46,11 @@ def test_a_figure_runs_only_its_own_cells() -> None:
 
 
 def test_a_table_requested_with_its_figure_is_run_completely() -> None:
-    """Check that a table that is requested together with one of its figures is run completely."""
     (alone,) = Study(["16"], seeds=1).selection.requested
     assert Study(["figure3a", "16"], seeds=1).selection.requested == [alone]
 
 
-def test_tables_without_runs() -> None:
-    """Check that tables that only count images or quote numbers have no runs, and no cells to select."""
+def test_a_table_without_runs_has_no_cells_to_select() -> None:
     assert "6" not in table_ids()
     assert Study(["6", "10"]).selection.requested == []
     with pytest.raises(

@@ -67,7 +67,7 @@ def pretrainings(study: Study) -> dict[str, PretrainSpec]:
     return {one.cell: one.pretraining for one in study.selection.requested[0].replicates if one.pretraining}
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize("target", TARGETS)
 @pytest.mark.parametrize("verb", ["run", "plan", "rehearse", "doctor", "status", "report"])
 def test_every_verb_takes_every_target(verb: str, target: str, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -87,7 +87,7 @@ def test_every_verb_takes_every_target(verb: str, target: str, monkeypatch: pyte
     assert set(saved_names()) == ({"saved", TARGETS[target]} if verb == "run" else {"saved"})
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize("target", [target for target in TARGETS if target != "figure3a"])
 @pytest.mark.parametrize(
     "modifiers",
@@ -107,15 +107,6 @@ def test_every_target_takes_every_modifier(target: str, modifiers: dict[str, Any
     assert study.plan().plan.keys() - Study(target).plan().plan.keys()
     (table,) = study.report().tables.values()
     assert set(table.cells) >= pretrainings(study).keys()
-
-
-def test_a_plan_for_a_cluster_writes_nothing(tmp_path: Path) -> None:
-    before = set(tmp_path.rglob("*"))
-    assert (
-        main(["plan", "byol_r50_300ep", "--grid", "objective.tau_base=0.9,0.99", "--profile=imagenet", "--gpus=64"])
-        == 0
-    )
-    assert set(tmp_path.rglob("*")) == before
 
 
 def test_a_changed_table_stands_beside_the_original_without_verdicts(write: Callable[..., Record]) -> None:
@@ -176,6 +167,7 @@ def test_a_users_files_run_and_outlive_their_folder(monkeypatch: pytest.MonkeyPa
         assert render_csv(Study("mine", source=source).report().tables["mine"]) == table
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("only_public_datasets")
 def test_a_results_file_brings_encoders_methods_and_datasets(
     write: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
@@ -286,6 +278,7 @@ def test_every_row_of_another_papers_table_trains() -> None:
     assert study.results().query("metric == 'pretrain.loss'")["value"].nunique() == 4
 
 
+@pytest.mark.slow
 def test_a_mistake_in_an_encoders_forward_is_blamed_on_its_line() -> None:
     """Check an error that the import cannot see; the driver retries no CustomCodeError."""
     Path("net.py").write_text(

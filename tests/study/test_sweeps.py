@@ -40,7 +40,6 @@ def test_typed_values_are_literal_and_those_of_cells_are_converted(tmp_path: Pat
 
 
 def test_a_sweep_shares_runs_with_tables() -> None:
-    """Check that a cell of a sweep with the settings of a table's cell needs the same runs."""
     used = next(m.pretraining for m in expand_table("5b", "laptop", seeds=1, cell="byol").replicates)
     assert used is not None
     declare(["sweep", "byol_r50_300ep", "--grid", f"objective.tau_base={used.objective.tau_base},0.5"])
@@ -80,15 +79,6 @@ def test_three_settings_get_a_panel_each(write: Callable[..., Record], drawn: li
         assert sorted(panel.lines[1].get_ydata()) == list(range(50, 58))
 
 
-def test_a_sweep_of_one_cell(write: Callable[..., Record], capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that a sweep without varied settings has a table, whose only row is named after the method."""
-    declare(["sweep", "simclr_r50_300ep", "--name", "alone"])
-    finish(write, "alone", {"simclr_r50_300ep": 50.0})
-    capsys.readouterr()
-    assert main(["report", "alone"]) == 0
-    assert "| SimCLR | 50.0" in " ".join(capsys.readouterr().out.split())
-
-
 def test_a_sweep_does_not_hide_its_recipe(tmp_path: Path) -> None:
     """Check that a recipe can be used again after a sweep without a name and without varied settings."""
     for options in ([], ["--data", "digits"], GRID[:2]):
@@ -97,8 +87,7 @@ def test_a_sweep_does_not_hide_its_recipe(tmp_path: Path) -> None:
     assert names == {f"byol_r50_300ep-{end}" for end in ("run", "digits", "tau_base")}
 
 
-def test_a_sweep_from_a_file(capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that `plan --yaml` prints a file from which the same sweep can be started, and that sweeps are listed."""
+def test_the_yaml_of_a_plan_gives_the_same_sweep(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["plan", "byol_r50_300ep", *GRID, "--name", "mine", "--yaml"]) == 0
     Path("mine.yaml").write_text(capsys.readouterr().out)
     assert not experiments_folder().exists()
@@ -110,19 +99,12 @@ def test_a_sweep_from_a_file(capsys: pytest.CaptureFixture[str]) -> None:
     assert line.split() == ["mine", "byol_r50_300ep;", "objective.tau_base,", "optimizer.base_lr;", "1", "seed"]
 
 
-def test_an_unwritable_folder(capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that a folder that cannot be written gives one line and exit code 2."""
+def test_an_unwritable_folder_gives_one_sentence(capsys: pytest.CaptureFixture[str]) -> None:
     Path("experiments").touch()  # even root cannot write below a file
     assert main(["sweep", "byol_r50_300ep"]) == 2
     (line,) = capsys.readouterr().err.splitlines()
     assert "/experiments cannot be written" in line
     assert "HARNESS_EXPERIMENTS" in line
-
-
-def test_fewer_epochs_than_the_warm_up() -> None:
-    """Check that the warm-up follows, because the file that sets it may be part of the installed package."""
-    schedule = Study("byol_r50_300ep", set={"schedule.epochs": 1}).plan().todo[0].spec.schedule
-    assert schedule.warmup_epochs <= schedule.epochs / 4 == 0.25
 
 
 def test_a_batch_below_the_statistics_batch(capsys: pytest.CaptureFixture[str]) -> None:

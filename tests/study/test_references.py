@@ -1,11 +1,13 @@
-"""Check that one word names an encoder: a file, a folder, a model of the hub, or one of our cells."""
+"""Test how runs and encoders are named: by a key, a cell, a file, a folder or a model of the hub."""
 
 from __future__ import annotations
 
 import importlib
+import re
 import shutil
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -20,14 +22,55 @@ from torchvision.transforms.functional import normalize
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.names import experiment_file_names
+from harness.core.errors import ConfigError
 from harness.execution.encoders import load_encoder
 from harness.launch.site import read_site
 from harness.models.resnet import ResNet
-from harness.study.references import resolve_encoder
-from harness.tracking.records import write_spec
+from harness.study.references import resolve_cell, resolve_encoder, resolve_run_key, suggest_missing_run
+from harness.tracking.records import Record, RunsFolder, write_spec
 from harness.training.checkpoint import save_encoder
 from tests.support.foreign_encoders import IMAGENET, write_timm_folder
 from tests.support.sweeps import declare
+
+
+def test_a_run_is_named_by_its_key_or_by_its_cell_and_seed(runs: RunsFolder, write: Callable[..., Record]) -> None:
+    replicates = expand_table("5b", "laptop", cell="byol").replicates
+    keys = [write(replicate.encoder, "done").key for replicate in replicates]
+    assert resolve_run_key("table5b:byol", "laptop", runs) == resolve_run_key("5b:byol:0", "laptop", runs) == keys[0]
+    assert [resolve_run_key(f"5b:byol:{seed}", "laptop", runs) for seed in range(3)] == keys
+    for seed in (4, 10**9):
+        assert [replicate.seed for replicate in resolve_cell(f"5b:byol:{seed}", "laptop").replicates] == [seed], (
+            "seeds beyond the declared ones must be found"
+        )
+    for key in keys:
+        assert resolve_run_key(key, "laptop", runs) == resolve_run_key(key[:8], "laptop", runs) == key
+
+
+@pytest.mark.parametrize(
+    ("address", "said"),
+    [
+        ("5b:", "name a run by its key, or by table and cell, such as table5b:byol"),
+        ("5b:byol:first", "the seed must be a number"),
+        ("4a:byol_detection:1", "the seeds of this cell are 0"),
+        ("", "matches the keys of 2 runs"),
+        ("xyz", "there is no run xyz in "),
+    ],
+)
+def test_an_address_without_a_single_run_is_refused(
+    runs: RunsFolder, write: Callable[..., Record], address: str, said: str
+) -> None:
+    for replicate in expand_table("5b", "laptop", seeds=2, cell="byol").replicates:
+        write(replicate.encoder, "done")
+    with pytest.raises(ConfigError, match=re.escape(said)):
+        resolve_run_key(address, "laptop", runs)
+
+
+def test_the_advice_counts_from_the_first_seed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that the command for seed 101 of a sweep that begins at 100 trains two seeds, and not 102."""
+    monkeypatch.setenv("HARNESS_HOME", str(tmp_path))
+    declare(["sweep", "byol_r50_300ep", "--first-seed", "100", "--name", "mine"])
+    assert "--seeds 2 " in suggest_missing_run("mine:byol_r50_300ep:101", "laptop")
+    assert "--seeds 2 " in suggest_missing_run("5b:byol:1", "laptop")
 
 
 @pytest.fixture(autouse=True)
@@ -62,6 +105,7 @@ def fetched(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     return files
 
 
+@pytest.mark.slow
 def test_a_model_of_the_hub_is_fetched_once(fetched: list[str], own_checkout: Path) -> None:
     """Check that the second use needs neither the hub nor torch, and that only the home has changed."""
     write_timm_folder(Path("hub/timm/tiny"), "vit")
@@ -92,10 +136,9 @@ def test_a_model_of_the_hub_is_fetched_once(fetched: list[str], own_checkout: Pa
         ("5b:byol", "has no encoder yet"),
     ],
 )
-def test_words_that_give_no_encoder(
+def test_a_reference_to_nothing_gives_one_sentence_and_fetches_no_weights(
     word: str, message: str, fetched: list[str], capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Check that each gives one sentence, and that no weights are fetched and no file stays."""
     configs = {"code": '{"auto_map": {}}', "text": '{"model_type": "bert", "vocab_size": 9}'}
     files = {
         f"hub/some/{name}/{file}": text

@@ -64,7 +64,7 @@ def test_each_cell_has_its_own_size() -> None:
     assert evaluated_sizes("imagenet") == [64, 128, 96]
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("evaluation", "settings", "size"),
     [
@@ -84,6 +84,7 @@ def test_another_size_is_said(
     assert size_notes(capsys) == [said] * 2 * (size != 24)
 
 
+@pytest.mark.slow
 def test_the_size_of_an_imported_encoder_is_said_if_known(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     """Check the notes for DeepMind's format (224 px), an export of ours (16 px), and a state dict (224 px)."""
     (tmp_path / "golden").mkdir()
@@ -113,7 +114,7 @@ def describe_import(name: str, size: int, library: str = "harness") -> None:
     (folder / f"{name}.yaml").write_text(yaml.safe_dump({**settings, "library": library, "pretraining_size": size}))
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize("profile", ["laptop", "gpu-day", "imagenet"])
 @pytest.mark.parametrize("evaluation", ["knn_imagenet", "finetune_semi", "transfer_linear", "transfer_finetune"])
 def test_an_imported_encoder_brings_its_size(evaluation: str, profile: str) -> None:
@@ -129,6 +130,7 @@ def test_an_imported_encoder_brings_its_size(evaluation: str, profile: str) -> N
     assert said == ["Imported for 160 px, but evaluated at 224 px: theirs."]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("sizes", "expected"),
     [
