@@ -134,6 +134,7 @@ def test_further_views_follow_the_profile(profile: str, large: int, small: int, 
     assert [(size, view.flip) for view, size in spec.sized_views()] == 2 * [(large, flip)] + 3 * [(small, flip)]
 
 
+@pytest.mark.slow
 def test_a_profile_gives_another_optimizer_its_batch_and_heads_but_not_the_decay_of_lars() -> None:
     (spec,) = pretrainings("moco", "laptop")
     assert spec.optimizer.weight_decay == 1e-4

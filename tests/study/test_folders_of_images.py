@@ -145,6 +145,7 @@ def test_given_weights_are_calibrated_unless_a_setting_or_a_recipe_says_otherwis
     assert "calibrate_norms" not in to_json_value(by_setting)["model"], "as in the keys of earlier runs"
 
 
+@pytest.mark.slow
 def test_test_images_are_left_out_or_named(capsys: pytest.CaptureFixture[str]) -> None:
     tested = sum(by_hash(name) == "test" for name in FILES)
     apart = harness.experiment(EXAMPLE, data="photos", evaluate_on="garden", set=TINY)

@@ -117,7 +117,7 @@ def test_caption_and_notes_name_the_code_and_the_values_that_ran(mine: str) -> N
     assert layout.caption.endswith("the same for MoCo with its own recipe and mine")
     digest = hash_code(moco.read_bytes())[:16]
     assert f"MoCo in moco.py (SHA-256 {digest}), with temperature 0.2, queue 65536" in layout.notes[0]
-    for words in ("moco (here with other crop_area and flip)", "update_batch 256 (here 128)", "base_lr 0.03, "):
+    for words in ("moco (here with other crop_area and flip)", "update_batch 256 (here 128)", "base_lr 0.03 (here "):
         assert words in layout.notes[1]
     assert "mine is pretrained and evaluated like BYOL." in layout.notes
 

@@ -169,6 +169,7 @@ def test_no_network_is_reported_at_once(monkeypatch: pytest.MonkeyPatch, capsys:
     assert not any(path.is_file() for path in read_site().home.rglob("*"))
 
 
+@pytest.mark.slow
 def test_two_files_with_one_name_get_a_row_each() -> None:
     """Check that rows are named as the user has named the files, or by a label."""
     files = [f"{folder}/model.safetensors" for folder in "abc"]
@@ -196,6 +197,7 @@ def test_a_changed_file_never_silently_means_the_old_weights(capsys: pytest.Capt
     assert "model has changed since it was imported; imported/mine means the old weights" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_plain_name_belongs_to_the_first_encoder_for_good(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that neither new files nor `--as` change what a saved sweep means, and that the name hides no folder."""
     write_timm_folder(Path("model"), "resnet")
@@ -211,6 +213,7 @@ def test_a_plain_name_belongs_to_the_first_encoder_for_good(capsys: pytest.Captu
     assert [replicate.encoder_key for replicate in expand_table("saved", "laptop").replicates] == [old.key]
 
 
+@pytest.mark.slow
 def test_the_file_of_a_sweep_and_export_take_words() -> None:
     """Check a path that is relative to the sweep's file, with its label, and the export of the same folder."""
     model = write_timm_folder(Path("study/model"), "resnet")
@@ -224,6 +227,7 @@ def test_the_file_of_a_sweep_and_export_take_words() -> None:
     assert torch.equal(load_file("out.safetensors")["conv1.weight"], model.state_dict()["conv1.weight"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("norm", ["batch", "group"])
 def test_a_cell_and_a_sweep_of_ours_are_references(norm: str) -> None:
     """Check that the copy has the weights and the image size of the pretraining."""

@@ -128,6 +128,7 @@ def test_a_trial_as_baseline_stands_for_the_winner_of_its_method() -> None:
     assert list(tested["difference"]) == [30 - 35] * 3
 
 
+@pytest.mark.slow
 def test_a_repeat_trains_nothing_and_additions_train_only_what_is_new(scorers: dict[str, Any]) -> None:
     trained: list[tuple[str, float]] = []
 
