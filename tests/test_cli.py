@@ -87,6 +87,7 @@ def _python(code: str, *arguments: str) -> subprocess.CompletedProcess[str]:
         ("status table", "unknown target ''; known: 1a, 1b, 2a,"),
         ("plan 5b --profile labtop", "unknown profile 'labtop'; did you mean 'laptop'?"),
         ("plan 5b --cell simclear", "unknown cell 'simclear'; did you mean 'simclr'?"),
+        ("plan byol_r50_300ep --data qqq", "unknown dataset 'qqq'; `harness prepare` lists"),
         ("explain 5b", "there is no run 5b in"),
         ("explain tables5b:byol", "unknown table 's5b'; did you mean '5b'?"),
         ("explain 5b:simclear", "unknown cell 'simclear'; did you mean 'simclr'?"),

@@ -208,8 +208,9 @@ def with_derived_settings(config: LayeredConfig, placeholders: Mapping[str, Any]
         if isinstance(name, str) and name not in DATASETS:
             register_custom_datasets(data_folder())
         if not isinstance(name, str) or name not in DATASETS:
-            problem = unknown_name_message(name, DATASETS, "dataset")
-            raise ConfigError(f"{config.where('data.dataset')}: data.dataset: {problem}")
+            near = difflib.get_close_matches(str(name), DATASETS, n=1)
+            remedy = f"did you mean '{near[0]}'?" if near else "`harness prepare` lists the datasets"
+            raise ConfigError(f"{config.where('data.dataset')}: data.dataset: unknown dataset '{name}'", remedy)
         if name in ORIGINALS:
             register_split(name, _ASSUMED_SPLITS.get({}).get(name) or read_prepared_split(name, data_folder()))
         for fact, value in DATASETS[name].spec_fields().items():
