@@ -244,8 +244,10 @@ class Study:
         plan = plan_execution(self.selection, self.site, self._say)
         unchanged = [one for one in plan.expansions if not list_changes(self.selection.experiments[one.table])]
         warn_of_other_results(replace(plan, expansions=unchanged), self.site)  # `save` tells of the others
+        layouts = self.selection.layouts  # reading them finds their mistakes before the first run
         folders = find_folders(self.selection, self.profile)
-        if report_folder(self.profile) in folders.values():  # that of a custom experiment is checked when it is saved
+        # the folder of a custom experiment is checked when it is saved
+        if any(folders[name] == report_folder(self.profile) for name in layouts):
             check_tables_writable(report_folder(self.profile))
         return plan
 
