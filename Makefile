@@ -112,17 +112,18 @@ ui: .venv/ready ## show the runs in MLflow's web interface [PORT=5000]
 	@bash tools/test_tools.sh
 
 PYTEST = OMP_NUM_THREADS=1 .venv/bin/python -m pytest
-# Pytest gets a few more workers than there are cores, because some tests wait for servers and clusters. The imports of
-# each worker take about 20 s of CPU time.
 CORES = $$(nproc)
+# The tests of a file stay on one worker, where they share fixtures; tests/conftest.py orders the files. Each worker
+# spends about 20 s of CPU time on imports.
+BY_FILE = --dist loadfile --no-loadscope-reorder --maxprocesses 8
 
 ##@ Test the code
-test: .venv/dev .venv/ffcv ## run the main tests, including a whole table and two workers; takes minutes
-	@$(PYTEST) -n $$(($(CORES) + 1)) --dist worksteal -m "not (slow or server or browser or soak or calibrate or cluster)"
+test: .venv/dev .venv/ffcv ## run the quick tests, those against outside truths, and a whole table; takes minutes
+	@$(PYTEST) -n $(CORES) $(BY_FILE) -m "not (slow or server or browser or soak or calibrate or cluster)"
 
-# The tests of a file stay on one worker, where they share clusters and servers; tests/conftest.py orders the files.
-test-all: .venv/dev .venv/ffcv .venv/test_tools ## run what CI runs: the main tests, and those with faults, clusters, servers, browsers
-	@$(PYTEST) -n $$(($(CORES) + 2)) --dist loadfile --no-loadscope-reorder -m "not (soak or calibrate or cluster)"
+# There are more workers than cores, because some tests wait for servers and clusters.
+test-all: .venv/dev .venv/ffcv .venv/test_tools ## run what CI runs: also the slow tests, with faults, clusters, servers, browsers
+	@$(PYTEST) -n $$(($(CORES) + 2)) $(BY_FILE) -m "not (soak or calibrate or cluster)"
 
 soak: .venv/dev .venv/ffcv .venv/test_tools ## run the exhaustive and random tests, then a sweep under random faults [SEED="0 1"]
 	@$(PYTEST) -n $$(($(CORES) + 2)) --dist worksteal -m soak

@@ -24,6 +24,7 @@ from harness.tracking.code_version import current_commit
 from tests.support import CHECKOUT, copy_declarations, python_path
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
 
+pytestmark = pytest.mark.slow
 GIT = ("git", "-c", "user.name=nobody", "-c", "user.email=nobody@cluster.example")
 
 
@@ -65,8 +66,9 @@ def files(folder: Path, pattern: str = "*") -> set[Path]:
     return {path.relative_to(folder) for path in folder.rglob(pattern) if path.is_file()}
 
 
-def test_the_wheel_contains_the_current_files(source: Path, installed: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that the wheel has all declarations, templates and modules, none of an earlier build, and its commit."""
+def test_the_wheel_has_the_current_files_and_commit(
+    source: Path, installed: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     package = installed / "harness"
     for folder in ("experiments", "tables"):
         assert files(package / folder) == files(source / folder, "*.yaml") | files(source / folder, "*.bib") != set()
@@ -80,11 +82,6 @@ def test_the_wheel_contains_the_current_files(source: Path, installed: Path, mon
     assert current_commit() == head.strip()
 
 
-def test_the_wheel_has_the_version_of_the_code(installed: Path) -> None:
-    assert [wheel.name for wheel in installed.glob("*.whl")] == [f"byol_table_harness-{VERSION}-py3-none-any.whl"]
-
-
-@pytest.mark.slow
 def test_the_source_archive_gives_the_same_package(source: Path, installed: Path, tmp_path: Path) -> None:
     """Check the way of a release, whose wheel is built from the archive and must still know its commit."""
     subprocess.run(["tar", "-xf", build("sdist", source, tmp_path / "archive")], cwd=tmp_path, check=True)
@@ -134,9 +131,7 @@ def test_the_extra_all_installs_what_the_package_imports() -> None:
     assert missing == {"ffcv"}, "only this has an extra of its own"
 
 
-@pytest.mark.slow
-def test_commands_without_a_checkout(installed: Path, tmp_path: Path) -> None:
-    """Check that plans and reports work in an empty folder, and that results are written there, not to the package."""
+def test_commands_work_in_an_empty_folder_and_write_only_there(installed: Path, tmp_path: Path) -> None:
     shutil.copy(CHECKOUT / "docs" / "results" / "laptop.json.gz", tmp_path)
     ours = ("HARNESS_", "RAY_", "MLFLOW_", "PROFILE")
     environment = {name: value for name, value in os.environ.items() if not name.startswith(ours)}

@@ -17,6 +17,7 @@ from tests.support import CHECKOUT
 from tests.support.processes import Child
 from tests.support.programs.slurm import FakeSlurm, kill_processes_with, processes_with, write_program
 
+pytestmark = pytest.mark.slow
 JOB = 10 * os.getpid()  # the script derives its port from this number
 RECORD = """
 import json, os, pathlib, signal, socket, sys, time
@@ -79,7 +80,6 @@ def user(tmp_path: Path) -> Iterator[Submitter]:
 
 
 def test_any_command_gets_a_private_ray(user: Submitter) -> None:
-    """Check the command's arguments and exit code, and with Ray's own parser what each node offers."""
     with socket.create_server(("127.0.0.1", 20_000 + JOB % 10_000)):  # another job on the node
         code, log = user.finish("harness", "sweep", "--caption", "two words", CODE="1", SLURM_GPUS="a100:3")
     assert (code, user.slurm.asked) == (1, []), log
@@ -122,7 +122,6 @@ def test_a_missing_command(user: Submitter, words: tuple[str, ...], problem: str
     assert (code, problem in log, (user.root / "node0").exists()) == (2, True, False)
 
 
-@pytest.mark.variants
 @pytest.mark.parametrize(
     ("state", "variables", "code", "is_requeued"),
     [
@@ -141,7 +140,6 @@ def test_sigterm(user: Submitter, state: str, variables: dict[str, str], code: i
     assert not processes_with(str(user.slurm.folder))
 
 
-@pytest.mark.slow
 def test_sigterm_passes_through_make(user: Submitter) -> None:
     make = ("make", f"--file={CHECKOUT}/Makefile", "--old-file=.venv/ready", "table5b", "CELL=a*", 'LABEL="x"')
     _, log = user.finish(*make, stop_after="command")

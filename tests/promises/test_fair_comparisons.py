@@ -52,6 +52,7 @@ def test_wrong_test_labels_change_only_the_test_result() -> None:
     assert (wrong[TOP1] < right[TOP1]).all()
 
 
+@pytest.mark.slow
 def test_only_the_best_cell_shows_its_test_result(write: Callable[..., Record]) -> None:
     declare(["sweep", "byol_r50_300ep", *TAUS, *RATES, "--seeds", "2", "--name", "mine"])
     low, high = "tau_base0.9-base_lr0.2", "tau_base0.99-base_lr0.4"
@@ -65,6 +66,7 @@ def test_only_the_best_cell_shows_its_test_result(write: Callable[..., Record]) 
     assert [number for number in numbers if number[1] == TOP1] == [(high, TOP1, 81.5)]
 
 
+@pytest.mark.slow
 def test_no_file_contains_hidden_test_results(write: Callable[..., Record]) -> None:
     declare(["sweep", "byol_r50_300ep", *TAUS, "--name", "mine"])
     finish(write, "mine", {"tau_base0.9": 56.7, "tau_base0.99": 86.7, "untrained": 90.0})

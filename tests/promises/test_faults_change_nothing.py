@@ -67,6 +67,7 @@ def interrupt_command(number: int, at_update: int) -> int | None:
     return process.exitcode
 
 
+@pytest.mark.slow
 def test_a_preemption_a_kill_and_read_errors_change_no_bit(undisturbed: tuple[bytes, object]) -> None:
     # A run looks for a request to stop after its first update, and then only once a second.
     assert interrupt_command(signal.SIGTERM, at_update=1) == 143
@@ -91,6 +92,7 @@ def test_a_dead_mlflow_changes_no_bit_and_is_filled_later(
     assert harness.results("mine", source=store)["value"].equals(harness.results("mine")["value"])
 
 
+@pytest.mark.slow
 def test_cleaning_keeps_results_that_no_experiment_needs_now() -> None:
     run_here(*COMMAND)
     before = read_outcome()

@@ -66,7 +66,6 @@ def test_a_pickled_dataset_executes_nothing(evidence: Path, capsys: pytest.Captu
     assert not evidence.exists()
 
 
-@pytest.mark.variants
 @pytest.mark.parametrize("name", ["../../attacked", "{project}/attacked", "link/attacked"])
 def test_an_archive_writes_nowhere_else(name: str, project: Path, capsys: pytest.CaptureFixture[str]) -> None:
     Path("download").mkdir()

@@ -42,6 +42,7 @@ PAPER = r"""\documentclass{article}
 """
 
 
+@pytest.mark.slow
 def test_a_submitted_table_is_made_by_its_job(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The job script itself is tested in cluster/test_job_script.py and cluster/test_real_slurm.py."""
     checkout = Checkout(tmp_path / "checkout", epochs=1)
@@ -73,6 +74,7 @@ def test_a_submitted_table_is_made_by_its_job(tmp_path: Path, monkeypatch: pytes
     assert not queued.exists(), "a finished table needs no job"
 
 
+@pytest.mark.slow
 def test_a_sweep_trains_each_combination_once() -> None:
     command = ["byol_r50_300ep", *SHORT, "--grid", "objective.tau_base=0.5,0.99", "--name", "mine"]
     assert read_plan(*command, "--grid", "optimizer.base_lr=0.2,0.4")["pretrainings"] == 4

@@ -66,6 +66,7 @@ def test_a_mistake_in_a_recipe_is_located_from_the_table_that_uses_it(refuse: Ca
     assert "turst" in line
 
 
+@pytest.mark.slow
 def test_a_mistake_in_a_method_is_located_before_the_other_rows_run(refuse: Callable[[str], str]) -> None:
     Path("mine.py").write_text(METHOD)
     line = refuse("run --method byol --method mine.py")

@@ -28,6 +28,7 @@ def list_missing_runs(*command: str) -> list[tuple[str, str]]:
     return sorted((run["kind"], run["cells"][0].rpartition(":")[2]) for run in missing)
 
 
+@pytest.mark.slow
 def test_an_edited_method_is_trained_again_and_no_other() -> None:
     shutil.copy(CHECKOUT / "examples/methods/barlow_twins.py", "mine.py")
     command = ["--method", "mine.py", "--method", "simclr", *SHORT]
@@ -37,6 +38,7 @@ def test_an_edited_method_is_trained_again_and_no_other() -> None:
     assert list_missing_runs(*command) == [("knn", "mine"), ("pretrain", "mine")]
 
 
+@pytest.mark.slow
 def test_an_edited_encoder_is_evaluated_again() -> None:
     Path("net.py").write_text(PYTHON_ENCODER)
     command = ["--encoder", "net.py", "--evaluate", "knn_imagenet"]
@@ -48,6 +50,7 @@ def test_an_edited_encoder_is_evaluated_again() -> None:
     assert cell.startswith("net")
 
 
+@pytest.mark.slow
 def test_a_relabelled_image_makes_all_runs_on_its_folder_new() -> None:
     write_jpeg_digits(Path("photos"), most_per_split=150)
     command = ["byol_r50_300ep", *SHORT, "--data", "./photos"]
@@ -59,6 +62,7 @@ def test_a_relabelled_image_makes_all_runs_on_its_folder_new() -> None:
     assert (plan["done"], plan["to_run"]) == (0, 3)
 
 
+@pytest.mark.slow
 def test_an_edit_to_our_arithmetic_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     checkout = Checkout(tmp_path / "checkout")
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
@@ -72,6 +76,7 @@ def test_an_edit_to_our_arithmetic_is_named(tmp_path: Path, monkeypatch: pytest.
     assert "schedules.py" not in reported.stdout + reported.stderr
 
 
+@pytest.mark.slow
 def test_results_with_other_settings_are_pointed_out(capsys: pytest.CaptureFixture[str]) -> None:
     run_here("byol_r50_300ep", *SHORT, "--name", "mine")
     assert "optimizer.momentum" not in "".join(capsys.readouterr())

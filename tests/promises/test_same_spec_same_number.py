@@ -55,6 +55,7 @@ def test_a_table_shows_further_seeds_only_if_all_its_cells_have_them() -> None:
     assert set(harness.results("table19", source=recorded)["seed"]) == {0}, "it shares only some runs with Table 5b"
 
 
+@pytest.mark.slow
 def test_a_run_has_the_same_bits_whatever_ran_before_it(monkeypatch: pytest.MonkeyPatch) -> None:
     command = ["byol_r50_300ep", *SHORT, "--name", "mine"]
     run_here(*command, "--seeds", "2")

@@ -133,6 +133,7 @@ def install_activation(project: Path, monkeypatch: pytest.MonkeyPatch) -> Callab
     return install
 
 
+@pytest.mark.slow
 def test_a_mended_method_replaces_the_old_one_under_the_same_name(capsys: Capture) -> None:
     command = ["--method", "mine.py", "--method", "simclr", *SHORT, "--name", "study"]
     write_method(weight=-1.0)
@@ -155,6 +156,7 @@ def test_a_mended_method_replaces_the_old_one_under_the_same_name(capsys: Captur
     assert read_weights("study:mine") == faulty
 
 
+@pytest.mark.slow
 def test_a_grid_changes_that_setting_of_a_saved_experiment() -> None:
     run_here(RECIPE, *SHORT, "--set", "optimizer.base_lr=0.5", "--name", "study")
     run_here("study", "--grid", "optimizer.base_lr=0.5,2")
@@ -165,6 +167,7 @@ def test_a_grid_changes_that_setting_of_a_saved_experiment() -> None:
     assert (spec.optimizer.base_lr, spec.schedule.epochs) == (7, 1)
 
 
+@pytest.mark.slow
 def test_a_report_of_other_settings_leaves_the_tables_of_a_name() -> None:
     run_here(RECIPE, *SHORT, "--name", "study")
     table = Path("home/experiments/study/laptop/study.csv")
@@ -173,6 +176,7 @@ def test_a_report_of_other_settings_leaves_the_tables_of_a_name() -> None:
     assert table.read_text() == before
 
 
+@pytest.mark.slow
 def test_a_search_tests_the_method_that_it_has_tried_and_withdraws_old_winners() -> None:
     write_method()
     command = ["--method", "mine.py", *SHORT, "--over", "optimizer.base_lr=0.5,2", "--seeds", "1", "--name", "study"]
@@ -195,6 +199,7 @@ def test_a_search_tests_the_method_that_it_has_tried_and_withdraws_old_winners()
     assert saved_names() == ["study"]
 
 
+@pytest.mark.slow
 def test_a_mended_encoder_replaces_its_row(install_activation: Callable[[str], None], capsys: Capture) -> None:
     install_activation("relu")
     run_here("--encoder", "net.py", "--evaluate", "knn_imagenet", "--name", "study")
@@ -208,6 +213,7 @@ def test_a_mended_encoder_replaces_its_row(install_activation: Callable[[str], N
     assert set(before["encoder_key"]) != set(after["encoder_key"])
 
 
+@pytest.mark.slow
 def test_neither_a_plan_nor_an_unnamed_debug_run_saves_an_experiment() -> None:
     read_plan(RECIPE, *SHORT, "--name", "study")
     run_here(RECIPE, *SHORT)
@@ -226,6 +232,7 @@ def test_the_name_of_a_cell_depends_on_no_other_row(grid: dict[str, list[float]]
     assert list_pretrainings(RECIPE, grid=grid | more) == list_pretrainings(RECIPE, grid=more | grid)
 
 
+@pytest.mark.slow
 def test_best_and_the_name_of_a_method_stand_for_winners(capsys: Capture) -> None:
     grid = ["--grid", "optimizer.base_lr=0.5,4", "--test", "all"]
     run_here("--method", "byol", "--method", "simclr", *SHORT, *grid, "--name", "study")
@@ -247,6 +254,7 @@ def test_best_and_the_name_of_a_method_stand_for_winners(capsys: Capture) -> Non
     assert "model.predictor" in below, "SimCLR has none"
 
 
+@pytest.mark.slow
 def test_a_requeued_job_runs_what_was_submitted(submit: Callable[..., list[str]]) -> None:
     write_method()
     job = submit("--method", "mine.py", *SHORT, "--name", "study")
@@ -268,6 +276,7 @@ def test_a_requeued_job_runs_what_was_submitted(submit: Callable[..., list[str]]
     assert Path("home/experiments/study/laptop/study.csv").read_text() == table
 
 
+@pytest.mark.slow
 def test_a_submitted_search_tests_its_winner(submit: Callable[..., list[str]]) -> None:
     job = submit(
         RECIPE, *SHORT, "--over", "optimizer.base_lr=log:0.1:4", "--trials", "2", "--seeds", "1", "--name", "s"
@@ -277,6 +286,7 @@ def test_a_submitted_search_tests_its_winner(submit: Callable[..., list[str]]) -
     assert "base learning rate tried" in Path("home/experiments/s-best/laptop/s-best.md").read_text()
 
 
+@pytest.mark.slow
 def test_a_missing_gather_is_found_before_the_queue(
     submit: Callable[..., list[str]], monkeypatch: pytest.MonkeyPatch, capsys: Capture
 ) -> None:
@@ -297,6 +307,7 @@ def test_comments_and_formatting_are_no_part_of_a_method() -> None:
     assert list_pretrainings(method="mine.py") != before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("edited", ["mine.py", "study.yaml"])
 def test_a_name_tells_of_a_file_that_has_changed_since(edited: str, capsys: Capture) -> None:
     write_method()
@@ -395,6 +406,7 @@ def test_a_word_for_both_a_file_and_an_import_is_refused_with_both_spellings(
     assert read_plan("--encoder", "imported/model")["to_run"] == 1
 
 
+@pytest.mark.slow
 def test_an_encoder_whose_output_has_changed_is_another_encoder(install_activation: Callable[[str], None]) -> None:
     command = ["--encoder", "net.py", "--evaluate", "knn_imagenet"]
     install_activation("relu")
@@ -417,6 +429,7 @@ def test_looking_executes_no_file_that_a_strangers_experiment_names(
     assert not Path("executed").exists()
 
 
+@pytest.mark.slow
 def test_the_results_of_an_encoder_are_read_without_executing_it(install_activation: Callable[[str], None]) -> None:
     install_activation("relu")
     Path("study.yaml").write_text("encoders: [net.py]\nevaluate: knn_imagenet\n")
@@ -426,6 +439,7 @@ def test_the_results_of_an_encoder_are_read_without_executing_it(install_activat
     assert not Path("executed").exists()
 
 
+@pytest.mark.slow
 def test_results_need_neither_their_images_nor_their_code_and_hold_no_source() -> None:
     write_jpeg_digits(Path("birds"), most_per_split=150)
     write_method()

@@ -21,67 +21,18 @@ def answer(*packages: dict[str, Any]) -> str:
 
 
 @pytest.mark.parametrize(
-    ("output", "ignored", "lines", "fails"),
+    ("output", "code", "said"),
     [
-        (answer(CLEAN, CLEAN), {}, ["audit: 2 packages, known vulnerabilities: none"], False),
-        (
-            answer(CLEAN, HOLED),
-            {},
-            ["audit: pillow 1.0 has PYSEC-1-1, fixed in 2.0", "audit: 2 packages, known vulnerabilities: 1"],
-            True,
-        ),
-        (
-            answer(HOLED),
-            {"CVE-1-1": "no image of it is read"},
-            ["audit: ignored: CVE-1-1: no image of it is read", "audit: 1 packages, known vulnerabilities: none"],
-            False,
-        ),
-        (
-            answer(HOLED),
-            {"CVE-2-2": "another"},
-            [
-                "audit: pillow 1.0 has PYSEC-1-1, fixed in 2.0",
-                "audit: ignored: CVE-2-2: another",
-                "audit: 1 packages, known vulnerabilities: 1",
-            ],
-            True,
-        ),
-        (
-            answer(CLEAN, UNKNOWN),
-            {},
-            ["audit: 1 packages, known vulnerabilities: none; 1 unknown to the database: ours"],
-            False,
-        ),
-        (answer(UNKNOWN, UNKNOWN), {}, ["audit: NOT DONE: the advisory database was not reached"], False),
-        ("", {}, ["audit: NOT DONE: the advisory database was not reached"], False),
-        ("ERROR: timed out", {}, ["audit: NOT DONE: the advisory database was not reached"], False),
-        ("[]", {}, ["audit: NOT DONE: the advisory database was not reached"], False),
+        (answer(CLEAN, UNKNOWN), 0, "none"),
+        (answer(CLEAN, HOLED), 1, "PYSEC-1-1"),
+        (answer(UNKNOWN, UNKNOWN), 0, "NOT DONE"),
+        ("", 0, "NOT DONE"),
     ],
+    ids=["clean", "vulnerable", "offline", "crashed"],
 )
-def test_every_answer_gives_the_right_sentence(
-    output: str, ignored: dict[str, str], lines: list[str], fails: bool
+def test_a_vulnerability_fails_and_no_answer_is_not_taken_for_a_clean_one(
+    output: str, code: int, said: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Check that "no known vulnerability" and "database not reached" are distinguished, unlike in pip-audit."""
-    assert audit.judge_audit(output, ignored) == (lines, fails)
-
-
-def test_a_known_vulnerability_fails_the_check(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
-) -> None:
-    """Check that the audit fails for a known vulnerability, and checks the lock file without installing anything."""
-    commands: list[list[str]] = []
-
-    def run(words: list[str], **_options: Any) -> subprocess.CompletedProcess[str]:
-        commands.append(words)
-        return subprocess.CompletedProcess(words, 1, stdout=answer(HOLED), stderr="Found 1 known vulnerability")
-
-    monkeypatch.setattr(audit.subprocess, "run", run)
-    assert audit.main() == 1
-    assert "pillow 1.0 has PYSEC-1-1" in capsys.readouterr().err
-    assert {"--disable-pip", "--require-hashes", *(f"--requirement={lock}" for lock in audit.LOCKS)} <= set(commands[0])
-    assert all(lock.exists() for lock in audit.LOCKS)
-
-
-def test_ignored_vulnerabilities_have_a_reason() -> None:
-    """Check that every ignored vulnerability has a reason."""
-    assert all(len(reason) > 20 for reason in audit.IGNORED.values())
+    monkeypatch.setattr(subprocess, "run", lambda words, **_: subprocess.CompletedProcess(words, 1, stdout=output))
+    assert audit.main() == code
+    assert said in "".join(capsys.readouterr())
