@@ -14,6 +14,7 @@ from collections.abc import Callable
 from concurrent.futures import ProcessPoolExecutor
 from functools import cache, partial
 from multiprocessing import get_context
+from typing import Any
 
 import numpy as np
 import timm
@@ -40,7 +41,8 @@ SPEC = partial(ImportedEncoderSpec, kind="imported", encoder="bench", width=1, p
 
 def build_torchvision(name: str) -> tuple[Forward, Encoder]:
     """Return torchvision's ResNet without its classifier, and ours with the same weights."""
-    plain, ours = torchvision.models.get_model(name), ResNet(name)
+    plain = torchvision.models.get_model(name)
+    ours = ResNet(name)
     plain.fc = nn.Identity()
     ours.load_state_dict({key: plain.state_dict()[key] for key in ours.state_dict()})
     return plain.eval(), ours
@@ -94,10 +96,12 @@ def compare_speeds(name: str, batch: int, size: int, rounds: int, threads: int) 
     """Return a row of the table: both speeds, the median and range of their ratio, and the error of the features."""
     start_process = partial(ProcessPoolExecutor, 1, get_context("fork"), torch.set_num_threads, (threads,))
     with start_process() as plain, start_process() as ours:
-        first, *timed = (
-            [process.submit(time_side, name, process is ours, batch, size).result() for process in (plain, ours)]
-            for _ in range(1 + rounds)  # the first round is not timed, because it also creates the kernels
-        )
+
+        def measure_both() -> list[Any]:
+            return [side.submit(time_side, name, side is ours, batch, size).result() for side in (plain, ours)]
+
+        first = measure_both()  # its time is not used, because it also creates the kernels
+        timed = [measure_both() for _ in range(rounds)]
     (_, expected), (_, features) = first
     error = np.abs(features - expected).max() / np.abs(expected).max()
     times = [(plain_s, our_s) for (plain_s, _), (our_s, _) in timed]

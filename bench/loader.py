@@ -131,7 +131,8 @@ class LoaderProcess:
 
         In the result, `others` is the number of cores that other processes kept busy during the round.
         """
-        start, busy = time.perf_counter(), busy_seconds()
+        start = time.perf_counter()
+        busy = busy_seconds()
         assert self._process.stdin
         try:
             os.write(self._process.stdin.fileno(), b"\n")
@@ -184,7 +185,7 @@ def measure_loaders(sample: Path, rounds: int, folder: Path) -> tuple[Rounds, di
     """Return the results of all rounds, and the reason for each data loader that could not be measured."""
     allowed = os.sched_getaffinity(0)
     modes = {"one": {max(allowed)}, "all": allowed}
-    results: Rounds = {name: {mode: [] for mode in modes} for name in {**CROP_LOADERS, **FULL_VIEW_LOADERS}}
+    results: Rounds = {name: {"one": [], "all": []} for name in {**CROP_LOADERS, **FULL_VIEW_LOADERS}}
     failures: dict[str, str] = {}
     children: dict[tuple[str, str], LoaderProcess] = {}
     try:
@@ -233,14 +234,16 @@ def speed_goals(medians: Medians, cores: int) -> list[SpeedGoal]:
     """Return the project's performance goals; a goal has no ratio if one of its two loaders could not be measured."""
 
     def ratio(name: str, other: str, figure: str = "one_cpu", beneath: str = "one_cpu") -> float | None:
-        above, below = medians[name].get(figure), medians[other].get(beneath)
+        above = medians[name].get(figure)
+        below = medians[other].get(beneath)
         return above / below if above and below else None
 
     def scaling(name: str) -> float | None:
         quiet = medians[name]["one_quiet"] and medians[name]["all_quiet"]
         return ratio(name, name, "all_wall", "one_wall") if quiet and cores > 1 else None
 
-    least, aim = 0.9 * cores, float(cores)
+    least = 0.9 * cores
+    aim = float(cores)
     return [
         SpeedGoal(
             "crops on one core, speed relative to torchvision v2", ratio("ours-crops", "torchvision-v2-crops"), 1.2, 1.5

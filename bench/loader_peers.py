@@ -71,7 +71,9 @@ class HarnessLoader:
     """This project's data loader: it reads the original JPEGs from a .beton file and computes the views on the CPU."""
 
     def __init__(self, files: list[bytes], folder: Path, cores: int, complete: bool) -> None:
-        self._images, self._cores, self._complete = len(files), cores, complete
+        self._images = len(files)
+        self._cores = cores
+        self._complete = complete
         sizes = [Image.open(io.BytesIO(file)).size for file in files]
         samples = (
             StoredSample(image=file, target=b"", label=0, index=number, height=height, width=width)
@@ -288,7 +290,8 @@ LOADERS: dict[str, Callable[[list[bytes], Path, int], MeasuredLoader]] = {
 
 def measure_round(system: MeasuredLoader, order: NDArray[np.int64]) -> dict[str, float]:
     """Measure the wall time and CPU time that a data loader needs to deliver the images in `order`."""
-    wall, cpu = time.perf_counter(), cpu_seconds()
+    wall = time.perf_counter()
+    cpu = cpu_seconds()
     images = sum(len(pair[0]) for pair in system.batches(order))
     if images != len(order):
         raise RuntimeError(f"the data loader returned {images} images instead of {len(order)}")
@@ -315,7 +318,9 @@ def check_views(pair: Views, crops_only: bool) -> None:
 
 def main() -> None:
     """Warm up the data loader, then measure its speed each time a line arrives on stdin."""
-    name, sample, folder = sys.argv[1], sys.argv[2], Path(sys.argv[3])
+    name = sys.argv[1]
+    sample = sys.argv[2]
+    folder = Path(sys.argv[3])
     replies = os.fdopen(os.dup(1), "w", buffering=1)
     os.dup2(2, 1)  # send the output of libraries to stderr, because stdout carries the results
     cores = len(os.sched_getaffinity(0))

@@ -104,7 +104,8 @@ def build_own_steps(
 def build_augmentation_steps(spec: PretrainSpec, device: torch.device) -> dict[str, Step]:
     """Return two functions: one copies the crops of an update to the device, and the other augments them there."""
     batch, size = spec.schedule.update_batch, spec.data.image_size
-    index, sides = torch.arange(batch).numpy(), {"height": size, "width": size}
+    index = torch.arange(batch).numpy()
+    sides = {"height": size, "width": size}
     blurred = replace(VIEW, blur=1.0)  # every image is blurred, as in the paper's first view
     drawn = [
         draw_view_params(blurred, seed=0, epoch=0 * index, index=index, view_number=number, **sides)
@@ -139,7 +140,8 @@ def take_turns(name: str, spec: PretrainSpec, least_s: float, asked: Connection)
 @contextmanager
 def start_peer_processes(spec: PretrainSpec, least_s: float) -> Iterator[dict[str, Turn]]:
     """Start a process for each of the other implementations, and yield functions that measure them."""
-    context, found = get_context("spawn"), dict[str, Connection]()
+    context = get_context("spawn")
+    found = dict[str, Connection]()
     started = []
     for name in OTHERS:
         here, there = context.Pipe()
@@ -202,7 +204,8 @@ def roofline_speed(spec: PretrainSpec, machine: Machine) -> float | None:
     peak = machine.peak_tflops.get("bf16" if spec.precision == "bfloat16" else spec.precision)  # type: ignore[call-overload]
     if peak is None:
         return None
-    size, network = spec.data.image_size, initial_state(spec).method.online
+    size = spec.data.image_size
+    network = initial_state(spec).method.online
     operations = 2 * 2 * 4 * count_multiply_adds(network, (1, 3, size, size))
     a_pixel, an_update = MOVED[spec.model.encoder]
     a_pixel *= 1 if spec.precision == "bfloat16" else FLOAT32
@@ -218,7 +221,8 @@ def measure_network(
     size = size or usual
     spec = build_spec(encoder, size, (hidden, outputs), batch, precision)
     views = draw_noise_views(spec, device)
-    compiled, on_cpu = can_compile_kernels(device), device.type == "cpu"
+    compiled = can_compile_kernels(device)
+    on_cpu = device.type == "cpu"
     has_peers, least_s = encoder != "resnet_tiny" and not chosen.alone, chosen.seconds
     prepare_device(precision, device)
     own = build_own_steps(spec, views, device, compiled=compiled)

@@ -299,10 +299,11 @@ def leave_shapes(network: nn.Module, mode: FakeTensorMode) -> None:
 def reckon(spec: PretrainSpec, *, compiled: bool = True) -> tuple[list[Kernel], int]:
     """Return the kernels of one process in an update, and how often the processes exchange data during the update."""
     mode = FakeTensorMode(allow_non_fake_inputs=True)
-    state, reckoning = fake_state(spec, mode), Reckoning()
+    state = fake_state(spec, mode)
+    reckoning = Reckoning()
     if compiled:
         compile_networks(state, reckoning.backend())
-    shape = (state.ranks.plan.microbatch, 3, *2 * [spec.data.image_size])
+    shape = (state.ranks.plan.microbatch, 3, spec.data.image_size, spec.data.image_size)
     with mode, mock.patch("harness.training.lars.is_accelerator", return_value=True):
         views = [torch.empty(shape).contiguous(memory_format=torch.channels_last) for _ in range(2)]
         groups = [(views[0], views[1])] * state.ranks.plan.groups_per_rank
@@ -313,13 +314,16 @@ def reckon(spec: PretrainSpec, *, compiled: bool = True) -> tuple[list[Kernel], 
     return reckoning.kernels, reckoning.collectives
 
 
-# ASSUMED for a cluster: a node has 8 GPUs.
-# A small exchange of data takes 20 us within a node, and 5 us more for each doubling of the number of nodes.
-# A GPU exchanges 200 GB/s with GPUs in the same node, and 40 GB/s with GPUs in other nodes.
-# A GPU of 80 GB processes at most 512 images in one pass. Larger batches are split into several passes.
-NODE, NEAR, FARTHER, WITHIN, BEYOND, AT_ONCE = 8, 20e-6, 5e-6, 200e9, 40e9, 512
-# MEASURED (docs/benchmarks.md): images a second that a core decodes, with two crops of each; bytes of an image file.
-CROPPED, IMAGE = 660, 113e3
+# ASSUMED for a cluster:
+NODE = 8  # GPUs in a node
+NEAR = 20e-6  # seconds of a small exchange of data within a node
+FARTHER = 5e-6  # seconds that each doubling of the number of nodes adds
+WITHIN = 200e9  # bytes a second that a GPU exchanges with those of its node
+BEYOND = 40e9  # and with those of other nodes
+AT_ONCE = 512  # images in one pass on a GPU of 80 GB; larger batches take several passes
+# MEASURED (docs/benchmarks.md):
+CROPPED = 660  # images a second that a core decodes, with two crops of each
+IMAGE = 113e3  # bytes of an image file
 
 
 def scaling(
@@ -327,15 +331,17 @@ def scaling(
 ) -> Iterator[dict[str, Any]]:
     """Estimate the time of an update on 1 to 64 GPUs, given the kernels that process `images` images on one GPU."""
     gradients = 4 * sum(parameter.numel() for parameter in ResNet("resnet50").parameters())
-    for gpus in (2**power for power in range(7)):
+    for gpus in (1, 2, 4, 8, 16, 32, 64):
         passes = max(1, update // gpus // AT_ONCE)
-        own, nodes = update // gpus // passes, max(1, gpus // NODE)
+        own = update // gpus // passes
+        nodes = max(1, gpus // NODE)
         each = [replace(one, bytes=one.bytes * own / images, flops=one.flops * own / images) for one in kernels]
         computing = max(sum(one.seconds(gpu) for one in each), len(each) * LAUNCH)
         # if a batch takes several passes, each pass computes its own batch statistics
         shared = gpus > 1 and passes == 1
         statistics = messages * (NEAR + FARTHER * math.log2(nodes)) if shared else 0.0
-        exchange = 2 * gradients / (WITHIN if nodes == 1 else BEYOND) if gpus > 1 else 0.0
+        bandwidth = WITHIN if nodes == 1 else BEYOND
+        exchange = 2 * gradients / bandwidth if gpus > 1 else 0.0
         seconds = max(passes * host_s, passes * computing + statistics + exchange)
         speed = update / seconds
         yield {

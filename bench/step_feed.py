@@ -32,7 +32,8 @@ UPDATES, FIRST = 12, 3  # the number of updates that are measured, and of earlie
 
 def photographs(folder: Path, batch: int) -> Path:
     """Write a dataset of noisy JPEGs that are as large as ImageNet's: 500 x 375 pixels and about 110 KB."""
-    random, beton = np.random.default_rng(0), folder / "images.beton"
+    random = np.random.default_rng(0)
+    beton = folder / "images.beton"
 
     def samples() -> Iterator[Sample]:
         for index in range(2 * batch):
@@ -51,7 +52,8 @@ def with_feed(spec: PretrainSpec, device: torch.device, compiled: bool) -> dict[
     state = initial_state(spec, device, images=1 << 20)
     if compiled:
         compile_networks(state)
-    order, view = np.arange((FIRST + UPDATES) * batch) % (2 * batch), replace(VIEW, blur=1.0)
+    order = np.arange((FIRST + UPDATES) * batch) % (2 * batch)
+    view = replace(VIEW, blur=1.0)
 
     def drawn(_part: range, index: Any, height: Any, width: Any) -> tuple[ViewParams, ...]:
         sides = {"height": height, "width": width}
@@ -60,21 +62,17 @@ def with_feed(spec: PretrainSpec, device: torch.device, compiled: bool) -> dict[
             for number in (0, 1)
         )
 
+    def augment_batch(one: Any) -> tuple[torch.Tensor, ...]:
+        views = zip(one.crops, one.view_params, strict=True)
+        return tuple(augment.make_views(crops, params, *COLOURS, usable_cores()) for crops, params in views)
+
     with (
         tempfile.TemporaryDirectory() as folder,
         Loader(photographs(Path(folder), batch), batch, size, usable_cores(), device) as loader,
     ):
-        batches = Prefetcher(
-            (
-                tuple(
-                    augment.make_views(*each, *COLOURS, usable_cores())
-                    for each in zip(one.crops, one.view_params, strict=True)
-                )
-                for one in loader.batches(order, drawn)
-            ),
-            device,
-        )
-        loss, began = torch.zeros(()), 0.0
+        batches = Prefetcher(map(augment_batch, loader.batches(order, drawn)), device)
+        loss = torch.zeros(())
+        began = 0.0
         for step, views in enumerate(batches):
             if step == FIRST:
                 float(loss)  # converting the loss to a number waits until the device has finished

@@ -40,7 +40,8 @@ class Online(nn.Module):
         super().__init__()
         net = backbone(encoder).to(memory_format=torch.channels_last)  # type: ignore[call-overload]
         features = 2048 if encoder == "resnet50" else 512
-        self.branch, self.predictor = nn.Sequential(net, head(features, *heads)), head(heads[1], *heads)
+        self.branch = nn.Sequential(net, head(features, *heads))
+        self.predictor = head(heads[1], *heads)
 
     def forward(self, x: Tensor) -> Tensor:
         """Return the predictor's output for one view."""
@@ -91,14 +92,16 @@ def lightly(spec: PretrainSpec, views: tuple[Tensor, Tensor], device: torch.devi
     hidden, outputs = spec.model.projector
     net = backbone(spec.model.encoder)
     features = 2048 if spec.model.encoder == "resnet50" else 512
-    projector, predictor = BYOLProjectionHead(features, hidden, outputs), BYOLPredictionHead(outputs, hidden, outputs)
+    projector = BYOLProjectionHead(features, hidden, outputs)
+    predictor = BYOLPredictionHead(outputs, hidden, outputs)
     slow = copy.deepcopy(net), copy.deepcopy(projector)
     for module in (net, projector, predictor, *slow):
         module.to(device)
     for module in slow:
         deactivate_requires_grad(module)
     trained = [p for module in (net, projector, predictor) for p in module.parameters()]
-    optimizer, criterion = torch.optim.SGD(trained, lr=0.06), NegativeCosineSimilarity()
+    optimizer = torch.optim.SGD(trained, lr=0.06)
+    criterion = NegativeCosineSimilarity()
 
     def step() -> None:
         for fast, target in zip((net, projector), slow, strict=True):

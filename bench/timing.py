@@ -24,7 +24,8 @@ def synchronize(device: torch.device) -> None:
 def time_step(step: Step, device: torch.device, least_s: float) -> float:
     """Repeat a step for at least `least_s` seconds, and return its mean time in milliseconds."""
     clock = time.process_time if device.type == "cpu" else time.perf_counter
-    began, made = clock(), 0
+    began = clock()
+    made = 0
     while True:
         step()
         made += 1
@@ -46,8 +47,11 @@ def prepare_turn(step: Step, device: torch.device, least_s: float) -> Turn:
 
 def measure_in_turns(ways: dict[str, Turn], turns: int) -> dict[str, float]:
     """Measure the implementations in turn, and return the median time of each."""
-    rounds = [{name: turn() for name, turn in ways.items()} for _ in range(turns)]
-    return {name: median(one[name] for one in rounds) for name in ways}
+    times: dict[str, list[float]] = {name: [] for name in ways}
+    for _ in range(turns):
+        for name, turn in ways.items():
+            times[name].append(turn())
+    return {name: median(measured) for name, measured in times.items()}
 
 
 def busy_ms(step: Step, device: torch.device, steps: int = 10) -> float:
