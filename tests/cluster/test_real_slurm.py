@@ -48,8 +48,10 @@ def shrink(text: str) -> str:
 
 
 def documented(beginning: str) -> str:
-    """Return the command of the page that begins so, at the size of this cluster."""
-    (line,) = (line for line in (CHECKOUT / "docs/cluster.md").read_text().splitlines() if line.startswith(beginning))
+    """Return the command in the page's section on SLURM that begins so, at the size of this cluster."""
+    page = (CHECKOUT / "docs/cluster.md").read_text()
+    section = page.partition("\n## SLURM\n")[2].partition("\n## ")[0]
+    (line,) = (line for line in section.splitlines() if line.startswith(beginning))
     return shrink(line)
 
 
