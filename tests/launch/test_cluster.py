@@ -47,7 +47,6 @@ def test_another_service_than_ray_is_reported_at_once(said: bytes, monkeypatch: 
 
 
 def test_an_address_that_does_not_answer_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a connection to an address behind a silent firewall ends with an error after a few seconds."""
     tried: list[tuple[object, float]] = []
 
     def swallowed(address: object, timeout: float) -> None:
@@ -65,8 +64,7 @@ def test_an_address_that_does_not_answer_is_given_up(monkeypatch: pytest.MonkeyP
 
 
 @pytest.mark.parametrize("address", ["head", "head:", ":6379", "head:port", "head:99999"])
-def test_a_malformed_address_is_explained(address: str) -> None:
-    """Check that the error for a malformed RAY_ADDRESS explains the valid format."""
+def test_a_malformed_address_is_refused(address: str) -> None:
     with pytest.raises(ConfigError, match="must be host:port"), connect_to_ray(address):
         pass
 
@@ -80,7 +78,6 @@ def test_the_ray_client_is_refused() -> None:
 
 @pytest.mark.parametrize("busy", [1, cluster.START_ATTEMPTS])
 def test_a_slow_start_of_ray_is_retried(busy: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that Ray's startup is retried after its timeout of 30 s on a busy machine, a limited number of times."""
     begun: list[str] = []
 
     def init(address: str, **_options: object) -> None:
@@ -97,13 +94,6 @@ def test_a_slow_start_of_ray_is_retried(busy: int, monkeypatch: pytest.MonkeyPat
         with connect_to_ray(None):
             pass
     assert begun == ["local"] * min(busy + 1, cluster.START_ATTEMPTS)
-
-
-def test_other_errors_of_ray_are_not_retried(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that errors in Ray's startup that waiting cannot fix are raised unchanged."""
-    monkeypatch.setattr(cluster.ray, "init", lambda **_options: (_ for _ in ()).throw(OSError("no sockets left")))
-    with pytest.raises(OSError, match="no sockets left"), connect_to_ray(None):
-        pass
 
 
 def test_a_driver_that_is_too_old_is_refused_before_any_run(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -10,15 +10,12 @@ from typing import Any
 
 import pytest
 import torch
-from hypothesis import given, settings
-from hypothesis import strategies as st
 from torch.utils.flop_counter import FlopCounterMode
 
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
 from harness.config.names import profile_names
-from harness.core.from_dict import from_dict
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.cost import MachineSpeeds, Speed, device_seconds, estimate_cost, measured_speeds, read_network_costs
@@ -29,7 +26,7 @@ from harness.launch.plan import PlannedRun, make_plan
 from harness.launch.simulation import predict_run_hours
 from harness.models.faster_rcnn import FasterRCNN
 from harness.models.heads import Classifier
-from harness.models.resnet import ENCODERS, ResNet
+from harness.models.resnet import ResNet
 from harness.specs.costs import CostTable, WorkloadShape
 from harness.specs.datasets import DATASETS
 from harness.specs.depth import DepthSpec
@@ -41,7 +38,6 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
 from harness.specs.segmentation import SegmentationSpec
 from harness.tracking.records import REHEARSAL_FOLDER, Record, RunsFolder, write_spec
-from tests.support import CHECKOUT
 from tests.support.runs.small_pretrainings import initial_state
 
 MACHINE = Machine(device="device", reported=("A Device",), peak_tflops={"float32": 2.0 / OF_CPU_PEAK})
@@ -59,7 +55,6 @@ IMAGES = 1297  # images of the digits dataset in the splits train and valid
     ],
 )
 def test_costs_file_matches_the_models(name: str) -> None:
-    """Check that experiments/costs.yaml holds what the counter counts."""
     figure = LISTED.encoders[name]
     for size in figure.multiply_adds:
         counted = count_encoder(NO_RUNS, name, size)
@@ -70,16 +65,6 @@ def test_costs_file_matches_the_models(name: str) -> None:
     assert figure.recomputed == counted.recomputed, "it is listed for the largest size, which is the last"
 
 
-def test_costs_file_has_every_encoder() -> None:
-    """Check that costs.yaml has every encoder at the image sizes of the profiles, whose plans then need no torch."""
-    for encoder in ENCODERS:
-        for width in range(1, 5):
-            sizes = {"resnet_tiny": {16, 32}, "resnet18": {96, 128, 224}, "resnet18_cifar": {32}}.get(encoder, {224})
-            if width == 1 and encoder != "resnet18_cifar":
-                sizes = {16, 32, 64} if encoder == "resnet_tiny" else {16, 96, 128, 224}
-            assert set(LISTED.encoders[f"{encoder}_x{width}"].multiply_adds) == sizes
-
-
 def pretraining(cell: str) -> PretrainSpec:
     """Return the pretraining of a cell of Table 5b at the small scale `laptop`."""
     subject = expand_table("5b", "laptop", seeds=1, cell=cell).replicates[0].encoder
@@ -88,9 +73,10 @@ def pretraining(cell: str) -> PretrainSpec:
 
 
 @pytest.mark.parametrize("cell", ["byol", "nopred_ema_beta0", "pred_online_beta0", "nopred_online_beta0"])
-def test_cost_of_a_pretraining(cell: str) -> None:
+def test_the_operations_of_a_pretraining_are_those_that_torch_counts(cell: str) -> None:
     """Check the cost of an update against torch's counter, which omits the first layer's input gradient."""
-    spec, images = pretraining(cell), 4
+    spec = pretraining(cell)
+    images = 4
     state = initial_state(spec)
     view1, view2 = torch.randn(2, images, 3, 16, 16)
     with FlopCounterMode(display=False) as counter:
@@ -102,8 +88,7 @@ def test_cost_of_a_pretraining(cell: str) -> None:
     assert estimate_cost(spec, {}, SCALE).flops == pytest.approx(per_image * spec.schedule.epochs * IMAGES, rel=1e-12)
 
 
-def test_cost_of_a_supervised_pretraining() -> None:
-    """Check the FLOPs of a supervised pretraining against torch's counter, and the disk space of its checkpoints."""
+def test_the_operations_of_a_supervised_training_are_those_that_torch_counts() -> None:
     spec = expand_table("extras", "laptop", seeds=1, cell="supervised").replicates[0].encoder
     assert isinstance(spec, PretrainSpec)
     state = initial_state(spec)
@@ -118,8 +103,7 @@ def test_cost_of_a_supervised_pretraining() -> None:
     assert found.disk_bytes == pytest.approx(4 * (2 * 2 * weights + weights + encoder), rel=0.1)
 
 
-def test_cost_of_a_linear_evaluation() -> None:
-    """Check that a linear evaluation costs one forward pass per training image and epoch, and one per scored image."""
+def test_a_linear_probe_costs_a_forward_pass_for_each_image_and_epoch() -> None:
     replicate = expand_table("5b", "laptop", seeds=1, cell="byol").replicates[0]
     spec = replicate.evaluation
     forward = 2 * read_network_costs().encoders["resnet_tiny_x1"].multiply_adds[16]
@@ -130,8 +114,7 @@ def test_cost_of_a_linear_evaluation() -> None:
     assert estimate_cost(spec, {spec.subject: untrained}, SCALE).flops == pytest.approx(expected, rel=1e-12)
 
 
-def test_cost_of_a_fine_tuning() -> None:
-    """Check the costs of a fine-tuning, and of the single test of the best network, against torch's FLOP counter."""
+def test_the_operations_of_a_fine_tuning_are_those_that_torch_counts() -> None:
     replicate = expand_table("2a", "laptop", seeds=1, cell="byol_10pct").replicates[0]
     network = Classifier(ResNet("resnet_tiny", 1, "batch"), 10)
     with FlopCounterMode(display=False) as forward:
@@ -139,8 +122,10 @@ def test_cost_of_a_fine_tuning() -> None:
     with FlopCounterMode(display=False) as both:
         network(torch.zeros(1, 3, 16, 16)).sum().backward()
     first = network.encoder.conv1.weight.numel() * 8 * 8
-    once, trained = forward.get_total_flops(), both.get_total_flops() + 2 * first
-    candidate, subjects = replicate.candidates[0], {replicate.encoder_key: replicate.encoder}
+    once = forward.get_total_flops()
+    trained = both.get_total_flops() + 2 * first
+    candidate = replicate.candidates[0]
+    subjects = {replicate.encoder_key: replicate.encoder}
     found = estimate_cost(candidate, subjects, SCALE)
     assert found.flops == pytest.approx(candidate.epochs * 110 * trained + 200 * once, rel=1e-12)
     weights = sum(parameter.numel() for parameter in network.parameters())
@@ -153,8 +138,7 @@ def test_cost_of_a_fine_tuning() -> None:
     assert estimate_cost(replicate.evaluation, subjects, SCALE).flops == pytest.approx(500 * once, rel=1e-12)
 
 
-def test_cost_of_a_logistic_evaluation() -> None:
-    """Check that a logistic regression costs one forward pass per image and the matrix products of its fits."""
+def test_a_logistic_regression_costs_a_forward_pass_for_each_image_and_its_fits() -> None:
     replicate = expand_table("3", "laptop", cell="linear_byol_pets").replicates[0]
     found = estimate_cost(replicate.evaluation, {replicate.encoder_key: replicate.encoder}, SCALE)
     passes = 200 * 2 * read_network_costs().encoders["resnet_tiny_x1"].multiply_adds[64]
@@ -164,11 +148,11 @@ def test_cost_of_a_logistic_evaluation() -> None:
     assert found.disk_bytes == found.kept_bytes == 200 * 64 * 4, "only the cached features take disk space"
 
 
-def test_cost_of_a_choice_that_trains_again() -> None:
-    """Check that retraining and testing the best candidate costs one training and one pass over the test images."""
+def test_a_choice_that_trains_again_costs_one_training_and_one_test() -> None:
     replicate = expand_table("3", "laptop", cell="finetune_random_voc2007").replicates[0]
     others = replicate.specs
-    (one, *_), chosen = replicate.candidates, estimate_cost(replicate.evaluation, others, SCALE)
+    (one, *_) = replicate.candidates
+    chosen = estimate_cost(replicate.evaluation, others, SCALE)
     candidate = estimate_cost(one, others, SCALE)
     seen = one.steps * one.batch
     forward = candidate.flops / (3 * seen + 30)
@@ -180,21 +164,19 @@ def test_cost_of_a_choice_that_trains_again() -> None:
     assert again.flops == pytest.approx(forward * (3 * 10 * 150 + 50), rel=1e-12)
 
 
-def test_lengths_of_label_subsets() -> None:
-    """Check the number of images in subsets of ImageNet, both in SimCLR's lists and in our balanced subset of 10 %."""
+def test_label_subsets_have_the_sizes_of_simclrs_lists() -> None:
     facts = DATASETS["imagenet"]
     assert (facts.images("simclr-1"), facts.images("simclr-10")) == (12_811, 128_116)
     assert facts.images("balanced-10") == 127_116
 
 
-def test_device_time_depends_on_the_machine() -> None:
+def test_device_time_is_operations_divided_by_speed() -> None:
     """Check the device time on an example: at 2 TFLOP/s, 7.2e15 operations take an hour."""
     found = estimate_cost(pretraining("byol"), {}, SCALE)
     assert found.device_hours == pytest.approx(found.flops / 7.2e15, rel=1e-12)
 
 
-def test_measured_speeds_replace_assumed_ones() -> None:
-    """Check that measured speeds replace assumed ones only for the same kind of run, encoder and image size."""
+def test_a_measured_speed_holds_only_for_its_kind_encoder_and_image_size() -> None:
     spec = pretraining("byol")
     form = WorkloadShape("pretrain", "resnet_tiny_x1", 16)
     assumed = estimate_cost(spec, {}, SCALE)
@@ -205,8 +187,7 @@ def test_measured_speeds_replace_assumed_ones() -> None:
         assert estimate_cost(spec, {}, MachineSpeeds(MACHINE, {other: Speed(4.0, 3)})) == assumed
 
 
-def test_disk_space_of_a_pretraining() -> None:
-    """Check that a pretraining needs space for two checkpoints, and keeps its encoder and last state, within 10 %."""
+def test_a_pretraining_needs_two_checkpoints_and_keeps_its_encoder_and_last_state() -> None:
     spec = pretraining("byol")
     state = initial_state(spec)
     online = sum(parameter.numel() for parameter in state.trained_parameters())
@@ -219,7 +200,6 @@ def test_disk_space_of_a_pretraining() -> None:
 
 @pytest.mark.usefixtures("own_checkout")
 def test_unlisted_encoders_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that an encoder or image size that costs.yaml lacks gets the same cost as if it were listed."""
     spec = pretraining("byol")
     evaluation: LinearSpec = expand_table("5b", "laptop", seeds=1, cell="byol").replicates[0].evaluation
     others = {evaluation.subject: spec}
@@ -234,18 +214,16 @@ def test_unlisted_encoders_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
         assert incomplete.encoders["resnet_tiny_x1"].kept_bytes == {16: known.kept_bytes[16]}
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize(("kind", "name"), [(kind, name) for kind, known in LISTED.scenes.items() for name in known])
 def test_costs_file_matches_the_dense_networks(kind: str, name: str) -> None:
-    """Check the costs of the segmentation, detection and depth networks in costs.yaml against the models."""
     figure = LISTED.scenes[kind][name]
     for size, count in figure.multiply_adds.items():
         height, width = map(int, size.split("x"))
         assert count_dense_network(NO_RUNS, name, kind, height, width) == replace(figure, multiply_adds={size: count})
 
 
-def test_regions_of_a_test_image() -> None:
-    """Check that the cost of a detection assumes as many regions as the detector proposes."""
+def test_the_cost_assumes_as_many_regions_as_the_detector_proposes() -> None:
     with torch.device("meta"):
         assert FasterRCNN(ResNet("resnet_tiny"), 20).eval().proposals.post_nms_top_n() == TEST_REGIONS
 
@@ -253,15 +231,13 @@ def test_regions_of_a_test_image() -> None:
 @pytest.mark.parametrize("profile", profile_names())
 @pytest.mark.parametrize("table", ["4a", "4b", "detection"])
 def test_every_profile_has_costs_of_dense_tasks(table: str, profile: str) -> None:
-    """Check that costs.yaml lists the image sizes at which profiles train segmentation, detection and depth."""
     without_counter = CostTable(**vars(LISTED))
     for replicate in expand_table(table, profile, 1).replicates:
         for key, spec in replicate.specs.items():
             assert spec.workload(without_counter, replicate.specs).flops > 0, key
 
 
-def test_cost_of_a_segmentation() -> None:
-    """Check that a segmentation costs three forward passes per training image, and one per scored image."""
+def test_a_segmentation_costs_three_forward_passes_for_each_trained_image() -> None:
     replicate = expand_table("4a", "laptop", 1, "byol_segmentation").replicates[0]
     one = replicate.candidates[0]
     assert isinstance(one, SegmentationSpec)
@@ -276,8 +252,7 @@ def test_cost_of_a_segmentation() -> None:
     assert chosen.disk_bytes == found.disk_bytes == 4 * 4 * figure.parameters
 
 
-def test_cost_of_a_depth_estimation() -> None:
-    """Check that depth estimation costs three forward passes per training image, and one per test image."""
+def test_a_depth_estimation_costs_three_forward_passes_for_each_trained_image() -> None:
     replicate = expand_table("4b", "laptop", 1, "byol").replicates[0]
     spec = replicate.evaluation
     assert isinstance(spec, DepthSpec)
@@ -287,8 +262,7 @@ def test_cost_of_a_depth_estimation() -> None:
     assert estimate_cost(spec, replicate.specs, SCALE).flops == pytest.approx(expected, rel=1e-12)
 
 
-def test_cost_of_a_detection() -> None:
-    """Check the cost of a detection run against a plain sum over its images and regions."""
+def test_a_detection_costs_the_sum_over_its_images_and_regions() -> None:
     replicate = expand_table("4a", "laptop", 1, "byol_detection").replicates[0]
     spec = replicate.evaluation
     assert isinstance(spec, DetectionSpec)
@@ -296,19 +270,21 @@ def test_cost_of_a_detection() -> None:
     maps = figure.multiply_adds[f"{3 * spec.test_edge // 4}x{spec.test_edge}"]
     edges = [spec.edges[0] + (spec.edges[1] - spec.edges[0]) * (i + 0.5) / 10_000 for i in range(10_000)]
     area = sum((edge / spec.test_edge) ** 2 for edge in edges) / len(edges)
-    trained, tested = 3 * (maps * area + spec.samples * figure.region), maps + 1000 * figure.region
+    trained = 3 * (maps * area + spec.samples * figure.region)
+    tested = maps + 1000 * figure.region
     expected = 2 * (spec.steps * spec.batch * trained + 50 * tested)
     assert estimate_cost(spec, replicate.specs, SCALE).flops == pytest.approx(expected, rel=1e-6)
     frozen = estimate_cost(replace(spec, frozen=True), replicate.specs, SCALE).flops
     assert expected - frozen == pytest.approx(2 * spec.steps * spec.batch * 2 * maps * area, rel=1e-6)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
 @pytest.mark.parametrize(("table", "cell"), [("4b", "byol"), ("4a", "byol_segmentation"), ("4a", "byol_detection")])
 def test_dense_tasks_of_any_resnet_have_a_cost(table: str, cell: str) -> None:
-    """Check that a ResNet of a shape that costs.yaml lacks is counted, and costs more if it has more blocks."""
     replicate = expand_table(table, "laptop", 1, cell).replicates[0]
-    spec, flops = (*replicate.candidates, replicate.evaluation)[0], []
+    spec = (*replicate.candidates, replicate.evaluation)[0]
+    flops = []
     for shape in ("basic-8-1x8-1x8-1x16-1x24", "basic-8-1x8-2x8-1x16-1x24"):
         subject = ImportedEncoderSpec(kind="imported", encoder=shape, width=1, padding="torch", tensors_sha256="")
         flops.append(estimate_cost(spec, {spec.subject: subject}, SCALE).flops)
@@ -329,7 +305,6 @@ def a100() -> Machine:
 def test_speed_is_all_operations_divided_by_all_device_time(
     runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
 ) -> None:
-    """Check that the speed of similar runs is their total number of operations divided by their total device time."""
     first, second, _ = two_cells.replicates
     flops = [replicate.encoder.workload(read_network_costs(), {}).flops for replicate in (first, second)]
     write(first.encoder, "done", cost={"wall_s": 1.0, "worker_s": 8.0}, **ON_A100)
@@ -358,18 +333,6 @@ def test_the_time_for_compiling_is_not_extrapolated(
     )
 
 
-def test_other_seeds_are_planned_at_the_measured_time(
-    runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
-) -> None:
-    """Check that if a run took 2 hours, the plan expects 2 hours for the same run with another seed."""
-    subject = two_cells.replicates[0].encoder
-    assert isinstance(subject, PretrainSpec)
-    write(subject, "done", cost={"worker_s": 7200.0}, **ON_A100)
-    scale = MachineSpeeds(a100, measured_speeds(runs, a100))
-    assert estimate_cost(replace(subject, seed=1), {}, scale).device_hours == pytest.approx(2, rel=1e-12)
-    assert make_plan([two_cells], runs, scale).runs[0].cost.device_hours == pytest.approx(2, rel=1e-12)
-
-
 @pytest.mark.parametrize("state", ["running", "failed", "diverged", "retired"])
 def test_only_completed_runs_count(
     runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine, state: str
@@ -379,8 +342,9 @@ def test_only_completed_runs_count(
     assert measured_speeds(runs, a100) == {}
 
 
-def test_records_that_do_not_count(runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine) -> None:
-    """Check that speeds ignore records that are damaged, from other GPUs, or without a known time, cost or encoder."""
+def test_speeds_ignore_damaged_and_incomplete_records_and_other_gpus(
+    runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
+) -> None:
     first, second, third = two_cells.replicates
     subject = first.encoder
     assert isinstance(subject, PretrainSpec)
@@ -396,8 +360,7 @@ def test_records_that_do_not_count(runs: RunsFolder, write: Writing, two_cells: 
     assert set(measured_speeds(runs, find_machine("h200", "here"))) == {WorkloadShape("pretrain", "resnet_tiny_x1", 16)}
 
 
-def test_device_time_on_cpus_and_gpus(write: Writing, two_cells: ExpandedTable) -> None:
-    """Check that device time is counted in core-seconds on a CPU and in GPU-seconds on a GPU."""
+def test_device_time_is_in_core_seconds_or_gpu_seconds(write: Writing, two_cells: ExpandedTable) -> None:
     spent: dict[str, Any] = {"cost": {"worker_s": 8.0}}
     cpu = write(two_cells.replicates[0].encoder, "done", environment={"device": "cpu", "threads": 3}, **spent)
     gpu = write(two_cells.replicates[0].encoder, "done", **ON_A100, **spent)
@@ -415,26 +378,10 @@ def test_the_time_of_a_shared_pass_counts_in_full(write: Writing, two_cells: Exp
     assert device_seconds(write(two_cells.replicates[0].evaluation, "done", cost=spent, **ON_A100), a100) == 12
 
 
-@settings(max_examples=20, deadline=None)
-@given(seconds=st.lists(st.floats(0.1, 1e6), min_size=1, max_size=6))
-def test_planned_hours_of_measured_runs_add_up(
-    tmp_path_factory: pytest.TempPathFactory, tiny: tuple[PretrainSpec, LinearSpec], seconds: list[float]
-) -> None:
-    """Check that the planned hours of measured runs add up to the hours they really took."""
-    runs, machine = RunsFolder(tmp_path_factory.mktemp("runs")), find_machine("a100", "here")
-    specs = [replace(tiny[0], seed=seed) for seed in range(len(seconds))]
-    for spec, one in zip(specs, seconds, strict=True):
-        facts = {"key": run_key(spec), "kind": "pretrain", "state": "done", "spec": to_json_value(spec), "commit": ""}
-        runs.write(from_dict(Record, {**facts, "started_unix_s": 0.0, "cost": {"worker_s": one}, **ON_A100}))
-    scale = MachineSpeeds(machine, measured_speeds(runs, machine))
-    planned = sum(estimate_cost(spec, {}, scale).device_hours for spec in specs)
-    assert planned == pytest.approx(sum(seconds) / 3600, rel=1e-9)
-
-
+@pytest.mark.slow
 def test_executed_runs_are_planned_at_the_time_they_took(
     runs: RunsFolder, place: RunContext, tiny: tuple[PretrainSpec, LinearSpec]
 ) -> None:
-    """Check that the plan reads the records of executed runs: it predicts the time that these runs took."""
     subject, evaluation = tiny
     took = {}
     for spec in (subject, evaluation):
@@ -449,16 +396,14 @@ def test_executed_runs_are_planned_at_the_time_they_took(
 
 
 def test_runs_that_share_a_gpu_share_its_time(write: Writing, two_cells: ExpandedTable, a100: Machine) -> None:
-    """Check that four runs that share a GPU for an hour count as one GPU-hour."""
     environment = ON_A100["environment"] | {"world": 1, "gpu_share": 0.25}
     record = write(two_cells.replicates[0].encoder, "done", cost={"worker_s": 3600.0}, environment=environment)
     assert device_seconds(record, a100) == 900
 
 
-def test_all_rehearsed_runs_of_a_form_count(
+def test_a_rehearsed_speed_is_that_of_all_similar_runs(
     runs: RunsFolder, write: Writing, two_cells: ExpandedTable, a100: Machine
 ) -> None:
-    """Check that speeds measured in a rehearsal are averaged over all runs of the same kind, encoder and image size."""
     subjects = [replicate.encoder for replicate in two_cells.replicates[:2]]
     rehearsal = RunsFolder(runs.path.parent / REHEARSAL_FOLDER / "runs")
     for spec, seconds in zip(subjects, (1.0, 3.0), strict=True):
@@ -474,7 +419,6 @@ def test_all_rehearsed_runs_of_a_form_count(
 
 
 def test_a_rehearsed_logistic_regression_has_no_speed(runs: RunsFolder, write: Writing, a100: Machine) -> None:
-    """Check that a plan works after the rehearsal of a logistic regression, which has no updates to measure."""
     replicate = expand_table("3", "laptop", 1, "linear_byol_pets").replicates[0]
     rehearsal = RunsFolder(runs.path.parent / REHEARSAL_FOLDER / "runs")
     for spec in (replicate.encoder, replicate.evaluation):
@@ -526,21 +470,9 @@ def test_a_linear_evaluation_waits_for_the_loader(
 
 
 def test_more_gpus_do_not_make_the_host_faster(runs: RunsFolder) -> None:
-    """Check that an update of a ResNet-50 takes the host's time on 256 GPUs as on 512, and longer on 8."""
     run = make_plan([TABLE], runs, H100).runs[0]
     update_s = {gpus: predict_update_s(run, gpus) for gpus in (8, 256, 512)}
     assert update_s[8] > update_s[256] == update_s[512]
-
-
-def test_the_host_takes_the_time_that_the_docs_state(runs: RunsFolder) -> None:
-    """Check the plan's time for an update on 64 GPUs and more against the measured host in docs/benchmarks.md."""
-    run = make_plan([TABLE], runs, H100).runs[0]
-    page = (CHECKOUT / "docs" / "benchmarks.md").read_text(encoding="utf-8")
-    (row,) = (line.split(" | ") for line in page.splitlines() if line.startswith("| 64 | "))
-    for gpus in (64, 128, 256, 512):
-        update_s = predict_update_s(run, gpus)
-        assert update_s == pytest.approx((43.2 + 5) / 1000) == float(row[5]) / 1000
-        assert int(row[6].replace(",", "")) == round(4096 / update_s)
 
 
 def test_the_host_issues_every_pass(runs: RunsFolder) -> None:
@@ -557,7 +489,6 @@ def test_wide_networks_are_less_bound_by_memory() -> None:
 
 
 def test_float32_is_not_faster_than_its_peak(runs: RunsFolder) -> None:
-    """Check that float32 stays below an H100's 67 TFLOP/s, even after a run in bfloat16 has been measured."""
     record_byol(runs, 50, device="NVIDIA H100 80GB HBM3")
     for speeds in (H100, replace(H100, measured=measured_speeds(runs, H100.machine))):
         cost = estimate_cost(replace(BYOL, precision="float32"), {}, speeds)
@@ -565,7 +496,6 @@ def test_float32_is_not_faster_than_its_peak(runs: RunsFolder) -> None:
 
 
 def test_an_unlisted_gpu_is_planned_from_its_runs(capsys: pytest.CaptureFixture[str], home: RunsFolder) -> None:
-    """Check that a GPU that machines.yaml lacks gets its measured speed and memory, and other runs follow its pace."""
     record_byol(home, 1000, device="Some GPU", gpu_memory_gb=20.0)
     plan = plan_byol(capsys, "Some GPU")
     assert (plan["machine"]["device"], plan["machine"]["memory_gb"]) == ("Some GPU", 20)

@@ -41,7 +41,8 @@ class Attention(Encoder):
 
     def __init__(self) -> None:
         super().__init__()
-        self.patches, self.qkv = nn.Conv2d(3, WIDTH, PATCH, PATCH), nn.Linear(WIDTH, 3 * WIDTH)
+        self.patches = nn.Conv2d(3, WIDTH, PATCH, PATCH)
+        self.qkv = nn.Linear(WIDTH, 3 * WIDTH)
 
     def forward(self, x: Tensor) -> Tensor:
         assert not self.reads_values or bool(torch.isfinite(x).all())
@@ -63,22 +64,24 @@ def runs(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> RunsFolder:
 def test_attention_is_counted(reads_values: bool, runs: RunsFolder, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check operations and memory against their formulas, also for a network that cannot run on the meta device."""
     monkeypatch.setattr(Attention, "reads_values", reads_values)
-    cost, tokens = cost_counter.count_encoder(runs, SPEC.cost_name, 64), (64 // PATCH) ** 2
+    cost = cost_counter.count_encoder(runs, SPEC.cost_name, 64)
+    tokens = (64 // PATCH) ** 2
     assert cost.multiply_adds == {64: tokens * (3 * PATCH**2 * WIDTH + 3 * WIDTH**2 + 2 * tokens * WIDTH)}
     # the image, the patches, queries with keys and values, and the output; no matrix of all pairs of tokens
     assert cost.kept_bytes == {64: 4 * (3 * 64**2 + tokens * WIDTH * (1 + 3 + 1))}
     assert (cost.map_bytes, cost.depth, cost.recomputed) == ({64: 4 * tokens * 3 * WIDTH}, 3, 1.0)
 
 
-def test_a_size_that_the_encoder_cannot_take(runs: RunsFolder) -> None:
-    """Check that images smaller than a patch are refused by the plan, in one sentence."""
+def test_images_that_are_smaller_than_a_patch_are_refused(runs: RunsFolder) -> None:
     with pytest.raises(ConfigError, match=r"vit_x9@\w+ cannot be computed for images of 4 px .*evaluate\.data"):
         cost_counter.count_encoder(runs, SPEC.cost_name, 4)
 
 
-def test_a_count_is_kept_in_the_home(runs: RunsFolder, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a second process finds the count without the counter, and that a damaged count is repeated."""
-    shape, new_table = WorkloadShape("knn", SPEC.cost_name, 32), read_network_costs.__wrapped__
+def test_a_count_is_stored_and_repeated_only_if_it_is_damaged(
+    runs: RunsFolder, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    shape = WorkloadShape("knn", SPEC.cost_name, 32)
+    new_table = read_network_costs.__wrapped__
     counted = new_table().encoder_cost(shape)
     (file,) = (home_folder() / COSTS_FOLDER).iterdir()
     file.write_text("parameters: [")
@@ -89,7 +92,6 @@ def test_a_count_is_kept_in_the_home(runs: RunsFolder, monkeypatch: pytest.Monke
 
 @pytest.mark.parametrize(("table", "cell"), [("5b", "byol"), ("2a", "byol_10pct"), ("3", "linear_byol_pets")])
 def test_evaluations_are_planned_for_a_gpu(table: str, cell: str, runs: RunsFolder) -> None:
-    """Check that time and memory are predicted for an encoder whose name says nothing about depth and width."""
     replicate = expand_table(table, "imagenet", 1, cell).replicates[0]
     others = {**replicate.specs, replicate.encoder_key: SPEC}
     for spec in (*replicate.candidates[:1], replicate.evaluation):
@@ -101,8 +103,9 @@ def test_evaluations_are_planned_for_a_gpu(table: str, cell: str, runs: RunsFold
         assert theirs.host_hours <= ours.host_hours
 
 
-def test_an_encoder_that_cannot_be_trained(runs: RunsFolder, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that the plan refuses to fine-tune a batch norm that ours cannot replace, and evaluates it frozen."""
+def test_an_encoder_with_a_foreign_batch_norm_is_only_evaluated_frozen(
+    runs: RunsFolder, monkeypatch: pytest.MonkeyPatch
+) -> None:
 
     def build(_runs: RunsFolder, _key: str) -> Attention:
         encoder = Attention()

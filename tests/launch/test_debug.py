@@ -73,7 +73,8 @@ def test_ctrl_c_changes_no_number(plan_cell: Planning, site: Site, place: RunCon
         patch.setattr(RunObserver, "resumed", lambda *_: signal.raise_signal(signal.SIGINT))
         with pytest.raises(StoppedBySignal):
             execute_in_process(plan_cell(), site, print)
-    plan, said = plan_cell(), list[str]()
+    plan = plan_cell()
+    said = list[str]()
     assert [run.status for run in plan.runs] == ["interrupted", "missing"]
     outcome = execute_in_process(plan, site, said.append)
     assert outcome.statuses == {run.key: "done" for run in plan.runs}
@@ -84,6 +85,7 @@ def test_ctrl_c_changes_no_number(plan_cell: Planning, site: Site, place: RunCon
         assert (record.state, record.output, record.results) == ("done", expected.output, expected.results)
 
 
+@pytest.mark.slow
 def test_a_mistake_is_executed_once(plan_cell: Planning, site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     plan = plan_cell("print('rows:', len(z)); z @ torch.ones(5)")
     training, probe = plan.runs
@@ -109,7 +111,8 @@ def test_a_busy_run_is_continued_once_it_is_free(
 @pytest.mark.slow
 def test_pdb_shows_the_method(plan_cell: Planning, site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYTHONBREAKPOINT", "ray.util.rpdb._driver_set_trace")  # as after a run with Ray
-    plan, arguments = plan_cell("if len(z) == 64: breakpoint()"), site.home / "arguments"
+    plan = plan_cell("if len(z) == 64: breakpoint()")
+    arguments = site.home / "arguments"
     arguments.write_bytes(pickle.dumps((plan, site, METHOD_SOURCES)))
     command = [sys.executable, "-c", DEBUGGED, arguments]
     shown = subprocess.check_output(command, input="list\np z.shape\nquit\n", text=True)

@@ -48,6 +48,7 @@ def test_storage_that_could_give_a_run_to_two_processes_is_refused(
         try_leases(probe)
 
 
+@pytest.mark.slow
 def test_the_file_leaves_the_page_cache_before_the_loader_is_timed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

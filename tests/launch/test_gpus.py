@@ -108,7 +108,7 @@ def test_a_run_stays_on_one_node_if_it_fits_there(planned: Planner, site: Site) 
     assert widths(plan, site, ClusterGpus(24, 80, per_node=6))["pretrain"] == {8}
 
 
-def test_a_requeued_table_keeps_its_widths_to_the_last_run(table5b: Plan, site: Site) -> None:
+def test_a_requeued_table_keeps_its_numbers_of_gpus_to_the_last_run(table5b: Plan, site: Site) -> None:
     gpus = ClusterGpus(64, 80)
     at_first = choose_resources(table5b, site, gpus)
     for done in range(0, len(table5b.runs), 5):
@@ -129,7 +129,7 @@ def test_a_cell_that_is_added_to_a_finished_table_gets_the_idle_gpus(
 @pytest.mark.parametrize(
     ("state", "world", "workers"), [("running", 32, 32), ("failed", 32, 8), ("running", 128, 8), ("running", 2, 8)]
 )
-def test_a_begun_run_keeps_its_width_if_it_can(
+def test_a_begun_run_keeps_its_number_of_gpus_if_it_can(
     planned: Planner, write: Callable[..., Record], site: Site, state: str, world: int, workers: int
 ) -> None:
     table = expand_table("5b", "imagenet")

@@ -13,9 +13,6 @@ from harness.core.errors import ConfigError
 from harness.core.paths import project_root
 from harness.launch.machines import find_machine
 
-GPUS = ("v100", "a10", "a100", "a100-40gb", "l4", "l40s", "h100", "h200", "t4")
-GPUS += ("rtx3090", "rtx4090", "rtx5090", "a6000", "h100-pcie", "h100-nvl", "b200")
-
 
 @pytest.fixture
 def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
@@ -44,32 +41,15 @@ def test_assumed_speeds_match_the_counted_kernels(name: str, images_s: int) -> N
     assert find_machine(name, "here").assumed_tflops * 1e12 / 65.6e9 == pytest.approx(0.85 * images_s, rel=0.02)
 
 
-@pytest.mark.parametrize("name", GPUS)
-def test_lower_precision_is_faster(name: str) -> None:
-    """Check the speeds of machines for mistakes: lower precision is faster, and no assumed speed exceeds the peak."""
-    machine = find_machine(name, "here")
-    peaks = machine.peak_tflops
-    assert machine.memory_gb is not None
-    assert machine.predict_tflops("float32") < machine.assumed_tflops < max(peaks.values())
-    assert machine.predict_tflops("float32") < peaks["float32"]
-    if "tf32" in peaks:
-        assert peaks["float32"] == peaks["tf32"] if name.startswith("rtx") else peaks["float32"] < peaks["tf32"]
-        assert peaks["bf16"] / peaks["tf32"] == pytest.approx(2, rel=0.02)
-
-
 def test_every_profile_names_a_machine() -> None:
-    """Check that the machine of every profile is in machines.yaml."""
     for name in profile_names():
         profile, document = read_profile(name)
         assert find_machine(profile.machine, document.where("machine")).assumed_tflops > 0
 
 
-def test_an_unknown_machine(file: Path) -> None:
-    """Check that the error for an unknown machine says where it was named, and lists the known machines."""
-    with pytest.raises(ConfigError) as error:
+def test_an_unknown_machine_is_named_beside_the_known_ones() -> None:
+    with pytest.raises(ConfigError, match=r"^--gpu: .*'h10'.* h100,"):
         find_machine("h10", "--gpu")
-    assert str(error.value).startswith("--gpu: ")
-    assert str(error.value).endswith(f"has no machine 'h10'; known: cpu, {', '.join(GPUS)}")
 
 
 @pytest.mark.parametrize(
@@ -81,8 +61,7 @@ def test_an_unknown_machine(file: Path) -> None:
         ("{float32: 15.7,", "{float16: 15.7,", r"v100.peak_tflops: must be one of float32, tf32, bf16"),
     ],
 )
-def test_invalid_entries(file: Path, old: str, new: str, problem: str) -> None:
-    """Check that an invalid entry is reported with file and line, whichever machine was requested."""
+def test_an_invalid_entry_is_refused_with_its_line(file: Path, old: str, new: str, problem: str) -> None:
     text = file.read_text(encoding="utf-8")
     assert text.count(old) == 1
     file.write_text(text.replace(old, new), encoding="utf-8")

@@ -50,7 +50,8 @@ def counted(spec: PretrainSpec, recomputes: bool = False) -> float:
     """Return the peak memory of an update in bytes, counted by torch on tensors without data."""
     from bench.step_cost import fake_state  # noqa: PLC0415  # takes seconds to import
 
-    images, size = spec.schedule.update_batch, spec.data.image_size
+    images = spec.schedule.update_batch
+    size = spec.data.image_size
     tracker = new_tracker()
     tracker._mod_tracker = MagicMock(
         is_bw=False, parents={"Global"}
@@ -83,8 +84,9 @@ def counted(spec: PretrainSpec, recomputes: bool = False) -> float:
         ),
     ],
 )
-def test_memory_of_an_update(encoder: str, width: int, size: int, images: int, precision: Any) -> None:
-    """Check that the predicted memory of an update is within 10 % of torch's count."""
+def test_the_memory_of_an_update_is_what_torch_counts(
+    encoder: str, width: int, size: int, images: int, precision: Any
+) -> None:
     spec = declared(encoder, width, size, images, precision=precision)
     assert peak_gpu_bytes(spec, {}, 1) - CUDA_OVERHEAD_BYTES == pytest.approx(counted(spec), rel=0.1)
 
@@ -93,21 +95,21 @@ def test_memory_of_an_update(encoder: str, width: int, size: int, images: int, p
 @pytest.mark.parametrize(
     ("encoder", "size"), [("resnet18", 96), *(pytest.param(one, 224, marks=LARGE) for one in ("resnet50", "resnet200"))]
 )
-def test_memory_of_an_update_with_recomputed_activations(encoder: str, size: int) -> None:
-    """Check that the predicted memory of an update that recomputes activations is within 10 % of torch's count."""
+def test_the_memory_with_activation_checkpointing_is_what_torch_counts(encoder: str, size: int) -> None:
     spec = declared(encoder, 1, size, 64, precision="float32")
     needed = peak_gpu_bytes(spec, {}, 1, recomputes=True) - CUDA_OVERHEAD_BYTES
     assert needed == pytest.approx(counted(spec, recomputes=True), rel=0.1)
 
 
 @pytest.mark.parametrize(("encoder", "width"), [("resnet18", 1), pytest.param("resnet50", 2, marks=LARGE)])
-def test_memory_of_a_frozen_encoder(encoder: str, width: int) -> None:
-    """Check the predicted memory of an evaluation (weights and largest activations) against torch's count."""
+def test_the_memory_of_a_frozen_encoder_is_what_torch_counts(encoder: str, width: int) -> None:
     from bench.step_cost import leave_shapes  # noqa: PLC0415  # takes seconds to import
 
     (replicate,) = expand_table("5b", "imagenet", seeds=1, cell="byol").replicates
     assert isinstance(replicate.evaluation, LinearSpec)
-    images, tracker, network = 32, new_tracker(), ResNet(encoder, width, "batch").eval()
+    images = 32
+    tracker = new_tracker()
+    network = ResNet(encoder, width, "batch").eval()
     shapes_alone = FakeTensorMode()
     leave_shapes(network, shapes_alone)
     with torch.no_grad(), shapes_alone:
@@ -128,15 +130,19 @@ def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.Monke
     Of the transfer datasets, Food-101 has the most images, and Birdsnap the most classes. The test uses a twentieth of
     the images, features and classes, so that each side of every matrix is 20 times shorter.
     """
-    facts, encoder = DATASETS[dataset], read_network_costs().encoders["resnet50_x1"]
+    facts = DATASETS[dataset]
+    encoder = read_network_costs().encoders["resnet50_x1"]
     replicate = next(
         one for one in expand_table("3", "imagenet", 1).replicates if one.evaluation.data.dataset == dataset
     )
     needed = peak_gpu_bytes(replicate.evaluation, {replicate.encoder_key: BYOL}, 1) - CUDA_OVERHEAD_BYTES
-    images, width, classes = facts.train_images // 20, encoder.features // 20, facts.classes // 20
+    images = facts.train_images // 20
+    width = encoder.features // 20
+    classes = facts.classes // 20
     monkeypatch.setattr(logistic_solver, "CHUNK_ROWS", logistic_solver.CHUNK_ROWS // 20)
     torch.manual_seed(0)
-    features, tracker = torch.randn(images, width), new_tracker()
+    features = torch.randn(images, width)
+    tracker = new_tracker()
     tracker._mod_tracker = MagicMock(is_bw=False, parents={"Global"})
     tracker.track_external(features)
     with tracker:
@@ -150,7 +156,6 @@ def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.Monke
 
 
 def test_gpus_share_the_images_but_not_the_networks() -> None:
-    """Check that each GPU needs memory for all networks, but only for its part of the images."""
     assert isinstance(BYOL, PretrainSpec)
     one, eight, sixteen = (peak_gpu_bytes(BYOL, {}, workers) for workers in (1, 8, 16))
     assert one - eight == pytest.approx(7 * (eight - sixteen) * 2)
@@ -159,8 +164,7 @@ def test_gpus_share_the_images_but_not_the_networks() -> None:
 
 @pytest.mark.calibrate
 @pytest.mark.parametrize(("encoder", "width"), [("resnet18", 1), ("resnet50", 1), ("resnet50", 2), ("resnet200", 1)])
-def test_memory_of_a_compiled_update(encoder: str, width: int) -> None:
-    """Check that a compiled update keeps as many bytes for its backward pass as experiments/costs.yaml says."""
+def test_a_compiled_update_keeps_the_bytes_that_the_costs_file_lists(encoder: str, width: int) -> None:
     images, size = (
         4,
         min(read_network_costs().encoders[f"{encoder}_x{width}"].kept_bytes, key=lambda size: abs(size - 96)),

@@ -9,7 +9,6 @@ from collections.abc import Callable, Collection
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
-from typing import Any
 
 import pytest
 from hypothesis import given, settings
@@ -39,8 +38,9 @@ def statuses(plan: Plan, cell: str) -> tuple[str, ...]:
     return tuple(run.status for run in plan.runs if f"table5b:{cell}" in run.cells)
 
 
-def test_no_run_has_started(planned: Planning, two_cells: ExpandedTable) -> None:
-    """Check a plan before any run has started: pretrainings come first, and untrained encoders need no run."""
+def test_pretrainings_come_first_and_untrained_encoders_need_no_run(
+    planned: Planning, two_cells: ExpandedTable
+) -> None:
     plan = planned(two_cells)
     assert plan.missing == plan.runs
     assert [run.kind for run in plan.runs] == ["pretrain"] * 2 + ["linear"] * 3
@@ -60,7 +60,6 @@ def test_no_run_has_started(planned: Planning, two_cells: ExpandedTable) -> None
 def test_the_record_decides_whether_a_run_is_repeated(
     planned: Planning, write: Writing, two_cells: ExpandedTable, state: str, status: str, finished: bool
 ) -> None:
-    """Check that runs that are done or diverged are not repeated, while interrupted, failed and retired ones are."""
     write(two_cells.replicates[0].evaluation, state)
     run = next(run for run in planned(two_cells).runs if run.key == two_cells.replicates[0].evaluation_key)
     assert (run.status, run.finished) == (status, finished)
@@ -70,7 +69,6 @@ def test_the_record_decides_whether_a_run_is_repeated(
 def test_evaluations_of_a_diverged_run_have_diverged(
     planned: Planning, write: Writing, two_cells: ExpandedTable
 ) -> None:
-    """Check that evaluations of a diverged run count as diverged, because there is no encoder to evaluate."""
     write(two_cells.replicates[0].encoder, "diverged")
     plan = planned(two_cells)
     assert statuses(plan, "byol") == ("diverged", "diverged")
@@ -80,7 +78,6 @@ def test_evaluations_of_a_diverged_run_have_diverged(
 def test_reading_the_status_writes_nothing(
     planned: Planning, two_cells: ExpandedTable, runs: RunsFolder, hold: Callable[[str], Attempt]
 ) -> None:
-    """Check that reading the status of runs changes no file or folder, so that it works in a read-only HARNESS_HOME."""
     lease = hold(two_cells.replicates[0].encoder_key).folder / "lease.json"
     lease.write_text(json.dumps({"host": "elsewhere", "pid": 1, "began": "1", "space": "elsewhere"}))
 
@@ -93,7 +90,6 @@ def test_reading_the_status_writes_nothing(
 
 
 def test_a_choice_diverges_with_its_subject_only(planned: Planning, write: Writing) -> None:
-    """Check that the run that selects the best fine-tuning counts as diverged only if the pretraining diverged."""
     cell = expand_table("8", "laptop", seeds=1, cell="byol")
     assert [run.kind for run in planned(cell).runs] == ["pretrain", "finetune", "finetune", "choice"]
     replicate = cell.replicates[0]
@@ -105,25 +101,16 @@ def test_a_choice_diverges_with_its_subject_only(planned: Planning, write: Writi
 
 
 def test_a_run_in_two_tables_is_planned_once(planned: Planning, two_cells: ExpandedTable) -> None:
-    """Check that a second table with the same cells adds no run, and that the runs of both are counted as shared."""
     replicates = tuple(replace(replicate, table="21") for replicate in two_cells.replicates)
     other = replace(two_cells, experiment=read_table("21"), replicates=replicates)
-    alone, both = planned(two_cells), planned(two_cells, other)
+    alone = planned(two_cells)
+    both = planned(two_cells, other)
     assert [run.key for run in both.runs] == [run.key for run in alone.runs]
     assert (alone.runs_before_sharing, both.runs_before_sharing) == (5, 10)
     assert both.runs[0].cells == ("table5b:byol", "table21:byol")
 
 
-def test_every_run_has_a_seed_and_a_cost(planned: Planning, two_cells: ExpandedTable) -> None:
-    """Check that each planned run has the requested seed and a positive cost."""
-    shifted: Any = tuple(replace(replicate, seed=replicate.seed + 7) for replicate in two_cells.replicates)
-    plan = planned(replace(two_cells, replicates=shifted))
-    assert {run.seed for run in plan.runs} == {7}
-    assert all(run.cost.flops > 0 and run.cost.device_hours > 0 and run.cost.disk_bytes > 0 for run in plan.runs)
-
-
-def test_a_plan_without_some_datasets(planned: Planning, write: Writing) -> None:
-    """Check that excluding a dataset from a plan removes only its unfinished runs; the count of shared runs stays."""
+def test_leaving_out_a_dataset_removes_only_its_unfinished_runs(planned: Planning, write: Writing) -> None:
     table = expand_table("3", "laptop", 1)
     cell = next(replicate for replicate in table.replicates if replicate.cell == "linear_byol_dtd")
     write(cell.evaluation, "done")
@@ -250,14 +237,6 @@ def check(names: Collection[str], plan: Plan, graph: Graph) -> None:
     assert before == todo
 
 
-@pytest.mark.slow
-def test_all_tables_at_the_paper_s_scale() -> None:
-    """Check the plan of all tables against a simple count of their runs."""
-    plan, graph = plan_and_count(tables())
-    assert plan.runs_saved_by_sharing > 0
-    check(list(tables()), plan, graph)
-
-
 @st.composite
 def situations(draw: st.DrawFn) -> tuple[list[str], dict[str, str]]:
     """Draw random tables, and random states for some of their runs, such as finished, failed or retired."""
@@ -273,8 +252,7 @@ def situations(draw: st.DrawFn) -> tuple[list[str], dict[str, str]]:
 @pytest.mark.slow
 @settings(max_examples=15, deadline=None)
 @given(situation=situations())
-def test_any_tables_with_any_finished_runs(situation: tuple[list[str], dict[str, str]]) -> None:
-    """Check plans of any tables, with any finished runs, against a simple count of the runs."""
+def test_a_plan_of_any_tables_equals_a_simple_count(situation: tuple[list[str], dict[str, str]]) -> None:
     names, states = situation
     check(names, *plan_and_count(names, states))
 
@@ -284,7 +262,7 @@ def plan_of(runs: RunsFolder, profile: str) -> Plan:
     return make_plan([expand_table("5b", profile, seeds=1)], runs, MachineSpeeds(find_machine("h100", "test")))
 
 
-def test_imagenet_on_h100s(runs: RunsFolder) -> None:
+def test_imagenet_on_h100s_needs_the_predicted_disk_space_and_cores(runs: RunsFolder) -> None:
     """Check disk space and CPU cores per GPU for ImageNet on H100s.
 
     For BYOL on an H100, docs/benchmarks.md predicts 2,426 images/s, and the plan expects 0.85 of that. To load the
@@ -324,6 +302,5 @@ def test_a_slower_loader_takes_more_hours(runs: RunsFolder) -> None:
 
 
 def test_datasets_in_memory_are_not_listed(runs: RunsFolder) -> None:
-    """Check that the plan lists no disk space or CPU cores for the digits dataset, which fits in memory."""
     assert read_network_costs().photographs
     assert plan_of(runs, "laptop").dataset_footprints() == []

@@ -62,7 +62,9 @@ def test_the_remaining_time_of_a_run_leaves_out_its_compilation(
     planned: Planning, two_cells: ExpandedTable, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("harness.execution.run_observer.FILE_INTERVAL_S", 0.0)
-    run, observer, etas = planned(two_cells).runs[0], RunObserver(tmp_path, lambda: None), []
+    run = planned(two_cells).runs[0]
+    observer = RunObserver(tmp_path, lambda: None)
+    etas = []
     for done in (1, 5, 41):  # the first update takes 40 s, and every other 0.5 s
         observer.progress(TrainingProgress(done=done, total=401, seconds=40 + (done - 1) / 2, resumed_at=0))
         etas.append(RunSnapshot(run, "running", read_progress(tmp_path)).eta_s)
@@ -73,7 +75,8 @@ def test_the_remaining_time_of_a_run_leaves_out_its_compilation(
 def test_the_remaining_time_of_all_runs_is_true_as_soon_as_it_is_shown(
     start_s: int, end_s: int, known_by_s: int
 ) -> None:
-    remaining, etas = RemainingTime(0.0), {}
+    remaining = RemainingTime(0.0)
+    etas = {}
     for now in range(min(end_s, 2000)):
         done = max(0.0, (now - start_s) / (end_s - start_s))
         if (eta_s := remaining.predict_s(done, 1 - done, now)) is not None:
@@ -95,7 +98,8 @@ def test_every_line_fits_the_terminal(
     begin(queue, 0, hold, replace(seen(100, 400, 2.0), diagnosis=doubtful))
     said = SimpleQueue[str]()
     with Progress(queue, said.put):
-        summary, row = said.get(), said.get()
+        summary = said.get()
+        row = said.get()
     assert summary.startswith("0 of 5 runs")
     assert row.split()[:3] == ["25%", "loss", "1.25"]
     assert len(row) == columns
@@ -111,7 +115,8 @@ def test_a_long_title_keeps_the_end_in_which_runs_differ(
     begin(sweep, 0, hold, replace(seen(100, 400, 2.0), diagnosis=Diagnosis("learning")))
     said = SimpleQueue[str]()
     with Progress(sweep, said.put):
-        _, row = said.get(), said.get()
+        _ = said.get()
+        row = said.get()
     assert row.endswith("τ base 0.99) seed 0  learning")
     assert len(row) == 80
 
@@ -137,7 +142,8 @@ def test_a_collapse_is_named_when_its_run_ends(queue: RunQueue, hold: Callable[[
 
 
 def test_a_table_that_cannot_be_written_ends_no_run(queue: RunQueue) -> None:
-    calls, said = threading.Semaphore(0), list[str]()
+    calls = threading.Semaphore(0)
+    said = list[str]()
 
     def write_tables() -> None:
         calls.release()

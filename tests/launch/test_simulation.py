@@ -106,24 +106,22 @@ def test_bounds_of_list_scheduling(todo: list[PlannedRun], places: int, per_run:
 
 
 def test_evaluations_wait_for_their_pretraining() -> None:
-    """Check that a second device stays idle until the only pretraining has ended."""
     todo = [pretraining("p", 10.0), evaluation("a", "p", 2.0), evaluation("b", "p", 3.0)]
     assert wall_hours(todo, 2) == 13
     assert wall_hours(todo, 1) == 15
-    pretraining_exchanges, evaluation_exchanges = 1 + SYNC_OVERHEAD_IMAGES / 512, 1 + SYNC_OVERHEAD_IMAGES / 128
+    pretraining_exchanges = 1 + SYNC_OVERHEAD_IMAGES / 512
+    evaluation_exchanges = 1 + SYNC_OVERHEAD_IMAGES / 128
     assert wall_hours(todo, 16, 8) == 10 / 8 * pretraining_exchanges + 3 / 8 * evaluation_exchanges
     assert wall_hours([], 2) == 0
 
 
 def test_a_choice_waits_for_all_its_candidates() -> None:
-    """Check that the best candidate is selected as soon as the last unfinished candidate has ended."""
     todo = [evaluation("a", "finished", 2.0), evaluation("b", "finished", 5.0), choice("c", ("a", "b", "old"), 1.0)]
     assert wall_hours(todo, 2) == 6
     assert wall_hours(todo, 1) == 8
 
 
 def test_a_run_gets_all_its_devices_at_once() -> None:
-    """Check that a run starts only when all its devices are free, and that too few devices for a run are refused."""
     todo = [pretraining(key, 4.0) for key in "abc"]
     assert wall_hours(todo, 11, 4) == 2 * wall_hours(todo[:1], 4, 4)
     alone = [wall_hours(todo[:1], devices, devices) for devices in (2, 11, 2)]
@@ -161,10 +159,9 @@ def on_disk(todo: Sequence[PlannedRun], times: dict[str, tuple[float, float]], n
     return size
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize("gpus", [1, 7, 64])
 def test_the_largest_disk_space(planned: Callable[..., Plan], gpus: int) -> None:
-    """Check the peak for fine-tunings, whose networks are deleted after the choice, for segmentations and features."""
     todo = planned(
         expand_table("2a", "imagenet"),
         expand_table("4a", "imagenet"),
@@ -178,7 +175,6 @@ def test_the_largest_disk_space(planned: Callable[..., Plan], gpus: int) -> None
 
 
 def test_few_networks_wait_for_a_choice(planned: Callable[..., Plan]) -> None:
-    """Check that the networks of one cell's candidates are deleted before those of the next cell are trained."""
     todo = planned(expand_table("2b", "imagenet")).missing
     assert len({run.key for run in todo if run.kind == "choice"}) > 1
     networks = [run.cost.kept_bytes for run in todo if run.spec.is_candidate]

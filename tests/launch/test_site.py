@@ -58,12 +58,12 @@ def both(draw: st.DrawFn) -> tuple[dict[str, Any], dict[str, Any]]:
     return tuple({key: value for key, value in one.items() if value is not None} for one in (first, second))
 
 
+@pytest.mark.slow
 @examples(deadline=None)
 @given(told=st.composite(both)())
 def test_variables_take_precedence_over_the_file_and_the_file_over_defaults(
     file: Path, told: tuple[dict[str, Any], dict[str, Any]]
 ) -> None:
-    """Check that an environment variable takes precedence over the site file, and this file over the default."""
     by_variable, by_file = told
     file.write_text(yaml.safe_dump(by_file or {"home": str(HOME)}))
     chosen = (by_file or {"home": str(HOME)}) | by_variable
@@ -94,8 +94,7 @@ def test_empty_variables_count_as_unset() -> None:
         assert read_site_settings() == {}
 
 
-def test_variables_in_a_site_file(file: Path) -> None:
-    """Check that ${NAME} in a site file is replaced by the environment variable NAME."""
+def test_a_site_file_can_use_environment_variables(file: Path) -> None:
     file.write_text("home: /scratch/${WHO}/${WHO}\nray_address: auto\n")
     with variables(HARNESS_SITE=str(file), WHO="ann"):
         told = read_site_settings()
@@ -119,8 +118,7 @@ def test_variables_in_a_site_file(file: Path) -> None:
         ("- home\n", ":1: must hold a mapping"),
     ],
 )
-def test_invalid_site_files(file: Path, content: str, problem: str) -> None:
-    """Check that an invalid site file gives a one-sentence error with file, line, key and problem."""
+def test_an_invalid_site_file_is_refused_with_its_line(file: Path, content: str, problem: str) -> None:
     file.write_text(content)
     with variables(HARNESS_SITE=str(file)), pytest.raises(ConfigError, match=rf"here\.yaml{problem}"):
         read_site()
@@ -136,7 +134,6 @@ def test_invalid_site_files(file: Path, content: str, problem: str) -> None:
     ],
 )
 def test_a_password_in_a_site_file_is_refused(file: Path, uri: str) -> None:
-    """Check that a site file with a password is refused, and that the error does not repeat the password."""
     file.write_text(f"tracking_uri: {uri}\n")
     with variables(HARNESS_SITE=str(file), SECRET="s3cret"), pytest.raises(ConfigError) as error:
         read_site()
@@ -163,8 +160,9 @@ def test_the_example_sites_are_valid(path: Path, file: Path) -> None:
         assert len(read_site_settings()) == len(keys)
 
 
-def test_what_harness_site_shows(file: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that `harness config site` shows each setting and its source, without passwords, or a single value."""
+def test_the_settings_are_shown_with_their_sources_and_without_passwords(
+    file: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
     file.write_text("home: /a\nthreads: 3\n")
     uri = "postgresql://mlflow:s3cret@db.cluster.example/mlflow"
     with variables(HARNESS_SITE=str(file), HARNESS_THREADS="4", MLFLOW_TRACKING_URI=uri):
@@ -183,8 +181,7 @@ def test_what_harness_site_shows(file: Path, capsys: pytest.CaptureFixture[str])
     assert lines["scratch"] == "-  (default)"
 
 
-def test_folders_that_cannot_be_used(tmp_path: Path) -> None:
-    """Check that unusable folders are reported in one sentence before anything runs."""
+def test_unusable_folders_are_refused(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     for named, said in (("file", ": is a file"), ("file/below/it", f": {tmp_path / 'file'} is a file")):
         wrong = pytest.raises(ConfigError, match=f"{named}{said}; name a folder")
@@ -197,8 +194,9 @@ def test_folders_that_cannot_be_used(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("named", ["theirs", "theirs/home"])
-def test_a_home_that_the_user_may_not_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, named: str) -> None:
-    """Check that a HARNESS_HOME that the user may not read gives a single one-sentence error, not one for each run."""
+def test_a_folder_that_the_user_may_not_read_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, named: str
+) -> None:
     theirs = tmp_path / "theirs"
     theirs.mkdir()
     monkeypatch.setattr(os, "access", lambda path, _: Path(path) != theirs)

@@ -51,7 +51,8 @@ class Handout:
     """Asks a searcher for trials as Tune does, on nodes that only report their resources."""
 
     def __init__(self, plan: Plan, widths: list[int], folder: Path, runs: RunsFolder) -> None:
-        self.queue, self.said = RunQueue(plan, runs), list[str]()
+        self.queue = RunQueue(plan, runs)
+        self.said = list[str]()
         self.keys = [run.key for run in plan.missing]
         resources = dict.fromkeys(self.keys, on_gpus(1)) | dict(zip(self.keys, map(on_gpus, widths), strict=False))
         self.setup = TrialSetup(RunContext(runs=str(runs.path), data="", commit=""), folder, {})
@@ -242,7 +243,8 @@ def test_runs_that_always_fail_do_not_hold_up_the_others(
     plan = planned(two_cells)
     dying, raising = (run for run in plan.runs if run.kind == "pretrain")
     (runs.attempt_folder(raising.key) / "spool.jsonl").mkdir(parents=True)  # so the run cannot write this file
-    killed, is_over = set[int](), threading.Event()
+    killed = set[int]()
+    is_over = threading.Event()
 
     def kill_every_attempt() -> None:
         while not is_over.wait(0.05):
@@ -302,7 +304,8 @@ def test_trials_reuse_processes(
 def test_runs_of_mixed_widths_on_two_nodes_all_get_their_turn(
     tmp_path: Path, runs: RunsFolder, planned: Planning, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    half, widths = Resources(workers=1, cpus=1, gpu=0.5), {3: on_gpus(4), 7: on_gpus(2), 8: on_gpus(3)}
+    half = Resources(workers=1, cpus=1, gpu=0.5)
+    widths = {3: on_gpus(4), 7: on_gpus(2), 8: on_gpus(3)}
     plan = planned(expand_table("5b", "laptop", seeds=2))
     plan = replace(plan, runs=tuple(run for run in plan.runs if run.spec.is_pretraining)[:12])
     resources = {run.key: widths.get(place, half) for place, run in enumerate(plan.runs)}

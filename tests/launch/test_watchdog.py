@@ -41,8 +41,8 @@ def hanging(runs: RunsFolder) -> Watchdog:
 def test_a_run_that_makes_no_more_updates_is_ended(
     hanging: Watchdog, killed: list[LeaseOwner], hold: Callable[[str], Attempt]
 ) -> None:
-    """Check that a process is ended an hour after its last update, but neither before its first nor after its last."""
-    folder, now = hold("run").folder, [0.0]
+    folder = hold("run").folder
+    now = [0.0]
 
     def wait(hours: float, done: int) -> int:
         """Let a run that has made `done` of 100 updates make no more for some hours; return how often it was ended."""
@@ -64,7 +64,6 @@ def test_a_run_that_makes_no_more_updates_is_ended(
 
 
 def test_a_frozen_process_can_be_killed() -> None:
-    """Check that a process that was stopped is killed, and that a later process with the same id is not."""
     with Child([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as process:
         process.send_signal(signal.SIGSTOP)
         LeaseOwner("here", process.pid, "1", pid_namespace_id()).kill()
@@ -78,7 +77,6 @@ def test_a_frozen_process_can_be_killed() -> None:
 def test_a_process_that_does_not_renew_its_lease_is_ended(
     hanging: Watchdog, killed: list[LeaseOwner], hold: Callable[[str], Attempt], scoring: bool
 ) -> None:
-    """Check that a process is ended if it freezes at a time at which no updates are expected."""
     attempt = hold("run")
     attempt.release()
     write_lease(attempt.folder)  # nothing renews this lease
@@ -100,7 +98,6 @@ def test_a_process_that_does_not_renew_its_lease_is_ended(
 @pytest.mark.ray
 @pytest.mark.slow
 def test_ray_ends_a_frozen_process_on_its_node() -> None:
-    """Check that the node that a lease names ends a process that was stopped and is never continued."""
     with connect_to_ray(None), Child([sys.executable, "-c", "input()"], stdin=subprocess.PIPE) as process:
         process.send_signal(signal.SIGSTOP)
         kill_process(replace(LeaseOwner.this_process(), pid=process.pid, began=_process_start_time(process.pid)))

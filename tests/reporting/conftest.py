@@ -50,7 +50,8 @@ def filled(results: Mapping[str, tuple[str, ...]]) -> MemoryStore:
     store = MemoryStore()
     for cell, seeds in results.items():
         for seed, told in enumerate(seeds):
-            subject, evaluation = f"{cell}.{seed}", f"{cell}.{seed}.linear"
+            subject = f"{cell}.{seed}"
+            evaluation = f"{cell}.{seed}.linear"
             if told in ("failed", "diverged"):
                 store.records[subject] = make_record(subject, told)
             elif told != "pending":
@@ -102,10 +103,13 @@ def example() -> Callable[..., Table]:
         layout = layout_of(table)
         if table not in table_ids():
             return build_table(layout, None, Results(), profile)
-        expansion, store = expanded(table, profile), MemoryStore()
+        expansion = expanded(table, profile)
+        store = MemoryStore()
         for replicate in expansion.replicates:
             fates = FATES[state][expansion.cells.index(replicate.cell) % len(FATES[state])]
-            told, of, to = fates[replicate.seed % len(fates)], replicate.encoder_key, replicate.evaluation_key
+            told = fates[replicate.seed % len(fates)]
+            of = replicate.encoder_key
+            to = replicate.evaluation_key
             results = {
                 metric: made_up(replicate.cell, metric, replicate.seed) if told == "done" else math.nan
                 for metric in METRICS

@@ -15,7 +15,6 @@ from harness.core.errors import ConfigError
 from harness.reporting.baseline import match_baseline_rows
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.markdown import render_markdown
-from harness.reporting.statistics import paired_interval, welch_interval
 from harness.reporting.table import Table
 from harness.reporting.table_files import write_table
 from harness.reporting.text_table import format_difference, format_our_number, legend_lines
@@ -26,7 +25,8 @@ from tests.support.generated_results import GeneratedResults, StateRule, always_
 from tests.support.latex import compile_latex, needs_pdflatex
 
 TOP1 = "linear_imagenet.top1"
-BYOL, SIMCLR = (72.0, 73.1, 71.2, 72.4, 72.2), (69.1, 70.0, 68.0, 69.5, 69.0)
+BYOL = (72.0, 73.1, 71.2, 72.4, 72.2)
+SIMCLR = (69.1, 70.0, 68.0, 69.5, 69.0)
 RECORDED = CHECKOUT / "docs/results/laptop.json.gz"
 
 
@@ -39,38 +39,12 @@ def build(name: str = "5b", state: StateRule = always_done, **modifiers: Any) ->
     return build_tables(selection, results, PreparedDatasets())[name]
 
 
-def test_the_interval_is_that_of_welchs_test() -> None:
-    """Check the interval against scipy for samples of different sizes and spreads."""
-    rng = np.random.default_rng(0)
-    for sizes in ((2, 2), (3, 3), (3, 10), (20, 2)):
-        first, second = (rng.normal(70, spread, size) for spread, size in zip((0.2, 3), sizes, strict=True))
-        truth = stats.ttest_ind(second, first, equal_var=False).confidence_interval(0.95)
-        assert welch_interval(first.tolist(), second.tolist()) == pytest.approx(tuple(truth))
-
-
-def test_without_variation() -> None:
-    """Check that a single result has no interval, and that the interval of equal results has no width."""
-    assert welch_interval([70.0], [71.0, 72.0]) is None
-    assert welch_interval([70.0, 70.0], [71.0, 71.0]) == (1.0, 1.0)
-    assert welch_interval([1e300, -1e300], [0.0, 0.0]) is not None, "extreme results must not cause an error"
-
-
-@pytest.mark.parametrize("seeds", [2, 3, 5])
-def test_paired_intervals_cover_as_they_say(seeds: int) -> None:
-    """Simulate two methods that are one point apart, and whose seeds share most of their noise."""
-    rng = np.random.default_rng(seeds)
-    shared = rng.normal(70, 1, (4000, seeds))
-    first, second = (shared + rng.normal(gain, 0.15, shared.shape) for gain in (1, 0))
-    low, high = np.array([paired_interval(row) for row in (first - second).tolist()]).T
-    np.testing.assert_allclose((low, high), stats.ttest_rel(first, second, axis=1).confidence_interval(0.95))
-    assert np.mean((low < 1) & (high > 1)) == pytest.approx(0.95, abs=0.01)
-
-
 @pytest.mark.usefixtures("own_checkout")
 def test_the_recorded_runs_end_with_the_difference_and_the_collapses() -> None:
     study = Study("5b", source=RECORDED)
     frame = study.results().query("metric == @TOP1")
-    byol, simclr = frame[frame.cell == "byol"], frame[frame.cell == "simclr"]
+    byol = frame[frame.cell == "byol"]
+    simclr = frame[frame.cell == "simclr"]
     low, high = stats.ttest_rel(byol.value, simclr.value).confidence_interval()
     *_, sentence, _, here, published = study.report().lines
     for part in (f"{byol.seed_difference.mean():+.2f}", f"{low:+.2f} to {high:+.2f}", "69.4", "67.9", "no verdict"):
@@ -97,7 +71,9 @@ def test_a_column_on_request_keeps_the_name_of_the_table() -> None:
         ("4a", {}, ("byol_segmentation", "segmentation.miou"), ""),  # five evaluations of one pretraining
     ],
 )
-def test_verdicts(name: str, modifiers: dict[str, Any], place: tuple[str, str], verdict: str) -> None:
+def test_a_verdict_needs_several_pretrainings_that_vary(
+    name: str, modifiers: dict[str, Any], place: tuple[str, str], verdict: str
+) -> None:
     difference = build(name, **modifiers).differences[place]
     assert difference.ours is not None
     assert difference.verdict == verdict

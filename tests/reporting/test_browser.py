@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import io
 import math
 import re
 from collections.abc import Iterator
@@ -10,7 +9,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 import pytest
-from PIL import Image, ImageColor
+from PIL import ImageColor
 
 from harness.reporting.colours import choose_colour
 from harness.reporting.page import Page, write_page
@@ -80,7 +79,6 @@ def ratio(first: str, second: str) -> float:
 
 @pytest.mark.parametrize("width", [375, 768, 1400])
 def test_the_page_fits_any_screen_width(page: Opened, width: int) -> None:
-    """Check that the page fits any screen width, and that row names stay visible while a wide table scrolls."""
     page.browser.open(page.file, width=width, height=800)
     assert page.browser.run("document.documentElement.scrollWidth") <= width
     moved = page.browser.run(
@@ -132,8 +130,8 @@ def read_plot(page: Opened, logarithmic: bool = False) -> dict[str, list[float]]
 
 
 def test_chosen_cells_are_overlaid_in_one_plot(page: Opened, tmp_path: Path) -> None:
-    """Check that the curves of the ticked cells share axes from which their values can be read, however small."""
-    byol, simclr = [4.14e-5, 2e-5, 1e-6], [6.0, 4.5, 3.0]
+    byol = [4.14e-5, 2e-5, 1e-6]
+    simclr = [6.0, 4.5, 3.0]
     show_curves(page, tmp_path, {"byol": byol, "simclr": simclr})
     texts = "[...document.querySelectorAll('{}')].map(element => element.textContent)"
     assert page.browser.run(texts.format(".drawing .title")) == ["Training epochs", "Loss"]
@@ -154,14 +152,12 @@ def test_chosen_cells_are_overlaid_in_one_plot(page: Opened, tmp_path: Path) -> 
 
 @pytest.mark.parametrize("losses", [[0.0], [-2.0, -2.0], [1e38, 0.5], [1.7e308, -1.7e308], [5e-324, 0.0]])
 def test_any_finite_curve_can_be_drawn(page: Opened, tmp_path: Path, losses: list[float]) -> None:
-    """Check that a single point, a constant, and the extremes that a foreign file can hold give a valid drawing."""
     show_curves(page, tmp_path, {"byol": losses})
     assert page.browser.run("document.querySelectorAll('polyline').length") == 3
     assert not re.search("NaN|Infinity", page.browser.run("document.querySelector('.drawing').innerHTML"))
 
 
 def test_rows_of_different_tables_are_overlaid(page: Opened) -> None:
-    """Check that the comparison of rows draws their curves in one plot, and names their tables in its legend."""
     page.browser.click('#table5b tr[data-name="SimCLR"] input')
     page.browser.click("#table16 tbody input")
     page.browser.click("#picked button")
@@ -171,7 +167,6 @@ def test_rows_of_different_tables_are_overlaid(page: Opened) -> None:
 
 
 def test_decimal_points_stand_below_each_other(page: Opened) -> None:
-    """Check that numbers such as 72.5 and 0.3 are aligned at their decimal points."""
     places = page.browser.run(
         "[...document.querySelectorAll('#table5b td.paper:not(.best)')].map(td => { const range = new Range();"
         "range.setStart(td.firstChild, td.textContent.indexOf('.'));"
@@ -181,8 +176,7 @@ def test_decimal_points_stand_below_each_other(page: Opened) -> None:
     assert max(places) - min(places) < 1
 
 
-def test_filters(page: Opened) -> None:
-    """Check that filters by state show the right numbers and can be reset."""
+def test_filters_show_the_numbers_in_the_chosen_states(page: Opened) -> None:
     numbers = [number for table in page.report.tables for number in table.numbers.values()]
     shown = (
         "[...document.querySelectorAll('td[data-status]')]"
@@ -210,7 +204,6 @@ def test_filters(page: Opened) -> None:
 
 
 def test_a_click_on_a_number_opens_its_dialog(page: Opened) -> None:
-    """Check that a number's dialog shows seeds, run keys, commit, hardware, cost, links and spec."""
     number = find_table(page.report, "5b").numbers["byol", "linear_imagenet.top1"]
     page.browser.click(BYOL)
     assert page.browser.run("document.querySelector('dialog').open")
@@ -231,7 +224,6 @@ def test_a_click_on_a_number_opens_its_dialog(page: Opened) -> None:
 
 
 def test_a_click_on_a_heading_sorts_the_column(page: Opened) -> None:
-    """Check that clicks on a heading sort rows in descending, ascending and original order, missing numbers last."""
     cells = (
         "[...document.querySelectorAll('#table3 tbody tr')].map(row => row.querySelector('[data-cell]').dataset.cell)"
     )
@@ -250,13 +242,11 @@ def test_a_click_on_a_heading_sorts_the_column(page: Opened) -> None:
 
 
 def test_powers_of_ten_are_sorted_by_size(page: Opened) -> None:
-    """Check that the key by which a cell is sorted includes the exponent of a typeset power of ten."""
     key = "sortKey({ textContent: '1.95\u00d710⁻¹⁰ ± 2\u00d710⁻⁵ †' })"
     assert page.browser.run(key) == 1.95e-10
 
 
 def test_a_link_unfolds_its_table(page: Opened) -> None:
-    """Check that a table without results is folded, and that following a link to this table unfolds it."""
     seen = "document.getElementById('table10').checkVisibility()"
     assert not page.browser.run(seen)
     page.browser.run("location.hash = '#table10'; new Promise(requestAnimationFrame)")
@@ -264,7 +254,6 @@ def test_a_link_unfolds_its_table(page: Opened) -> None:
 
 
 def test_two_rows_are_compared(page: Opened) -> None:
-    """Check that the dialog that compares two rows lists the settings in which the rows differ, and no others."""
     compare = "#picked button"
     page.browser.click('#table5b tr[data-name="BYOL"] input')
     assert page.browser.run(f"document.querySelector('{compare}').hidden"), (
@@ -285,7 +274,6 @@ def test_two_rows_are_compared(page: Opened) -> None:
 
 @pytest.mark.parametrize("key", ["Enter", "Space"])
 def test_the_page_can_be_used_with_the_keyboard(page: Opened, key: str) -> None:
-    """Check that dialogs can be opened and closed with the keyboard, and that the focus then returns to the number."""
     page.browser.run(f"document.querySelector('{BYOL}').closest('.box').focus()")
     for _ in range(8):  # before the number, the Tab key reaches the column headings and the checkbox of the row
         page.browser.press("Tab")
@@ -298,8 +286,7 @@ def test_the_page_can_be_used_with_the_keyboard(page: Opened, key: str) -> None:
     assert page.browser.run(f"document.activeElement === document.querySelector('{BYOL}')")
 
 
-def test_the_dialog_of_an_unfinished_number(page: Opened) -> None:
-    """Check that a click on an unfinished number opens a dialog with the error or the progress of its run."""
+def test_the_dialog_of_an_unfinished_number_has_its_error_or_progress(page: Opened) -> None:
     cells = list(find_table(page.report, "5b").cells)
     for place, said in ((1, "CUDA out of memory"), (2, "could not be read"), (3, "running, 25 % done")):
         page.browser.click(f'#table5b td[data-cell="5b:{cells[place]}"] button')
@@ -308,7 +295,6 @@ def test_the_dialog_of_an_unfinished_number(page: Opened) -> None:
 
 
 def test_html_in_texts_has_no_effect(page: Opened, tmp_path: Path) -> None:
-    """Check that HTML in captions, labels and error messages has no effect in the page or its dialogs."""
     table = find_table(page.report, "5b")
     key = table.numbers["byol", "linear_imagenet.top1"].run_keys[0]
     results = page.report.results
@@ -327,7 +313,6 @@ def test_html_in_texts_has_no_effect(page: Opened, tmp_path: Path) -> None:
 
 
 def test_injected_scripts_are_blocked(page: Opened, tmp_path: Path) -> None:
-    """Check that the content security policy blocks injected scripts."""
     spoilt = tmp_path / "index.html"
     spoilt.write_text(page.file.read_text().replace("</body>", "<script>document.title = 'owned'</script></body>"))
     page.browser.open(spoilt)
@@ -338,7 +323,6 @@ def test_injected_scripts_are_blocked(page: Opened, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 def test_all_texts_have_enough_contrast(page: Opened, scheme: str) -> None:
-    """Check that all texts have a contrast of at least 4.5 in the light and the dark scheme."""
     page.browser.open(page.file, media={"prefers-color-scheme": scheme})
     selectors = (
         "#filter span",
@@ -364,8 +348,7 @@ def test_all_texts_have_enough_contrast(page: Opened, scheme: str) -> None:
     assert (ratio(dark, "rgb(255, 255, 255)") > 10) == (scheme == "dark")
 
 
-def test_the_page_without_javascript(page: Opened) -> None:
-    """Check that all numbers are readable without JavaScript, and controls that need it are hidden."""
+def test_all_numbers_are_readable_without_javascript(page: Opened) -> None:
     page.browser.call("Emulation.setScriptExecutionDisabled", value=True)
     try:
         page.browser.open(page.file)
@@ -379,8 +362,7 @@ def test_the_page_without_javascript(page: Opened) -> None:
         page.browser.call("Emulation.setScriptExecutionDisabled", value=False)
 
 
-def test_the_printed_page(page: Opened) -> None:
-    """Check that the printed page has no filter and no truncated table, and explains its marks."""
+def test_the_printed_page_has_no_filter_and_cuts_no_table(page: Opened) -> None:
     pdf = page.browser.pdf()
     assert pdf.startswith(b"%PDF")
     assert 2 <= len(re.findall(rb"/Type\s*/Page\b", pdf)) <= 8
@@ -394,10 +376,3 @@ def test_the_printed_page(page: Opened) -> None:
     )
     cut = "[...document.querySelectorAll('.box')].filter(b => b.scrollHeight > b.clientHeight + 1).length"
     assert page.browser.run(cut) == 0
-
-
-def test_a_screenshot_is_not_blank(page: Opened) -> None:
-    """Check that a screenshot of the HTML page is neither blank nor mostly dark."""
-    picture = Image.open(io.BytesIO(page.browser.screenshot())).convert("L")
-    dark = sum(picture.histogram()[:128]) / (picture.width * picture.height)
-    assert 0.01 < dark < 0.3

@@ -13,8 +13,7 @@ from harness.tracking.results import read_results
 from tests.support.memory_store import MemoryStore, make_record
 
 
-def test_a_partly_finished_cell(tmp_path: Path) -> None:
-    """Check what `harness explain` shows about a partly finished cell, both as JSON and as text."""
+def test_a_partly_finished_cell_is_explained_as_json_and_as_text(tmp_path: Path) -> None:
     runs = RunsFolder(tmp_path / "runs")
     expansion = expand_table("5b", "laptop", 2, "byol")
     done = expansion.replicates[0]
@@ -60,8 +59,8 @@ def test_a_partly_finished_cell(tmp_path: Path) -> None:
 
 
 def test_a_supervised_training_has_no_separate_evaluation(tmp_path: Path) -> None:
-    """Check that a supervised training, which evaluates itself, has no separate evaluation."""
-    expansion, store = expand_table("9", "laptop", 1, "supervised_50x1"), MemoryStore()
+    expansion = expand_table("9", "laptop", 1, "supervised_50x1")
+    store = MemoryStore()
     (replicate,) = expansion.replicates
     store.records[replicate.encoder_key] = make_record(replicate.encoder_key, "done", {"pretrain.top1": 99.0}, {})
     facts = explain_cell(expansion, "supervised_50x1", store)

@@ -55,7 +55,6 @@ def test_a_failed_candidate_fails_the_cell_until_the_choice_is_made(
 
 
 def test_the_page_lists_every_candidate(tmp_path: Path) -> None:
-    """Check that the HTML page lists the runs of all hyperparameters that were tried, not only of the best ones."""
     results = store(encoder="done", first="done")
     said = collect_provenance([], [EIGHT], results, {})
     assert set(said["runs"]) == set(replicate().keys) == set(EIGHT.runs())

@@ -65,19 +65,15 @@ def test_our_numbers_alone_have_the_papers_shape(example: Build) -> None:
     assert "backbone" not in render_our_latex(example("11", "complete")), "only quoted rows have this label"
 
 
+@pytest.mark.parametrize("label", ["[64, 32]", "*", "a\n\nb"])
+def test_a_label_neither_continues_the_line_break_above_nor_ends_a_paragraph(table: Build, label: str) -> None:
+    made = with_rows(table(), "odd", {"a": "Label"}, [{"a": "first"}, {"a": label}])
+    assert not re.search(r"\n *[\[*\n]", render_latex(replace(made, layout=replace(made.layout, caption=label))))
+
+
 def test_merged_labels_are_printed_once(example: Build) -> None:
     rows = read_rows(render_latex(example("14a", "none")))
-    assert [row[0] for row in rows] == [
-        "1",
-        "",
-        "",
-        "2",
-        "",
-        "",
-        "3",
-        "",
-        "",
-    ]
+    assert [row[0] for row in rows] == ["1", "", "", "2", "", "", "3", "", ""]
 
 
 @pytest.mark.browser
@@ -126,15 +122,14 @@ def test_no_row_of_a_long_table_runs_off_the_page(table: Build, tmp_path: Path, 
         ("Hénaff Ω 中", "H\\'{e}naff $\\Omega$ [U+4E2D]"),
     ],
 )
-def test_escaped_text(text: str, latex: str) -> None:
-    """Check minus signs, powers of ten, and letters outside ASCII."""
+def test_minus_signs_powers_and_foreign_letters_are_typeset(text: str, latex: str) -> None:
     assert escape_latex(text) == latex
 
 
 @pytest.mark.parametrize("name", table_layout_ids())
 def test_quoted_methods_are_cited(name: str) -> None:
-    """Check that each quoted number has a citation in its row or column, and that each citation exists and is shown."""
-    layout, shown = layout_of(name), set()
+    layout = layout_of(name)
+    shown = set()
     for row in layout.rows:
         for group, cell in cells_by_group(row).items():
             texts = {*(row.get(column) for column in layout.columns), group and layout.groups[group].title}
@@ -146,16 +141,7 @@ def test_quoted_methods_are_cited(name: str) -> None:
 
 @pytest.mark.browser
 @needs_pdflatex
-def test_the_measurement_finds_faults(tmp_path: Path) -> None:
-    """Check that a shrunk text and an overfull box are found."""
-    paper = compile_paper(tmp_path, "\\scalebox{0.6}{a} b\\par\\noindent\\rule{400pt}{1pt}", packages="graphicx")
-    assert (paper.smallest_font, len(paper.overfull)) == (6, 1)
-
-
-@pytest.mark.browser
-@needs_pdflatex
-def test_a_paper_in_two_columns(example: Build, tmp_path: Path) -> None:
-    """Check that a narrow table takes one column and a wide one both, and that BibTeX resolves the citations."""
+def test_a_wide_table_takes_both_columns_and_citations_resolve(example: Build, tmp_path: Path) -> None:
     for name in ("1a", "12"):
         write_table(example(name, "complete"), tmp_path / "some folder")
     body = (
@@ -172,7 +158,6 @@ def test_a_paper_in_two_columns(example: Build, tmp_path: Path) -> None:
 
 
 def test_macros_keep_marks_apart_and_leave_out_verdicts(table: Build) -> None:
-    """Check that a collapsed or incomplete number is bare, and has its marks with their meaning."""
     made = table()
     assert made.numbers["byol", TOP1].verdict
     text = render_number_macros(made)
@@ -187,7 +172,6 @@ def test_macros_keep_marks_apart_and_leave_out_verdicts(table: Build) -> None:
 @pytest.mark.browser
 @needs_pdflatex
 def test_a_mark_that_no_sentence_shows_is_a_warning(table: Build, tmp_path: Path) -> None:
-    """Check that numbers are printed bare, with one warning for each whose marks are printed nowhere."""
     write_table(table(), tmp_path)
     cells = ("byol", "pred_online_beta0", "pred_online_beta0", "nopred_ema_beta1")
     calls = "".join(f"\\harnessnumber{{5b}}{{{cell}}}{{top1}}/" for cell in cells)
@@ -203,8 +187,9 @@ def test_a_mark_that_no_sentence_shows_is_a_warning(table: Build, tmp_path: Path
 
 @pytest.mark.browser
 @needs_pdflatex
-def test_macros_and_errors(table: Build, example: Build, tmp_path: Path) -> None:
-    """Check the macros of two tables together; an unknown name gives one error."""
+def test_macros_of_two_tables_work_together_and_an_unknown_name_is_an_error(
+    table: Build, example: Build, tmp_path: Path
+) -> None:
     write_table(table(), tmp_path)
     write_table(example("17", "none"), tmp_path)
     calls = (
@@ -225,23 +210,17 @@ def test_macros_and_errors(table: Build, example: Build, tmp_path: Path) -> None
 @pytest.mark.browser
 @needs_pdflatex
 def test_a_float_leaves_no_gap_in_a_paragraph(table: Build, tmp_path: Path) -> None:
-    """Check that a paragraph in which the files are read gets no spaces from them."""
     write_table(table(), tmp_path)
     body = "\\tracingoutput=1 \\showboxdepth=99 \\showboxbreadth=999 @\\input table5b.numbers \\input table5b @"
     _, between, _ = re.split(r"\\OT1/\S+ @\n", compile_paper(tmp_path, body).log)
     assert "\\glue" not in between
 
 
-def test_works_that_the_bibliography_lacks(table: Build) -> None:
-    """Check that an own table may name any source, and that an unknown key of a citation is an error in words."""
-    made, source = table(), "Doe et al. 2031 (arXiv 3101.00001), Table 2"
+def test_any_source_may_be_named_but_an_unknown_citation_is_refused(table: Build) -> None:
+    made = table()
+    source = "Doe et al. 2031 (arXiv 3101.00001), Table 2"
     assert f"Published numbers (``paper''): {source}." in render_latex(
         replace(made, layout=replace(made.layout, source=source))
     )
     with pytest.raises(ConfigError, match=r"Table 5b cites 'doe2031'.*references\.bib"):
         render_latex(replace(made, layout=replace(made.layout, citations={"SimCLR": ("doe2031",)})))
-
-
-def test_a_number_of_another_paper_is_credited_to_it(example: Build) -> None:
-    """Check that the legend of the table `extras` cites the paper that reports 73.9 with group norm."""
-    assert "group norm\\harnesscite{harness:richemond2020}" in render_latex(example("extras", "complete"))

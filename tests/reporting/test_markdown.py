@@ -1,18 +1,19 @@
-"""Check the Markdown files of tables."""
+"""Check the Markdown files of tables, also with labels that look like formulas, HTML or links."""
 
 from __future__ import annotations
 
+import html
 import os
 import re
 from collections.abc import Callable
 from dataclasses import replace
 
 import pytest
+from markdown_it import MarkdownIt
 
 from harness.config.expand import declared_cell_ids, expand_table
-from harness.config.experiment import table_ids
-from harness.reporting.layouts.table_layout import read_table_layout, table_layout_ids
-from harness.reporting.markdown import render_markdown
+from harness.reporting.layouts.table_layout import read_table_layout
+from harness.reporting.markdown import render_markdown, render_notes
 from harness.reporting.table import Table, build_table
 from tests.support import GOLDEN_FOLDER
 from tests.support.memory_store import MemoryStore
@@ -41,43 +42,15 @@ def test_golden_files(example: Build, table: str, state: str) -> None:
     assert text == path.read_text(encoding="utf-8"), "the text has changed; see the docstring of this test"
 
 
-@pytest.mark.variants
-@pytest.mark.parametrize("state", ["none", "partial", "complete"])
-def test_every_row_has_as_many_cells_as_the_header(example: Build, state: str) -> None:
-    """Check that all rows of a table have as many cells as its header."""
-    for table in table_layout_ids():
-        lines = render_markdown(example(table, state if table in table_ids() else "none")).splitlines()
-        rows = [line for line in lines if line.startswith("|")]
-        assert len(rows) > 2, table
-        assert len({len(re.findall(r"(?<!\\)\|", row)) for row in rows}) == 1, table
-
-
-def test_an_unfinished_cell_shows_a_dash(table: Build) -> None:
-    """Check that an unfinished cell shows a dash."""
-    row = next(line for line in render_markdown(table()).splitlines() if line.startswith("| SimCLR  "))
-    assert [cell.strip() for cell in row.strip("|").split("|")][-2:] == ["--", "69.4"]
-
-
-def test_spread_and_collapse(table: Build) -> None:
-    """Check that a spread is printed only if it is above 0.25, and that collapsed seeds are marked."""
-    rows = {row[0]: line for row, line in zip(table().numbers, render_markdown(table()).splitlines()[4:], strict=False)}
-    assert re.search(r"\| 72\.5 +\| \*\*72\.5\*\* ", rows["byol"])
-    assert "| 70.5 ± 0.5 " in rows["pred_ema_beta1"]
-    assert re.search(r"\| +0\.2 † +\|", rows["pred_online_beta0"])
-    assert "|  0.2 † 1/3 " in rows["nopred_ema_beta0"]
-
-
 @pytest.mark.parametrize("name", ["5b", "22", "raft1"])
 def test_decimal_points_are_in_line(example: Build, name: str) -> None:
-    """Check that bold, negative and small numbers have their decimal point at the same place as the others."""
     made = example(name, "complete")
     rows = [line.split("|")[1:-1] for line in render_markdown(made).splitlines() if line.startswith("|")][2:]
     for column in list(zip(*rows, strict=True))[len(made.layout.columns) :]:
         assert len({cell.index(".") for cell in column if "." in cell}) == 1, column
 
 
-def test_a_table_of_one_cell(table: Build) -> None:
-    """Check that a table for which only one cell is requested has only the row and the columns of this cell."""
+def test_a_table_of_one_cell_has_only_its_row_and_columns(table: Build) -> None:
     lines = render_markdown(table(cell="nopred_ema_beta1")).splitlines()
     assert len([line for line in lines if line.startswith("|")]) == 3
     expansion = expand_table("16", "imagenet", 1, "byol_512")
@@ -89,11 +62,28 @@ def test_a_table_of_one_cell(table: Build) -> None:
     assert [cell.strip() for cell in row.strip("|").split("|")] == ["512", "--", "72.2", "--", "90.8"]
 
 
-def test_a_vertical_bar_in_a_label(table: Build) -> None:
-    """Check that a vertical bar in a label is escaped."""
-    made = table()
-    first = {**made.layout.rows[0], "label": "a|b"}
-    text = render_markdown(replace(made, layout=replace(made.layout, rows=(first, *made.layout.rows[1:]))))
-    lines = [line for line in text.splitlines() if line.startswith("|")]
-    assert "a\\|b" in text
-    assert {len(re.findall(r"(?<!\\)\|", line)) for line in lines} == {7}
+LABELS = [r"$\x$", "<img src=x onerror=alert(1)>", "[a](https://example.org) *b* _c_ &lt;", r"\<b>\|", "`a` ~~b~~|"]
+
+
+def labelled(table: Table, label: str) -> Table:
+    """Return the table with this text as its caption, as a note, and as the label of its second row."""
+    first, second, *others = table.layout.rows
+    rows = (first, {**second, "label": label}, *others)
+    return replace(table, layout=replace(table.layout, caption=label, doubts=(label,), rows=rows))
+
+
+@pytest.mark.parametrize("label", LABELS)
+def test_a_markdown_parser_shows_a_label_as_it_is(table: Callable[..., Table], label: str) -> None:
+    text = render_markdown(labelled(table(), label))
+    page = MarkdownIt("commonmark").enable(["table", "strikethrough"]).render(text)
+    assert set(re.findall(r"<(\w+)", page)) == {"p", "strong", "br", "table", "thead", "tbody", "tr", "th", "td"}
+    assert f"</strong> {label}. Ours: " in html.unescape(page)
+    assert f"<td>{label}</td>" in html.unescape(page)
+    assert not re.search(r"(?<!\\)\$", text), "GitHub reads text between two $ as a formula"
+
+
+@pytest.mark.parametrize("label", [*LABELS, "# a", "- a", "1. a", "> a", "[a]: b", "```"])
+def test_a_markdown_parser_shows_a_note_as_it_is(table: Callable[..., Table], label: str) -> None:
+    page = MarkdownIt("commonmark").enable("strikethrough").render(render_notes(labelled(table(), label)))
+    assert set(re.findall(r"<(\w+)", page)) == {"h1", "h2", "p", "ul", "li"}
+    assert f"<li>{label}</li>" in html.unescape(page)

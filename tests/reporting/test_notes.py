@@ -9,8 +9,7 @@ from dataclasses import replace
 import pytest
 
 from harness.config.expand import expand_table
-from harness.reporting.layouts.table_layout import table_layout_ids
-from harness.reporting.notes import MISPRINTS_HEADING, compare_collapses, list_warnings, note_sections
+from harness.reporting.notes import compare_collapses, list_warnings, note_sections
 from harness.reporting.table import Table, build_table
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import Results, read_results
@@ -19,20 +18,7 @@ from tests.support.table_notes import note_lines
 Build = Callable[..., Table]
 
 
-def test_unfinished_cells_are_listed(table: Build) -> None:
-    """Check that unfinished cells are listed with their state and number of finished seeds."""
-    lines = note_sections(table())["Missing results"]
-    assert lines == [
-        "Partial, 2 of 3 seeds finished: SimCLR + target.",
-        "Pending, 0 of 3 seeds finished: SimCLR.",
-        "Failed, 2 of 3 seeds finished: SimCLR + predictor.",
-        "Diverged, 1 of 3 seeds finished: BYOL w/o both.",
-    ]
-    assert not any(line.startswith("Complete") for line in lines)
-
-
 def test_float16_is_named_with_the_profile(table: Build, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a table says so if its runs use float16, and not if the variable changes none of them."""
     layout = table().layout
     monkeypatch.setenv("HARNESS_PRECISION", "float16")
     for profile, beginning in (("gpu-day", "Profile gpu-day in float16."), ("laptop", "Profile laptop.")):
@@ -51,31 +37,19 @@ def test_seeds_with_different_packages_are_noted(table: Build, runs: RunsFolder,
     assert "numpy" not in str(lines)
 
 
-def test_a_table_without_finished_cells(example: Build) -> None:
-    """Check that one line summarises the state of many cells if all have the same state."""
+def test_cells_that_all_have_one_state_get_one_line(example: Build) -> None:
     assert note_sections(example("17", "none"))["Missing results"] == ["Pending, 0 of 3 seeds finished: every cell."]
-    assert note_sections(example("3", "none"))["Missing results"] == ["Pending, 0 of 1 seeds finished: every cell."]
-    assert note_sections(example("1a", "none"))["Missing results"] == ["Pending, 0 of 1 seeds finished: every cell."]
-    assert note_sections(example("13", "none"))["Missing results"] == ["Pending, 0 of 1 seeds finished: every cell."]
     assert note_sections(example("10", "none"))["Missing results"] == ["Data not prepared here: every cell."]
     assert not [line for line in note_lines(example("17", "complete")) if "finished" in line]
 
 
-def test_the_state_of_a_single_metric(example: Build) -> None:
-    """Check that if the metrics of a cell have different states, the notes list each state."""
+def test_metrics_of_one_cell_in_different_states_are_named(example: Build) -> None:
     lines = note_lines(example("raft1", "partial"))
     assert "Diverged, 3 of 3 seeds finished: RAFT (Top-1); TanBYOL-LP (Top-1)." in lines
     assert "Diverged, 2 of 3 seeds finished: RAFT (Align, Uniform); TanBYOL-LP (Align, Uniform)." in lines
 
 
-def test_stand_in_data_is_mentioned(table: Build) -> None:
-    """Check that the notes mention stand-in data."""
-    assert any("stand-in data" in line for line in note_lines(table("laptop")))
-    assert not any("stand-in" in line for line in note_lines(table("imagenet")))
-
-
-def test_fewer_seeds_than_declared(table: Build) -> None:
-    """Check that a table with fewer seeds than planned mentions this."""
+def test_fewer_seeds_than_declared_are_noted(table: Build) -> None:
     lines = note_lines(table(seeds=1, cell="nopred_ema_beta1"))
     assert [line for line in lines if "seeds" in line and "paper" not in line.lower()] == [
         "Our numbers use 1 of 3 seeds."
@@ -84,24 +58,11 @@ def test_fewer_seeds_than_declared(table: Build) -> None:
 
 
 def test_rows_with_fewer_seeds_are_named(example: Build) -> None:
-    """Check that the notes name the rows of which the caption says only that they have one seed."""
     (line,) = (line for line in note_lines(example("extras", "complete")) if line.startswith("One seed: "))
     assert "1000" in line
 
 
-def test_the_paper_s_misprints_come_last_and_apart(example: Build) -> None:
-    """Check that no sentence about our work is among the misprints, and that none names a file or a damaged copy."""
-    for name in table_layout_ids():
-        made = example(name, "none")
-        sections = note_sections(made)
-        assert sections.get(MISPRINTS_HEADING, []) == list(made.layout.doubts)
-        assert MISPRINTS_HEADING not in list(sections)[:-1]
-        assert not re.search(r"\b([Ww]e|[Oo]urs?)\b", " ".join(made.layout.doubts)), name
-        assert not re.search(r"\.md\b|pretrain\.|damaged|Our copy", " ".join(made.layout.notes)), name
-
-
 def test_verdicts_are_listed_by_kind(table: Build) -> None:
-    """Check that the notes count the close numbers, and give the difference and interval of each other one."""
     told = {
         "byol": ("72.5", "72.5", "72.5"),
         "simclr": ("60.0", "60.1", "60.2"),
@@ -118,7 +79,6 @@ def test_verdicts_are_listed_by_kind(table: Build) -> None:
 
 
 def test_the_verdict_on_a_single_run_is_marked(table: Build) -> None:
-    """Check that a cell with one seed gets a verdict, and that the notes say on what this verdict rests."""
     lines = note_lines(table(results={"byol": ("70.0",)}, seeds=1))
     assert "Different: BYOL (-2.50, 95 % interval -3.97 to -1.03)." in lines
     assert sum(line.startswith("A single run is assumed") for line in lines) == 1

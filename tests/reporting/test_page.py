@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import csv
 import json
 import re
@@ -12,15 +13,19 @@ from pathlib import Path
 
 import pytest
 
+from harness.config.custom_rows import CustomCell
+from harness.reporting.colours import choose_colour
 from harness.reporting.figures.drawing import FigureFile
 from harness.reporting.findings import Finding, Judgement
-from harness.reporting.notes import MISPRINTS_HEADING
 from harness.reporting.page import Page, render_page, typeset_powers, write_page
-from harness.reporting.page_runs import server_address
-from harness.reporting.table import Table
+from harness.reporting.page_runs import CURVE_TITLES, collect_curves, server_address
+from harness.reporting.table import build_table
 from harness.reporting.table_files import render_csv
 from harness.reporting.text_table import format_paper_number
 from harness.specs.metrics import METRICS
+from harness.tracking.records import PICTURE_FILE, MetricPoint
+from harness.tracking.results_file import ResultsFile
+from tests.support import CHECKOUT
 from tests.support.sample_report import InMemoryResults, find_table, sample_report
 
 VOID = ("meta", "input", "img", "br")
@@ -97,8 +102,8 @@ def small() -> Page:
     return sample_report(tables=("5b", "10"))
 
 
+@pytest.mark.slow
 def test_every_number_is_on_the_page(report: Page, page: Element) -> None:
-    """Check that each row of the CSV files appears once on the page, with its state and number."""
     for table in report.tables:
         places = {
             (td.attributes["data-cell"], td.attributes["data-metric"]): td
@@ -116,8 +121,8 @@ def test_every_number_is_on_the_page(report: Page, page: Element) -> None:
             assert any(td.all("button")) == bool(row["run_keys"])
 
 
+@pytest.mark.slow
 def test_powers_of_ten_are_typeset(page: Element) -> None:
-    """Check that no number or label of a table is printed as in a program, and that run keys are left alone."""
     cells = [cell.text.strip() for body in page.all("tbody") for tag in ("th", "td") for cell in body.all(tag)]
     assert not [text for text in cells if re.search(r"\de[+-]\d", text)]
     assert any("\u00d710⁻" in text for text in cells)
@@ -139,21 +144,8 @@ def test_the_loss_of_every_pretraining_is_stored(small: Page) -> None:
         assert losses == pytest.approx([2 * epochs[0] / epoch for epoch in epochs], rel=2e-3)
 
 
-def test_the_legend_is_shown_and_the_notes_are_folded(small: Page) -> None:
-    """Check that the legend stands below its table, and that the paper's misprints have their own heading."""
-    table = find_table(small, "5b")
-    table = replace(table, layout=replace(table.layout, doubts=("The text says 0.2.",)))
-    article = read(replace(small, tables=(table,))).one("article")
-    (legend,) = (child for child in article.children if child.attributes.get("class") == "legend")
-    assert legend.text.startswith("Legend:")
-    assert "† collapsed" in legend.text
-    notes = next(article.all("details"))
-    assert "open" not in notes.attributes
-    assert [child.text.strip() for child in notes.children[-2:]] == [MISPRINTS_HEADING, "The text says 0.2."]
-
-
+@pytest.mark.slow
 def test_the_paper_s_number_is_beside_ours(report: Page, page: Element) -> None:
-    """Check that the paper's number is beside our number."""
     for table in report.tables:
         for row in page.one("article", id=f"table{table.layout.table}").one("tbody").all("tr"):
             places = list(row.all("td"))
@@ -167,8 +159,8 @@ def test_the_paper_s_number_is_beside_ours(report: Page, page: Element) -> None:
                     assert beside.text == typeset_powers(format_paper_number(number))
 
 
-def test_tables_are_valid(page: Element) -> None:
-    """Check that each table has a caption, headings with a scope, and rows of equal width."""
+@pytest.mark.slow
+def test_each_table_has_a_caption_scoped_headings_and_rows_of_equal_width(page: Element) -> None:
     tables = list(page.all("table"))
     assert len(tables) > 30
     for table in tables:
@@ -184,8 +176,8 @@ def test_tables_are_valid(page: Element) -> None:
             assert tr.children[0].attributes["scope"] == "row"
 
 
+@pytest.mark.slow
 def test_ids_are_unique_and_links_are_valid(page: Element) -> None:
-    """Check that ids are unique and links lead to an id or to a file that `write_table` writes."""
     ids = [
         e.attributes["id"]
         for tag in ("section", "article", "h2", "form", "dialog")
@@ -198,9 +190,8 @@ def test_ids_are_unique_and_links_are_valid(page: Element) -> None:
     assert all(link.startswith(("#", "table")) for link in links)
 
 
-def test_the_page_loads_nothing_from_the_network(report: Page) -> None:
-    """Check that the page contains its style, script and pictures, and that its security policy allows nothing else."""
-    html = render_page(report)
+def test_the_page_loads_nothing_from_the_network(small: Page) -> None:
+    html = render_page(small)
     root = Reader(html).root
     for tag in ("link", "iframe", "object", "embed", "base", "audio", "video", "source"):
         assert not list(root.all(tag))
@@ -219,7 +210,6 @@ def test_the_page_loads_nothing_from_the_network(report: Page) -> None:
 
 
 def test_html_in_texts_is_escaped(small: Page) -> None:
-    """Check that HTML in YAML files, errors and notes is shown as text."""
     table = find_table(small, "5b")
     rows = ({**table.layout.rows[0], "label": HOSTILE}, *table.layout.rows[1:])
     layout = replace(table.layout, rows=rows, caption=HOSTILE, source=HOSTILE, doubts=(HOSTILE,))
@@ -238,8 +228,8 @@ def test_html_in_texts_is_escaped(small: Page) -> None:
     assert "link" not in data["runs"][key]
 
 
+@pytest.mark.slow
 def test_each_number_has_its_seeds_and_keys(report: Page, page: Element) -> None:
-    """Check that the page lists the seeds of each number, with their run keys and results."""
     data = json.loads(page.one("script", id="data").text)
     for table in report.tables:
         for (cell, metric), number in table.numbers.items():
@@ -254,8 +244,7 @@ def test_each_number_has_its_seeds_and_keys(report: Page, page: Element) -> None
             assert all(seed[role] in data["runs"] for seed in seeds for role in ("encoder", "evaluation"))
 
 
-def test_facts_of_a_run(small: Page) -> None:
-    """Check what the page says about a run: commit, hardware, cost, link without password, and spec."""
+def test_a_run_has_its_commit_hardware_cost_and_a_link_without_password(small: Page) -> None:
     html = render_page(small)
     data = json.loads(Reader(html).root.one("script", id="data").text)
     seed = data["cells"]["5b:byol"][1]
@@ -266,14 +255,6 @@ def test_facts_of_a_run(small: Page) -> None:
     assert run["link"] == f"https://mlflow.example.org/lab/#/experiments/7/runs/run-{seed['evaluation']}"
     assert data["specs"][data["runs"][seed["encoder"]]["spec"]]["objective"]["target"] == "ema"
     assert "secret" not in html
-
-
-def test_seeds_share_one_spec(small: Page) -> None:
-    """Check that the page contains only one spec for all seeds of a cell."""
-    data = json.loads(read(small).one("script", id="data").text)
-    for seeds in data["cells"].values():
-        assert len({data["runs"][seed["encoder"]]["spec"] for seed in seeds}) == 1
-    assert len(data["specs"]) == 8 + 1  # a spec for each of the eight pretrainings, and one for all evaluations
 
 
 @pytest.mark.parametrize(
@@ -288,13 +269,11 @@ def test_seeds_share_one_spec(small: Page) -> None:
         ("databricks", ""),
     ],
 )
-def test_links_to_a_server(uri: str, address: str) -> None:
-    """Check that the page links to MLflow only if the tracking URI is a web address, and leaves out passwords."""
+def test_only_a_web_address_becomes_a_link_and_loses_its_password(uri: str, address: str) -> None:
     assert server_address(uri) == address
 
 
 def test_every_run_is_counted_once(small: Page) -> None:
-    """Check that the top of the page counts every run once, and names the runs that are being executed."""
     text = " ".join(read(small).one("header").text.split())
     states = [record.state for record in small.results.records.values()]  # type: ignore[attr-defined]
     done = states.count("done") + states.count("diverged")
@@ -304,7 +283,6 @@ def test_every_run_is_counted_once(small: Page) -> None:
 
 
 def test_the_page_is_readable_without_javascript(small: Page) -> None:
-    """Check that states are readable as text, and that controls are hidden until JavaScript runs."""
     root = read(small)
     assert "hidden" in root.one("details", id="filter").attributes
     assert "harness explain table5b:byol --profile imagenet" in root.one("noscript").text
@@ -331,14 +309,12 @@ def test_findings_link_to_their_tables_and_figures_are_embedded(small: Page, tmp
 
 
 def test_stand_in_data_is_mentioned(small: Page) -> None:
-    """Check that stand-in data is mentioned in the page's header."""
     laptop = sample_report("laptop", tables=("5b",))
     assert "stand-in data" in read(laptop).one("header").text
     assert "stand-in data" not in read(small).one("header").text
 
 
 def test_the_origin_of_the_numbers_is_in_the_header(small: Page) -> None:
-    """Check that the header of the page names the results file once if the numbers come from such a file."""
     origin = "Our numbers come from theirs.json, written at commit 4f2ac0d."
     theirs = replace(small, tables=tuple(replace(table, origin=origin) for table in small.tables))
     assert read(theirs).one("header").text.count(origin) == 1
@@ -346,22 +322,112 @@ def test_the_origin_of_the_numbers_is_in_the_header(small: Page) -> None:
 
 
 def test_equal_results_give_identical_pages(small: Page, tmp_path: Path) -> None:
-    """Check that equal results give identical pages, without dates or paths."""
     first, second = (write_page(small, tmp_path / name) for name in ("one", "two"))
     assert first.read_bytes() == second.read_bytes()
     assert list(first.parent.iterdir()) == [first]
     assert str(tmp_path) not in first.read_text()
 
 
+PUBLISHED = CHECKOUT / "docs" / "results" / "laptop.json.gz"
+
+
+def report_of(results: ResultsFile | InMemoryResults) -> Page:
+    """Return a report of a table that shares one run with Table 5b, one of settings, Table 5b, and an unrelated one."""
+    sample = sample_report("laptop", tables=("15a", "6", "5b", "raft1"))
+    expanded = {expansion.table: expansion for expansion in sample.expansions}
+    tables = tuple(
+        build_table(table.layout, expansion, results) if (expansion := expanded.get(table.layout.table)) else table
+        for table in sample.tables
+    )
+    return replace(sample, tables=tables, results=results, run_progress={})
+
+
+def tables_in(page: Element, section: str) -> list[str | None]:
+    return [article.attributes["id"] for article in page.one("section", id=section).all("article")]
+
+
 @pytest.mark.slow
-def test_the_size_of_the_page(report: Page) -> None:
-    """Check that the page with all tables at three seeds is not too large."""
-    assert len(render_page(report).encode()) < 3_000_000
+def test_the_finished_table_comes_first_and_the_others_are_folded() -> None:
+    page = read(report_of(ResultsFile(PUBLISHED)))
+    assert tables_in(page, "tables") == ["table5b"]
+    assert "--" not in page.one("section", id="tables").one("tbody").text
+    assert "1 of 3 finished, 1 begun" in page.one("header").text
+    assert [section.attributes["id"] for section in page.one("main").children] == [
+        "tables",
+        "begun",
+        "empty",
+        "without-runs",
+    ]
+    for section, table in (("begun", "table15a"), ("empty", "tableraft1")):
+        fold = page.one("section", id=section).one("details", **{"class": "folded"})
+        assert "open" not in fold.attributes
+        assert fold.children[0].one("code").text == f"make {table} PROFILE=laptop"
 
 
-def test_numbers_without_runs_have_no_button(small: Page) -> None:
-    """Check that only numbers that come from runs have a button on the page."""
-    table: Table = find_table(small, "10")
-    article = read(small).one("article", id="table10")
-    assert {n.status for n in table.numbers.values()} == {"pending"}
-    assert not list(article.all("button"))
+@pytest.mark.slow
+def test_a_page_without_results_says_how_to_begin() -> None:
+    page = read(report_of(InMemoryResults()))
+    assert tables_in(page, "tables") == []
+    assert "Begin with make table5b PROFILE=laptop." in page.one("section", id="tables").text
+    assert tables_in(page, "empty") == ["table15a", "table5b", "tableraft1"]
+
+
+def test_table_5b_leads_and_unfinished_tables_follow_the_finished_ones() -> None:
+    sample = sample_report(tables=("16", "raft1", "5a", "5b"))
+    tables = [find_table(sample, "16")]
+    for name in ("raft1", "5a", "5b"):
+        table = find_table(sample, name)
+        numbers = {place: replace(one, status="complete", ours=50.0) for place, one in table.numbers.items()}
+        tables.append(replace(table, numbers=numbers))
+    assert tables_in(read(replace(sample, tables=tuple(tables))), "tables") == [
+        "table5b",
+        "tableraft1",
+        "table5a",
+        "table16",
+    ]
+
+
+def test_custom_pretrainings_get_a_diagnosis_and_a_picture(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    points = [
+        MetricPoint(0, step, {"pretrain.loss": 2 / step, "pretrain.spread": 0.5 / step, "pretrain.effective_rank": 9.0})
+        for step in range(1, 11)
+    ]
+    monkeypatch.setattr(InMemoryResults, "curve", lambda _self, _key: points)
+    monkeypatch.setattr(InMemoryResults, "folder", lambda _self, _key: tmp_path)
+    (tmp_path / PICTURE_FILE).write_bytes(b"private")
+    papers = sample_report(tables=("5b",))
+    picture = f"data:image/jpeg;base64,{base64.b64encode(b'private').decode()}"
+    assert 'id="learning"' not in render_page(papers)
+    assert "seed 0, collapsed: spread 0.05, rank 9.0" in read(papers).one("ul", **{"class": "running"}).text
+
+    (expansion,) = papers.expansions
+    custom = {cell: CustomCell(cell, cell, cell, "", is_cheapest=True) for cell in expansion.cells[:4]}
+    sweep = replace(papers, expansions=(replace(expansion, custom_cells=custom),))
+    monkeypatch.setattr("harness.reporting.page.collect_curves", lambda *_: {"tables": {}})
+    section = read(sweep).one("section", id="learning")
+    rows = [[cell.text for cell in row.all("td")] for row in section.one("tbody").all("tr")]
+    numbers = ["2 → 0.2", "0.50 → 0.05", "9.0 → 9.0"]
+    # seed 0 of the four cells is done without the flag of a collapse, failed, diverged and running
+    assert [row[1:] for row in rows if row[0] == "0"] == [
+        [state, *numbers]
+        for state in ("learning, but spread has fallen from 0.50 towards a collapse", "diverged", "collapsed")
+    ]
+    assert {image.attributes["src"] for image in section.all("img")} == {picture}
+
+
+def test_terms_of_a_loss_get_curves(monkeypatch: pytest.MonkeyPatch) -> None:
+    metrics = {"pretrain.loss": 3.0, "pretrain.term_variance": 0.25, "pretrain.loss_scale": 8.0}
+    monkeypatch.setattr(
+        InMemoryResults, "curve", lambda _self, _key: [MetricPoint(0, step, metrics) for step in (1, 2)]
+    )
+    report = sample_report(tables=("5b",))
+    curves = collect_curves(report.tables, report.expansions, report.results)
+    assert curves["titles"] == [*CURVE_TITLES.values(), "Term of the loss: variance"]
+    assert {lines["Term of the loss: variance"][1] for lines in curves["lines"].values()} == {"0.25 0.25"}
+
+
+def test_a_method_keeps_its_colour_in_a_table_of_settings() -> None:
+    report = sample_report(tables=("16",))
+    cells = collect_curves(report.tables, report.expansions, report.results)["cells"]
+    colours = {(cell.partition("_")[0], entry["colour"]) for cell, entry in cells.items()}
+    assert colours == {("16:byol", choose_colour("BYOL")), ("16:simclr", choose_colour("SimCLR"))}

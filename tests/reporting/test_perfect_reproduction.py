@@ -31,7 +31,8 @@ def published(example: Callable[..., Table]) -> list[CellNumber]:
 def reproduce(number: CellNumber, draw: Random, noise: float = SEED_NOISE, error: float = 0.0) -> CellNumber:
     """Draw the seeds of a number; the noise is in points, or in percent of a number that is no percentage."""
     assert number.paper
-    mean, seeds = number.paper.mean, number.seeds_required
+    mean = number.paper.mean
+    seeds = number.seeds_required
     if not seeds:
         return number
     in_percent = METRICS[number.metric].unit == "percent"
@@ -49,7 +50,8 @@ def list_percentages(published: list[CellNumber]) -> list[CellNumber]:
 
 
 def test_at_most_5_percent_of_numbers_are_marked(published: list[CellNumber]) -> None:
-    draw, numbers = Random(0), list_percentages(published)
+    draw = Random(0)
+    numbers = list_percentages(published)
     marked = max(sum(is_marked(reproduce(number, draw)) for number in numbers) for _ in range(10))
     print(f"marked: at most {marked} of {len(numbers)}")
     assert len(numbers) > 500
@@ -59,7 +61,8 @@ def test_at_most_5_percent_of_numbers_are_marked(published: list[CellNumber]) ->
 @pytest.mark.parametrize("error", [-2, 2])
 def test_an_error_of_two_points_is_marked(published: list[CellNumber], error: float) -> None:
     """Check every cell of three seeds; one may be missed only if the paper's own seeds span about two points."""
-    draw, numbers = Random(0), [number for number in list_percentages(published) if number.seeds_required == 3]
+    draw = Random(0)
+    numbers = [number for number in list_percentages(published) if number.seeds_required == 3]
     missed = [number.paper for number in numbers if not is_marked(reproduce(number, draw, error=error))]
     print(f"error of {error}: {len(numbers) - len(missed)} of {len(numbers)} marked")
     assert len(missed) < 0.15 * len(numbers)

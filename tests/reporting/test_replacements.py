@@ -33,8 +33,7 @@ def test_rows_with_a_replaced_encoder_are_noted() -> None:
     assert any(line.startswith("Same run at this profile: ") for line in lines)
 
 
-def test_a_setting_that_is_changed_in_all_rows(example: Build) -> None:
-    """Check that a setting that the profile changes in all rows is reported once, for the whole table."""
+def test_a_setting_that_is_changed_in_all_rows_is_said_once(example: Build) -> None:
     assert example("5b", "none", "imagenet-node").scale_note == "schedule.statistics_batch 512"
     assert not example("5b", "none", "imagenet").scale_note
 
@@ -63,7 +62,6 @@ def test_rows_of_one_condition_are_listed_together(example: Build) -> None:
 
 
 def test_cells_that_share_a_run_are_listed_once() -> None:
-    """Check that cells that share a run are not listed again under "Same condition at this profile"."""
     expansion = expand_table("16", "laptop")
     table = build_table(read_table_layout("16", declared_cell_ids("16")), expansion, MemoryStore())
     assert [line for line in note_lines(table) if line.startswith("Same ")] == [
@@ -73,8 +71,7 @@ def test_cells_that_share_a_run_are_listed_once() -> None:
     assert "Same run at this profile: batch size 64, BYOL = batch size 64, SimCLR (repro)." in note_lines(across)
 
 
-def test_settings_tuned_for_some_rows(example: Build, tuned_profile: str) -> None:
-    """Check that a table reports the settings that the profile changes only for some rows."""
+def test_settings_that_are_tuned_for_some_rows_are_noted(example: Build, tuned_profile: str) -> None:
     table = example("raft1", "none", tuned_profile)
     assert told(table, "byol_lp") == {"optimizer.predictor_multiplier": (None, 30.0)}, (
         "neutral values are not in a spec"
@@ -83,8 +80,7 @@ def test_settings_tuned_for_some_rows(example: Build, tuned_profile: str) -> Non
     assert told(table, "byol") == {}
 
 
-def test_settings_tuned_for_most_rows(tuned_profile: str) -> None:
-    """Check that a changed setting is reported for each affected cell, even if these are most cells of a figure."""
+def test_settings_that_are_tuned_for_most_rows_are_noted_too(tuned_profile: str) -> None:
     shown = set(FIGURES["raft5"].cells["raft3"])
     replaced = notable_replacements(
         replicate for replicate in expand_table("raft3", tuned_profile).replicates if replicate.cell in shown
@@ -93,8 +89,7 @@ def test_settings_tuned_for_most_rows(tuned_profile: str) -> None:
     assert of == {cell: [0.5] if "_np_" in cell else [] for cell in shown}
 
 
-def test_evaluation_settings_that_became_equal(example: Build) -> None:
-    """Check that each row reports the learning rate that it would have had at the paper's scale."""
+def test_evaluation_settings_that_became_equal_are_noted(example: Build) -> None:
     table = example("detection", "none", "laptop")
     assert told(table, "finetuned")["evaluate.learning_rate"] == (0.001, 0.02)
     assert told(table, "practical")["evaluate.learning_rate"] == (0.003, 0.02)
@@ -102,12 +97,14 @@ def test_evaluation_settings_that_became_equal(example: Build) -> None:
 
 @pytest.mark.parametrize("name", ["5b", "14b", "raft1", "9"])
 def test_nothing_is_marked_at_the_paper_s_scale(example: Build, name: str) -> None:
-    """Check that no replaced settings are reported at the paper's scale, nor for Table 5b at the laptop profile."""
     assert not example(name, "none").replaced
     assert not example("5b", "none", "laptop").replaced
 
 
-def test_equal_and_changed_rows_are_warnings_once_they_have_results(example: Build) -> None:
-    assert not list_warnings(example("9", "none", "laptop"))
+def test_equal_rows_are_warnings_at_once_and_changed_rows_once_they_have_results(example: Build) -> None:
+    equal = list_warnings(example("9", "none", "laptop"))
+    assert [" = " in warning for warning in equal] == [True] * 3
+    *still_equal, changed = list_warnings(example("9", "complete", "laptop"))
+    assert still_equal == equal
+    assert "ResNet-50" in changed
     assert not list_warnings(example("9", "complete"))
-    assert len(list_warnings(example("9", "complete", "laptop"))) == 2

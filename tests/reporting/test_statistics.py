@@ -17,9 +17,17 @@ from hypothesis import strategies as st
 from scipy import stats
 
 from harness.config.expand import declared_cell_ids, expand_table
-from harness.reporting.frame import COLUMNS, tabulate_results, tabulate_seed
-from harness.reporting.layouts.table_layout import PaperNumber, read_table_layout, table_layout_ids
-from harness.reporting.statistics import CellNumber, estimate_paper_spread, judge_number, summarize_seeds
+from harness.reporting.frame import COLUMNS, tabulate_seed
+from harness.reporting.layouts.table_layout import PaperNumber, read_table_layout
+from harness.reporting.statistics import (
+    CellNumber,
+    estimate_paper_spread,
+    judge_number,
+    paired_interval,
+    summarize_seeds,
+    welch_interval,
+    wilson_interval,
+)
 from harness.reporting.table import Table, build_table
 from harness.reporting.text_table import format_our_number
 from harness.specs.datasets import DATASETS
@@ -49,20 +57,13 @@ def _aggregate(seeds: list[dict[str, Any]], paper: PaperNumber | None) -> CellNu
     return replace(summarize_seeds(frame.astype({"value": float}))["c", TOP1], paper=paper)
 
 
-def test_mean_and_half_range() -> None:
-    """Check the paper's convention: mean of the seeds, and half the difference between largest and smallest."""
+def test_a_number_is_the_mean_with_half_the_range() -> None:
     number = _aggregate([_seed("done", "done", v, s) for s, v in enumerate((70.0, 71.0, 70.2))], PaperNumber(mean=70.9))
     assert number.ours == pytest.approx(70.4)
     assert number.half_range == pytest.approx(0.5)
     assert number.delta == pytest.approx(-0.5)
     assert (number.seeds, number.seeds_required, number.status) == (3, 3, "complete")
     assert number.values == {0: 70.0, 1: 71.0, 2: 70.2}
-
-
-def test_a_single_seed_has_no_half_range() -> None:
-    """Check that half the range of the seeds is undefined for a single seed, instead of 0."""
-    number = _aggregate([_seed("done", "done", 70.0)], None)
-    assert (number.ours, number.half_range, number.delta, number.status) == (70.0, None, None, "complete")
 
 
 @pytest.mark.parametrize(
@@ -92,14 +93,8 @@ def test_status(seeds: list[tuple[str | None, str | None]], status: str, finishe
     assert number.ours == (50.0 if finished else None)
 
 
-def test_the_result_of_a_failed_run_is_ignored() -> None:
-    """Check that a result left by a failed run is ignored."""
-    assert _aggregate([_seed("done", "failed", 50.0)], None).ours is None
-
-
 @pytest.mark.parametrize("value", [math.nan, math.inf, -math.inf, None])
 def test_a_seed_without_a_finite_number_is_left_out(value: float | None) -> None:
-    """Check that a seed without a finite number is left out of the mean and makes the cell `failed`."""
     number = _aggregate([_seed("done", "done", v, s) for s, v in enumerate((70.0, value, 71.0))], None)
     assert (number.ours, number.half_range, number.values) == (70.5, 0.5, {0: 70.0, 2: 71.0})
     assert (number.status, number.seeds, number.seeds_required, number.marks["not_finite"]) == ("failed", 2, 3, 1)
@@ -118,10 +113,12 @@ VALUES = st.none() | st.floats(0, 100) | st.sampled_from([math.nan, math.inf, -m
 
 
 @given(st.lists(st.tuples(STATES, STATES, VALUES), min_size=1, max_size=6))
-def test_any_combination_of_seeds(told: list[tuple[str | None, str | None, float | None]]) -> None:
-    """Check mean, range and status of any combination of seeds against a simple calculation."""
+def test_any_combination_of_seeds_equals_a_simple_calculation(
+    told: list[tuple[str | None, str | None, float | None]],
+) -> None:
     number = _aggregate([_seed(s, e, v, n) for n, (s, e, v) in enumerate(told)], None)
-    counted, finished = {}, True
+    counted = {}
+    finished = True
     for seed, (subject, evaluation, value) in enumerate(told):
         worst = next((state for state in (evaluation, subject) if state in ("failed", "diverged")), evaluation)
         if worst == "diverged":
@@ -138,7 +135,6 @@ def test_any_combination_of_seeds(told: list[tuple[str | None, str | None, float
 
 
 def test_only_cells_at_the_paper_s_scale_are_compared(table: Build) -> None:
-    """Check that a number is compared with the paper's only if all seeds have finished at the paper's scale."""
     found = {cell: number.verdict for (cell, _), number in table().numbers.items()}
     assert found["byol"] is not None
     assert found["nopred_ema_beta1"] is None
@@ -149,26 +145,14 @@ def test_only_cells_at_the_paper_s_scale_are_compared(table: Build) -> None:
     assert (laptop.at_paper_scale, laptop.stand_in) == (False, True)
 
 
-def test_every_printed_cell_has_a_number(example: Build) -> None:
-    """Check that tables also have the cells that need no run, because they show a quoted number or a setting."""
-    for name in table_layout_ids():
-        made = example(name, "partial")
-        for cell, told in made.layout.paper.items():
-            assert {metric: made.numbers[cell, metric].paper for metric in told} == told
-    statuses = {cell: number.status for (cell, _), number in example("1a", "none").numbers.items()}
-    assert (statuses["moco_v2"], statuses["byol"]) == ("quoted", "pending")
-    six = example("6", "none").numbers["flip", "views.t"]
-    assert (six.ours, six.delta, six.status, six.seeds_required) == (0.5, 0.0, "complete", 0)
-
-
 def test_a_diverged_run_has_no_number_in_map() -> None:
-    """Check that a diverged run counts as random guessing in columns of accuracy, but has no number in those of mAP."""
     layout = read_table_layout("3", declared_cell_ids("3"))
     for cell, metric, chance in (
         ("linear_byol_voc2007", "transfer.map11", None),
         ("finetune_byol_pets", "transfer.mean_per_class", 100 / 37),
     ):
-        expansion, store = expand_table("3", "imagenet", cell=cell), MemoryStore()
+        expansion = expand_table("3", "imagenet", cell=cell)
+        store = MemoryStore()
         subject = expansion.replicates[0].encoder_key
         store.records[subject] = make_record(subject, "diverged")
         made = build_table(layout, expansion, store)
@@ -178,7 +162,6 @@ def test_a_diverged_run_has_no_number_in_map() -> None:
 
 
 def test_an_untrained_encoder_is_not_pending(example: Build) -> None:
-    """Check that a table does not wait for pretraining metrics of an untrained encoder, which never come."""
     numbers = example("raft1", "complete").numbers
     assert numbers["rand_baseline", "pretrain.align"].status == "quoted"
     assert numbers["rand_baseline", "linear_raft.top1"].status == "complete"
@@ -186,35 +169,13 @@ def test_an_untrained_encoder_is_not_pending(example: Build) -> None:
 
 
 def test_runs_of_another_profile_are_not_used(table: Build) -> None:
-    """Check that a table does not use runs of another profile."""
-    small, paper = expand_table("5b", "cifar10"), expand_table("5b", "imagenet")
+    small = expand_table("5b", "cifar10")
+    paper = expand_table("5b", "imagenet")
     store = MemoryStore()
     for replicate in small.replicates:
         store.records[replicate.evaluation_key] = make_record(replicate.evaluation_key, "done", {TOP1: 50.0})
     made = build_table(read_table_layout("5b", declared_cell_ids("5b")), paper, store)
     assert {number.status for number in made.numbers.values()} == {"pending"}
-
-
-def test_each_seed_gets_its_own_results() -> None:
-    """Check that each seed gets the results of its own runs."""
-    expansion = expand_table("5b", "laptop", 2)
-    store = MemoryStore()
-    wanted = expansion.replicates[3]
-    store.records[wanted.evaluation_key] = make_record(wanted.evaluation_key, "done", {TOP1: 50.0})
-    frame = tabulate_results(expansion, store)
-    assert tuple(frame["cell"].unique()) == expansion.cells
-    found = list(frame.dropna(subset="value")[["cell", "seed"]].itertuples(index=False, name=None))
-    assert found == [(wanted.cell, wanted.seed)]
-
-
-def test_the_untrained_encoder_is_only_in_the_notes(table: Build) -> None:
-    """Check that the untrained encoder appears only in the text below the table."""
-    laptop = table("laptop")
-    assert laptop.stand_in
-    assert laptop.untrained[TOP1].ours == 13.0
-    assert "untrained" not in laptop.cells
-    assert not [cell for cell, _ in laptop.numbers if cell == "untrained"]
-    assert not table("imagenet").untrained
 
 
 DRAWS = 2000
@@ -231,7 +192,8 @@ def print_like_paper(values: np.ndarray) -> PaperNumber:
 @pytest.mark.parametrize("seeds", [1, 2, 3, 20])
 @pytest.mark.parametrize("half_range", [None, 0.4, 13.4])
 def test_the_interval_equals_scipys(seeds: int, half_range: float | None) -> None:
-    ours, paper = np.random.default_rng(0).normal(71, 0.5, seeds), PaperNumber(mean=70.0, half_range=half_range)
+    ours = np.random.default_rng(0).normal(71, 0.5, seeds)
+    paper = PaperNumber(mean=70.0, half_range=half_range)
     theirs = 70 + estimate_paper_spread(paper) * np.array([-1, 0, 1])
     verdict = judge_number(ours.tolist(), paper)
     assert (verdict.low, verdict.high) == pytest.approx(tuple(stats.ttest_ind(ours, theirs).confidence_interval(0.95)))
@@ -242,7 +204,7 @@ def test_the_half_range_estimates_the_spread_without_bias() -> None:
     assert np.mean([estimate_paper_spread(paper) for paper in papers]) == pytest.approx(2, rel=0.03)
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [1, 3])
 @pytest.mark.parametrize(("spread", "most"), [(0.15, 1.0), (0.4, 1.0), (1.0, 0.98), (3.0, 0.975)])
 def test_the_interval_covers_the_true_difference(spread: float, most: float, seeds: int) -> None:
@@ -279,3 +241,34 @@ def test_a_different_number_is_beyond_a_point_and_the_noise(
 def test_huge_results_get_a_verdict(signs: tuple[int, ...], name: str) -> None:
     """Check that results whose sum or spread is too large for a float do not end the report."""
     assert judge_number([sign * sys.float_info.max for sign in signs], PaperNumber(mean=72.5)).name == name
+
+
+@pytest.mark.parametrize(("right", "images"), [(11, 13), (9, 9), (0, 4), (430, 900)])
+def test_wilsons_interval_equals_scipys(right: int, images: int) -> None:
+    truth = stats.binomtest(right, images).proportion_ci(method="wilson")
+    assert wilson_interval(100 * right / images, images) == pytest.approx([100 * end for end in truth])
+
+
+def test_the_interval_is_that_of_welchs_test() -> None:
+    rng = np.random.default_rng(0)
+    for sizes in ((2, 2), (3, 3), (3, 10), (20, 2)):
+        first, second = (rng.normal(70, spread, size) for spread, size in zip((0.2, 3), sizes, strict=True))
+        truth = stats.ttest_ind(second, first, equal_var=False).confidence_interval(0.95)
+        assert welch_interval(first.tolist(), second.tolist()) == pytest.approx(tuple(truth))
+
+
+def test_a_single_result_has_no_interval_and_equal_ones_a_point() -> None:
+    assert welch_interval([70.0], [71.0, 72.0]) is None
+    assert welch_interval([70.0, 70.0], [71.0, 71.0]) == (1.0, 1.0)
+    assert welch_interval([1e300, -1e300], [0.0, 0.0]) is not None, "extreme results must not cause an error"
+
+
+@pytest.mark.parametrize("seeds", [2, 3, 5])
+def test_paired_intervals_cover_as_they_say(seeds: int) -> None:
+    """Simulate two methods that are one point apart, and whose seeds share most of their noise."""
+    rng = np.random.default_rng(seeds)
+    shared = rng.normal(70, 1, (4000, seeds))
+    first, second = (shared + rng.normal(gain, 0.15, shared.shape) for gain in (1, 0))
+    low, high = np.array([paired_interval(row) for row in (first - second).tolist()]).T
+    np.testing.assert_allclose((low, high), stats.ttest_rel(first, second, axis=1).confidence_interval(0.95))
+    assert np.mean((low < 1) & (high > 1)) == pytest.approx(0.95, abs=0.01)

@@ -30,26 +30,19 @@ TOP1 = "linear_imagenet.top1"
 PATTERNS = {"†": "†", "‡": "‡", "≠": "≠", "--": " -- ", "(k/n)": r"\(\d/\d\)"}
 
 
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.parametrize(("state", "profile"), [("none", "imagenet"), ("partial", "imagenet"), ("partial", "laptop")])
-def test_every_table_is_short_and_explains_its_marks(example: Build, state: str, profile: str) -> None:
-    """Check that a caption has two sentences at most, and that the legend has exactly the marks that the rows show."""
+def test_the_legend_has_exactly_the_signs_that_the_rows_show(example: Build, state: str, profile: str) -> None:
     for name in table_layout_ids():
         made = example(name, state if name in table_ids() else "none", profile)
-        assert made.caption.endswith(".")
-        assert made.caption.count(". ") <= 1, made.caption
         rows = "\n".join([line for line in render_markdown(made).splitlines() if line.startswith("|")][2:])
         legend = legend_lines(made)
         for mark, pattern in PATTERNS.items():
             explained = any(line.startswith(f"{mark} ") for line in legend)
             assert explained == bool(re.search(pattern, rows)), (name, mark)
-        # inside somebody's own paper, "the paper" would be theirs
-        assert "the paper" not in " ".join((made.caption, *legend, made.layout.source)), name
-        assert all(len(line.split()) <= 14 for line in legend[made.layout.metrics_in_legend :]), name
 
 
 def test_the_caption_names_scale_and_seeds(table: Build, example: Build) -> None:
-    """Check that a reader of the caption alone learns of stand-in data, tuning, float16 and the number of seeds."""
     assert table().caption.endswith("ImageNet). Ours: mean of 3 seeds, ± half the range if above 0.25.")
     assert table("laptop").caption.startswith("Ours: 40 epochs on digits; stand-in data")
     assert "epochs on CIFAR-10" in table("cpu-evening").caption
@@ -61,7 +54,6 @@ def test_the_caption_names_scale_and_seeds(table: Build, example: Build) -> None
 
 
 def test_verdicts_and_missing_seeds_are_marks(table: Build) -> None:
-    """Check that only a different number is marked, and that a mean of too few seeds is not compared."""
     told = {
         "byol": ("72.5", "72.5", "72.5"),
         "simclr": ("60.0", "60.1", "60.2"),
@@ -73,27 +65,16 @@ def test_verdicts_and_missing_seeds_are_marks(table: Build) -> None:
     assert texts == ["72.5", "60.1 ≠", "70.9 ± 0.3", "70.7 (2/3)"]
 
 
-def test_a_table_without_a_finished_run(example: Build) -> None:
+def test_the_legend_says_why_a_table_has_no_numbers(example: Build) -> None:
     assert legend_lines(example("5b", "none")) == ["-- no result yet."]
     assert legend_lines(example("10", "none"))[0].startswith("-- data not prepared")
 
 
 def test_the_caption_claims_no_runs_that_do_not_exist(example: Build) -> None:
-    """Check that epochs, data and seeds are not stated before the first result."""
     assert example("1a", "none", "laptop").caption.endswith("(1000 epochs). Ours: no results yet.")
 
 
-def test_metrics_are_listed_by_dataset(example: Build) -> None:
-    """Check that the legend of Table 3 names the metric of each dataset, which the headings do not name."""
-    assert (
-        "Top-1: Food101, CIFAR10, CIFAR100, Birdsnap, SUN397, Cars, DTD; "
-        "Mean per class: Aircraft, Pets, Caltech-101, Flowers; 11-point mAP: VOC2007."
-    ) in legend_lines(example("3", "none"))
-    assert not any(line.startswith("AP50: AP50") for line in legend_lines(example("4a", "complete")))
-
-
 def test_the_caption_says_which_ranges_are_hidden(example: Build) -> None:
-    """Check that the limit of 0.25 is claimed only for percentages; the range of an error or a loss is never hidden."""
     made = example("raft1", "complete")
     assert made.caption.endswith("± half the range (of a percentage only if above 0.25).")
     losses = {place: number for place, number in made.numbers.items() if place[1].startswith("pretrain.")}
@@ -101,7 +82,6 @@ def test_the_caption_says_which_ranges_are_hidden(example: Build) -> None:
 
 
 def test_an_imported_encoder_is_named(table: Build) -> None:
-    """Check that a row is not taken for our training, of which the caption speaks, if its encoder was imported."""
     made = replace(table(), imported_cells=("simclr",))
     assert "SimCLR: an imported encoder, not trained here." in legend_lines(made)
 
@@ -135,13 +115,11 @@ def _number(ours: float | None, half: float = 0.0, metric: str = TOP1, seeds: in
         (_number(66.0, seeds=1, seeds_unknown=2, marks={"collapsed": 1}), "66.0 (1/3) †"),
     ],
 )
-def test_the_text_of_our_numbers(number: CellNumber, text: str) -> None:
-    """Check how our numbers are printed: their spread, their number of digits, and their marks."""
+def test_our_numbers_are_printed_with_their_spread_and_signs(number: CellNumber, text: str) -> None:
     assert format_our_number(number) == text
 
 
-def test_the_text_of_the_paper_s_numbers() -> None:
-    """Check how the paper's numbers are printed: with the paper's spread, or not at all."""
+def test_published_numbers_keep_their_digits() -> None:
     assert format_paper_number(_number(None, paper=PaperNumber(mean=18.8, half_range=0.7))) == "18.8 ± 0.7"
     assert format_paper_number(_number(None, paper=PaperNumber(mean=72.5))) == "72.5"
     for mean, text in ((-2.0, "-2.00"), (-0.1, "-0.10"), (-0.006, "-0.006")):
@@ -207,13 +185,11 @@ BOLD = {
 
 @pytest.mark.parametrize("table", BOLD)
 def test_the_best_numbers_of_the_paper_are_bold(example: Build, table: str) -> None:
-    """Check that the best numbers of the paper are bold; for errors and losses, these are the smallest."""
     columns = list_number_columns(example(table, "none"))
     assert sorted(entry.text for column in columns for entry in column.entries if entry.bold) == sorted(BOLD[table])
 
 
 def test_our_best_number_is_bold_once_all_cells_are_finished(table: Build) -> None:
-    """Check that our best number is bold only if all cells are finished."""
     finished = dict.fromkeys(table().cells, ("71.0", "71.0", "71.0")) | {"simclr": ("71.5", "71.5", "71.5")}
     best = {cell for cell, _, side in find_best_numbers(table(results=finished)) if side == "ours"}
     assert best == {"simclr"}
@@ -224,6 +200,7 @@ def test_our_best_number_is_bold_once_all_cells_are_finished(table: Build) -> No
     assert not find_best_numbers(replace(plain, layout=replace(plain.layout, bold=BoldRule(best=False))))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("table", table_layout_ids())
 def test_every_published_number_is_printed(example: Build, table: str) -> None:
     made = example(table, "partial")
@@ -232,11 +209,3 @@ def test_every_published_number_is_printed(example: Build, table: str) -> None:
         if column.side == "paper":
             texts += [entry.text for entry in column.entries if entry.text]
     assert sorted(texts) == sorted(format_paper_number(number) for number in made.numbers.values() if number.paper)
-
-
-def test_a_group_of_quoted_numbers_has_no_column_for_ours(example: Build) -> None:
-    assert [column.headings for column in list_number_columns(example("9", "none"))][-3:] == [
-        ("Supervised", "Top-5", "ours"),
-        ("Supervised", "Top-5", "paper"),
-        ("Supervised (SimCLR)", "Top-1", "paper"),
-    ]

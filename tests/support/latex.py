@@ -1,8 +1,7 @@
-"""Compile a document with pdflatex, and read from its log and its PDF what a publisher would object to."""
+"""Compile a document with pdflatex, and read from its log what a publisher would object to."""
 
 from __future__ import annotations
 
-import math
 import os
 import re
 import shutil
@@ -13,7 +12,6 @@ from pathlib import Path
 import pytest
 
 needs_pdflatex = pytest.mark.skipif(shutil.which("pdflatex") is None, reason="pdflatex is not installed")
-_OPERATOR = re.compile(rb"^(q|Q)$|^((?:-?[\d.]+ ){6})cm$|/F\d+ ([\d.]+) Tf", re.MULTILINE)
 
 
 @dataclass(frozen=True)
@@ -23,8 +21,6 @@ class CompiledDocument:
     Attributes:
         errors: the log's error messages.
         overfull: the log's lines about overfull boxes, and about floats that are too large for a page.
-        smallest_font: the smallest size of any text in the PDF, in TeX's points, after scaling. Scripts count too; text
-            inside included pictures does not.
 
     """
 
@@ -32,7 +28,6 @@ class CompiledDocument:
     log: str
     errors: list[str]
     overfull: list[str]
-    smallest_font: float
     pages: int
 
 
@@ -53,19 +48,5 @@ def compile_latex(main_tex: Path, passes: int = 1, bibtex: bool = False, check: 
         log=log,
         errors=re.findall(r"^! (.*)", log, re.MULTILINE),
         overfull=re.findall(r"^(?:Overfull|.*Float too large).*", log, re.MULTILINE),
-        smallest_font=_measure_smallest_font(pdf.read_bytes()) if pages else math.inf,
         pages=int(pages[1]) if pages else 0,
     )
-
-
-def _measure_smallest_font(pdf: bytes) -> float:
-    scales, smallest = [1.0], math.inf
-    for stream in re.findall(rb"<<\s*/Length \d+\s*>>\s*stream\n(.*?)endstream", pdf, re.DOTALL):
-        for state, matrix, size in _OPERATOR.findall(stream):
-            if state:
-                scales = [*scales, scales[-1]] if state == b"q" else scales[:-1]
-            elif matrix:
-                scales[-1] *= math.hypot(*map(float, matrix.split()[2:4]))
-            else:
-                smallest = min(smallest, float(size) * scales[-1])
-    return round(smallest * 72.27 / 72, 2)

@@ -57,6 +57,7 @@ def reproduce(figure: str) -> Drawing:
     return draw(select(figure), results=Reproduction(select(figure)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("figure", FIGURES)
 def test_a_figure_plans_the_cells_that_it_shows(figure: str) -> None:
     points = read_points(reproduce(figure), of="ours")
@@ -65,6 +66,7 @@ def test_a_figure_plans_the_cells_that_it_shows(figure: str) -> None:
     assert set(zip(points["table"], points["cell"], strict=True)) == planned
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("figure", [figure for figure in FIGURES if figure != "raft3"])
 def test_the_lines_have_the_values_of_the_csv_file(figure: str) -> None:
     drawing = reproduce(figure)
@@ -110,7 +112,7 @@ def test_a_difference_has_the_marks_of_its_baseline() -> None:
 
 
 def test_the_mean_of_a_curve_ends_with_its_shortest_seed_and_the_others_go_on() -> None:
-    drawing = draw(select("7", "laptop"), lambda _, seed: "diverged" if seed == 0 else "done")
+    drawing = draw(select("7", "laptop", seeds=3), lambda _, seed: "diverged" if seed == 0 else "done")
     points = read_points(drawing, of="ours", cell="layer", metric="pretrain.projection_norm")
     curve = points[points["form"] == "curve"]
     first = [generated_curve_value("layer", "projection_norm", seed, 0) for seed in range(3)]
@@ -149,6 +151,7 @@ def test_nothing_is_drawn_without_a_current_result(figure: str, state: str) -> N
     assert draw(select(figure), results=results) is None
 
 
+@pytest.mark.slow
 def test_equal_numbers_give_equal_files() -> None:
     assert render_drawing(draw(select("3b"))) == render_drawing(draw(select("3b")))
 

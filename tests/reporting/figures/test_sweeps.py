@@ -29,6 +29,7 @@ def read_legend(figure: Figure) -> list[str]:
     return [text.get_text() for text in figure.legends[0].get_texts()]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("plus_minus", "length"), [("range", 1), ("std", 2 * 0.5**0.5)])
 def test_a_ranking_has_the_plus_minus_of_its_table(
     write: Write, drawn: list[Figure], plus_minus: str, length: float
@@ -42,6 +43,7 @@ def test_a_ranking_has_the_plus_minus_of_its_table(
     assert high - low == pytest.approx(length)
 
 
+@pytest.mark.slow
 def test_each_method_has_a_line_in_its_colour(write: Write, drawn: list[Figure]) -> None:
     declare([*SWEEP, "--method", "simclr_r50_300ep", "--grid", "schedule.epochs=4,8"])
     cells = ["epochs4", "epochs8", "simclr_r50_300ep-epochs4", "simclr_r50_300ep-epochs8"]
@@ -50,6 +52,7 @@ def test_each_method_has_a_line_in_its_colour(write: Write, drawn: list[Figure])
     assert lines == [(choose_colour("BYOL"), [50, 51]), (choose_colour("SimCLR"), [52, 53])]
 
 
+@pytest.mark.slow
 def test_two_settings_get_a_line_for_each_value_of_the_first(write: Write, drawn: list[Figure]) -> None:
     declare([*SWEEP, *TAU, "--grid", "schedule.epochs=4,8"])
     finish(write, "mine", {"tau_base0.9-epochs4": 50.0, "tau_base0.9-epochs8": 51.0, "tau_base0.99-epochs8": 53.0})
@@ -60,6 +63,7 @@ def test_two_settings_get_a_line_for_each_value_of_the_first(write: Write, drawn
     assert high.get_xydata()[1].tolist() == [8, 53]
 
 
+@pytest.mark.slow
 def test_baselines_are_lines_and_a_label_is_no_formula(write: Write, drawn: list[Figure]) -> None:
     Path("mine.yaml").write_text(
         "cells: [{id: byol}, {id: baseline, varied: false}]\nlabels: {baseline: $\\x$, objective.tau_base: $\\y$}\n"

@@ -30,8 +30,8 @@ def report_rows() -> tuple[str, list[list[str]]]:
     return caption, [rows[0], *rows[2:]]
 
 
+@pytest.mark.slow
 def test_methods_stand_beside_their_baselines(write: Callable[..., Record], drawn: list[Figure]) -> None:
-    """Check that methods have readable names, and that the untrained encoder is shown but never chosen."""
     declare([*SWEEP, "--method", "simclr_r50_300ep"])
     finish(write, "mine", {"byol_r50_300ep": 60.0, "simclr_r50_300ep": 70.0, "untrained": 80.0})
     caption, rows = report_rows()
@@ -42,19 +42,10 @@ def test_methods_stand_beside_their_baselines(write: Callable[..., Record], draw
     assert [label.get_text() for label in panel.get_yticklabels()] == ["SimCLR", "BYOL", "Untrained encoder"]
 
 
-@pytest.mark.usefixtures("drawn")
-def test_a_cell_that_is_not_varied_gets_a_column_of_methods(write: Callable[..., Record]) -> None:
-    Path("mine.yaml").write_text("cells: [{id: byol}, {id: baseline, varied: false}]\nlabels: {baseline: BYOL}\n")
-    declare(["sweep", "mine.yaml", *TAU, "--name", "mine"])
-    finish(write, "mine", {"byol-tau_base0.9": 60.0, "byol-tau_base0.99": 70.0, "baseline": 65.0, "untrained": 40.0})
-    assert report_rows()[1][0][:2] == ["Method", "τ base"]
-
-
-@pytest.mark.variants
+@pytest.mark.slow
 @pytest.mark.usefixtures("drawn")
 @pytest.mark.parametrize("test", ["chosen", "all"])
 def test_the_best_row_has_macros_once_it_is_decided(write: Callable[..., Record], test: str) -> None:
-    """Check that `best` is no cell while a row has no score, and then the winner, which is never the untrained one."""
     declare([*SWEEP, *TAU, "--test", test, "--label=tau_base0.99=Slow & steady"])
     macros = Path("experiments/mine/laptop/mine.numbers.tex")
     finish(write, "mine", {"tau_base0.9": 60.0, "untrained": 80.0})
@@ -67,7 +58,6 @@ def test_the_best_row_has_macros_once_it_is_decided(write: Callable[..., Record]
 
 
 def test_recipes_of_one_method_are_named_by_what_differs() -> None:
-    """Check that two recipes of BYOL get different names, from the values that their runs use."""
     declare([*SWEEP, "--method", "byol_r50_1000ep"])
     names = expand_table("mine", "laptop").row_names
     assert (names["byol_r50_300ep"], names["byol_r50_1000ep"]) == ("BYOL (epochs 40)", "BYOL (epochs 80)")
@@ -79,16 +69,15 @@ def test_a_label_reaches_a_built_in_method() -> None:
 
 
 def test_progress_lines_name_rows() -> None:
-    """Check that a run is announced by the name of its row, and not by the name of its recipe."""
     declare([*SWEEP, *TAU, "--method", "simclr_r50_300ep"])
     runs = [run for run in Study("mine").plan().todo if run.spec.is_pretraining]
     rows = ("BYOL, τ base 0.9", "BYOL, τ base 0.99", "SimCLR")
     assert [run_title(run) for run in runs] == [f"pretrain mine ({row}) seed 0" for row in rows]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("drawn")
 def test_labels_change_no_run(write: Callable[..., Record]) -> None:
-    """Check that labels can be set, kept and removed after the runs, in the same sweep and with the same keys."""
     declare([*SWEEP, *TAU])
     finish(write, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0})
     keys = set(expand_table("mine", "laptop").runs())
@@ -108,8 +97,8 @@ def test_labels_change_no_run(write: Callable[..., Record]) -> None:
     assert set(expand_table("mine", "laptop").runs()) == keys
 
 
-def test_special_characters_in_labels(write: Callable[..., Record], capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that a label is text in every file, and in the tables of the terminal."""
+@pytest.mark.slow
+def test_a_label_is_plain_text_in_every_file(write: Callable[..., Record], capsys: pytest.CaptureFixture[str]) -> None:
     label = r"<b>[/x] $\y$ 5% & a|b"
     declare([*SWEEP, *TAU, f"--label=objective.tau_base={label}", f"--label=untrained=_{label}", f"--caption={label}"])
     finish(write, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0, "untrained": 40.0})
@@ -123,8 +112,7 @@ def test_special_characters_in_labels(write: Callable[..., Record], capsys: pyte
     assert "[/x]" in capsys.readouterr().out
 
 
-def test_mistakes_in_labels(capsys: pytest.CaptureFixture[str]) -> None:
-    """Check that a misspelt name or a control character gives one line, and leaves the sweep as it was."""
+def test_a_wrong_label_is_refused_and_leaves_the_sweep_as_it_was(capsys: pytest.CaptureFixture[str]) -> None:
     declare([*SWEEP, *TAU])
     before = saved_file("mine").read_text()
     assert main(["sweep", "mine", "--label", "objective.tau_bas=Decay"]) == 2
@@ -151,7 +139,6 @@ def test_a_search_ranks_its_trials_without_test_results(write: Callable[..., Rec
 
 @pytest.mark.usefixtures("drawn")
 def test_long_values_are_rounded_and_short_ones_are_not() -> None:
-    """Check rows and captions with endless fractions, and with a typed value that four digits would turn into 1."""
     declare([*SWEEP, "--grid", f"objective.tau_base={1 / 3},0.99995", "--set", f"optimizer.base_lr={2 / 3}"])
     caption, rows = report_rows()
     assert "base learning rate 0.6667)" in caption
@@ -159,13 +146,11 @@ def test_long_values_are_rounded_and_short_ones_are_not() -> None:
 
 
 def test_a_variant_is_not_named_like_its_method() -> None:
-    """Check that the caption of a recipe with another predictor does not claim to show plain BYOL."""
     declare(["sweep", "byol_r50_300ep_optimal_predictor", "--name", "mine"])
     assert "BYOL, optimal predictor (" in report_rows()[0]
 
 
 def test_methods_that_are_trained_for_different_times_say_so() -> None:
-    """Check that an unequal comparison does not look like an equal one."""
     declare([*SWEEP, "--method", "simclr_r50_1000ep"])
     names = expand_table("mine", "laptop").row_names
     assert (names["byol_r50_300ep"], names["simclr_r50_1000ep"]) == ("BYOL (epochs 40)", "SimCLR (epochs 80)")

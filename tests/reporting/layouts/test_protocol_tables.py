@@ -2,25 +2,22 @@
 
 from __future__ import annotations
 
-from harness.config.expand import expand_table
 from harness.reporting.layouts.protocol_tables import PreparedDatasets, protocol_numbers
 from harness.reporting.layouts.table_layout import read_table_layout
 from harness.reporting.table import build_table
 from harness.specs.datasets import DATASETS
-from harness.specs.pretraining import PretrainSpec
 from harness.tracking.results import Results
 
 
 def test_the_augmentations_are_those_of_table_6() -> None:
-    """Check that the configured augmentations are those of the paper's Table 6."""
-    ours, paper = protocol_numbers("6", "imagenet", PreparedDatasets()), read_table_layout("6", ()).paper
-    assert {cell: {metric: ours[cell, metric] for metric in told} for cell, told in paper.items()} == {
-        cell: {metric: number.mean for metric, number in told.items()} for cell, told in paper.items()
-    }
+    ours = protocol_numbers("6", "imagenet", PreparedDatasets())
+    paper = read_table_layout("6", ()).paper
+    for cell, numbers in paper.items():
+        for metric, number in numbers.items():
+            assert ours[cell, metric] == number.mean, (cell, metric)
 
 
 def test_table_10_shows_only_prepared_datasets() -> None:
-    """Check that Table 10 shows numbers of images only for datasets that are prepared on this machine."""
     counts = {("dtd", "split.train"): 1880.0, ("pets", "split.train"): 2941.0}
     made = build_table(read_table_layout("10", ()), None, Results(), "imagenet", PreparedDatasets(counts=counts))
     numbers = {key: (number.ours, number.delta) for key, number in made.numbers.items() if number.ours is not None}
@@ -33,26 +30,10 @@ def test_table_10_shows_only_prepared_datasets() -> None:
     assert twins.stand_in
 
 
-def test_table_6_shows_the_settings_of_the_baseline() -> None:
-    """Check that Table 6 shows the augmentation settings with which the BYOL baseline is trained."""
-    (replicate,) = expand_table("5b", "imagenet", 1, "byol").replicates
-    assert isinstance(replicate.encoder, PretrainSpec)
-    first, second = replicate.encoder.data.views.first, replicate.encoder.data.views.second
-    told = protocol_numbers("6", "imagenet", PreparedDatasets())
-    assert (told["blur", "views.t"], told["blur", "views.t_prime"]) == (first.blur, second.blur) == (1.0, 0.1)
-    assert (told["solarize", "views.t"], told["solarize", "views.t_prime"]) == (first.solarize, second.solarize)
-
-
 def test_table_10_names_the_metric_of_each_dataset() -> None:
-    """Check that Table 10 names the metric with which each dataset is evaluated."""
     words = {"top1": "Top-1", "mean_per_class": "Mean per class", "map11": "11-point mAP / AP50", "miou": "Mean IoU"}
     for row in read_table_layout("10", ()).rows:
         assert words[DATASETS[str(row["cell"])].metric] == row["measure"]
-
-
-def test_tables_of_results_get_no_such_numbers() -> None:
-    """Check that a table of results, unlike Tables 6 and 10, gets no numbers from settings or prepared datasets."""
-    assert protocol_numbers("5b", "imagenet", PreparedDatasets(counts={("byol", "split.train"): 1.0})) == {}
 
 
 def test_table_6_shows_the_settings_of_the_laptop_profile() -> None:

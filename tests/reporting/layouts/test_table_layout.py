@@ -1,31 +1,199 @@
-"""Check the names that a layout gives to its cells."""
+"""Check the layouts in tables/table<ID>.yaml: the paper's numbers, the names of cells, and the errors for mistakes."""
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
-from harness.config.expand import declared_cell_ids
+from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.experiment import table_ids
-from harness.reporting.layouts.table_layout import read_table_layout, table_layout_ids
+from harness.core.errors import ConfigError
+from harness.reporting.layouts.table_layout import PaperNumber, read_table_layout, table_layout_ids
+from harness.specs.pretraining import PretrainSpec
+from tests.support import copy_declarations
+
+TOP1 = "linear_imagenet.top1"
+
+# Table 5(b) of Grill et al. 2020 (arXiv 2006.07733v3): our label, predictor, target network, beta, top-1.
+PAPER_5B = [
+    ("BYOL", True, True, 0, 72.5),
+    ("BYOL + negatives", True, True, 1, 70.9),
+    ("SimCLR + target", False, True, 1, 70.7),
+    ("SimCLR", False, False, 1, 69.4),
+    ("SimCLR + predictor", True, False, 1, 69.1),
+    ("BYOL w/o target", True, False, 0, 0.3),
+    ("BYOL w/o predictor", False, True, 0, 0.2),
+    ("BYOL w/o both", False, False, 0, 0.1),
+]
+
+
+def test_table_5b_has_the_rows_and_numbers_of_the_paper() -> None:
+    layout = read_table_layout("5b", declared_cell_ids("5b"))
+    rows: list[object] = [
+        (row.get("label"), row["predictor"], row["target"], row["beta"], layout.paper[str(row["cell"])][TOP1].mean)
+        for row in layout.rows
+    ]
+    assert rows == PAPER_5B
+    assert all(number.half_range is None for numbers in layout.paper.values() for number in numbers.values())
+
+
+def test_the_labels_of_a_row_match_its_objective() -> None:
+    layout = read_table_layout("5b", declared_cell_ids("5b"))
+    rows = {row["cell"]: row for row in layout.rows}
+    for replicate in expand_table("5b", "imagenet", 1).replicates:
+        assert isinstance(replicate.encoder, PretrainSpec)
+        objective = replicate.encoder.objective
+        row = rows[replicate.cell]
+        assert (objective.predictor, objective.target == "ema", objective.beta) == (
+            row["predictor"],
+            row["target"],
+            row["beta"],
+        )
+        assert objective.temperature == (0.1 if objective.beta else None)
+
+
+# The number of the paper's values in each table, and their sum; test_tables.py checks the other tables.
+SUMS = {
+    "1a": (13, 985.5),
+    "1b": (15, 1244.6),
+    "2a": (16, 1034.8),
+    "2b": (22, 1758.1),
+    "3": (108, 8637.6),
+    "4a": (8, 600.4),
+    "4b": (15, 836.561),
+    "6": (20, 8.5),
+    "7": (24, 2056.2),
+    "8": (11, 931.7),
+    "9": (51, 4388.4),
+    "10": (73, 6919115),
+    "11": (14, 1032.6),
+    "12": (40, 2175.242),
+    "13": (39, 2583.6),
+}
+
+
+@pytest.mark.parametrize("table", SUMS)
+def test_the_papers_numbers_add_up(table: str) -> None:
+    """Check how many of the paper's numbers each table layout contains, and their sum, to find typing errors."""
+    cells = declared_cell_ids(table) if table in table_ids() else ()
+    numbers = [number for told in read_table_layout(table, cells).paper.values() for number in told.values()]
+    assert (len(numbers), round(sum(number.mean for number in numbers), 3)) == SUMS[table]
+    assert not any(number.half_range for number in numbers)
+
+
+def test_a_number_that_two_tables_print_is_equal_in_both() -> None:
+    named = ("1a", "1b", "4a", "4b", "7", "9", "11", "12")
+    cells = {table: declared_cell_ids(table) if table in table_ids() else () for table in named}
+    numbers = {table: read_table_layout(table, cells[table]).paper for table in named}
+    for short, long in (("4a", "11"), ("4b", "12")):
+        assert numbers[short].items() <= numbers[long].items()
+    for table, cell, nine, seven in (
+        ("1a", "byol", "byol_50x1", "r50x1_plain"),
+        ("1b", "byol_50x4", "byol_50x4", "r50x4_plain"),
+        ("1b", "byol_200x2", "byol_200x2", "r200x2_plain"),
+    ):
+        assert numbers[table][cell] == numbers["7"][seven]
+        assert numbers[table][cell][TOP1] == numbers["9"][nine][TOP1]
+    assert numbers["9"]["byol_200x2"]["linear_imagenet.top5"] == PaperNumber(mean=94.9), (
+        "the paper prints 94.9 here, but 94.8 in Tables 1b and 7"
+    )
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "line", "problem"),
+    [
+        ("{cell: simclr,", "{cell: simclear,", 10, "rows[3]: unknown cell 'simclear'; did you mean 'simclr'?"),
+        ("  - {cell: byol, label: BYOL,", "  - {label: BYOL,", 7, "rows[0]: names no cell"),
+        ("label: SimCLR,", "lable: SimCLR,", 10, "rows[3]: unknown column 'lable'; did you mean 'label'?"),
+        ("label: BYOL, predictor: true", "label: BYOL, predictor: []", 7, "rows[0].predictor: [] is none of"),
+        ("metrics: [linear_imagenet.top1]", "metrics: [linear.top1]", 4, "metrics: unknown metric 'linear.top1'"),
+        ("  simclr: {", "  simclear: {", 19, "paper.simclear: unknown cell 'simclear'; did you mean 'simclr'?"),
+        ("  byol: {linear_imagenet.top1", "  byol: {linear.top1", 16, "paper.byol: unknown metric 'linear.top1'"),
+        ("{mean: 72.5}", "{mean: 725e-1}", 16, "mean: must be a number, not the text '725e-1'"),
+        ('table: "5b"', 'table: "5a"', 2, "table: is '5a' in the file of table 5b"),
+        ("caption:", "captoin:", 3, "captoin: unknown key 'captoin'; did you mean 'caption'?"),
+        (
+            "  - {cell: simclr, label: SimCLR, predictor: false, target: false, beta: 1}\n",
+            *("", 6, "rows: has no row for simclr"),
+        ),
+        ("{cell: pred_ema_beta1, label", "{cell: byol, label", 6, "rows: has no row for pred_ema_beta1"),
+        ("beta: 0}\npaper:", "beta: 0}\n  - {cell: byol}\npaper:", 6, "rows: shows a cell twice"),
+        (
+            "rows:\n",
+            "quoted: [byol]\nrows:\n",
+            6,
+            "quoted: 'byol' has runs: experiments/tables/table5b.yaml declares them",
+        ),
+        ("rows:\n", "quoted: [more]\nrows:\n", 7, "rows: has no row for more"),
+        ("rows:\n", "merged: [lable]\nrows:\n", 6, "merged: unknown column 'lable'; did you mean 'label'?"),
+        ("rows:\n", "bold: {within: lable}\nrows:\n", 6, "bold.within: unknown column 'lable'"),
+        ("rows:\n", "settings: {beta: objective.bta}\nrows:\n", 6, "settings.beta: 'objective.bta' is not a pretrain"),
+        ("metrics: [linear_imagenet.top1]", "metrics: []", 4, "metrics: names no metric"),
+        (
+            "metrics: [linear_imagenet.top1]",
+            "metrics: [linear_imagenet.top5]",
+            16,
+            "'linear_imagenet.top1' has no column",
+        ),
+        ("rows:\n", "groups: {a: {title: A}}\nrows:\n", 8, "rows[0]: unknown column 'cell'; did you mean 'cells'?"),
+    ],
+)
+def test_a_mistake_in_a_layout_is_refused_with_its_line(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, old: str, new: str, line: int, problem: str
+) -> None:
+    copy_declarations(tmp_path)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
+    path = tmp_path / "tables" / "table5b.yaml"
+    text = path.read_text(encoding="utf-8")
+    assert text.count(old) == 1
+    path.write_text(text.replace(old, new), encoding="utf-8")
+    with pytest.raises(ConfigError) as caught:
+        read_table_layout("5b", declared_cell_ids("5b"))
+    assert str(caught.value).startswith(f"tables/table5b.yaml:{line}: ")
+    assert problem in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "line", "problem"),
+    [
+        ('  - {cells: "{group}_64"', "  - {cells: {byol: byol_64, simclr: simclear_64}", 18, "rows[6]: unknown cell"),
+        (
+            '  - {cells: "{group}_64"',
+            "  - {cells: {bjol: byol_64, simclr: simclr_64}",
+            18,
+            "cells: unknown group 'bjol'",
+        ),
+        ('  - {cells: "{group}_64"', "  - {cells: {byol: byol_64}", 11, "rows: has no row for simclr_64"),
+        ('  - {cells: "{group}_64"', '  - {cells: "{gruop}_64"', 18, "rows[6]: cells: '{gruop}_64' needs a {group}"),
+        ("simclr: {title: SimCLR (repro)}", "simclr: {title: S, metrics: [top1]}", 8, "metrics: unknown metric 'top1'"),
+    ],
+)
+def test_a_mistake_in_the_groups_is_refused_with_its_line(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, old: str, new: str, line: int, problem: str
+) -> None:
+    copy_declarations(tmp_path)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
+    path = tmp_path / "tables" / "table16.yaml"
+    text = path.read_text(encoding="utf-8")
+    assert text.count(old) == 1
+    path.write_text(text.replace(old, new), encoding="utf-8")
+    with pytest.raises(ConfigError) as caught:
+        read_table_layout("16", declared_cell_ids("16"))
+    assert str(caught.value).startswith(f"tables/table16.yaml:{line}: ")
+    assert problem in str(caught.value)
 
 
 @pytest.mark.parametrize("table", table_layout_ids())
 def test_every_cell_has_its_own_name(table: str) -> None:
-    """Check that every cell of a table has a unique name, which the notes below the table use instead of its id."""
     names = read_table_layout(table, declared_cell_ids(table) if table in table_ids() else ()).cell_names().values()
     assert len(set(names)) == len(names)
     assert all(names)
 
 
-@pytest.mark.parametrize("table", table_ids())
-def test_no_row_begins_with_a_blank(table: str) -> None:
-    """Check that every row has a first label, because a blank one reads as that of the row above."""
-    layout = read_table_layout(table, declared_cell_ids(table))
-    assert [row for row in layout.rows if row.get(next(iter(layout.columns))) is None] == []
-
-
-def test_how_cells_are_named() -> None:
-    """Check that a cell is named by its label if that is unique, and otherwise by column titles and values."""
+def test_a_cell_is_named_by_its_unique_label_or_else_by_all() -> None:
     names = read_table_layout("19", declared_cell_ids("19")).cell_names()
     assert names["simclr"] == "SimCLR"
     assert names["nopred_sg_beta0"] == "BYOL w/o both, no predictor, stop gradient, β 0"

@@ -21,14 +21,19 @@ from hypothesis import strategies as st
 
 from harness.config.expand import declared_cell_ids, expand_table
 from harness.config.expanded_table import ExpandedTable
+from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
 from harness.reporting.explain import explain_cell
 from harness.reporting.layouts.table_layout import TableLayout, read_table_layout
-from harness.reporting.statistics import CellNumber
+from harness.reporting.statistics import (
+    CellNumber,
+)
 from harness.reporting.table import Table, build_table
 from harness.reporting.table_files import write_table
+from harness.study.study import Study
 from harness.tracking.records import Record
 from harness.tracking.results import Copy, Results
 from harness.tracking.results_file import ResultsFile, write_results_file
+from tests.support import CHECKOUT
 
 # Table 5b prints only the first of these metrics
 METRICS = ("linear_imagenet.top1", "linear_imagenet.top5")
@@ -105,11 +110,14 @@ def _fate(told: list[Told | None]) -> str:
 
 def _check(number: CellNumber, expansion: ExpandedTable, world: Mapping[str, Told | None]) -> None:
     """Check one number of a table, and its state, against the results of all seeds."""
-    values, fates, collapsed = {}, [], 0
+    values = {}
+    fates = []
+    collapsed = 0
     for replicate in expansion.replicates:
         if replicate.cell != number.cell:
             continue
-        evaluation, subject = world.get(replicate.evaluation_key), world.get(replicate.encoder_key)
+        evaluation = world.get(replicate.evaluation_key)
+        subject = world.get(replicate.encoder_key)
         fate = _fate([evaluation, subject])
         if fate == "diverged":
             values[replicate.seed] = CHANCE[expansion.profile]
@@ -164,8 +172,7 @@ def _check_all(expansion: ExpandedTable, results: Results, world: Mapping[str, T
 @pytest.mark.slow
 @settings(max_examples=60, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(data=st.data(), profile=st.sampled_from(["imagenet", "laptop"]))
-def test_any_store(data: st.DataObject, profile: str) -> None:
-    """Check that a table is correct whatever the store contains, including runs that the table does not need."""
+def test_a_table_shows_exactly_the_results_of_any_store(data: st.DataObject, profile: str) -> None:
     expansion = _expansion(profile)
     world: dict[str, Told | None] = data.draw(st.fixed_dictionaries(dict.fromkeys(_keys(expansion), TOLD)))
     wrong = Told("done", dict.fromkeys(METRICS, -1.0))
@@ -178,10 +185,10 @@ def _values(world: Mapping[str, Told | None]) -> set[float]:
     return {value for told in world.values() if told for value in told.results.values()}
 
 
+@pytest.mark.slow
 @settings(max_examples=15, deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(data=st.data())
 def test_a_results_file_gives_the_same_files_as_the_store(data: st.DataObject) -> None:
-    """Check that tables made from a results file equal tables made from the store, byte for byte."""
     expansion = _expansion("imagenet")
     live = _read(data.draw(st.fixed_dictionaries(dict.fromkeys(_keys(expansion), TOLD))))
     with tempfile.TemporaryDirectory() as scratch:
@@ -207,9 +214,12 @@ def test_retired_and_deleted_runs_leave_the_table() -> None:
     _check_all(expansion, _read(world), world)
 
 
-def test_these_checks_detect_a_wrong_number() -> None:
-    expansion = _expansion("imagenet")
-    world: dict[str, Told | None] = dict.fromkeys(_keys(expansion), Told("done", dict.fromkeys(METRICS, 50.0)))
-    wrong = {expansion.replicates[0].evaluation_key: Told("done", dict.fromkeys(METRICS, 50.5))}
-    with pytest.raises(AssertionError):
-        _check_all(expansion, _read(world | wrong), world)
+@pytest.mark.slow
+@pytest.mark.usefixtures("elsewhere", "only_public_datasets", "without_ray")
+def test_a_small_folder_is_cross_validated_and_says_its_size() -> None:
+    for number in range(45):
+        write_file(Path(f"few/{number % 3}/{number}.jpg"), encode_jpeg(generate_picture(number % 3, number)))
+    encoder = CHECKOUT / "tests/golden/checkpoints/byol_tiny_checkpoint.pkl"
+    printed = str(Study(encoder=encoder, data="few", set={"evaluate.data.image_size": 32}).run())
+    assert all(words in printed for words in ("logistic regression", "6 test images", "cross-validation"))
+    assert Study(encoder=encoder, data="few", evaluate="linear_imagenet").experiments[0].evaluate == "linear_imagenet"

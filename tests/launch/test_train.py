@@ -56,7 +56,6 @@ def test_two_workers_make_the_same_updates_as_one(
     data: Path,
     tmp_path: Path,
 ) -> None:
-    """Check that two workers and one process reach the same losses, weights and batch-norm statistics."""
     key = run_key(photos)
     replicate = replace(
         two_cells.replicates[0], encoder=photos, encoder_key=key, evaluation=photos, evaluation_key=key, candidates=()
