@@ -10,7 +10,7 @@
         attempt-2/ ...
 
 The last attempt determines the state and the results of the run. A run without attempts, such as an imported encoder,
-has all its files directly in runs/<key>. Whatever is written here is on disk when the writing function returns.
+has all its files directly in runs/<key>. Specs, records and metrics are on disk when their writer returns.
 """
 
 from __future__ import annotations

@@ -89,7 +89,8 @@ def pids_of_young_runs(checkout: Checkout) -> dict[str, int]:
     """Return, by run key, the process ids of the runs that have made an update and are less than half done."""
     found = {}
     for folder in checkout.home.glob("runs/*/attempt-*"):
-        seen, owner = read_progress(folder), read_lease(folder)
+        seen = read_progress(folder)
+        owner = read_lease(folder)
         if seen is not None and owner is not None and seen.done < seen.total / 2:
             found[folder.parent.name] = owner.pid
     return found
@@ -183,7 +184,8 @@ def test_a_run_that_advances_survives_its_nodes(cluster: Cluster, other_code: st
     All nodes use the code of the driver.
     """
     checkout = Checkout(tmp_path, epochs=3 * deaths, cells={"long": {}}, pause_s=3.0)
-    runs, pipes = RunsFolder(checkout.home / "runs"), {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
+    runs = RunsFolder(checkout.home / "runs")
+    pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
     with Child(**checkout.command(*COMMAND, **cluster_variables(cluster), HARNESS_THREADS="1"), **pipes) as driver:
         (key,) = driver.until(lambda: pids_of_young_runs(checkout))
         saved = ""
@@ -290,7 +292,8 @@ def test_a_run_continues_after_the_death_of_its_controller(tmp_path: Path) -> No
 @pytest.mark.soak
 def test_a_late_node_with_other_versions_gets_no_more_runs(tmp_path: Path) -> None:
     """Check that the sweep stops counting such a node, and that runs avoid it although it has the most free CPUs."""
-    checkout, said = Checkout(tmp_path, epochs=4, cells={"long": {}}, pause_s=0.2), tmp_path / "said"
+    checkout = Checkout(tmp_path, epochs=4, cells={"long": {}}, pause_s=0.2)
+    said = tmp_path / "said"
     nodes = Cluster(initialize_head=True, head_node_args=RAY_HEAD_OPTIONS)
     command = checkout.command(*COMMAND, **cluster_variables(nodes))
     try:

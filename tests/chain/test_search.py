@@ -27,7 +27,8 @@ def end_times(runs: RunsFolder) -> dict[str, float | None]:
 def test_a_killed_search_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("killed", "undisturbed"):
         (tmp_path / name).mkdir()
-    checkout, undisturbed = Checkout(tmp_path / "killed", epochs=8), Checkout(tmp_path / "undisturbed", epochs=8)
+    checkout = Checkout(tmp_path / "killed", epochs=8)
+    undisturbed = Checkout(tmp_path / "undisturbed", epochs=8)
     assert undisturbed.harness(*SEARCH, "--name", "mine").returncode == 0
     runs = RunsFolder(checkout.home / "runs")
     for finished in (1, 2):
@@ -43,7 +44,8 @@ def test_a_killed_search_goes_on(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
         assert found == expected
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
     monkeypatch.setenv("HARNESS_HOME", str(checkout.home))
-    search, best = expand_table("mine", "laptop"), expand_table("mine-best", "laptop")
+    search = expand_table("mine", "laptop")
+    best = expand_table("mine-best", "laptop")
     trained = {replicate.encoder_key for replicate in search.replicates if replicate.cell != UNTRAINED_CELL}
     assert len(trained) == 3
     assert trained <= after.keys()

@@ -56,7 +56,8 @@ def test_two_sweeps_train_each_run_once_and_print_the_same_table(isolation: tupl
     assert [one.returncode, other.returncode] == [0, 0], said
     tables = [out[out.index("**Table 5b.**") : out.index("written:")] for out, _ in said]
     assert tables[0] == tables[1]
-    runs, alone = RunsFolder(checkout.home / "runs"), RunsFolder(checkout.home.parent / "alone")
+    runs = RunsFolder(checkout.home / "runs")
+    alone = RunsFolder(checkout.home.parent / "alone")
     specs = {path.parent.name: read_spec(runs, path.parent.name) for path in runs.path.glob("*/spec.json")}
     context = RunContext(runs=str(alone.path), data=str(checkout.home / "data"), commit="test")
     for spec in specs.values():

@@ -27,7 +27,9 @@ class Sweep:
     """A sweep that receives signals and can be told to start no more runs."""
 
     def __init__(self, stop: Path) -> None:
-        self.stop, self.closed, self.said = stop, 0, list[str]()
+        self.stop = stop
+        self.closed = 0
+        self.said = list[str]()
 
     def go(self, *numbers: int, wait: bool) -> None:
         """Send the given signals to this process; `wait` says whether the sweep then still waits for its runs."""

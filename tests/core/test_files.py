@@ -118,7 +118,8 @@ def test_a_users_file_is_on_the_disk_before_it_replaces_another(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that a power failure cannot leave an empty export in the place of an earlier one."""
-    path, synced = tmp_path / "encoder.pth", list[tuple[int, bytes]]()
+    path = tmp_path / "encoder.pth"
+    synced = list[tuple[int, bytes]]()
     path.write_bytes(b"old")
     monkeypatch.setattr(os, "fsync", lambda file: synced.append((os.fstat(file).st_ino, path.read_bytes())))
     write_user_file(path, b"new", "")

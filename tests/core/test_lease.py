@@ -182,7 +182,8 @@ def test_an_incomplete_lease_has_to_expire(tmp_path: Path, clock: list[float], c
 
 
 def test_a_lock_has_one_holder_until_it_dies_on_another_host(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    lock, refuse = tmp_path / "lock", Mock(side_effect=BlockingIOError)
+    lock = tmp_path / "lock"
+    refuse = Mock(side_effect=BlockingIOError)
     monkeypatch.setattr(lease, "LEASE_TIMEOUT_SECONDS", 0.0)
     with ExitStack() as first:
         held = first.enter_context(lease.hold_lease(lock))

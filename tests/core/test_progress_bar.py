@@ -23,7 +23,8 @@ def test_without_a_terminal_there_are_occasional_lines(monkeypatch: pytest.Monke
 
 def test_on_a_terminal_there_is_a_bar(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(progress_bar, "REDRAW_INTERVAL_S", 0.0)
-    screen, said = io.StringIO(), []
+    screen = io.StringIO()
+    said = []
     with ProgressBar("food101", said.append, Console(file=screen, force_terminal=True, width=100)) as bar:
         for done in range(1, 8):
             bar(done, 7)

@@ -90,7 +90,8 @@ def prepare_digits(folder: Path, shift: int) -> None:
 def test_an_evaluation_does_not_outlive_its_encoder(
     runs: RunsFolder, short: Tiny, execute: Execute, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    subject, first = execute(short[0]).key, execute(short[1])
+    subject = execute(short[0]).key
+    first = execute(short[1])
     companion = execute(replace(short[1], momentum=0.5))
     shutil.rmtree(runs.run_folder(subject))
     assert read_status(runs, first.key, short[1]) == "outdated"
@@ -114,7 +115,8 @@ def test_an_evaluation_does_not_outlive_its_encoder(
 def test_an_evaluation_does_not_resume_with_another_encoder(
     runs: RunsFolder, short: Tiny, execute: Execute, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    subject, key = execute(short[0]).key, run_key(short[1])
+    subject = execute(short[0]).key
+    key = run_key(short[1])
     with pytest.raises(Stopped):
         execute(short[1], stop_requested=lambda: any(runs.attempt_folder(key).glob("checkpoints/*")))
     shutil.rmtree(runs.run_folder(subject))
@@ -200,8 +202,10 @@ def test_the_order_in_which_images_were_read_outdates_nothing(
     runs: RunsFolder, short: Tiny, execute: Execute, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that results survive if the same images are prepared from another layout, such as parquet for folders."""
-    key, file = execute(short[0]).key, tmp_path / "data" / "digits" / "train.beton"
-    first, digits = file.read_bytes(), read_digits()
+    key = execute(short[0]).key
+    file = tmp_path / "data" / "digits" / "train.beton"
+    first = file.read_bytes()
+    digits = read_digits()
     shutil.rmtree(file.parent)
     backwards = torch.arange(len(digits.labels)).flip(0).numpy()
     monkeypatch.setattr(prepare, "read_digits", lambda: replace(digits, read_order=backwards))

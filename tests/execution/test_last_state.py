@@ -130,8 +130,10 @@ def test_a_changed_state_is_refused_and_executes_nothing(train: Train, runs: Run
 def test_clean_deletes_states_only_on_request_and_nothing_with_them(
     train: Train, runs: RunsFolder, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    named, other = train(pretrain_spec(BYOL)), train(pretrain_spec(SIMCLR))
-    state, other_state = runs.attempt_folder(named) / STATE_FILE, runs.attempt_folder(other) / STATE_FILE
+    named = train(pretrain_spec(BYOL))
+    other = train(pretrain_spec(SIMCLR))
+    state = runs.attempt_folder(named) / STATE_FILE
+    other_state = runs.attempt_folder(other) / STATE_FILE
     size = state.stat().st_size
     files = set(runs.path.rglob("*"))
     assert main(["clean", "--yes"]) == 0

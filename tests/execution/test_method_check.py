@@ -123,7 +123,8 @@ def test_schedules_are_as_long_as_those_of_the_run(tmp_path: Path) -> None:
 def test_a_run_refuses_a_queue_in_a_global(runs: RunsFolder, place: RunContext, tmp_path: Path) -> None:
     path = tmp_path / "moco.py"
     path.write_text(GLOBAL_QUEUE)
-    key, after_update = write_spec(runs, custom_method_spec(path)), Mock(return_value=True)
+    key = write_spec(runs, custom_method_spec(path))
+    after_update = Mock(return_value=True)
     with pytest.raises(MethodRefusedError, match=r"^moco gives other numbers .* holds the global `QUEUE`; keep"):
         execute_run(key, place, stop_requested=after_update)
     after_update.assert_not_called()
@@ -180,7 +181,8 @@ def test_a_method_is_not_blamed_for_its_machine(line: str, expected: type[Config
 CONTRAST = (
     "z = torch.nn.functional.normalize(z); return torch.nn.functional.cross_entropy(z @ {}.T, torch.arange(len(z)){})"
 )
-LOCAL_NEGATIVES, ALL_NEGATIVES = CONTRAST.format("z", ""), CONTRAST.format("self.gather(z)", " + self.offset")
+LOCAL_NEGATIVES = CONTRAST.format("z", "")
+ALL_NEGATIVES = CONTRAST.format("self.gather(z)", " + self.offset")
 NOISE = "z = z + 0.1 * torch.randn_like(z); "
 
 

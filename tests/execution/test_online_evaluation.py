@@ -93,7 +93,8 @@ def test_each_part_of_the_picture_shows_what_it_says(
         lambda _view, height, width, **_: largest_square_params(height, width),
     )
     torch.manual_seed(0)
-    first, second = ResNet("resnet_tiny"), ResNet("resnet_tiny")
+    first = ResNet("resnet_tiny")
+    second = ResNet("resnet_tiny")
     draw_neighbour_picture(spec, digits, Ranks.join(8, 8), second, first.state_dict())
     images, views, before, after = lay_out.call_args.args[0].values()
     assert (views.int() - images.int()).abs().max() <= 1

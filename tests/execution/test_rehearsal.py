@@ -66,7 +66,8 @@ class SlowLoader:
         self.waits: list[float] = []
 
     def pace(self, batches: Iterator[TrainingBatch]) -> Iterator[TrainingBatch]:
-        ready, taken = self.now, list[float]()
+        ready = self.now
+        taken = list[float]()
         for batch in batches:
             ready = max(ready, taken[-6] if len(taken) >= 6 else 0.0) + 0.4
             self.waits.append(max(0.0, ready - self.now))
@@ -87,7 +88,8 @@ def test_a_slow_loader_sets_the_reported_pace(
     """Check that a pretraining and an evaluation report the loader's pace, not that of batches decoded in advance."""
     schedule = replace(tiny[0].schedule, update_batch=32, statistics_batch=32)  # more than 32 updates
     key = write_spec(runs, replace(tiny[0], schedule=schedule))
-    loader, batches = SlowLoader(), ViewFeed.batches
+    loader = SlowLoader()
+    batches = ViewFeed.batches
     monkeypatch.setattr(ViewFeed, "batches", lambda *given: loader.pace(batches(*given)))
     monkeypatch.setattr(ViewFeed, "stalled_ms", lambda _: loader.stalled_ms())
     monkeypatch.setattr(run_observer, "time", SimpleNamespace(monotonic=lambda: loader.now, time=time.time))

@@ -49,7 +49,8 @@ PRETRAINING_RESULTS = {"loss", "spread", "effective_rank", "projection_norm", "a
 def test_a_pretraining_and_its_evaluation_store_records_metrics_and_choice(
     runs: RunsFolder, place: RunContext, tiny: Tiny
 ) -> None:
-    subject, evaluation = tiny[0], replace(tiny[1], epochs=4)
+    subject = tiny[0]
+    evaluation = replace(tiny[1], epochs=4)
     record = execute_run(write_spec(runs, subject), replace(place, checkpoint_seconds=3600.0))
     assert record == runs.read(record.key)
     assert (record.state, record.kind, record.commit, record.error) == ("done", "pretrain", "test", None)
@@ -72,7 +73,8 @@ def test_a_pretraining_and_its_evaluation_store_records_metrics_and_choice(
 
 @pytest.mark.slow
 def test_a_run_resumed_under_another_commit_names_both(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
-    key, asked = write_spec(runs, tiny[0]), itertools.count()
+    key = write_spec(runs, tiny[0])
+    asked = itertools.count()
     with pytest.raises(Stopped):
         execute_run(key, replace(place, commit="first"), stop_requested=lambda: next(asked) == 5)
     for _ in range(2):  # the record must not name the same commit twice
@@ -249,7 +251,8 @@ def test_a_run_trains_the_copy_of_its_method_unless_it_was_edited(
 ) -> None:
     spec = replace(tiny[0], objective=custom_method_spec(EXAMPLE_METHODS[name]).objective).canonical()
     spec = replace(spec, schedule=replace(spec.schedule, epochs=1, update_batch=256, statistics_batch=256))
-    key, source = write_spec(runs, spec), EXAMPLE_METHODS[name].read_bytes()
+    key = write_spec(runs, spec)
+    source = EXAMPLE_METHODS[name].read_bytes()
     copy = runs.run_folder(key) / "method.py"
     assert copy.read_bytes() == source
 

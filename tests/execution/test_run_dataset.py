@@ -104,7 +104,8 @@ def test_a_run_gives_the_same_results_from_a_copy_and_replaces_a_damaged_one(
     key = write_spec(elsewhere[0], spec)
     assert record.results == execute_run(key, replace(place, runs=str(elsewhere[0].path), scratch="")).results
     change(next(scratch.rglob("train.beton")), 1000)
-    key, again = write_spec(elsewhere[1], spec), replace(place, runs=str(elsewhere[1].path))
+    key = write_spec(elsewhere[1], spec)
+    again = replace(place, runs=str(elsewhere[1].path))
     with pytest.raises(DataError, match=r"train\.beton: these images have changed .*; if this is a copy"):
         execute_run(key, again)
     assert execute_run(key, again).results == record.results
@@ -336,7 +337,8 @@ def test_no_rank_is_silent_while_nodes_copy(
 ) -> None:
     """Check that a rank answers collectives during its own copy, and trains only when a slower node has its copy."""
     answers: list[bool] = []
-    answered, make_copy = threading.Event(), run_dataset.LocalCopies._make_copy
+    answered = threading.Event()
+    make_copy = run_dataset.LocalCopies._make_copy
 
     def copy_slowly(*arguments: Any) -> bool:
         assert threading.current_thread() is not threading.main_thread(), "the rank is silent while it copies"

@@ -122,7 +122,8 @@ def test_one_worker_continues_the_run_of_two(tmp_path: Path, data: Path, tiny: t
         bring(home, data, evaluation)
     assert worlds(two, changed, key=key) == worlds(both, changed, key=evaluated) == [2, 1]
 
-    stayed, went_on = losses(two, key, "pretrain"), losses(changed, key, "pretrain")
+    stayed = losses(two, key, "pretrain")
+    went_on = losses(changed, key, "pretrain")
     assert stayed.keys() == went_on.keys() == set(range(1, 2 * HALF + 1))
     for after, within in ((range(HALF + 1, HALF + 4), AT_FIRST), (range(HALF + 4, 2 * HALF + 1), LATER)):
         assert [went_on[step] for step in after] == pytest.approx([stayed[step] for step in after], rel=within)

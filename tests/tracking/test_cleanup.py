@@ -158,7 +158,8 @@ def test_files_that_are_in_use_are_kept(
     hold: Callable[[str], Attempt],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    record, idle = write(tiny[0], "running"), write(tiny[1], "done")
+    record = write(tiny[0], "running")
+    idle = write(tiny[1], "done")
     (runs.attempt_folder(idle.key) / FEATURES_FOLDER).mkdir()
     (scratch := tmp_path / "ray" / "sweep-1").mkdir(parents=True)
     monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.01)

@@ -44,7 +44,9 @@ class Process(threading.Thread):
 
     def __init__(self, work: Callable[[], object]) -> None:
         super().__init__(daemon=True)
-        self._work, self._turn, self._still = work, threading.Semaphore(0), threading.Semaphore(0)
+        self._work = work
+        self._turn = threading.Semaphore(0)
+        self._still = threading.Semaphore(0)
         self.over = self.killed = False
         self.error: Exception | None = None
         self.start()
@@ -79,7 +81,8 @@ class Process(threading.Thread):
 
     def state(self) -> list[object]:
         """Return the current position in the code and the local variables, except the names of temporary files."""
-        told, frame = list[object](), None if self.over else sys._current_frames()[self.ident or 0]
+        told = list[object]()
+        frame = None if self.over else sys._current_frames()[self.ident or 0]
         while frame is not None:
             if "harness/" in frame.f_code.co_filename or frame.f_code.co_filename == __file__:
                 known = {name: repr(one) for name, one in frame.f_locals.items() if isinstance(one, PLAIN)}
@@ -96,7 +99,8 @@ def observed(call: Callable[..., Any]) -> Callable[..., Any]:
     """
 
     def operation(*arguments: Any, **options: Any) -> Any:
-        process, paths = threading.current_thread(), [str(one) for one in arguments if KEY in str(one)]
+        process = threading.current_thread()
+        paths = [str(one) for one in arguments if KEY in str(one)]
         if isinstance(process, Process) and (process.killed or (paths and "/." not in paths[-1])):
             process.wait()
         return call(*arguments, **options)
@@ -134,7 +138,8 @@ def work(commit: str, runs: RunsFolder) -> None:
 
 
 def train(folder: Path) -> None:
-    log, saved = MetricLog(folder / "spool.jsonl"), folder / "checkpoints"
+    log = MetricLog(folder / "spool.jsonl")
+    saved = folder / "checkpoints"
     done = max((int(path.name) for path in saved.glob("*")), default=0)
     log.drop_after(done)
     for step in range(done + 1, STEPS + 1):
@@ -174,7 +179,8 @@ def reached(
     return state, going
 
 
-ONE, TWO = partial(work, "one"), partial(work, "two")
+ONE = partial(work, "one")
+TWO = partial(work, "two")
 SOAK = [pytest.mark.soak, pytest.mark.timeout(1800)]
 
 
@@ -191,7 +197,8 @@ SOAK = [pytest.mark.soak, pytest.mark.timeout(1800)]
 def test_no_interleaving_changes_a_finished_run_or_blocks_an_unfinished_one(
     storage: Path, works: Sequence[Callable[[RunsFolder], None]], most_switches: float
 ) -> None:
-    runs, known = RunsFolder(storage), set[tuple[object, ...]]()
+    runs = RunsFolder(storage)
+    known = set[tuple[object, ...]]()
     waiting: list[tuple[tuple[int, ...], float, Record | None]] = [((), most_switches, None)]
     while waiting:
         schedule, switches, final = waiting.pop()

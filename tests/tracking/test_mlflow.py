@@ -420,7 +420,8 @@ def test_a_home_with_only_the_pretraining_keeps_the_finished_row(site: Site, sta
 
 def test_the_end_of_the_runs_does_not_wait_for_a_hanging_mlflow(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     keys = write_sweep(finished=False).runs()
-    hangs, answers = threading.Event(), threading.Event()
+    hangs = threading.Event()
+    answers = threading.Event()
     answered = []
 
     def hang(*_: object) -> None:

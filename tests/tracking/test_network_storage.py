@@ -80,7 +80,8 @@ def test_names_that_this_host_remembers_as_missing_are_waited_for(tmp_path: Path
 def test_a_sweep_waits_for_hidden_records_and_names_those_that_stay_so(
     runs: RunsFolder, record: Callable[..., Record], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    late, lost = Mock(key=KEY), Mock(key="1" * 16)
+    late = Mock(key=KEY)
+    lost = Mock(key="1" * 16)
     runs.write(record(state="running", ended_unix_s=None))
     clock = SimpleNamespace(monotonic=count().__next__, sleep=lambda _: runs.write(record()))
     monkeypatch.setattr(running, "time", clock)

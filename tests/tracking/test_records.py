@@ -134,7 +134,8 @@ def test_no_bit_changes_a_spec(runs: RunsFolder, tiny: Tiny) -> None:
 
 def test_a_damaged_spec_is_written_again_or_read_from_the_record(runs: RunsFolder, tiny: Tiny, write: Make) -> None:
     key = write_spec(runs, tiny[0])
-    path, seed = runs.run_folder(key) / "spec.json", ('"seed": 0', '"seed": 1')
+    path = runs.run_folder(key) / "spec.json"
+    seed = ('"seed": 0', '"seed": 1')
     whole = path.read_bytes()
     replace_text(path, *seed)
     with pytest.raises(RecordError, match=rf"{re.escape(str(path))} is damaged .*; repeat the command"):

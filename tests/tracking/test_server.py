@@ -30,7 +30,8 @@ def test_a_server_that_dies_returns_and_loses_its_data(
     server: MlflowServer, own_checkout: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("MLFLOW_TRACKING_URI", server.uri)
-    runs, (first, *others) = RunsFolder(own_checkout / "home" / "runs"), write_sweep(finished=False).replicates
+    runs = RunsFolder(own_checkout / "home" / "runs")
+    (first, *others) = write_sweep(finished=False).replicates
     write_run(runs, first.encoder, "running", updates=range(10))
     assert main(["report", "rates"]) == 0
 

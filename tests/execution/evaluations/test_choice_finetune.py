@@ -162,7 +162,8 @@ def plainly(here: Cell, data: Path, key: str) -> tuple[dict[str, float], list[fl
     """Train a candidate on train and validation data in a simple loop, and return test results and losses."""
     best = read_spec(here.runs, key)
     assert isinstance(best, FinetuneSpec)
-    spec, ranks = replace(best, data=replace(best.data, train="train+valid")), Ranks.join(BATCH, BATCH)
+    spec = replace(best, data=replace(best.data, train="train+valid"))
+    ranks = Ranks.join(BATCH, BATCH)
     dataset = open_dataset(best.data.dataset, data)
     task = Finetuning(spec, load_encoder(here.runs, best.subject), dataset, ranks)
     losses = []
@@ -250,7 +251,8 @@ def choose(_rank: int, here: Cell, data: Path) -> dict[str, float]:
 
 @pytest.mark.slow
 def test_a_choice_on_two_ranks_agrees_with_one_rank(cell: Callable[[], Cell], several: Path) -> None:
-    one, two = cell(), cell()
+    one = cell()
+    two = cell()
     found = run_on_two_ranks(choose, two, several)
     alone = one.choose(several)
     assert found == [pytest.approx(alone.results, rel=1e-9)] * 2

@@ -87,7 +87,8 @@ def plainly(runs: RunsFolder, masks: Path, key: str) -> dict[str, float]:
     """Train a candidate on train and validation data in a simple loop, and return its test results."""
     best = read_spec(runs, key)
     assert isinstance(best, SegmentationSpec)
-    spec, ranks = replace(best, data=replace(best.data, train="train+valid")), Ranks.join(BATCH, BATCH)
+    spec = replace(best, data=replace(best.data, train="train+valid"))
+    ranks = Ranks.join(BATCH, BATCH)
     dataset = open_dataset(NAME, masks)
     task = SegmentationTraining(spec, load_encoder(runs, best.subject), dataset, ranks)
     for step, batch in enumerate(task.feed(0)):

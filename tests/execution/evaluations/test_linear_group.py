@@ -109,7 +109,8 @@ def layers(runs: RunsFolder, key: str) -> Any:
 
 def check(runs: RunsFolder, spec: LinearSpec, alone: Callable[[LinearSpec], Record | None]) -> None:
     """Check that a run has the same results, metrics and weights as a separate, uninterrupted run of the same spec."""
-    expected, found = alone(spec), runs.read(run_key(spec))
+    expected = alone(spec)
+    found = runs.read(run_key(spec))
     other = RunsFolder(runs.path.with_name("alone"))
     assert found is not None
     assert expected is not None
@@ -128,7 +129,8 @@ def test_two_evaluations_together_equal_separate_runs(
     alone: Callable[[LinearSpec], Record],
     images: list[int],
 ) -> None:
-    first, second = put(runs, plain), put(runs, clipped)
+    first = put(runs, plain)
+    second = put(runs, clipped)
     record = execute_run(first, place, [second])
     assert record == runs.read(first)
     together_images = sum(images)
@@ -206,7 +208,8 @@ def test_a_diverged_evaluation_does_not_affect_the_other(
     keys = [put(runs, spec) for spec in order]
     execute_run(keys[0], place, keys[1:])
     check(runs, clipped, alone)
-    expected, found = alone(wild), runs.read(run_key(wild))
+    expected = alone(wild)
+    found = runs.read(run_key(wild))
     assert found is not None
     assert found.state == "diverged"
     assert told(found) == told(expected)
@@ -231,7 +234,8 @@ def interrupted(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> list[str]:
     """Return the keys of two evaluations that were killed together in the middle of training."""
-    keys, made = [put(runs, spec) for spec in (plain, clipped)], LinearEvaluation.update
+    keys = [put(runs, spec) for spec in (plain, clipped)]
+    made = LinearEvaluation.update
 
     def update(self: LinearEvaluation, step: int, batch: Any) -> None:
         if step == 11 and self.spec == clipped:
@@ -290,7 +294,8 @@ def test_an_evaluation_killed_before_its_record_is_scored_from_its_checkpoint(
     images: list[int],
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    keys, made = [put(runs, spec) for spec in (plain, clipped)], LinearEvaluation.score
+    keys = [put(runs, spec) for spec in (plain, clipped)]
+    made = LinearEvaluation.score
 
     def score(self: LinearEvaluation, seal: Seal) -> Any:
         if self.spec == clipped:

@@ -76,7 +76,8 @@ def test_voc_2007_is_scored_by_mean_average_precision(runs: RunsFolder, place: R
 
 def test_a_retired_evaluation_leaves_no_features(runs: RunsFolder, place: RunContext) -> None:
     """Check that its repetition cannot use features that may be the reason why it was retired."""
-    key, folder = ended(runs, place, logistic()).key, runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER
+    key = ended(runs, place, logistic()).key
+    folder = runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER
     (other := folder / "pets-train-0.safetensors").touch()
     retire_run(runs, key, "wrong features")
     assert list(folder.iterdir()) == [other]

@@ -59,7 +59,9 @@ def short_evaluation(kind: str) -> Any:
 def test_every_phase_counts_its_images(
     kind: str, runs: RunsFolder, place: RunContext, data: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    spec, written, write = short_evaluation(kind), list[RunProgress](), run_observer.write_atomically
+    spec = short_evaluation(kind)
+    written = list[RunProgress]()
+    write = run_observer.write_atomically
 
     def write_and_read(path: Path, content: bytes) -> None:
         write(path, content)

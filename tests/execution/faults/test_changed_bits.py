@@ -35,7 +35,8 @@ def encoder(runs: RunsFolder, tiny: Tiny, write: Callable[..., Record]) -> Path:
 
 def flip(path: Path, place: int) -> None:
     """Change a bit as a faulty disk does, without changing the time of the file."""
-    before, content = path.stat(), bytearray(path.read_bytes())
+    before = path.stat()
+    content = bytearray(path.read_bytes())
     content[place] ^= 1
     with path.open("r+b") as file:
         file.write(content)

@@ -88,7 +88,8 @@ class Crash:
 
 def outcome(specs: Tiny, place: RunContext) -> list[object]:
     """Execute both runs, and return their results, notes, curves and weights."""
-    runs, found = RunsFolder(Path(place.runs)), list[object]()
+    runs = RunsFolder(Path(place.runs))
+    found = list[object]()
     for spec in specs:
         record = execute_run(write_spec(runs, spec), place)
         assert record.state == "done"
@@ -117,7 +118,8 @@ def crashes(specs: Tiny, place: RunContext, crash: Crash) -> bool:
 
 def try_points(specs: Tiny, place: RunContext, how: str, first: int, stride: int) -> Counter[str]:
     """Crash and resume at every `stride`-th point; count the points, and the torn leases that were left."""
-    folder, counts = Path(place.runs), Counter[str]()
+    folder = Path(place.runs)
+    counts = Counter[str]()
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(
             run_dataset, "open_dataset", lambda *where: replace(open_dataset(*where), rehearsal_images=IMAGES)

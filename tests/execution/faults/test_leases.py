@@ -37,7 +37,8 @@ def test_a_process_stops_when_another_has_taken_over_its_run(
     runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch, hold: Callable[[str], Attempt]
 ) -> None:
     key = write_spec(runs, tiny[0])
-    report, taken = RunObserver.report, list[Attempt]()
+    report = RunObserver.report
+    taken = list[Attempt]()
 
     def lose(watched: RunObserver, step: int, metrics: dict[str, float]) -> None:
         if step == 5:

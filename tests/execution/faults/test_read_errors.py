@@ -35,7 +35,8 @@ Tiny = tuple[PretrainSpec, LinearSpec]
 @pytest.fixture
 def key(runs: RunsFolder, place: RunContext, tiny: Tiny) -> str:
     """Return the key of a pretraining that was stopped after a few updates."""
-    key, asked = write_spec(runs, tiny[0]), count()
+    key = write_spec(runs, tiny[0])
+    asked = count()
     with pytest.raises(Stopped):
         execute_run(key, replace(place, checkpoint_seconds=0.0), stop_requested=lambda: next(asked) > 2)
     return key
@@ -90,7 +91,8 @@ def test_a_lack_of_memory_is_no_damage(tmp_path: Path, monkeypatch: pytest.Monke
 @pytest.mark.slow
 def test_a_finished_run_does_not_seem_unfinished(key: str, runs: RunsFolder, place: RunContext) -> None:
     """Check that started.json does not take the place of record.json, after which the run would be trained again."""
-    done, said = execute_run(key, place), list[str]()
+    done = execute_run(key, place)
+    said = list[str]()
     with failing("*/record.json", times=2, calls=STAT):
         assert runs.read(key) == done
     with failing("*/record.json", calls=STAT):
@@ -130,7 +132,8 @@ def test_features_are_not_replaced(tmp_path: Path, digits: Dataset) -> None:
 
 def test_an_unfinished_copy_is_kept(tmp_path: Path, digits: Dataset) -> None:
     """Check that a failure of the shared storage does not delete what a node has copied so far."""
-    file, observer = digits.folder / "train.beton", Mock(stopping=lambda: False)
+    file = digits.folder / "train.beton"
+    observer = Mock(stopping=lambda: False)
     copy = LocalCopies(digits.manifest, tmp_path, observer).nearest(file)
     unfinished = copy.rename(copy.with_name(".train.beton.partial"))
     with failing(str(file)):

@@ -48,7 +48,8 @@ def test_sigterm_saves_a_training_which_then_ends_as_if_undisturbed(
     checkout = Checkout(tmp_path / "checkout", epochs=UPDATES // 10, cells={"byol": {}}, pause_s=0.2)
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
     spec = expand_table("5b", "laptop", seeds=1).replicates[0].encoder
-    runs, key = RunsFolder(checkout.home / "runs"), run_key(spec)
+    runs = RunsFolder(checkout.home / "runs")
+    key = run_key(spec)
     command = checkout.command("run", "table5b", "--seeds", "1", "--debug", HARNESS_DATA=str(data))
 
     with Child(**command, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
@@ -75,7 +76,8 @@ def test_sigterm_saves_a_training_which_then_ends_as_if_undisturbed(
 
 @pytest.mark.slow
 def test_a_stop_file_ends_a_run(runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
-    key, stop = write_spec(runs, tiny[0]), tmp_path / "stop"
+    key = write_spec(runs, tiny[0])
+    stop = tmp_path / "stop"
     stop.touch()
     with pytest.raises(Stopped) as end:
         execute_run(key, replace(place, checkpoint_seconds=3600.0), stop_requested=stop.exists)
@@ -147,7 +149,8 @@ def test_companions_stop_together(
         assert read_status(runs, key, spec) == "interrupted"
     execute_run(keys[0], place, keys[1:])
     for key, spec in zip(keys, both, strict=True):
-        record, alone = runs.read(key), execute_run(write_spec(other, spec), replace(place, runs=str(other.path)))
+        record = runs.read(key)
+        alone = execute_run(write_spec(other, spec), replace(place, runs=str(other.path)))
         assert record is not None
         assert record.results == alone.results
         last = [torch.load(max((each.attempt_folder(key) / "checkpoints").iterdir())) for each in (runs, other)]

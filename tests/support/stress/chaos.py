@@ -81,7 +81,8 @@ class ChaosTest:
     def run_with_faults(self, seed: int, faults: Sequence[Fault], rival: bool = False) -> None:
         """Repeat the sweep with these faults; raise AssertionError if any result differs or a file is left over."""
         self._say(f"seed {seed}: {', '.join(map(str, faults))}")
-        checkout, draw = self._checkout(f"seed-{seed}"), random.Random(seed)
+        checkout = self._checkout(f"seed-{seed}")
+        draw = random.Random(seed)
         with DisturbedSweep(checkout, self._updates, self._say, self._data, rival) as disturbed:
             for fault in faults:
                 disturbed.inject(fault, draw)

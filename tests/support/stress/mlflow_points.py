@@ -24,7 +24,8 @@ class PointDifference:
 
 def compare_with_mlflow(runs: RunsFolder, uri: str) -> PointDifference:
     """Compare the runs in a folder with the active MLflow runs at a tracking URI, where each must be in one row."""
-    told, held = Counter(_spooled_points(runs)), Counter(_mlflow_points(uri))
+    told = Counter(_spooled_points(runs))
+    held = Counter(_mlflow_points(uri))
     return PointDifference(told.total(), told - held, held - told)
 
 

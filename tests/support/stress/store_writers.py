@@ -54,7 +54,8 @@ class Writer:
     """One of the processes that write to the store."""
 
     def __init__(self, uri: str, folder: Path, number: int, counts: AnswerCounts, table: ExpandedTable) -> None:
-        self._runs, self._mlflow = RunsFolder(folder), Mlflow(uri, folder.parent)
+        self._runs = RunsFolder(folder)
+        self._mlflow = Mlflow(uri, folder.parent)
         self._number, self._counts, self._table = number, counts, table
         self._made = 0
 
@@ -152,7 +153,9 @@ def run_writers(uri: str, folder: Path, writers: int, meanwhile: Callable[[Answe
     """
     folder.mkdir(parents=True, exist_ok=True)
     context = get_context("spawn")
-    begin, over, queue = context.Barrier(writers + 1), context.Event(), context.Queue()
+    begin = context.Barrier(writers + 1)
+    over = context.Event()
+    queue = context.Queue()
     counts = AnswerCounts(context.Array("i", writers), context.Array("i", writers))
     starter = context.Process(target=_start_writers, args=(writers, uri, folder, begin, over, queue, counts))
     starter.start()

@@ -100,7 +100,8 @@ class DisturbedSweep:
         clock.mkdir()
         startup = (STARTUP_FOLDER / "sitecustomize.py").read_text()
         (clock / "sitecustomize.py").write_text(startup + CHANGED_CLOCK + FAILING_READS)
-        self._reads, self._failing_checkpoints = clock / "reads", dict[str, str]()
+        self._reads = clock / "reads"
+        self._failing_checkpoints = dict[str, str]()
         self._clock_step_s = clock / "step_s"
         self._clock_step_s.write_text("0")
         self._variables = {"MLFLOW_TRACKING_URI": self.uri, "HARNESS_DATA": data, "PYTHONPATH": str(clock)}
@@ -257,7 +258,8 @@ class DisturbedSweep:
 
     def _owners(self) -> list[tuple[str, int]]:
         """Return the runs that are being executed, with their processes."""
-        ours, found = dict[tuple[str, int], int](), []
+        ours = dict[tuple[str, int], int]()
+        found = []
         for pid in processes_of_home(self._checkout.home):
             with suppress(OSError):  # the process has ended
                 ours[_namespace_and_pid(pid)] = pid

@@ -17,7 +17,8 @@ LINGER_SECONDS = 60.0  # how long Ray's processes may outlive a killed driver
 
 def assert_same_outcome(disturbed: Checkout, undisturbed: Checkout, uri: str, say: Callable[[str], None]) -> None:
     """Check that a disturbed sweep gives the undisturbed results, and MLflow has each metric value exactly once."""
-    wanted, got = _outcome(undisturbed), _outcome(disturbed)
+    wanted = _outcome(undisturbed)
+    got = _outcome(disturbed)
     for what, told in wanted.items():
         assert got.get(what) == told, f"{what}: {got.get(what)}, undisturbed {told}"
     say(f"{len(wanted) - 1} runs: table, results and curves are those of the undisturbed sweep, to the bit")
