@@ -40,8 +40,11 @@ class Scorer:
     """Scores classifiers on a dataset; each process works on a part of the images."""
 
     def __init__(self, dataset: Dataset, size: int, ranks: Ranks, meter: WorkMeter | None = None) -> None:
-        self._dataset, self._size, self._device = dataset, size, ranks.device
-        self._ranks, self._threads = ranks, ranks.threads
+        self._dataset = dataset
+        self._size = size
+        self._device = ranks.device
+        self._ranks = ranks
+        self._threads = ranks.threads
         self._meter = meter or WorkMeter()
 
     def scores(
@@ -66,7 +69,7 @@ class Scorer:
             indices = np.setdiff1d(indices, data.positions(apart_from))
             if not len(indices):
                 raise DataError(f"{data.folder}: every image of {split} is in {apart_from} too; none is left to score")
-        tally = new_tally(data.facts.record, classifiers, len(indices), data.classes, self._device)
+        tally = build_tally(data.facts.record, classifiers, len(indices), data.classes, self._device)
         self._meter.begin_phase(f"scores on {split}", len(indices))
         for rows, view, labels in self.batches(split, indices):
             with torch.no_grad():
@@ -124,7 +127,7 @@ class Tally(Protocol):
         """Return a dictionary for each classifier, with its metrics over all images, such as `top1`."""
 
 
-def new_tally(record: RecordType, classifiers: int, images: int, classes: int, device: torch.device) -> Tally:
+def build_tally(record: RecordType, classifiers: int, images: int, classes: int, device: torch.device) -> Tally:
     """Return an empty tally for `images` images; `record` says whether an image has one class or several."""
     if record == "labels":
         return MultilabelTally(classifiers, images, classes, device)
@@ -149,16 +152,18 @@ class AccuracyTally:
         self._images += torch.bincount(labels, minlength=len(self._images))
 
     def gather(self, ranks: Ranks) -> None:
-        self._hits, self._images = ranks.sum_counts(self._hits), ranks.sum_counts(self._images)
+        self._hits = ranks.sum_counts(self._hits)
+        self._images = ranks.sum_counts(self._images)
 
     def results(self) -> list[dict[str, float]]:
         images = self._images.tolist()
-        return [_accuracies(right, images) for right in self._hits.tolist()]
+        return [_compute_accuracies(right, images) for right in self._hits.tolist()]
 
 
-def _accuracies(right: list[list[int]], images: list[int]) -> dict[str, float]:
+def _compute_accuracies(right: list[list[int]], images: list[int]) -> dict[str, float]:
     """Compute the metrics from the number of images of each class, and how many of these were classified correctly."""
-    top1, top5 = (100 * sum(column) / sum(images) for column in zip(*right, strict=True))
+    top1 = 100 * sum(in_top1 for in_top1, _ in right) / sum(images)
+    top5 = 100 * sum(in_top5 for _, in_top5 in right) / sum(images)
     # fractions are exact, so that candidates with equal means are recognised as equally good
     shares = [Fraction(correct, total) for (correct, _), total in zip(right, images, strict=True) if total]
     return {"top1": top1, "top5": top5, "mean_per_class": float(100 * sum(shares) / len(shares))}
@@ -177,7 +182,8 @@ class MultilabelTally:
 
     def gather(self, ranks: Ranks) -> None:
         # on each process, the rows of images that other processes scored are zero, so the sum contains every image
-        self._logits, self._flags = ranks.sum_counts(self._logits), ranks.sum_counts(self._flags)
+        self._logits = ranks.sum_counts(self._logits)
+        self._flags = ranks.sum_counts(self._flags)
 
     def results(self) -> list[dict[str, float]]:
         flags = self._flags.cpu()
@@ -250,9 +256,11 @@ def check_every_class_occurs(dataset: Dataset, split: str) -> None:
     absent = np.setdiff1d(np.arange(dataset.classes), present_classes(dataset, split))
     if absent.size:
         first = ", ".join(dataset.manifest.classes[number] for number in absent[:3])
+        if absent.size > 3:
+            first += ", ..."
         raise DataError(
             f"{dataset.folder}: the list {split} has no image of {absent.size} of the {dataset.classes} classes "
-            f"({first}{', ...' if absent.size > 3 else ''}); train on a list with images of every class"
+            f"({first}); train on a list with images of every class"
         )
 
 
@@ -265,6 +273,7 @@ def present_classes(dataset: Dataset, split: str) -> NDArray[np.int64]:
 
 def read_flags(dataset: Dataset, split: str) -> NDArray[np.int8]:
     """Return which classes each image of a split shows, as flags (images, classes)."""
-    file, positions = Beton(dataset.beton_path(split)), dataset.positions(split)
+    file = Beton(dataset.beton_path(split))
+    positions = dataset.positions(split)
     file.verify(positions)
     return np.stack([decode_labels(file.target(position)) for position in positions.tolist()])

@@ -22,7 +22,7 @@ from harness.methods.base import Method, Outputs
 from harness.models.pixel_networks import UP_PROJECTION_FILTERS, DepthNetwork
 from harness.models.resnet import ResNet
 from harness.specs.depth import DepthSpec
-from harness.training.batches import SceneFeed
+from harness.training.batches import DenseFeed
 from harness.training.distributed import Ranks
 from harness.training.schedules import warmup_and_decay
 
@@ -31,7 +31,7 @@ SCORE_BATCH = 16
 
 HUBER_THRESHOLD_FRACTION = 0.2  # errors above this fraction of the largest error in the batch are squared
 
-THRESHOLD_POWERS = (1, 2, 3)  # the thresholds are the first, second and third power of 1.25
+THRESHOLDS = {"pct_1.25": 1, "pct_1.25_2": 2, "pct_1.25_3": 3}  # the power of 1.25 for each metric
 
 
 class DepthRegression(Method):
@@ -56,11 +56,14 @@ class DepthTraining(FinetuneTask[DepthNetwork]):
     def __init__(
         self, spec: DepthSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks, meter: WorkMeter | None = None
     ) -> None:
-        self.spec, self._meter = spec, meter or WorkMeter()
-        self._dataset, self._device = dataset, ranks.device
-        drawn = (spec.flip, spec.grayscale, spec.brightness, spec.saturation, spec.hue, spec.seed)
-        frame = DepthTrainTransform(spec.frame, spec.crop, *drawn)
-        feed = SceneFeed(dataset, spec.data.train, spec.seed, frame, DepthBatch.stack, ranks)
+        self.spec = spec
+        self._meter = meter or WorkMeter()
+        self._dataset = dataset
+        self._device = ranks.device
+        transform = DepthTrainTransform(
+            spec.frame, spec.crop, spec.flip, spec.grayscale, spec.brightness, spec.saturation, spec.hue, spec.seed
+        )
+        feed = DenseFeed(dataset, spec.data.train, spec.seed, transform, DepthBatch.stack, ranks)
         torch.manual_seed(spec.seed)
         network = DepthNetwork(encoder, decoder_filters(encoder))
         network.to(self._device).train()
@@ -72,13 +75,13 @@ class DepthTraining(FinetuneTask[DepthNetwork]):
         return warmup_and_decay(step, spec.steps, warmup_steps, spec.learning_rate, spec.decay)
 
     def update(self, step: int, batch: DepthBatch) -> None:
-        self.train_on(step, [(self._images(batch), batch.depths)], batch.numbers)
+        self.train_on(step, [(self._normalise_images(batch), batch.depths)], batch.numbers)
 
     def score(self, seal: Seal) -> EvaluationResult:
         """Open the test split, and return the scores of the network after the last update."""
         return score_only_candidate(self.spec.evaluation, "pct_1.25", self._score_test_split, seal, self.ranks)
 
-    def _images(self, batch: DepthBatch) -> Tensor:
+    def _normalise_images(self, batch: DepthBatch) -> Tensor:
         """Return the images of a batch, normalised for the network."""
         return batch.normalized_images(self._dataset.mean, self._dataset.std, self.network.prediction.weight.dtype)
 
@@ -88,17 +91,19 @@ class DepthTraining(FinetuneTask[DepthNetwork]):
 
         Each process works on a part of the images.
         """
-        scenes, plan = DenseLoader(self._dataset, self.spec.data.test, self.ranks.threads), self.ranks.plan
-        tally, network = DepthTally(self._device), self.network.eval()
-        order = np.arange(plan.rank, len(scenes), plan.world)
-        self._meter.begin_phase(f"scores on {self.spec.data.test}", len(scenes))
+        loader = DenseLoader(self._dataset, self.spec.data.test, self.ranks.threads)
+        plan = self.ranks.plan
+        tally = DepthTally(self._device)
+        network = self.network.eval()
+        order = np.arange(plan.rank, len(loader), plan.world)
+        self._meter.begin_phase(f"scores on {self.spec.data.test}", len(loader))
         try:
-            for frames in scenes.batches(order, SCORE_BATCH, DepthTestTransform(self.spec.frame, self.spec.crop)):
+            for frames in loader.batches(order, SCORE_BATCH, DepthTestTransform(self.spec.frame, self.spec.crop)):
                 batch = DepthBatch.stack(frames, self._device)
-                tally.add(network(self._images(batch)), batch.depths)
+                tally.add(network(self._normalise_images(batch)), batch.depths)
                 self._meter.count_images(plan.world * len(frames))
         finally:
-            scenes.close()
+            loader.close()
             network.train()
         tally.gather(self.ranks)
         return tally.results()
@@ -135,7 +140,7 @@ class DepthTally:
     """
 
     def __init__(self, device: torch.device) -> None:
-        self._sums = torch.zeros(len(THRESHOLD_POWERS) + 3, dtype=torch.float64, device=device)
+        self._sums = torch.zeros(len(THRESHOLDS) + 3, dtype=torch.float64, device=device)
 
     def add(self, predicted: Tensor, depth: Tensor) -> None:
         """Add predicted and true depths in metres, two tensors of the same shape."""
@@ -144,12 +149,8 @@ class DepthTally:
         estimate = predicted[measured].double().nan_to_num(torch.inf, torch.inf, -torch.inf)
         ratio = torch.maximum(truth / estimate, estimate / truth).where(estimate > 0, torch.inf)
         error = (estimate - truth).abs()
-        parts = [
-            *((ratio < 1.25**n).double() for n in THRESHOLD_POWERS),
-            error.square(),
-            error / truth,
-            torch.ones_like(truth),
-        ]
+        parts = [(ratio < 1.25**n).double() for n in THRESHOLDS.values()]
+        parts += [error.square(), error / truth, torch.ones_like(truth)]
         self._sums += torch.stack([part.sum() for part in parts])
 
     def gather(self, ranks: Ranks) -> None:
@@ -166,6 +167,5 @@ class DepthTally:
         *shares, squares, relative, pixels = self._sums.tolist()
         if not pixels:
             raise DataError("no pixel has a depth, so there is no error to average")
-        names = ["pct_1.25", *(f"pct_1.25_{n}" for n in THRESHOLD_POWERS[1:])]
-        within = {name: 100 * share / pixels for name, share in zip(names, shares, strict=True)}
+        within = {name: 100 * share / pixels for name, share in zip(THRESHOLDS, shares, strict=True)}
         return within | {"rms": (squares / pixels) ** 0.5, "rel": relative / pixels}

@@ -6,6 +6,7 @@ The score is AP50, the average precision of detected boxes, as the VOC 2007 deve
 from __future__ import annotations
 
 from enum import IntEnum, unique
+from itertools import chain
 from typing import NamedTuple
 
 import numpy as np
@@ -27,18 +28,13 @@ from harness.methods.base import Method, Outputs
 from harness.models.faster_rcnn import MAX_DETECTIONS, FasterRCNN
 from harness.models.resnet import ResNet
 from harness.specs.detection import DetectionSpec
-from harness.training.batches import SceneFeed
+from harness.training.batches import DenseFeed
 from harness.training.distributed import Ranks
 from harness.training.schedules import step_decay
 
 SCORE_BATCH = 16  # number of images that are read together, although each passes through the network alone
-LOSS_NAMES = (
-    "loss_objectness",
-    "loss_rpn_box_reg",
-    "loss_classifier",
-    "loss_box_reg",
-)  # torchvision's names of the losses
-
+# torchvision's names of the losses
+LOSS_NAMES = ("loss_objectness", "loss_rpn_box_reg", "loss_classifier", "loss_box_reg")
 IOU_THRESHOLD = 0.5
 
 
@@ -93,9 +89,11 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
         assert ranks.plan.statistics_batch == 1, "images must not share batch statistics"
         # images differ in size, and cuDNN would search for the fastest algorithm again for each new size
         torch.backends.cudnn.benchmark = False
-        self.spec, self.device = spec, ranks.device
-        self._dataset, self._meter = dataset, meter or WorkMeter()
-        feed = SceneFeed(dataset, spec.data.train, spec.seed, self._example, examples_to_device, ranks)
+        self.spec = spec
+        self.device = ranks.device
+        self._dataset = dataset
+        self._meter = meter or WorkMeter()
+        feed = DenseFeed(dataset, spec.data.train, spec.seed, self._draw_example, examples_to_device, ranks)
         torch.manual_seed(spec.seed)
         network = FasterRCNN(encoder, dataset.classes, frozen=spec.frozen, anchors=spec.anchors, sampled=spec.samples)
         network.to(self.device, torch.get_default_dtype()).train()
@@ -110,10 +108,9 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
         return rising * step_decay(step, self.total, spec.learning_rate, spec.drops)
 
     def update(self, step: int, batch: list[DetectionExample]) -> None:
-        images = copy_arrays_to_device({"images": np.array([example.number for example in batch])}, self.device)[
-            "images"
-        ]
-        self.train_on(step, [(self._image(example.pixels), example) for example in batch], images)
+        numbers = np.array([example.number for example in batch])
+        images = copy_arrays_to_device({"images": numbers}, self.device)["images"]
+        self.train_on(step, [(self._normalise_image(example.pixels), example) for example in batch], images)
 
     def output_metrics(self, outputs: Outputs) -> dict[str, float]:
         """Return the four losses of which the loss is the sum."""
@@ -123,33 +120,35 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
         """Open the test split, and return the scores of the network after the last update."""
         return score_only_candidate(self.spec.evaluation, "ap50", self._score_test_split, seal, self.ranks)
 
-    def _example(self, epoch: int, number: int, pixels: Tensor, target: bytes) -> DetectionExample:
+    def _draw_example(self, epoch: int, number: int, pixels: Tensor, target: bytes) -> DetectionExample:
         drawn = draw_uniforms(self.spec.seed, epoch, number, len(DrawIndex))
         edge = longest_edge(float(drawn[DrawIndex.EDGE]), self.spec.edges)
         seed = int(drawn[DrawIndex.SAMPLES] * 2**53)  # keep all 53 bits of the random number
         return DetectionExample(number, pixels, torch.from_numpy(decode_boxes(target)), edge, seed)
 
-    def _image(self, pixels: Tensor) -> Tensor:
+    def _normalise_image(self, pixels: Tensor) -> Tensor:
         """Return the normalised image, (3, H, W)."""
         image = pixels.to(self.device).permute(2, 0, 1).to(torch.get_default_dtype()) / 255
-        mean, std = (image.new_tensor(each)[:, None, None] for each in (self._dataset.mean, self._dataset.std))
+        mean = image.new_tensor(self._dataset.mean)[:, None, None]
+        std = image.new_tensor(self._dataset.std)[:, None, None]
         return (image - mean) / std
 
     def _score_test_split(self) -> dict[str, float]:
         """Return the metrics on the test split; each process works on a part of the images."""
-        plan, network = self.ranks.plan, self.network.eval()
-        scenes = DenseLoader(self._dataset, self.spec.data.test, self.ranks.threads)
-        tally = DetectionTally(len(scenes), MAX_DETECTIONS, self._dataset.classes, self.device)
-        order = np.arange(plan.rank, len(scenes), plan.world)
-        self._meter.begin_phase(f"scores on {self.spec.data.test}", len(scenes))
+        plan = self.ranks.plan
+        network = self.network.eval()
+        loader = DenseLoader(self._dataset, self.spec.data.test, self.ranks.threads)
+        tally = DetectionTally(len(loader), MAX_DETECTIONS, self._dataset.classes, self.device)
+        order = np.arange(plan.rank, len(loader), plan.world)
+        self._meter.begin_phase(f"scores on {self.spec.data.test}", len(loader))
         try:
-            batches = scenes.batches(order, SCORE_BATCH, lambda at, _, pixels, target: (int(order[at]), pixels, target))
-            for row, pixels, target in (example for batch in batches for example in batch):
-                (detections,) = network.detections([self._image(pixels)], [self.spec.test_edge])
+            batches = loader.batches(order, SCORE_BATCH, lambda at, _, pixels, target: (int(order[at]), pixels, target))
+            for row, pixels, target in chain.from_iterable(batches):
+                (detections,) = network.detections([self._normalise_image(pixels)], [self.spec.test_edge])
                 tally.add(row, *detections, torch.from_numpy(decode_boxes(target)))
                 self._meter.count_images(plan.world)
         finally:
-            scenes.close()
+            loader.close()
             network.train()
         tally.gather(self.ranks)
         return tally.results()
@@ -157,14 +156,11 @@ class DetectionTraining(FinetuneTask[FasterRCNN]):
 
 def examples_to_device(examples: list[DetectionExample], device: torch.device) -> list[DetectionExample]:
     """Copy images and objects to a device; each image is copied separately, because images differ in size."""
-    copies = [
-        copy_arrays_to_device({"pixels": example.pixels.numpy(), "objects": example.objects.numpy()}, device)
-        for example in examples
-    ]
-    return [
-        example._replace(pixels=arrays["pixels"], objects=arrays["objects"])
-        for example, arrays in zip(examples, copies, strict=True)
-    ]
+    copies = []
+    for example in examples:
+        arrays = copy_arrays_to_device({"pixels": example.pixels.numpy(), "objects": example.objects.numpy()}, device)
+        copies.append(example._replace(pixels=arrays["pixels"], objects=arrays["objects"]))
+    return copies
 
 
 def longest_edge(u: float, edges: tuple[int, int]) -> int:
@@ -213,8 +209,10 @@ class DetectionTally:
 
     def gather(self, ranks: Ranks) -> None:
         """Add up the arrays of all processes; each array has zeros for the images of other processes."""
-        self._scores, self._classes = ranks.sum_counts(self._scores), ranks.sum_counts(self._classes)
-        self._verdicts, self._objects = ranks.sum_counts(self._verdicts), ranks.sum_counts(self._objects)
+        self._scores = ranks.sum_counts(self._scores)
+        self._classes = ranks.sum_counts(self._classes)
+        self._verdicts = ranks.sum_counts(self._verdicts)
+        self._objects = ranks.sum_counts(self._objects)
 
     def results(self) -> dict[str, float]:
         """Return ap50, the average precision at eleven values of recall, averaged over all classes, in percent.
@@ -225,16 +223,17 @@ class DetectionTally:
         counted = [label for label, number in enumerate(objects) if number]
         if not counted:
             raise DataError("no image has an object that is not difficult, so there is no precision to average")
-        return {"ap50": sum(self._precision(label, objects[label]) for label in counted) / len(counted)}
+        return {"ap50": sum(self._average_precision(label, objects[label]) for label in counted) / len(counted)}
 
-    def _precision(self, label: int, objects: int) -> float:
+    def _average_precision(self, label: int, objects: int) -> float:
         """Return the average precision of one class, which has `objects` objects that are not difficult.
 
         Detections with equal scores are ranked in the order of their images. Objects that were not detected are added
         at the end of the ranking, because they lower the recall.
         """
         of_class = self._classes == 1 + label
-        scores, verdicts = self._scores[of_class].cpu(), self._verdicts[of_class].cpu()
+        scores = self._scores[of_class].cpu()
+        verdicts = self._verdicts[of_class].cpu()
         missed = objects - int((verdicts == PRESENT).sum())
         flags = torch.cat([verdicts, verdicts.new_full((missed,), PRESENT)])
         detected = torch.cat([torch.isfinite(scores), torch.zeros(missed, dtype=torch.bool)])

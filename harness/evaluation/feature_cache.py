@@ -104,17 +104,25 @@ class FeatureCache:
     ) -> None:
         """Hash the encoder; `note` is called with a message if a cached file is unusable."""
         self._extraction = extraction or Extraction()
-        self.dataset, self.device, self.meter = dataset, ranks.device, self._extraction.meter
-        self._folder, self._size, self._ranks, self._note = folder, image_size, ranks, note
-        self._encoder, self._encoder_sha256 = encoder, tensors_sha256(encoder.state_dict())
+        self.dataset = dataset
+        self.device = ranks.device
+        self.meter = self._extraction.meter
+        self._folder = folder
+        self._size = image_size
+        self._ranks = ranks
+        self._note = note
+        self._encoder = encoder
+        self._encoder_sha256 = tensors_sha256(encoder.state_dict())
         self.features = encoder.features
         self._loaded: dict[str, LabelledFeatures] = {}
 
     def expect(self, splits: Sequence[str]) -> int:
         """Tell the meter which splits will be needed, and return their number of images; no image is read."""
         sizes = {split: len(self.dataset.positions(split)) for split in splits}
-        self.meter.expect("images", sum(sizes.values()), sum(sizes[split] for split in filter(self._is_stored, sizes)))
-        return sum(sizes.values())
+        total = sum(sizes.values())
+        stored = sum(size for split, size in sizes.items() if self._is_stored(split))
+        self.meter.expect("images", total, stored)
+        return total
 
     def prepare(self, split: str) -> None:
         """Make sure that the features of a split are on disk and in the memory of the first process.
@@ -123,7 +131,8 @@ class FeatureCache:
         not finite, every process raises NonFiniteFeaturesError.
         """
         self._load_or_compute(split)
-        if broken := broadcast_from_rank0(lambda: _count_broken_rows(self.read(split).values)):
+        broken = broadcast_from_rank0(lambda: _count_broken_rows(self.read(split).values))
+        if broken:
             raise NonFiniteFeaturesError(self._path(split), broken)
 
     def read(self, split: str) -> LabelledFeatures:
@@ -133,7 +142,8 @@ class FeatureCache:
     def take(self, split: str) -> LabelledFeatures:
         """Return the features of a split in every process, and forget them, so that the caller may overwrite them."""
         self._load_or_compute(split)
-        return self._sum_over_ranks(self._loaded.pop(split) if split in self._loaded else self._zeros(split))
+        own = self._loaded.pop(split) if split in self._loaded else self._make_zeros(split)  # only rank 0 holds them
+        return self._sum_over_ranks(own)
 
     def _is_stored(self, split: str) -> bool:
         """Return whether this code has stored the features of a split, from the file's header alone."""
@@ -148,13 +158,14 @@ class FeatureCache:
         if broadcast_from_rank0(lambda: split in self._loaded or self._load(split)):
             return
         computed = self._compute(split)
-        if world_and_rank()[1] == 0:
-            self._loaded[split] = computed
-            if self._folder is not None:
-                self._write(self._path(split), split, {"values": computed.values, "labels": computed.labels})
-                for part in self._find_parts(split):
-                    with suppress(FileNotFoundError):  # another run may have finished the same split
-                        part.unlink()
+        _, rank = world_and_rank()
+        if rank != 0:
+            return
+        self._loaded[split] = computed
+        if self._folder is not None:
+            self._write(self._path(split), split, {"values": computed.values, "labels": computed.labels})
+            for part in self._find_parts(split):
+                part.unlink(missing_ok=True)  # another run may have finished the same split
 
     def _load(self, split: str) -> bool:
         """Load the features of a split from the disk; return whether there was a valid file."""
@@ -165,20 +176,26 @@ class FeatureCache:
 
     def _compute(self, split: str) -> LabelledFeatures:
         """Compute the features that no saved part holds, and return those of the whole split."""
-        features, indices, stopping = self._zeros(split), self.dataset.positions(split), self._extraction.stopping
+        features = self._make_zeros(split)
+        indices = self.dataset.positions(split)
+        stopping = self._extraction.stopping
         missing = broadcast_from_rank0(lambda: self._restore_parts(split, features))
         self.meter.begin_phase(f"features of {split}", len(indices), done=len(indices) - len(missing))
-        encoder, rows = self._frozen_encoder, torch.from_numpy(missing).to(self.device)
+        encoder = self._frozen_encoder
+        rows = torch.from_numpy(missing).to(self.device)
         scorer = Scorer(self.dataset, self._size, self._ranks, self.meter)
-        unsaved, saved_at = list[Tensor](), time.monotonic()
+        unsaved: list[Tensor] = []  # the rows that no part holds yet
+        saved_at = time.monotonic()
         for places, view, labels in scorer.batches(split, indices[missing], self._extraction.crop):
             here = rows[places]
-            features.values[here], features.labels[here] = encoder(view).to(features.values.dtype), labels
+            features.values[here] = encoder(view).to(features.values.dtype)
+            features.labels[here] = labels
             unsaved.append(here)
             stops = stopping is not None and self._ranks.plan.rank == 0 and stopping()
             if self._folder is not None and (stops or time.monotonic() - saved_at >= PART_INTERVAL_S):
                 self._write_part(split, features, torch.cat(unsaved))
-                unsaved, saved_at = [], time.monotonic()
+                unsaved = []
+                saved_at = time.monotonic()
             if stops:
                 raise Stopped(0)
         return self._sum_over_ranks(features)
@@ -188,8 +205,9 @@ class FeatureCache:
         """The encoder in its fast form, which is not needed if all features are found."""
         return prepare_for_inference(self._encoder, self.device, self._extraction.precision, self._extraction.compiles)
 
-    def _zeros(self, split: str) -> LabelledFeatures:
-        data, images = self.dataset, len(self.dataset.positions(split))
+    def _make_zeros(self, split: str) -> LabelledFeatures:
+        data = self.dataset
+        images = len(self.dataset.positions(split))
         # ImageNet's features take gigabytes, and a network with 16 bits computes them with no higher precision anyway
         dtype = HALF_DTYPES.get(self._extraction.precision, torch.float32)
         values = torch.zeros(images, self.features, dtype=dtype, device=self.device)
@@ -205,10 +223,13 @@ class FeatureCache:
         """Copy the saved parts of a split into `features`, and return the rows that are still missing."""
         is_missing = np.ones(len(features.labels), dtype=bool)
         for path in self._find_parts(split):
-            if (part := self._read_file(path, split)) is not None:
-                is_missing[part["rows"].numpy()] = False
-                rows, values, labels = (part[name].to(self.device) for name in ("rows", "values", "labels"))
-                features.values[rows], features.labels[rows] = values, labels
+            part = self._read_file(path, split)
+            if part is None:
+                continue
+            is_missing[part["rows"].numpy()] = False
+            rows = part["rows"].to(self.device)
+            features.values[rows] = part["values"].to(self.device)
+            features.labels[rows] = part["labels"].to(self.device)
         return np.flatnonzero(is_missing)
 
     def _find_parts(self, split: str) -> list[Path]:
@@ -218,7 +239,7 @@ class FeatureCache:
         path = self._path(split).with_suffix(f".from-{int(rows[0])}.safetensors")
         self._write(path, split, {"rows": rows, "values": features.values[rows], "labels": features.labels[rows]})
 
-    def _facts(self, split: str) -> str:
+    def _describe(self, split: str) -> str:
         """Return everything that determines the cached features of a split, as JSON."""
         data, manifest = self.dataset, self.dataset.manifest
         facts = {
@@ -236,7 +257,7 @@ class FeatureCache:
         return json.dumps(facts, sort_keys=True)
 
     def _path(self, split: str) -> Path:
-        digest = hashlib.sha256(self._facts(split).encode()).hexdigest()[:16]
+        digest = hashlib.sha256(self._describe(split).encode()).hexdigest()[:16]
         return (self._folder or Path()) / f"{self.dataset.manifest.dataset}-{split}-{digest}.safetensors"
 
     def _read_file(self, path: Path, split: str) -> dict[str, Tensor] | None:
@@ -251,7 +272,7 @@ class FeatureCache:
                 metadata = file.metadata() or {}
             if not self._is_current(metadata):
                 return None
-            if metadata.get("facts") == self._facts(split) and metadata.get("sha256") == tensors_sha256(tensors):
+            if metadata.get("facts") == self._describe(split) and metadata.get("sha256") == tensors_sha256(tensors):
                 return tensors
             problem = "its content is not as expected"
         except FileNotFoundError:
@@ -263,7 +284,11 @@ class FeatureCache:
 
     def _write(self, path: Path, split: str, tensors: dict[str, Tensor]) -> None:
         on_host = {name: tensor.cpu() for name, tensor in tensors.items()}
-        metadata = {"facts": self._facts(split), "code": self._extraction.code, "sha256": tensors_sha256(on_host)}
+        metadata = {
+            "facts": self._describe(split),
+            "code": self._extraction.code,
+            "sha256": tensors_sha256(on_host),
+        }
         write_durably(path, lambda file: file.write(save(on_host, metadata)))
 
 

@@ -48,7 +48,10 @@ class FinetuneTask(ABC, Generic[N]):
     def __init__(
         self, spec: EndToEndSpec, feed: BatchFeed[Any], network: N, method: Method, total: int, ranks: Ranks
     ) -> None:
-        self.network, self.total, self.ranks, self._feed = network, total, ranks, feed
+        self.network = network
+        self.total = total
+        self.ranks = ranks
+        self._feed = feed
         sgd = OptimizerSpec(
             name="sgd",
             base_lr=spec.learning_rate,
@@ -90,7 +93,9 @@ class FinetuneTask(ABC, Generic[N]):
     def last_metrics(self) -> dict[str, float]:
         assert self._last is not None, "metrics follow an update"
         metrics = self.brief_metrics()
-        return metrics | self.output_metrics(self._last[1]) if "loss" in metrics else metrics
+        if "loss" not in metrics:  # the outputs have overflowed in float16
+            return metrics
+        return metrics | self.output_metrics(self._last[1])
 
     def state_dict(self) -> dict[str, Any]:
         return self.state.state_dict()
@@ -114,7 +119,8 @@ class Finetuning(FinetuneTask[Classifier]):
         self, spec: FinetuneSpec, encoder: Encoder, dataset: Dataset, ranks: Ranks, meter: WorkMeter | None = None
     ) -> None:
         check_every_class_occurs(dataset, spec.data.train)
-        self.spec, self._dataset = spec, dataset
+        self.spec = spec
+        self._dataset = dataset
         feed = ViewFeed(spec, (crop_flip_view(spec.data.crop_area, spec.data.flip),), dataset, ranks)
         self._scorer = Scorer(dataset, spec.data.image_size, ranks, meter)
         total = count_updates(spec, feed.images)
@@ -148,9 +154,8 @@ class Finetuning(FinetuneTask[Classifier]):
     def results(self) -> dict[str, float]:
         """Return the score on the validation split, without images that were also used for training."""
         data = self.spec.data
-        return {
-            selection_metric(self.spec): self.scores(data.select, apart_from=data.train)[DATASETS[data.dataset].metric]
-        }
+        scores = self.scores(data.select, apart_from=data.train)
+        return {selection_metric(self.spec): scores[DATASETS[data.dataset].metric]}
 
     def scores(self, split: str, apart_from: str | None = None) -> dict[str, float]:
         """Return the metrics of the network on a split, by their short names; see Scorer.scores."""

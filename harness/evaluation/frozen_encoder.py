@@ -30,7 +30,9 @@ class FrozenEncoder(Encoder):
 
     def __init__(self, network: Encoder, precision: Precision) -> None:
         super().__init__()
-        self.network, self.features, self._precision = network, network.features, precision
+        self.network = network
+        self.features = network.features
+        self._precision = precision
         self.eval()
 
     @torch.no_grad()
@@ -107,7 +109,8 @@ def fold_norms(encoder: ResNet) -> ResNet:
     """
     folded = copy_network(encoder)
     for owner, convolution_name, norm_name in list(_find_normalised_convolutions(folded)):
-        convolution, norm = owner.get_submodule(convolution_name), owner.get_submodule(norm_name)
+        convolution = owner.get_submodule(convolution_name)
+        norm = owner.get_submodule(norm_name)
         if isinstance(convolution, StandardisedConv2d):
             convolution.fix_weights()
         elif isinstance(convolution, nn.Conv2d) and isinstance(norm, BatchNorm):

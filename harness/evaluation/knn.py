@@ -16,7 +16,7 @@ from torch import Tensor
 from torch.nn import functional as F
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.classification import new_tally
+from harness.evaluation.classification import build_tally
 from harness.evaluation.feature_cache import Extraction, FeatureCache
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult, choose_by_top1
@@ -30,10 +30,7 @@ from harness.training.distributed import Ranks
 VOTE_BATCH = 256  # number of images whose neighbours are searched together
 # the multiply-adds of a ResNet-50 for one pixel, by which the progress of votes is weighed against that of features
 PIXEL_MULTIPLY_ADDS = 80_000
-CHUNK_IMAGES = (
-    1 << 14
-)  # number of training images that are compared at a time, which limits the memory for similarities
-
+CHUNK_IMAGES = 1 << 14  # number of training images that are compared at a time, which limits the memory
 NEIGHBOURS, TEMPERATURE = 20, 0.07  # of the classifier that observes a pretraining
 
 
@@ -50,15 +47,16 @@ class FeatureBank:
 
         A number of neighbours that is larger than the bank means the whole bank.
         """
-        similar, labels = self._nearest(F.normalize(features), max(neighbours))
+        similar, labels = self._find_nearest(F.normalize(features), max(neighbours))
         # dividing all weights by the largest changes no decision, and prevents an overflow at low temperatures
         weights = ((similar - similar[:, :1]) / temperature).exp()
-        none = weights.new_zeros(len(weights), self.classes)
-        return torch.stack([none.scatter_add(1, labels[:, :k], weights[:, :k]) for k in neighbours])
+        no_votes = weights.new_zeros(len(weights), self.classes)
+        return torch.stack([no_votes.scatter_add(1, labels[:, :k], weights[:, :k]) for k in neighbours])
 
-    def _nearest(self, features: Tensor, count: int) -> tuple[Tensor, Tensor]:
+    def _find_nearest(self, features: Tensor, count: int) -> tuple[Tensor, Tensor]:
         """Return the similarities and classes of the most similar training images, the most similar first."""
-        similar, labels = features.new_empty(len(features), 0), self.labels.new_empty(len(features), 0)
+        similar = features.new_empty(len(features), 0)
+        labels = self.labels.new_empty(len(features), 0)
         for part, own in zip(self.features.split(CHUNK_IMAGES), self.labels.split(CHUNK_IMAGES), strict=True):
             similar = torch.cat([similar, features @ part.to(features.dtype).T], dim=1)
             labels = torch.cat([labels, own.expand(len(features), -1)], dim=1)
@@ -73,49 +71,51 @@ class KnnClassifier:
     Every process holds the features of all training images, and classifies a part of the other images.
     """
 
-    def __init__(self, store: FeatureCache, temperature: float, ranks: Ranks) -> None:
-        self._store, self._temperature, self._ranks = store, temperature, ranks
-        train = store.take("train")
+    def __init__(self, cache: FeatureCache, temperature: float, ranks: Ranks) -> None:
+        self._cache = cache
+        self._temperature = temperature
+        self._ranks = ranks
+        train = cache.take("train")
         for chunk in train.values.split(CHUNK_IMAGES):  # in place, because ImageNet's features take gigabytes
             chunk.copy_(F.normalize(chunk.float()))
-        self.bank = FeatureBank(train.values, train.labels, store.dataset.classes)
+        self.bank = FeatureBank(train.values, train.labels, cache.dataset.classes)
 
     def scores(self, split: str, neighbours: Sequence[int]) -> list[dict[str, float]]:
         """Return the metrics on a split for each number of neighbours."""
-        store, plan = self._store, self._ranks.plan
-        scored = store.take(split)
+        cache, plan = self._cache, self._ranks.plan
+        scored = cache.take(split)
         images = len(scored.labels)
-        tally = new_tally("class", len(neighbours), images, self.bank.classes, store.device)
-        store.meter.begin_phase(f"neighbours of {split}", images, "votes")
-        own_rows = torch.arange(images, device=store.device)[plan.rank :: plan.world]
+        tally = build_tally("class", len(neighbours), images, self.bank.classes, cache.device)
+        cache.meter.begin_phase(f"neighbours of {split}", images, "votes")
+        own_rows = torch.arange(images, device=cache.device)[plan.rank :: plan.world]
         for start in range(0, len(own_rows), VOTE_BATCH):
             rows = own_rows[start : start + VOTE_BATCH]
             votes = self.bank.votes(scored.values[rows].float(), neighbours, self._temperature)
             tally.add(rows, votes, scored.labels[rows])
-            store.meter.count_images(plan.world * len(rows))
+            cache.meter.count_images(plan.world * len(rows))
         tally.gather(self._ranks)
         return tally.results()
 
 
-def evaluate_knn(spec: KnnSpec, store: FeatureCache, ranks: Ranks, seal: Seal) -> EvaluationResult:
+def evaluate_knn(spec: KnnSpec, cache: FeatureCache, ranks: Ranks, seal: Seal) -> EvaluationResult:
     """Choose the number of neighbours on the validation split, and test it; broken features raise an error."""
     data = spec.data
-    images = store.expect((data.train, data.select, data.test))
-    store.meter.expect("votes", images - len(store.dataset.positions(data.train)), weight=_vote_weight(spec, store))
-    store.prepare(data.train)
-    classifier = KnnClassifier(store, spec.temperature, ranks)
+    images = cache.expect((data.train, data.select, data.test))
+    cache.meter.expect("votes", images - len(cache.dataset.positions(data.train)), weight=_vote_weight(spec, cache))
+    cache.prepare(data.train)
+    classifier = KnnClassifier(cache, spec.temperature, ranks)
 
     def score(split: str, neighbours: Sequence[int]) -> list[dict[str, float]]:
-        store.prepare(split)
+        cache.prepare(split)
         return classifier.scores(split, neighbours)
 
     tried = {f"neighbours={k}": k for k in spec.neighbours}
     return choose_by_top1(spec.evaluation, data, tried, score, seal, ranks)
 
 
-def _vote_weight(spec: KnnSpec, store: FeatureCache) -> float:
+def _vote_weight(spec: KnnSpec, cache: FeatureCache) -> float:
     """Return roughly how long the search for an image's neighbours takes, as a multiple of computing its features."""
-    bank_values = len(store.dataset.positions(spec.data.train)) * store.features
+    bank_values = len(cache.dataset.positions(spec.data.train)) * cache.features
     return bank_values / (PIXEL_MULTIPLY_ADDS * spec.data.image_size**2)
 
 
@@ -149,10 +149,11 @@ def build_online_knn(
     dataset = replace(dataset, rehearsal_images=min(dataset.rehearsal_images or most, most))
 
     def accuracies(encoder: Encoder) -> dict[str, float]:
-        copied, size = copy_network(encoder).float().eval(), spec.data.image_size
+        copied = copy_network(encoder).float().eval()
+        size = spec.data.image_size
         extraction = Extraction(crop="224/256", precision=spec.precision)
-        store = FeatureCache(None, copied, dataset, size, ranks, note, extraction)
-        classifier = KnnClassifier(store, TEMPERATURE, ranks)
+        cache = FeatureCache(None, copied, dataset, size, ranks, note, extraction)
+        classifier = KnnClassifier(cache, TEMPERATURE, ranks)
         return classifier.scores("valid", [NEIGHBOURS])[0]
 
     return accuracies

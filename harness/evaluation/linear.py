@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from dataclasses import replace
+from itertools import chain
 from typing import Any
 
 import torch
@@ -38,7 +39,7 @@ from harness.training.loop import Diverged
 from harness.training.schedules import cosine_decay, total_updates
 
 
-class LinearEvaluation:
+class LinearProbe:
     """Trains a linear classifier (a "head") for each learning rate; everything else is the same for all heads."""
 
     name = "linear"
@@ -46,7 +47,9 @@ class LinearEvaluation:
     def __init__(
         self, spec: LinearSpec, encoder: Encoder, dataset: Dataset, ranks: Ranks, meter: WorkMeter | None = None
     ) -> None:
-        self.spec, self.device, self.ranks = spec, ranks.device, ranks
+        self.spec = spec
+        self.device = ranks.device
+        self.ranks = ranks
         self._feed = ViewFeed(spec, (training_view(spec.data),), dataset, ranks)
         self.total = total_updates(spec.epochs, self._feed.images, spec.batch)
         self.encoder = prepare_for_inference(encoder, self.device, spec.precision)
@@ -74,7 +77,7 @@ class LinearEvaluation:
             yield self.encoder(view), batch.labels
 
     @staticmethod
-    def _logits(features: Tensor, heads: list[nn.Linear]) -> Tensor:
+    def _compute_logits(features: Tensor, heads: list[nn.Linear]) -> Tensor:
         """Return the logits of all heads, (heads, B, classes), which a single matrix product computes."""
         weight = torch.cat([head.weight for head in heads])
         bias = torch.cat([head.bias for head in heads])
@@ -83,9 +86,9 @@ class LinearEvaluation:
     def update(self, step: int, batch: tuple[Tensor, Tensor]) -> None:
         features, labels = batch
         self.optimizer.zero_grad(set_to_none=True)
-        losses = classification_losses(self._logits(features, self.heads), labels, self.spec)
+        losses = classification_losses(self._compute_logits(features, self.heads), labels, self.spec)
         losses.sum().backward()  # the gradient of each head depends only on its own loss
-        average_gradients((parameter for head in self.heads for parameter in head.parameters()), self.ranks.world_group)
+        average_gradients(chain.from_iterable(head.parameters() for head in self.heads), self.ranks.world_group)
         for group, base in zip(self.optimizer.param_groups, self.spec.learning_rates, strict=True):
             group["lr"] = self._learning_rate(step, base)
         self.optimizer.step()
@@ -107,11 +110,12 @@ class LinearEvaluation:
 
     def last_metrics(self) -> dict[str, float]:
         """Return the lowest loss of all heads; raise Diverged if no head has a finite loss."""
-        assert self._last is not None, "diagnostics follow an update"
-        losses = self.ranks.average(self._last[1])
+        assert self._last is not None, "metrics follow an update"
+        step, own_losses = self._last
+        losses = self.ranks.average(own_losses)
         finite = losses[torch.isfinite(losses)]
         if len(finite) == 0:
-            raise Diverged(self._last[0] + 1, {})
+            raise Diverged(step + 1, {})
         return {"loss": float(finite.min())}
 
     def state_dict(self) -> dict[str, Any]:
@@ -126,13 +130,13 @@ class LinearEvaluation:
         """Choose the best head by its score on the validation split, record the choice, and then test this head."""
         names = [f"learning_rate={rate}" for rate in self.spec.learning_rates]
         tried = dict(zip(names, self.heads, strict=True))
-        return choose_by_top1(self.spec.evaluation, self.spec.data, tried, self._scores, seal, self.ranks)
+        return choose_by_top1(self.spec.evaluation, self.spec.data, tried, self._score_heads, seal, self.ranks)
 
-    def _scores(self, split: str, heads: list[nn.Linear]) -> list[dict[str, float]]:
+    def _score_heads(self, split: str, heads: list[nn.Linear]) -> list[dict[str, float]]:
         """Return the metrics of each head on a split."""
 
         def logits(view: Tensor) -> Tensor:
-            return self._logits(self.encoder(view), heads)
+            return self._compute_logits(self.encoder(view), heads)
 
         return self._scorer.scores(split, len(heads), logits)
 

@@ -17,7 +17,7 @@ import torch
 from torch import Tensor
 
 from harness.data.storage.targets import PRESENT
-from harness.evaluation.classification import check_every_class_occurs, new_tally
+from harness.evaluation.classification import build_tally, check_every_class_occurs
 from harness.evaluation.feature_cache import FeatureCache, LabelledFeatures
 from harness.evaluation.logistic_solver import LogisticFit
 from harness.evaluation.seal import Seal, SealError, Selection
@@ -55,15 +55,19 @@ class LogisticEvaluation:
     others.
     """
 
-    def __init__(self, spec: LogisticSpec, store: FeatureCache, solver: Solver, observer: FitObserver) -> None:
-        check_every_class_occurs(store.dataset, spec.data.train)
-        self.spec, self.strengths = spec, log_spaced_strengths(spec.strengths)
+    def __init__(self, spec: LogisticSpec, cache: FeatureCache, solver: Solver, observer: FitObserver) -> None:
+        check_every_class_occurs(cache.dataset, spec.data.train)
+        self.spec = spec
+        self.strengths = log_spaced_strengths(spec.strengths)
         self.total = len(self.strengths) + 1  # one fit for each regularisation strength, and a final fit with the best
-        self._metric = store.dataset.facts.metric
-        self._store, self._solver, self._observer = store, solver, observer
-        self._started, self._resumed_at = time.monotonic(), 0
+        self._metric = cache.dataset.facts.metric
+        self._cache = cache
+        self._solver = solver
+        self._observer = observer
+        self._started = time.monotonic()
+        self._resumed_at = 0
         self._unconverged: list[str] = []
-        self._last: LogisticFit  # the fit on training and validation images together
+        self._final_fit: LogisticFit  # the fit on training and validation images together
 
     def score(self, seal: Seal) -> EvaluationResult:
         """Choose the regularisation strength on the validation split, fit again with this split too, and test.
@@ -74,18 +78,20 @@ class LogisticEvaluation:
         """
         data = self.spec.data
         record = broadcast_from_rank0(lambda: self._resume_choice(seal))
-        images = self._store.expect((data.train, data.select, data.test))
-        self._store.meter.expect("updates", self.total, self._resumed_at, FIT_SHARE * images, is_guess=True)
+        images = self._cache.expect((data.train, data.select, data.test))
+        self._cache.meter.expect("updates", self.total, self._resumed_at, FIT_SHARE * images, is_guess=True)
         for split in (data.train, data.select):
-            self._store.prepare(split)
+            self._cache.prepare(split)
             broadcast_from_rank0(lambda: self._end_if_asked(self._resumed_at))
         broadcast_from_rank0(lambda: self._note_absent(data.select))
         if record is None:
-            selection = self._selection()
+            selection = self._compare_strengths()
             record = broadcast_from_rank0(lambda: seal.record(selection))
         chosen = str(record["chosen"])
         broadcast_from_rank0(lambda: self._end_if_asked(len(self.strengths)))
-        if not broadcast_from_rank0(lambda: self._fit_on_all(self.strengths[self._candidates.index(chosen)])):
+        strength = self.strengths[self._candidates.index(chosen)]
+        is_finite = broadcast_from_rank0(lambda: self._fit_on_all(strength))
+        if not is_finite:
             raise NonFiniteWeightsError(self.total)
         metrics = seal.open(chosen, self._score_test_split)
         return EvaluationResult({f"{self.spec.evaluation}.{name}": value for name, value in metrics.items()}, record)
@@ -94,7 +100,7 @@ class LogisticEvaluation:
         if self._observer.stopping():
             raise loop.Stopped(done)
 
-    def _selection(self) -> Selection:
+    def _compare_strengths(self) -> Selection:
         """Fit a classifier for every regularisation strength, and score it on the validation split.
 
         A classifier whose weights are not finite gets no score.
@@ -117,21 +123,25 @@ class LogisticEvaluation:
 
     def _validate(self, strengths: Sequence[float]) -> Iterator[tuple[LogisticFit, dict[str, float]]]:
         """Yield the fit on the training images for each strength, with its metrics on the validation split."""
-        for fit in self._fits(strengths, self.spec.data.train):
-            yield fit, self._score_fits([fit], self._store.read(self.spec.data.select)) if _is_finite(fit) else {}
+        for fit in self._fit(strengths, self.spec.data.train):
+            metrics = self._score_fits([fit], self._cache.read(self.spec.data.select)) if _is_finite(fit) else {}
+            yield fit, metrics
 
     def _cross_validate(self, strengths: Sequence[float]) -> Iterator[tuple[LogisticFit, dict[str, float]]]:
         """Yield for each strength a fold's fit, unconverged if any is, and the out-of-fold metrics."""
-        data, classes = self.spec.data, self._store.dataset.classes
-        pooled = self._store.read(data.train).concatenate(self._store.read(data.select))
+        data, classes = self.spec.data, self._cache.dataset.classes
+        pooled = self._cache.read(data.train).concatenate(self._cache.read(data.select))
         order = pooled.labels.argsort(stable=True)  # dealing the images out in this order stratifies the folds
         features = LabelledFeatures(pooled.values[order], pooled.labels[order])
         folds = torch.arange(len(order), device=order.device) % FOLDS
-        rests = (folds != fold for fold in range(FOLDS))
-        paths = [self._solver(features.values[rest], features.labels[rest], classes, strengths) for rest in rests]
+        paths = []
+        for fold in range(FOLDS):
+            rest = folds != fold
+            paths.append(self._solver(features.values[rest], features.labels[rest], classes, strengths))
         for fits in zip(*paths, strict=True):
             worst = min(fits, key=lambda fit: fit.converged)
-            yield worst, self._score_fits(fits, features) if all(map(_is_finite, fits)) else {}
+            metrics = self._score_fits(fits, features) if all(_is_finite(fit) for fit in fits) else {}
+            yield worst, metrics
 
     def _resume_choice(self, seal: Seal) -> dict[str, object] | None:
         """Return the record in which an interrupted attempt has noted the best strength; None if there is no record.
@@ -150,30 +160,31 @@ class LogisticEvaluation:
     def _candidates(self) -> tuple[str, ...]:
         return tuple(_candidate_name(strength) for strength in self.strengths)
 
-    def _fits(self, strengths: Sequence[float], *splits: str) -> Iterator[LogisticFit]:
+    def _fit(self, strengths: Sequence[float], *splits: str) -> Iterator[LogisticFit]:
         """Yield a fit for each regularisation strength on the images of all `splits`, computed when it is requested."""
-        features = reduce(LabelledFeatures.concatenate, [self._store.read(split) for split in splits])
-        yield from self._solver(features.values, features.labels, self._store.dataset.classes, strengths)
+        features = reduce(LabelledFeatures.concatenate, [self._cache.read(split) for split in splits])
+        yield from self._solver(features.values, features.labels, self._cache.dataset.classes, strengths)
 
     def _fit_on_all(self, strength: float) -> bool:
         """Fit a classifier on the training and validation images together; return whether its weights are finite."""
-        (self._last,) = self._fits([strength], self.spec.data.train, self.spec.data.select)
-        self._report_fit(self._last, self.total, {})
+        (self._final_fit,) = self._fit([strength], self.spec.data.train, self.spec.data.select)
+        self._report_fit(self._final_fit, self.total, {})
         if self._unconverged:
             unfinished = f"{len(self._unconverged)} of {self.total - self._resumed_at} fits"
             self._observer.note(f"{unfinished} did not converge: {', '.join(self._unconverged)}")
-        return _is_finite(self._last)
+        return _is_finite(self._final_fit)
 
     def _score_test_split(self) -> dict[str, float]:
         test = self.spec.data.test
-        self._store.prepare(test)
+        self._cache.prepare(test)
         broadcast_from_rank0(lambda: self._note_absent(test))
-        return broadcast_from_rank0(lambda: self._score_fits([self._last], self._store.read(test)))
+        return broadcast_from_rank0(lambda: self._score_fits([self._final_fit], self._cache.read(test)))
 
     def _score_fits(self, fits: Sequence[LogisticFit], features: LabelledFeatures) -> dict[str, float]:
         """Return the metrics of a classifier on some images; those of several folds take the images in turns."""
-        data, every_row = self._store.dataset, torch.arange(len(features.labels), device=self._store.device)
-        tally = new_tally(data.facts.record, 1, len(features.labels), data.classes, self._store.device)
+        data = self._cache.dataset
+        every_row = torch.arange(len(features.labels), device=self._cache.device)
+        tally = build_tally(data.facts.record, 1, len(features.labels), data.classes, self._cache.device)
         for fold, fit in enumerate(fits):
             for rows in every_row[fold :: len(fits)].split(SCORE_BATCH):
                 logits = features.values[rows].to(fit.weight) @ fit.weight.T + fit.bias
@@ -193,7 +204,8 @@ class LogisticEvaluation:
 
     def _note_absent(self, split: str) -> None:
         """Tell the observer how many classes have no image in a split, if this affects the metric."""
-        labels, classes = self._store.read(split).labels, self._store.dataset.classes
+        labels = self._cache.read(split).labels
+        classes = self._cache.dataset.classes
         present = int((labels == PRESENT).any(0).sum()) if labels.ndim > 1 else len(labels.unique())
         if present < classes and self._metric != "top1":
             absent = f"{classes - present} of the {classes} classes"

@@ -77,8 +77,8 @@ def fit_regularisation_path(
 
     A fit has converged when its gradient is small and its objective is close to the minimum. No component of the
     gradient, divided by N, may exceed `tolerance`, as in scikit-learn. At convergence, the objective is above its
-    minimum by at most about GAP times its value. For small lambda, a small gradient does not ensure that the objective
-    is close to its minimum.
+    minimum by at most about RELATIVE_GAP times its value. For small lambda, a small gradient does not ensure that the
+    objective is close to its minimum.
 
     Args:
         features: (N, D).
@@ -91,15 +91,16 @@ def fit_regularisation_path(
 
     """
     check_inputs(features, labels, classes, strengths)
-    return _fits(features, cross_entropy_loss(labels, classes), strengths, tolerance, iterations)
+    return _follow_path(features, cross_entropy_loss(labels, classes), strengths, tolerance, iterations)
 
 
 @torch.no_grad()
-def _fits(
+def _follow_path(
     features: Tensor, loss: ConvexLoss, strengths: Sequence[float], tolerance: float, iterations: int
 ) -> Iterator[LogisticFit]:
     problem = LogisticProblem(rotate_to_principal_axes(features), loss)
-    path, fits = WarmStarts(problem), dict[float, LogisticFit]()
+    path = WarmStarts(problem)
+    fits: dict[float, LogisticFit] = {}
     waiting = iter(sorted(set(strengths), reverse=True))
     for wanted in strengths:
         while wanted not in fits:
@@ -126,11 +127,6 @@ def check_inputs(features: Tensor, labels: Tensor, classes: int, strengths: Sequ
         raise ValueError(f"an image has {labels.shape[1]} flags, but there are {classes} classes")
     if not all(0 < strength < math.inf for strength in strengths):
         raise ValueError("the regularisation strength must be finite and above 0; otherwise there may be no minimum")
-
-
-def cross_entropy_loss(labels: Tensor, classes: int) -> ConvexLoss:
-    """Return the cross-entropy loss for labels, which are either classes (N,) or a flag for each class (N, C)."""
-    return SoftmaxLoss(labels, classes) if labels.ndim == 1 else SigmoidLoss(labels)
 
 
 class WarmStarts:
@@ -164,6 +160,103 @@ class WarmStarts:
         return min(last, extrapolated, key=lambda iterate: self._problem.objective(strength, iterate))
 
 
+def minimise(
+    problem: LogisticProblem, strength: float, iterate: Iterate, tolerance: float, iterations: int
+) -> tuple[Iterate, int, bool]:
+    """Return the minimum, the number of iterations used, and whether the fit converged."""
+    inverse = InverseHessian(problem.diagonal(strength, iterate), HISTORY_STEPS)
+    gradient = problem.gradient(strength, iterate)
+    for taken in range(iterations + 1):
+        direction = -inverse.multiply(gradient)
+        slope = float((gradient * direction).sum())
+        is_near_minimum = -slope / 2 <= RELATIVE_GAP * problem.objective(strength, iterate)
+        if is_near_minimum and problem.is_stationary(gradient, tolerance):
+            return iterate, taken, True
+        if taken == iterations:
+            break
+        reached = line_search(problem, strength, iterate, direction, slope)
+        if reached is None:
+            break
+        next_gradient = problem.gradient(strength, reached)
+        inverse.add_pair(reached.parameters - iterate.parameters, next_gradient - gradient)
+        iterate, gradient = reached, next_gradient
+    return iterate, taken, False
+
+
+def line_search(
+    problem: LogisticProblem, strength: float, iterate: Iterate, direction: Tensor, slope: float
+) -> Iterate | None:
+    """Return the point along `direction` where the objective is nearly lowest; None if rounding errors hide it.
+
+    The line search uses Newton's method, but bisects the interval or doubles the step if Newton's step would leave the
+    interval. Because the logits change linearly with the step size, the product of the features and the direction is
+    computed only once.
+    """
+    change = problem.features.rotated @ direction.T
+    weights, moved = iterate.parameters[:, :-1], direction[:, :-1]
+    penalty_slope = strength * float((weights * moved).sum())
+    penalty_curvature = strength * float(moved.square().sum())
+    highest = problem.objective(strength, iterate) * (1 + ROUNDING_TOLERANCE)
+    low, high, step = 0.0, math.inf, 1.0
+    for _ in range(MAX_LINE_SEARCH_STEPS):
+        trial = problem.evaluate_at(
+            torch.add(iterate.parameters, direction, alpha=step), torch.add(iterate.logits, change, alpha=step)
+        )
+        trial_slope = float((trial.point.residual * change).sum()) + penalty_slope + step * penalty_curvature
+        lower = problem.objective(strength, trial) <= highest
+        if lower and abs(trial_slope) <= SLOPE_FRACTION * abs(slope):
+            return trial
+        if trial_slope > 0:
+            high = step
+        else:
+            low = step
+        curvature = problem.loss.curvature(trial.point, change) + penalty_curvature
+        newton = step - trial_slope / curvature if lower and curvature > 0 else math.inf
+        if low < newton < high:
+            step = newton
+        elif high < math.inf:
+            step = (low + high) / 2
+        else:
+            step = 2 * step
+    return None
+
+
+class InverseHessian:
+    """The estimate H of the inverse Hessian in L-BFGS, which is applied by Nocedal's two-loop recursion.
+
+    H is built from the last `memory` pairs of step s and gradient change y. With rho = 1 / s'y, each pair from the
+    oldest to the newest updates H <- (I - rho s y') H (I - rho y s') + rho s s'. The initial H is gamma *
+    diag(`diagonal`), with gamma = s'y / y' diag(`diagonal`) y of the newest pair.
+    """
+
+    def __init__(self, diagonal: Tensor, memory: int) -> None:
+        self._diagonal = diagonal
+        # for each of the last steps: the step s, the change y of the gradient, and their product s'y
+        self._pairs: deque[tuple[Tensor, Tensor, Tensor]] = deque(maxlen=memory)
+
+    def add_pair(self, step: Tensor, change: Tensor) -> None:
+        """Add a step and the change of the gradient along it; ignore both if the curvature is not positive."""
+        curvature = (step * change).sum()
+        if curvature > 0:
+            self._pairs.append((step, change, curvature))
+
+    def multiply(self, gradient: Tensor) -> Tensor:
+        """Return the product of the estimated inverse Hessian and a gradient."""
+        remaining = gradient.clone()
+        shares = []
+        for step, change, curvature in reversed(self._pairs):
+            share = (step * remaining).sum() / curvature
+            shares.append(share)
+            remaining -= share * change
+        product = self._diagonal * remaining
+        if self._pairs:
+            _, change, curvature = self._pairs[-1]
+            product *= curvature / (change * self._diagonal * change).sum()
+        for (step, change, curvature), share in zip(self._pairs, reversed(shares), strict=True):
+            product += (share - (change * product).sum() / curvature) * step
+        return product
+
+
 @dataclass(frozen=True)
 class Iterate:
     """A classifier in principal axes: its parameters (C, r + 1) with the bias last, its logits, and its loss."""
@@ -177,7 +270,8 @@ class LogisticProblem:
     """The features and the loss, which are the same for all regularisation strengths."""
 
     def __init__(self, features: RotatedFeatures, loss: ConvexLoss) -> None:
-        self.features, self.loss = features, loss
+        self.features = features
+        self.loss = loss
 
     def initial_iterate(self) -> Iterate:
         """Return the classifier whose weights are 0, with the biases that minimise its loss."""
@@ -206,9 +300,8 @@ class LogisticProblem:
         v_c is the mean curvature of the loss in the logit of class c. The estimate is exact for the parameters of a
         single class if the loss has the same curvature for all images.
         """
-        curvature = (
-            self.loss.mean_hessian_diagonal(iterate.point).clamp_min(MIN_CURVATURE)[:, None] * self.features.squares
-        )
+        by_class = self.loss.mean_hessian_diagonal(iterate.point).clamp_min(MIN_CURVATURE)
+        curvature = by_class[:, None] * self.features.squares
         curvature[:, :-1] += strength
         return 1 / curvature
 
@@ -221,91 +314,9 @@ class LogisticProblem:
         return bool((self.features.original_gradient(gradient).abs() <= tolerance * len(self.features.rotated)).all())
 
 
-class InverseHessian:
-    """The estimate H of the inverse Hessian in L-BFGS, which is applied by Nocedal's two-loop recursion.
-
-    H is built from the last `memory` pairs of step s and gradient change y. With rho = 1 / s'y, each pair from the
-    oldest to the newest updates H <- (I - rho s y') H (I - rho y s') + rho s s'. The initial H is gamma *
-    diag(`diagonal`), with gamma = s'y / y' diag(`diagonal`) y of the newest pair.
-    """
-
-    def __init__(self, diagonal: Tensor, memory: int) -> None:
-        self._diagonal = diagonal
-        # for each of the last steps: the step s, the change y of the gradient, and their product s'y
-        self._pairs: deque[tuple[Tensor, Tensor, Tensor]] = deque(maxlen=memory)
-
-    def add_pair(self, step: Tensor, change: Tensor) -> None:
-        """Add a step and the change of the gradient along it; ignore both if the curvature is not positive."""
-        curvature = (step * change).sum()
-        if curvature > 0:
-            self._pairs.append((step, change, curvature))
-
-    def multiply(self, gradient: Tensor) -> Tensor:
-        """Return the product of the estimated inverse Hessian and a gradient."""
-        remaining, shares = gradient.clone(), []
-        for step, change, curvature in reversed(self._pairs):
-            share = (step * remaining).sum() / curvature
-            shares.append(share)
-            remaining -= share * change
-        product = self._diagonal * remaining
-        if self._pairs:
-            _, change, curvature = self._pairs[-1]
-            product *= curvature / (change * self._diagonal * change).sum()
-        for (step, change, curvature), share in zip(self._pairs, reversed(shares), strict=True):
-            product += (share - (change * product).sum() / curvature) * step
-        return product
-
-
-def minimise(
-    problem: LogisticProblem, strength: float, iterate: Iterate, tolerance: float, iterations: int
-) -> tuple[Iterate, int, bool]:
-    """Return the minimum, the number of iterations used, and whether the fit converged."""
-    inverse = InverseHessian(problem.diagonal(strength, iterate), HISTORY_STEPS)
-    gradient = problem.gradient(strength, iterate)
-    for taken in range(iterations + 1):
-        direction = -inverse.multiply(gradient)
-        slope = float((gradient * direction).sum())
-        if -slope / 2 <= RELATIVE_GAP * problem.objective(strength, iterate) and problem.is_stationary(
-            gradient, tolerance
-        ):
-            return iterate, taken, True
-        reached = line_search(problem, strength, iterate, direction, slope) if taken < iterations else None
-        if reached is None:
-            break
-        next_gradient = problem.gradient(strength, reached)
-        inverse.add_pair(reached.parameters - iterate.parameters, next_gradient - gradient)
-        iterate, gradient = reached, next_gradient
-    return iterate, taken, False
-
-
-def line_search(
-    problem: LogisticProblem, strength: float, iterate: Iterate, direction: Tensor, slope: float
-) -> Iterate | None:
-    """Return the point along `direction` where the objective is nearly lowest; None if rounding errors hide it.
-
-    The line search uses Newton's method, but bisects the interval or doubles the step if Newton's step would leave the
-    interval. Because the logits change linearly with the step size, the product of the features and the direction is
-    computed only once.
-    """
-    change = problem.features.rotated @ direction.T
-    weights, moved = iterate.parameters[:, :-1], direction[:, :-1]
-    penalty_slope, penalty_curvature = strength * float((weights * moved).sum()), strength * float(moved.square().sum())
-    highest = problem.objective(strength, iterate) * (1 + ROUNDING_TOLERANCE)
-    low, high, step = 0.0, math.inf, 1.0
-    for _ in range(MAX_LINE_SEARCH_STEPS):
-        trial = problem.evaluate_at(
-            torch.add(iterate.parameters, direction, alpha=step), torch.add(iterate.logits, change, alpha=step)
-        )
-        trial_slope = float((trial.point.residual * change).sum()) + penalty_slope + step * penalty_curvature
-        lower = problem.objective(strength, trial) <= highest
-        if lower and abs(trial_slope) <= SLOPE_FRACTION * abs(slope):
-            return trial
-        low, high = (low, step) if trial_slope > 0 else (step, high)
-        curvature = problem.loss.curvature(trial.point, change) + penalty_curvature
-        newton = step - trial_slope / curvature if lower and curvature > 0 else math.inf
-        inside = low < newton < high
-        step = newton if inside else (low + high) / 2 if high < math.inf else 2 * step
-    return None
+def cross_entropy_loss(labels: Tensor, classes: int) -> ConvexLoss:
+    """Return the cross-entropy loss for labels, which are either classes (N,) or a flag for each class (N, C)."""
+    return SoftmaxLoss(labels, classes) if labels.ndim == 1 else SigmoidLoss(labels)
 
 
 @dataclass(frozen=True)
@@ -321,9 +332,9 @@ class ConvexLoss(Protocol):
     """A loss that is summed over the images and is a convex function of their logits (N, C).
 
     Attributes:
-        minimum: For each class, whether the loss has a minimum at a finite logit. The logits have no column for a class
-            whose loss has no minimum.
-        limits: The bias that each class gets if its loss has no minimum; the weights of this class are then 0.
+        has_minimum: For each class, whether the loss has a minimum at a finite logit. The logits have no column for a
+            class whose loss has no minimum.
+        limit_biases: The bias that each class gets if its loss has no minimum; the weights of this class are then 0.
 
     """
 
@@ -385,12 +396,14 @@ class SigmoidLoss:
     """
 
     def __init__(self, flags: Tensor) -> None:
-        present, absent = (flags == PRESENT).sum(0), (flags == ABSENT).sum(0)
+        present = (flags == PRESENT).sum(0)
+        absent = (flags == ABSENT).sum(0)
         self.has_minimum = (present > 0) & (absent > 0)
         self.limit_biases = torch.where(present > 0, INFINITE_BIAS, -INFINITE_BIAS).double()
         self._odds = (present / absent)[self.has_minimum].double()
         learnable = flags[:, self.has_minimum]
-        self._counted, self._present = (learnable != DIFFICULT).double(), (learnable == PRESENT).double()
+        self._counted = (learnable != DIFFICULT).double()
+        self._present = (learnable == PRESENT).double()
 
     def initial_biases(self) -> Tensor:
         return self._odds.log()

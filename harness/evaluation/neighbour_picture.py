@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 from collections.abc import Mapping, Sequence
+from contextlib import closing
 
 import numpy as np
 import torch
@@ -41,15 +42,15 @@ def draw_neighbour_picture(
     searched = np.union1d(places, np.linspace(0, len(numbers) - 1, min(count, len(numbers))).astype(np.int64))
     queries = torch.from_numpy(np.searchsorted(searched, places))
 
-    before, after = copy_network(encoder), copy_network(encoder)
+    before = copy_network(encoder)
+    after = copy_network(encoder)
     before.load_state_dict(initial_weights)
-    tiles, features = _encode_images(spec, dataset, ranks, searched, (before, after))
-    old, new = (tiles[find_neighbours(each, queries)] for each in features)
+    tiles, (old_features, new_features) = _encode_images(spec, dataset, ranks, searched, (before, after))
     sections = {
         "Image": tiles[queries][:, None],
         "Views in training": views,
-        f"Nearest of {len(searched):,} images, before training": old,
-        "Nearest after training": new,
+        f"Nearest of {len(searched):,} images, before training": tiles[find_neighbours(old_features, queries)],
+        "Nearest after training": tiles[find_neighbours(new_features, queries)],
     }
     file = io.BytesIO()
     lay_out_sections(sections).save(file, "JPEG", quality=85)
@@ -69,7 +70,8 @@ def lay_out_sections(sections: Mapping[str, Tensor]) -> Image.Image:
     widths = [grid.shape[1] * (TILE + GAP) + SECTION_GAP for grid in sections.values()]
     rows = max(len(grid) for grid in sections.values())
     picture = Image.new("RGB", (sum(widths) - SECTION_GAP, HEADING + rows * (TILE + GAP)), "white")
-    left, font = 0, ImageFont.load_default(14)
+    left = 0
+    font = ImageFont.load_default(14)
     for (heading, grid), width in zip(sections.items(), widths, strict=True):
         ImageDraw.Draw(picture).text((left, 3), heading, "black", font)
         for row, column in np.ndindex(len(grid), grid.shape[1]):
@@ -82,16 +84,15 @@ def lay_out_sections(sections: Mapping[str, Tensor]) -> Image.Image:
 def _load_first_views(spec: PretrainSpec, dataset: Dataset, ranks: Ranks) -> tuple[Integers, Tensor]:
     """Return the numbers of the training's first images, and the views of them that the first update got, as tiles."""
     views, sizes = zip(*spec.sized_views()[:SHOWN_VIEWS], strict=True)
-    feed = ViewFeed(spec, views, dataset, ranks, sizes)
-    try:
+    with closing(ViewFeed(spec, views, dataset, ranks, sizes)) as feed:
         (batch,) = feed.batches(0, 1)
-    finally:
-        feed.close()
-    mean, std = (torch.tensor(values)[:, None, None] for values in (dataset.mean, dataset.std))
-    columns = [
-        torch.cat(parts)[:SHOWN_IMAGES].cpu().float() * std + mean for parts in zip(*batch.microbatches, strict=True)
-    ]
-    return batch.images[:SHOWN_IMAGES].cpu().numpy(), torch.stack([_make_tiles(255 * each) for each in columns], dim=1)
+    mean = torch.tensor(dataset.mean)[:, None, None]
+    std = torch.tensor(dataset.std)[:, None, None]
+    columns = []
+    for parts in zip(*batch.microbatches, strict=True):  # the micro-batches of one view
+        images = torch.cat(parts)[:SHOWN_IMAGES].cpu().float() * std + mean
+        columns.append(_make_tiles(255 * images))
+    return batch.images[:SHOWN_IMAGES].cpu().numpy(), torch.stack(columns, dim=1)
 
 
 def _encode_images(

@@ -36,7 +36,8 @@ class Selection:
 
         Of equally good candidates, the first is chosen, and candidates without a score come last.
         """
-        return max(range(len(self.scores)), key=lambda i: (-math.inf if (s := self.scores[i]) is None else s, -i))
+        scores = [-math.inf if score is None else score for score in self.scores]
+        return scores.index(max(scores))
 
 
 class Seal:

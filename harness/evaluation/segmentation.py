@@ -24,7 +24,7 @@ from harness.methods.base import Method, Outputs
 from harness.models.pixel_networks import FCN
 from harness.models.resnet import ResNet
 from harness.specs.segmentation import SegmentationSpec
-from harness.training.batches import SceneFeed
+from harness.training.batches import DenseFeed
 from harness.training.distributed import Ranks
 from harness.training.schedules import step_decay
 
@@ -56,10 +56,12 @@ class SegmentationTraining(FinetuneTask[FCN]):
     def __init__(
         self, spec: SegmentationSpec, encoder: ResNet, dataset: Dataset, ranks: Ranks, meter: WorkMeter | None = None
     ) -> None:
-        self.spec, self._meter = spec, meter or WorkMeter()
-        self._dataset, self._device = dataset, ranks.device
+        self.spec = spec
+        self._meter = meter or WorkMeter()
+        self._dataset = dataset
+        self._device = ranks.device
         crop = SegmentationTrainTransform(spec.crop, spec.scales, spec.flip, spec.seed)
-        feed = SceneFeed(dataset, spec.data.train, spec.seed, crop, MaskBatch.stack, ranks)
+        feed = DenseFeed(dataset, spec.data.train, spec.seed, crop, MaskBatch.stack, ranks)
         torch.manual_seed(spec.seed)
         network = FCN(encoder, dataset.classes)
         network.to(self._device).train()
@@ -69,10 +71,11 @@ class SegmentationTraining(FinetuneTask[FCN]):
         return step_decay(step, self.total, self.spec.learning_rate, self.spec.drops)
 
     def update(self, step: int, batch: MaskBatch) -> None:
-        self.train_on(step, [(self._images(batch), batch.masks)], batch.numbers)
+        self.train_on(step, [(self._normalise_images(batch), batch.masks)], batch.numbers)
 
     def output_metrics(self, outputs: Outputs) -> dict[str, float]:
-        pixels, correct = (float(self.ranks.average(outputs[name].sum().double())) for name in ("pixels", "correct"))
+        pixels = float(self.ranks.average(outputs["pixels"].sum().double()))
+        correct = float(self.ranks.average(outputs["correct"].sum().double()))
         return {"train_pixels": 100 * correct / max(pixels, 1.0)}
 
     def results(self) -> dict[str, float]:
@@ -90,23 +93,24 @@ class SegmentationTraining(FinetuneTask[FCN]):
 
         Pixels outside the central square are not scored. Each process works on a part of the images.
         """
-        scenes, plan = DenseLoader(self._dataset, split, self.ranks.threads), self.ranks.plan
+        loader = DenseLoader(self._dataset, split, self.ranks.threads)
+        plan = self.ranks.plan
         tally = IouTally(self._dataset.classes, self._device)
         network = self.network.eval()
-        order = np.arange(len(scenes))[plan.rank :: plan.world]
-        self._meter.begin_phase(f"scores on {split}", len(scenes))
+        order = np.arange(len(loader))[plan.rank :: plan.world]
+        self._meter.begin_phase(f"scores on {split}", len(loader))
         try:
-            for crops in scenes.batches(order, SCORE_BATCH, SegmentationTestTransform(self.spec.crop)):
+            for crops in loader.batches(order, SCORE_BATCH, SegmentationTestTransform(self.spec.crop)):
                 batch = MaskBatch.stack(crops, self._device)
-                tally.add(network(self._images(batch)), batch.masks)
+                tally.add(network(self._normalise_images(batch)), batch.masks)
                 self._meter.count_images(plan.world * len(crops))
         finally:
-            scenes.close()
+            loader.close()
             network.train()
         tally.gather(self.ranks)
         return tally.results()
 
-    def _images(self, batch: MaskBatch) -> Tensor:
+    def _normalise_images(self, batch: MaskBatch) -> Tensor:
         """Return the images of a batch, normalised for the network."""
         return batch.normalized_images(self._dataset.mean, self._dataset.std, self.network.classifier.weight.dtype)
 

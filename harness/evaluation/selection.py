@@ -56,12 +56,13 @@ def selection_metric(spec: CandidateSpec) -> str:
 def candidate_names(specs: Sequence[CandidateSpec]) -> list[str]:
     """Return a name for each candidate that states its hyperparameters; weight decay is included only if it varies."""
     decay_varies = len({spec.weight_decay for spec in specs}) > 1
-    return [
-        f"learning_rate={spec.learning_rate}, "
-        + (f"weight_decay={spec.weight_decay}, " if decay_varies else "")
-        + spec.length_label
-        for spec in specs
-    ]
+    names = []
+    for spec in specs:
+        settings = [f"learning_rate={spec.learning_rate}"]
+        if decay_varies:
+            settings.append(f"weight_decay={spec.weight_decay}")
+        names.append(", ".join([*settings, spec.length_label]))
+    return names
 
 
 def compare_candidates(spec: ChoiceSpec, candidates: Sequence[ScoredCandidate]) -> Selection:
@@ -93,7 +94,8 @@ def choose_and_test(
     selection = compare_candidates(spec, candidates)
     record = ranks.rank0_first(lambda: seal.record(selection))
     chosen = str(record["chosen"])
-    metrics = seal.open(chosen, prepare_test(candidates[selection.candidates.index(chosen)].key))
+    best = candidates[selection.candidates.index(chosen)]
+    metrics = seal.open(chosen, prepare_test(best.key))
     return EvaluationResult({f"{spec.evaluation}.{name}": value for name, value in metrics.items()}, record)
 
 
@@ -143,19 +145,22 @@ def flag_grid_edge(choice: Mapping[str, Any]) -> dict[str, bool]:
     names = choice.get("candidates", ())
     if not names:
         return {}
-    candidates = [{setting: float(value) for setting, value in _SETTING.findall(name)} for name in names]
+    candidates = [_parse_settings(name) for name in names]
     place = names.index(choice["chosen"])
     chosen, best_score = candidates[place], choice["scores"][place]
     for setting, value in chosen.items():
-        rivals = [
-            (candidate[setting], score)
-            for candidate, score in zip(candidates, choice["scores"], strict=True)
+        rivals = []
+        for candidate, score in zip(candidates, choice["scores"], strict=True):
             # each learning rate may have its own weight decays (`over_learning_rate`)
-            if setting != "weight_decay" or candidate["learning_rate"] == chosen["learning_rate"]
-        ]
+            if setting != "weight_decay" or candidate["learning_rate"] == chosen["learning_rate"]:
+                rivals.append((candidate[setting], score))
         grid = sorted({tried for tried, _ in rivals})
         at_edge = len(grid) >= MIN_GRID_VALUES and value in (grid[0], grid[-1])
         tied = any(tried != value and score == best_score for tried, score in rivals)
         if at_edge and not tied and value != _LOWEST_POSSIBLE.get(setting):
             return {GRID_EDGE_FLAG: True}
     return {}
+
+
+def _parse_settings(candidate_name: str) -> dict[str, float]:
+    return {setting: float(value) for setting, value in _SETTING.findall(candidate_name)}

@@ -38,10 +38,14 @@ def flag_trivial_scores(scores: Mapping[str, float], spec: RunSpec, dataset: Dat
     baselines = cache(partial(score_trivial_baseline, spec, dataset, threads=threads))
     flags = {}
     for name in sorted(filter(find_metric, scores)):
-        split, short_name = "valid" if ".valid." in name else "test", name.replace(".valid.", ".").partition(".")[2]
-        metric, baseline = METRICS[name], baselines(split)[short_name]
-        printed_score, printed_baseline = (float(metric.format_value(value)) for value in (scores[name], baseline))
-        if printed_score <= printed_baseline if metric.higher_is_better else printed_score >= printed_baseline:
+        split = "valid" if ".valid." in name else "test"
+        short_name = name.replace(".valid.", ".").partition(".")[2]
+        metric = METRICS[name]
+        baseline = baselines(split)[short_name]
+        printed_score = float(metric.format_value(scores[name]))
+        printed_baseline = float(metric.format_value(baseline))
+        is_trivial = printed_score <= printed_baseline if metric.higher_is_better else printed_score >= printed_baseline
+        if is_trivial:
             flags[trivial_flag(name)] = True
     return flags
 
@@ -74,9 +78,10 @@ def _score_mean_box(spec: DetectionSpec, dataset: Dataset, split: str, threads: 
 
     training = _read_examples(dataset, spec.data.train, read_objects, threads, MEAN_IMAGES)
     mean_box = torch.cat([objects[:, :4] / size for objects, size in training]).mean(0)
-    scenes, classes = list(_read_examples(dataset, split, read_objects, threads)), dataset.classes
-    tally = DetectionTally(len(scenes), classes, classes, mean_box.device)
-    for row, (objects, size) in enumerate(scenes):
+    examples = list(_read_examples(dataset, split, read_objects, threads))
+    classes = dataset.classes
+    tally = DetectionTally(len(examples), classes, classes, mean_box.device)
+    for row, (objects, size) in enumerate(examples):
         tally.add(row, (mean_box * size).expand(classes, 4), torch.ones(classes), torch.arange(classes), objects)
     return tally.results()
 
@@ -101,7 +106,8 @@ def _read_examples(
     dataset: Dataset, split: str, transform: Transform[ExampleT], threads: int, most: int | None = None
 ) -> Iterator[ExampleT]:
     """Yield the transformed images of a split: all of them, or at most `most` that are evenly spaced."""
-    with closing(DenseLoader(dataset, split, threads)) as scenes:
-        order = np.linspace(0, len(scenes) - 1, min(most or len(scenes), len(scenes))).round().astype(np.int64)
-        for batch in scenes.batches(order, threads, transform):
+    with closing(DenseLoader(dataset, split, threads)) as loader:
+        count = len(loader) if most is None else min(most, len(loader))
+        order = np.linspace(0, len(loader) - 1, count).round().astype(np.int64)
+        for batch in loader.batches(order, threads, transform):
             yield from batch

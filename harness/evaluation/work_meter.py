@@ -51,7 +51,8 @@ class WorkMeter:
         self, on_change: Callable[[], None] | None = None, clock: Callable[[], float] = time.monotonic
     ) -> None:
         self.phase: Phase | None = None
-        self._on_change, self._clock = on_change, clock
+        self._on_change = on_change
+        self._clock = clock
         self._work: dict[WorkKind, _Work] = {"images": _Work(), "updates": _Work(), "votes": _Work()}
         self._kind: WorkKind = "updates"
         self._counted_at: float | None = None
@@ -65,7 +66,9 @@ class WorkMeter:
         work = self._work[kind]
         work.done += done
         work.total = max(work.total, work.done + total - done)
-        self.phase, self._kind, self._counted_at = Phase(name, done, total), kind, None
+        self.phase = Phase(name, done, total)
+        self._kind = kind
+        self._counted_at = None
         self._announce_change()
 
     def count_images(self, images: int) -> None:
@@ -79,7 +82,9 @@ class WorkMeter:
     def count_updates(self, done: int, total: int) -> None:
         """Take note that `done` of `total` updates are finished, which ends a phase."""
         if self.phase is not None:
-            self.phase, self._kind, self._counted_at = None, "updates", None
+            self.phase = None
+            self._kind = "updates"
+            self._counted_at = None
         self._work["updates"].total = total
         self._advance(done - self._work["updates"].done)
 
@@ -109,9 +114,12 @@ class WorkMeter:
         if sum(work.timed_s for work in self._work.values()) < KNOWN_AFTER_S:
             return None
         telling = [work for work in self._work.values() if not work.is_guess]
-        timed_s, timed_weight = sum(work.timed_s for work in telling), sum(work.timed * work.weight for work in telling)
+        timed_s = sum(work.timed_s for work in telling)
+        timed_weight = sum(work.timed * work.weight for work in telling)
         left_s = 0.0
-        for work in (work for work in self._work.values() if work.done < work.total):
+        for work in self._work.values():
+            if work.done >= work.total:
+                continue
             if work.timed > 0 and work.timed_s >= KNOWN_AFTER_S:
                 left_s += (work.total - work.done) * work.timed_s / work.timed
             elif timed_weight:
@@ -121,10 +129,12 @@ class WorkMeter:
         return left_s
 
     def _advance(self, units: int) -> None:
-        work, now = self._work[self._kind], self._clock()
+        work = self._work[self._kind]
+        now = self._clock()
         work.done += units
         if self._counted_at is not None:  # the first step is not timed, because it starts loaders and compiles
-            work.timed, work.timed_s = work.timed + units, work.timed_s + now - self._counted_at
+            work.timed += units
+            work.timed_s += now - self._counted_at
         self._counted_at = now
 
     def _announce_change(self) -> None:

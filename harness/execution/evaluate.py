@@ -19,7 +19,7 @@ from harness.evaluation.detection import DetectionTraining
 from harness.evaluation.feature_cache import Extraction, FeatureCache
 from harness.evaluation.finetune import Finetuning, load_finetuned_test
 from harness.evaluation.frozen_encoder import prepare_for_inference
-from harness.evaluation.linear import LinearEvaluation
+from harness.evaluation.linear import LinearProbe
 from harness.evaluation.logistic import LogisticEvaluation
 from harness.evaluation.logistic_solver import fit_regularisation_path
 from harness.evaluation.seal import Seal
@@ -69,13 +69,13 @@ def run_linear_group(group: Sequence[ActiveRun]) -> Iterator[tuple[ActiveRun, Re
     ranks = first.ranks
     encoder = load_encoder(first.runs, shared.encoder)
     encoder = prepare_for_inference(encoder, ranks.device, shared.precision, first.compiles)
-    unfinished: dict[loop.Training, tuple[ActiveRun, LinearEvaluation]] = {}
+    unfinished: dict[loop.Training, tuple[ActiveRun, LinearProbe]] = {}
     with ExitStack() as cleanup:
         _share_time(group)
         for run in group:
             assert isinstance(run.spec, LinearSpec), "only linear evaluations share features"
             meter = _expect_scoring(run, first.dataset, run.spec.data.select, run.spec.data.test)
-            task = LinearEvaluation(run.spec, encoder, first.dataset, ranks, meter)
+            task = LinearProbe(run.spec, encoder, first.dataset, ranks, meter)
             cleanup.callback(task.close)
             unfinished[run.start_training(task)] = run, task
         for training, divergence in loop.train_on_shared_batches(list(unfinished)):

@@ -40,9 +40,7 @@ def export_encoder(
     """
     metadata = encoder_metadata(runs, key)
     metadata["image_size"] = metadata["image_size"] or image_size
-    shown = f"{metadata['encoder']} of width {metadata['width']}, {metadata['norm']} norm, {_conventions(metadata)}"
-    if "library" in metadata:
-        shown = f"{metadata['encoder']} ({metadata['library']})"
+    shown = _describe_encoder(metadata)
     if form != "safetensors" and not library_has_model(metadata, form):
         raise ConfigError(f"{key} is a {shown}, which {form} has no model for; export it with --format safetensors")
     tensors = load_encoder_tensors(runs, key)
@@ -51,7 +49,8 @@ def export_encoder(
         write_safetensors(path, tensors, metadata)
     else:
         path = out or Path(f"{metadata['encoder']}-{key}.pth")
-        torch.save(tensors, content := io.BytesIO())
+        content = io.BytesIO()
+        torch.save(tensors, content)
         write_user_file(path, content.getvalue(), OUT_REMEDY)
         write_user_file(path.with_name(f"{path.name}.json"), json.dumps(metadata, indent=1).encode(), OUT_REMEDY)
     say(f"written: {path} ({shown}, of run {key})")
@@ -73,10 +72,14 @@ def encoder_metadata(runs: RunsFolder, key: str) -> dict[str, Any]:
     conventions, built_by = TORCH_CONVENTIONS, {}
     if backbone := find_backbone(spec):
         imported, definition = define_backbone(backbone, runs)
-        encoder, conventions = imported.encoder, EncoderConventions.of(imported)
+        encoder = imported.encoder
+        conventions = EncoderConventions.of(imported)
         if not imported.has_feature_maps:
             built_by = {"library": imported.library, "definition": definition.decode()}
-    normalised, record = conventions.inputs == "normalised", runs.read(key)
+    usual_mean, usual_std = IMAGENET_MEAN, IMAGENET_STD
+    if conventions.inputs != "normalised":
+        usual_mean, usual_std = (0.0, 0.0, 0.0), (1.0, 1.0, 1.0)
+    record = runs.read(key)
     return {
         "key": key,
         "commit": ", ".join(dict.fromkeys(origin.commit for origin in record.code_versions)) if record else None,
@@ -87,8 +90,8 @@ def encoder_metadata(runs: RunsFolder, key: str) -> dict[str, Any]:
         "padding": conventions.padding,
         "inputs": conventions.inputs,
         "channels": "RGB",
-        "mean": conventions.mean or (IMAGENET_MEAN if normalised else (0.0, 0.0, 0.0)),
-        "std": conventions.std or (IMAGENET_STD if normalised else (1.0, 1.0, 1.0)),
+        "mean": conventions.mean or usual_mean,
+        "std": conventions.std or usual_std,
         "image_size": spec.data.image_size if isinstance(spec, PretrainSpec) else None,
         "spec": to_json_value(spec),
     }
@@ -98,8 +101,14 @@ def library_has_model(metadata: Mapping[str, Any], library: str) -> bool:
     """Return whether torchvision or timm has the model of an encoder, under the same name."""
     if "library" in metadata:
         return bool(metadata["library"] == library)
-    same = (metadata["width"], metadata["norm"], _conventions(metadata)) == (1, "batch", TORCH_CONVENTIONS)
-    return same and metadata["encoder"] in ENCODERS_BY_LIBRARY[library]
+    is_usual = metadata["width"] == 1 and metadata["norm"] == "batch" and _conventions(metadata) == TORCH_CONVENTIONS
+    return is_usual and metadata["encoder"] in ENCODERS_BY_LIBRARY[library]
+
+
+def _describe_encoder(metadata: Mapping[str, Any]) -> str:
+    if "library" in metadata:
+        return f"{metadata['encoder']} ({metadata['library']})"
+    return f"{metadata['encoder']} of width {metadata['width']}, {metadata['norm']} norm, {_conventions(metadata)}"
 
 
 def _conventions(metadata: Mapping[str, Any]) -> EncoderConventions:

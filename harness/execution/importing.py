@@ -55,7 +55,9 @@ def store_encoder(
     say: Callable[[str], None],
 ) -> str:
     """Store an encoder as a finished run, and return the name of its description, which is written last."""
-    spec, size, started = encoder.spec, encoder.image_size or ASSUMED_IMAGE_SIZE, time.time()
+    spec = encoder.spec
+    size = encoder.image_size or ASSUMED_IMAGE_SIZE
+    started = time.time()
     if name is not None:
         check_name_is_free(name, spec, size)
     key = write_spec(runs, spec)
@@ -75,8 +77,10 @@ def store_encoder(
     runs.write(record.with_end("done", time.time()))
     described = write_description(name, spec, size, {**source, "word": reference})
     shape = f"of width {spec.width}" if spec.has_feature_maps else f"with {spec.features} features"
-    unusual = "" if (conventions := EncoderConventions.of(spec)) == TORCH_CONVENTIONS else f", {conventions}"
-    network = f"{spec.encoder} {shape} for {size} px{unusual}"
+    network = f"{spec.encoder} {shape} for {size} px"
+    conventions = EncoderConventions.of(spec)
+    if conventions != TORCH_CONVENTIONS:
+        network += f", {conventions}"
     say(f"{reference}: {network}, from {source['origin']}: {runs.attempt_folder(key)}")
     for note in encoder.notes:
         say(f"{reference}: {note}")

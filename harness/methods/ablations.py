@@ -54,7 +54,8 @@ class Ablation(Method):
             with torch.no_grad():
                 t1, t2 = self.run_network(self.target, view1, view2)
         elif self.objective.target == "stop_gradient":
-            t1, t2 = z1.detach(), z2.detach()
+            t1 = z1.detach()
+            t2 = z2.detach()
         else:
             t1, t2 = z1, z2
 
@@ -72,22 +73,25 @@ class Ablation(Method):
     def compare(self, p1: Tensor, p2: Tensor, t1: Tensor, t2: Tensor) -> Tensor:
         """Return the loss of this process for the predictions p and the target projections t of both views."""
         if self.objective.tangential:
-            p1, p2 = keep_tangential_gradient(p1), keep_tangential_gradient(p2)
+            p1 = keep_tangential_gradient(p1)
+            p2 = keep_tangential_gradient(p2)
         if self.objective.normalization == "l2":
             return regression_loss(p1, t2) + regression_loss(p2, t1)
         return distance_loss(p1, p2, t1, t2, normalization=self.objective.normalization, gather=self.gather)
 
     def after_update(self, step: int, total: int) -> None:
         tau_base = self.objective.tau_base
-        if self.target is not None and tau_base is not None:
-            rises = self.objective.tau_schedule == "cosine"
-            self.target.follow(self.online, cosine_tau(step, total, tau_base) if rises else tau_base)
+        if self.target is None or tau_base is None:
+            return
+        tau = cosine_tau(step, total, tau_base) if self.objective.tau_schedule == "cosine" else tau_base
+        self.target.follow(self.online, tau)
 
     def metrics(self) -> dict[str, float]:
         return {"ema_updates": 0.0} if self.target is None else self.target.metrics()
 
     def loss_range(self) -> tuple[float, float]:
-        return 0.0, 8.0 if self.objective.normalization == "l2" else math.inf
+        highest = 8.0 if self.objective.normalization == "l2" else math.inf
+        return 0.0, highest
 
 
 def distance_loss(

@@ -73,7 +73,8 @@ class Method(nn.Module):
         self.offset = 0
         self.gather_all: Callable[[Tensor], Tensor] = gather_in_one_process
         self.outputs: Outputs = {}
-        self.step, self.total = 0, 1
+        self.step = 0
+        self.total = 1
         self.parameter_groups: dict[str, ParameterGroup] = {}
         self.autocast: Callable[[], AbstractContextManager[object]] = nullcontext
         self.joins_views = False
@@ -109,24 +110,34 @@ class Method(nn.Module):
     @property
     def encoder(self) -> Encoder:
         """The encoder that is evaluated after the training: the part of this name, or else the method's first one."""
-        named = self._modules.get("encoder")
-        return next(module for module in (self if named is None else named).modules() if isinstance(module, Encoder))
+        owner = self._modules.get("encoder")
+        if owner is None:
+            owner = self
+        return next(module for module in owner.modules() if isinstance(module, Encoder))
 
     def run_network(self, network: nn.Module, *views: Tensor) -> list[Any]:
         """Return the network's output for each view, in the views' dtype; an output is a tensor or a tuple of them."""
+        passes = []  # the output of each pass through the network, and the number of views in it
         with self.autocast():
             if self.joins_views:
-                outputs = [self._run_joined(network, *alike) for _, alike in groupby(views, Tensor.size)]
+                for _, group in groupby(views, Tensor.size):
+                    alike = list(group)
+                    with self.views_in_batch.set_to(len(alike)):
+                        passes.append((network(torch.cat(alike)), len(alike)))
             else:
-                outputs = [(network(view), 1) for view in views]
+                passes = [(network(view), 1) for view in views]
+
+        dtype = views[0].dtype
         per_view: list[Any] = []
-        for output, count in outputs:
-            tensors = [tensor.to(views[0].dtype) for tensor in (output if isinstance(output, tuple) else [output])]
-            parts = [tensor.chunk(count) if count > 1 else (tensor,) for tensor in tensors]
-            per_view += zip(*parts, strict=True) if isinstance(output, tuple) else parts[0]
+        for output, count in passes:
+            if isinstance(output, tuple):
+                parts = [_split_views(tensor.to(dtype), count) for tensor in output]
+                per_view += zip(*parts, strict=True)
+            else:
+                per_view += _split_views(output.to(dtype), count)
         return per_view
 
-    def _run_joined(self, network: nn.Module, *views: Tensor) -> tuple[Any, int]:
-        """Return the output for views of one size in one batch, and their number."""
-        with self.views_in_batch.set_to(len(views)):
-            return network(torch.cat(views)), len(views)
+
+def _split_views(tensor: Tensor, count: int) -> tuple[Tensor, ...]:
+    # the backward pass of `chunk` would copy the gradient, even for a single part
+    return tensor.chunk(count) if count > 1 else (tensor,)

@@ -78,7 +78,9 @@ def cosine_tau(step: int, total: int, tau_base: float) -> float:
 
 def build_target(online: EncoderWithProjector, model: ModelSpec) -> TargetNetwork:
     """Build the target network, with the weights of the online network or with random ones of its own."""
-    return TargetNetwork(online if model.target_start == "copy" else EncoderWithProjector(model, build_resnet(model)))
+    if model.target_start == "copy":
+        return TargetNetwork(online)
+    return TargetNetwork(EncoderWithProjector(model, build_resnet(model)))
 
 
 class MovingAverage(nn.Module):
@@ -97,11 +99,15 @@ class MovingAverage(nn.Module):
     def follow(self, online: nn.Module, tau: float) -> None:
         """Apply Equation 1 to all weights: xi <- tau xi + (1 - tau) theta."""
         torch._foreach_lerp_(list(self.network.parameters()), list(online.parameters()), 1 - tau)
-        self.updates, self.tau = self.updates + 1, tau
+        self.updates += 1
+        self.tau = tau
 
     def metrics(self) -> dict[str, float]:
         """Return the number of updates of the moving average, and the decay rate of the last one."""
-        return {"ema_updates": float(self.updates)} | ({} if self.tau is None else {"tau": self.tau})
+        metrics = {"ema_updates": float(self.updates)}
+        if self.tau is not None:
+            metrics["tau"] = self.tau
+        return metrics
 
     def get_extra_state(self) -> Tensor:
         """Return what torch adds to the weights in a checkpoint."""

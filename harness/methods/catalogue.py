@@ -23,7 +23,8 @@ def build_method(
 
     Without `encoder`, the method gets the ResNet that the spec names, whose weights are drawn before all others.
     """
-    encoder = build_resnet(spec.model) if encoder is None else encoder
+    if encoder is None:
+        encoder = build_resnet(spec.model)
     objective = spec.objective
     if objective.name == "supervised":
         return Supervised(build_classifier(spec.model, encoder, classes), classes, objective.label_smoothing)
@@ -37,4 +38,6 @@ def build_method(
     algorithm_1 = ObjectiveSpec(
         name="bootstrap", predictor=True, target="ema", tau_base=objective.tau_base, beta=0.0, temperature=None
     )
-    return BYOL(spec, encoder) if objective == algorithm_1 else Ablation(spec, encoder)
+    if objective == algorithm_1:
+        return BYOL(spec, encoder)
+    return Ablation(spec, encoder)

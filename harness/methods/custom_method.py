@@ -29,7 +29,7 @@ def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Met
     assert identity is not None, "built-in methods have no file"
     source = read_method_copy(path, identity.sha256)
     check_required_packages(source, path)
-    with _own_errors(path), refuse_uncopied_imports(path):
+    with _explain_errors(path), refuse_uncopied_imports(path):
         defined = getattr(execute_code(source, path), identity.name)
         if not isinstance(defined, type):
             method = _with_checks(LossFunction, path)(spec, encoder, defined, path)
@@ -43,7 +43,8 @@ def build_custom_method(spec: PretrainSpec, encoder: Encoder, path: Path) -> Met
         if repr(getattr(method, name)) != repr(getattr(Method(), name)):
             problem = f"{path}: {identity.name} sets `self.{name}`, which the training overwrites"
             raise CustomCodeError(problem, "choose another name")
-    method.name, method.declared_range = identity.name, range_limits(identity.loss_range)
+    method.name = identity.name
+    method.declared_range = range_limits(identity.loss_range)
     return method
 
 
@@ -69,11 +70,11 @@ class CheckedMethod(Method):
         """
         encoded: list[Tensor] = []
         hook = self.encoder.register_forward_hook(lambda _encoder, _images, features: encoded.append(features.detach()))
-        with hook, _own_errors(self.method_file):
+        with hook, _explain_errors(self.method_file):
             loss, named = _split_result(super().loss(*views), views[0].device, self.method_file)
         images = len(views[0])
-        outputs = {name: tensor for name, tensor in named.items() if tensor.ndim}
-        outputs |= {TERM_PREFIX + name: tensor[None] for name, tensor in named.items() if not tensor.ndim}
+        outputs = {name: tensor for name, tensor in named.items() if tensor.ndim > 0}
+        outputs |= {TERM_PREFIX + name: tensor[None] for name, tensor in named.items() if tensor.ndim == 0}
         if "representations" not in outputs:
             if not encoded:
                 remedy = "return its features for the first view beside the loss, as {'representations': features}"
@@ -87,13 +88,13 @@ class CheckedMethod(Method):
         return loss, outputs
 
     def after_update(self, step: int, total: int) -> None:
-        with torch.no_grad(), _own_errors(self.method_file):
+        with torch.no_grad(), _explain_errors(self.method_file):
             super().after_update(step, total)
 
     def metrics(self) -> dict[str, float]:
         """Add each term of the loss, as its mean over the groups and processes of the last update."""
         terms = {name: float(self.collect(name).mean()) for name in self.outputs if name.startswith(TERM_PREFIX)}
-        with _own_errors(self.method_file):
+        with _explain_errors(self.method_file):
             return {name: float(value) for name, value in super().metrics().items()} | terms
 
     def loss_range(self) -> tuple[float, float]:
@@ -105,12 +106,14 @@ class LossFunction(Ablation):
 
     def __init__(self, spec: PretrainSpec, encoder: Encoder, function: Any, path: Path) -> None:
         super().__init__(spec, encoder)
-        self._function, self._path = function, path
+        self._function = function
+        self._path = path
         self._terms: Outputs = {}  # on their way from `compare` to `loss`
 
     def loss(self, view1: Tensor, view2: Tensor) -> tuple[Tensor, Outputs]:
         loss, outputs = super().loss(view1, view2)
-        terms, self._terms = self._terms, {}
+        terms = self._terms
+        self._terms = {}
         return loss, terms | outputs
 
     def compare(self, p1: Tensor, p2: Tensor, t1: Tensor, t2: Tensor) -> Tensor:
@@ -119,8 +122,9 @@ class LossFunction(Ablation):
         In the backward pass, `gather` adds up the gradients of all processes, and the training then averages the
         gradients of the parameters. The result is the gradient of this loss, whatever the number of processes.
         """
-        with_targets = self.objective.predictor or self.objective.target != "online"
-        arguments = [self.gather(view) for view in ((p1, p2, t1, t2) if with_targets else (p1, p2))]
+        arguments = [self.gather(p1), self.gather(p2)]
+        if self.objective.predictor or self.objective.target != "online":
+            arguments += [self.gather(t1), self.gather(t2)]
         result = self._function(*arguments, **self.objective.settings)
         loss, self._terms = _split_result(result, p1.device, self._path)
         return loss
@@ -128,8 +132,10 @@ class LossFunction(Ablation):
 
 def _split_result(result: object, device: torch.device, path: Path) -> tuple[Tensor, Outputs]:
     """Return the loss and the named tensors that a user's code returned; raise CustomCodeError for anything else."""
-    loss: Any
-    loss, named = result if isinstance(result, tuple) and len(result) == 2 else (result, {})
+    loss: Any = result
+    named: Any = {}
+    if isinstance(result, tuple) and len(result) == 2:
+        loss, named = result
     is_scalar = isinstance(loss, Tensor) and loss.ndim == 0 and loss.device == device
     # a trained method may be studied under `torch.no_grad`
     if not is_scalar or (torch.is_grad_enabled() and not loss.requires_grad):
@@ -138,29 +144,31 @@ def _split_result(result: object, device: torch.device, path: Path) -> tuple[Ten
             gradient = "a" if loss.requires_grad else "no"
             returned = f"a tensor of shape {tuple(loss.shape)} on {loss.device} with {gradient} gradient"
         raise CustomCodeError(f"{path}: the loss must be a scalar on {device} with a gradient, not {returned}")
-    if not isinstance(named, dict) or not all(
-        isinstance(name, str) and name.isidentifier() and isinstance(tensor, Tensor) for name, tensor in named.items()
-    ):
+    if not isinstance(named, dict) or not all(_is_named_tensor(name, value) for name, value in named.items()):
         raise CustomCodeError(f"{path}: beside the loss, return only tensors by name, such as {{'my_term': term}}")
     return loss, named
 
 
+def _is_named_tensor(name: object, value: object) -> bool:
+    return isinstance(name, str) and name.isidentifier() and isinstance(value, Tensor)
+
+
 @contextmanager
-def _own_errors(path: Path) -> Iterator[None]:
+def _explain_errors(path: Path) -> Iterator[None]:
     """Name only the lines of the method's code when an error is raised there, and not those of torch."""
     try:
         yield
     except (torch.OutOfMemoryError, torch.distributed.DistError, UserError):  # the training explains these errors
         raise
     except Exception as error:
-        frames = [one for one in traceback.extract_tb(error.__traceback__) if Path(one.filename).is_relative_to(path)]
-        if not frames and not isinstance(error, NotImplementedError | TypeError):  # the last two: a wrong signature
+        lines = []
+        for frame in traceback.extract_tb(error.__traceback__):
+            file = Path(frame.filename)
+            if frame.filename == str(path):
+                lines.append(f"line {frame.lineno} ({frame.line})")
+            elif file.is_relative_to(path):
+                lines.append(f"{file.relative_to(path)}:{frame.lineno}")
+        if not lines and not isinstance(error, NotImplementedError | TypeError):  # the last two: a wrong signature
             raise
-        lines = ", ".join(
-            f"line {frame.lineno} ({frame.line})"
-            if frame.filename == str(path)
-            else f"{Path(frame.filename).relative_to(path)}:{frame.lineno}"
-            for frame in frames
-        )
-        parts = (str(path), lines, type(error).__name__, first_line(error))
-        raise classify_custom_error(error)(": ".join(filter(None, parts))) from error
+        parts = (str(path), ", ".join(lines), type(error).__name__, first_line(error))
+        raise classify_custom_error(error)(": ".join(part for part in parts if part)) from error

@@ -23,7 +23,8 @@ class RAFT(Ablation):
 
     def compare(self, p1: Tensor, p2: Tensor, t1: Tensor, t2: Tensor) -> Tensor:
         if self.objective.tangential:
-            p1, p2 = keep_tangential_gradient(p1), keep_tangential_gradient(p2)
+            p1 = keep_tangential_gradient(p1)
+            p2 = keep_tangential_gradient(p2)
         return align_loss(p1, p2, t1, t2, cross_model=self.cross_model)
 
     def loss_range(self) -> tuple[float, float]:

@@ -30,7 +30,8 @@ class SimCLR(Ablation):
 
     def compare(self, p1: Tensor, p2: Tensor, t1: Tensor, t2: Tensor) -> Tensor:
         if self.objective.tangential:
-            p1, p2 = keep_tangential_gradient(p1), keep_tangential_gradient(p2)
+            p1 = keep_tangential_gradient(p1)
+            p2 = keep_tangential_gradient(p2)
         beta, temperature = self.objective.beta, self.temperature
         loss = infonce_loss(p1, p2, t1, t2, beta=beta, temperature=temperature, gather=self.gather, offset=self.offset)
         # for beta = 1, the unscaled loss is that of SimCLR's released code: twice the mean of NT-Xent over 2B views
@@ -42,7 +43,9 @@ class SimCLR(Ablation):
         weight = 2 * 2 * temperature * self.objective.beta
         low = weight * (math.log(self.negatives) - 1 / temperature)
         high = 8 + weight * (math.log(self.negatives) + 1 / temperature)
-        return (low, high) if self.objective.scaled else ((low - 4) / (2 * temperature), (high - 4) / (2 * temperature))
+        if self.objective.scaled:
+            return low, high
+        return (low - 4) / (2 * temperature), (high - 4) / (2 * temperature)
 
 
 def infonce_loss(
@@ -52,7 +55,7 @@ def infonce_loss(
     z2: Tensor,
     *,
     beta: float,
-    temperature: float | None,
+    temperature: float,
     gather: Callable[[Tensor], Tensor] = gather_in_one_process,
     offset: int = 0,
 ) -> Tensor:
@@ -78,21 +81,17 @@ def infonce_loss(
         z1: Target projections of the first view.
         z2: Target projections of the second view.
         beta: Weight of the negatives, which are the views of other images.
-        temperature: The temperature, which is called a in the formula; required if beta is not 0.
+        temperature: The temperature, which is called a in the formula.
         gather: A function that concatenates z over the processes that share negatives, and passes gradients back.
         offset: Position of this process's images in the result of `gather`.
 
     """
     loss = regression_loss(p1, z2) + regression_loss(p2, z1)
-    if beta == 0:
-        return loss
-    if temperature is None:
-        raise ValueError("beta is not 0, so there are negatives: they need a temperature")
-    keys1, keys2 = gather(z1), gather(z2)
-    repulsion = _log_sum_exp_of_negatives(p1, keys1, keys2, temperature, offset) + _log_sum_exp_of_negatives(
-        p2, keys2, keys1, temperature, offset
-    )
-    return loss + beta * 2 * temperature * repulsion
+    keys1 = gather(z1)
+    keys2 = gather(z2)
+    repulsion1 = _log_sum_exp_of_negatives(p1, keys1, keys2, temperature, offset)
+    repulsion2 = _log_sum_exp_of_negatives(p2, keys2, keys1, temperature, offset)
+    return loss + beta * 2 * temperature * (repulsion1 + repulsion2)
 
 
 def _log_sum_exp_of_negatives(p: Tensor, same: Tensor, other: Tensor, temperature: float, offset: int) -> Tensor:

@@ -18,14 +18,18 @@ class Supervised(Method):
 
     def __init__(self, network: nn.Module, classes: int, label_smoothing: float = 0.0) -> None:
         super().__init__()
-        self.network, self.classes, self.label_smoothing = network, classes, label_smoothing
+        self.network = network
+        self.classes = classes
+        self.label_smoothing = label_smoothing
 
     def loss(self, view: Tensor, labels: Tensor) -> tuple[Tensor, Outputs]:
-        head, outputs = self.network, {}
-        if isinstance(head, Classifier):  # the encoder runs by itself, so that its output can be observed
-            (view,) = self.run_network(head.encoder, view)
-            head, outputs = head.classifier, {"representations": view}
-        (logits,) = self.run_network(head, view)
+        outputs: Outputs = {}
+        if isinstance(self.network, Classifier):  # the encoder runs by itself, so that its output can be observed
+            (representations,) = self.run_network(self.network.encoder, view)
+            (logits,) = self.run_network(self.network.classifier, representations)
+            outputs["representations"] = representations
+        else:
+            (logits,) = self.run_network(self.network, view)
         if labels.ndim == 1:
             loss = smoothed_cross_entropy(logits, labels, self.label_smoothing)
         else:
@@ -39,7 +43,9 @@ class Supervised(Method):
 def is_top1_correct(logits: Tensor, labels: Tensor) -> Tensor:
     """Return for each image whether it shows the class with the highest logit."""
     best = logits.argmax(1)
-    return best == labels if labels.ndim == 1 else labels.gather(1, best[:, None])[:, 0] > 0
+    if labels.ndim == 1:
+        return best == labels
+    return labels.gather(1, best[:, None])[:, 0] > 0
 
 
 def smoothed_cross_entropy(logits: Tensor, labels: Tensor, smoothing: float) -> Tensor:
@@ -59,12 +65,15 @@ def multilabel_bce(logits: Tensor, flags: Tensor) -> Tensor:
 
     The sum over i contains only the images of this process, so the losses of the processes must be averaged.
     """
-    counted, present = (flags != 0).to(logits.dtype), (flags > 0).to(logits.dtype)
+    counted = (flags != 0).to(logits.dtype)
+    present = (flags > 0).to(logits.dtype)
     return F.binary_cross_entropy_with_logits(logits, present, counted, reduction="sum") / len(logits)
 
 
 def smoothed_label_entropy(classes: int, smoothing: float) -> float:
     """Return the entropy of a smoothed label, which is the lowest value that `smoothed_cross_entropy` can have."""
+    if smoothing == 0:
+        return 0.0
     other = smoothing / classes
     label = 1 - smoothing + other
-    return -sum(n * q * math.log(q) for n, q in ((1, label), (classes - 1, other)) if q > 0)
+    return -(label * math.log(label) + (classes - 1) * other * math.log(other))

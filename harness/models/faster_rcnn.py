@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from typing import NamedTuple
 
@@ -129,14 +130,13 @@ class FasterRCNN(nn.Module):
 
         """
         assert self.training, "losses can be computed in train mode only"
-        batch, maps = self._maps(images, longest)
-        targets = [
-            {"boxes": resize_boxes(box.float(), image.shape[-2:], size), "labels": 1 + label.long()}
-            for box, label, image, size in zip(boxes, classes, images, batch.image_sizes, strict=True)
-        ]
-        proposals, losses = self.proposals(batch, maps, targets)
-        _, more = self.regions(maps, proposals, batch.image_sizes, targets)
-        return losses | more
+        batch, maps = self._encode(images, longest)
+        targets = []
+        for box, label, image, size in zip(boxes, classes, images, batch.image_sizes, strict=True):
+            targets.append({"boxes": resize_boxes(box.float(), image.shape[-2:], size), "labels": 1 + label.long()})
+        proposals, proposal_losses = self.proposals(batch, maps, targets)
+        _, region_losses = self.regions(maps, proposals, batch.image_sizes, targets)
+        return proposal_losses | region_losses
 
     @torch.no_grad()
     def detections(self, images: Sequence[Tensor], longest: Sequence[int]) -> list[Detections]:
@@ -145,22 +145,22 @@ class FasterRCNN(nn.Module):
         The boxes are in pixels of the images before resizing.
         """
         assert not self.training, "detections can be computed in evaluation mode only"
-        batch, maps = self._maps(images, longest)
+        batch, maps = self._encode(images, longest)
         proposals, _ = self.proposals(batch, maps)
         by_image, _ = self.regions(maps, proposals, batch.image_sizes)
-        return [
-            Detections(
-                resize_boxes(detected["boxes"], size, image.shape[-2:]), detected["scores"], detected["labels"] - 1
-            )
-            for detected, size, image in zip(by_image, batch.image_sizes, images, strict=True)
-        ]
+        detections = []
+        for detected, size, image in zip(by_image, batch.image_sizes, images, strict=True):
+            boxes = resize_boxes(detected["boxes"], size, image.shape[-2:])
+            detections.append(Detections(boxes, detected["scores"], detected["labels"] - 1))
+        return detections
 
-    def _maps(self, images: Sequence[Tensor], longest: Sequence[int]) -> tuple[ImageList, dict[str, Tensor]]:
+    def _encode(self, images: Sequence[Tensor], longest: Sequence[int]) -> tuple[ImageList, dict[str, Tensor]]:
         """Resize the images and pad them to one size; return them and the output of the encoder's second-last stage."""
-        scaled = [_scaled(image, edge) for image, edge in zip(images, longest, strict=True)]
+        scaled = [_resize_image(image, edge) for image, edge in zip(images, longest, strict=True)]
         sizes = [tuple(image.shape[-2:]) for image in scaled]
         stride = self.encoder.stride
-        height, width = (-(-max(sides) // stride) * stride for sides in zip(*sizes, strict=True))
+        height = stride * math.ceil(max(size[0] for size in sizes) / stride)
+        width = stride * math.ceil(max(size[1] for size in sizes) / stride)
         padded = [F.pad(image, (0, width - image.shape[-1], 0, height - image.shape[-2])) for image in scaled]
         batch = ImageList(torch.stack(padded), sizes)
         return batch, {"0": self.encoder.maps(batch.tensors, self._trunk)}
@@ -178,7 +178,7 @@ class FasterRCNN(nn.Module):
         return y.mean((2, 3))
 
 
-def _scaled(image: Tensor, longest: int) -> Tensor:
+def _resize_image(image: Tensor, longest: int) -> Tensor:
     """Resize an image bilinearly so that its longest edge has `longest` pixels, and keep its aspect ratio."""
     height, width = image.shape[-2:]
     edge = max(height, width)

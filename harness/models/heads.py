@@ -39,12 +39,12 @@ class MLP(nn.Module):
         *hidden, outputs = widths
         layers: list[nn.Module] = []
         for width in hidden:
-            layers.append(_linear(inputs, width, norm, bias=True))
+            layers.append(_build_linear(inputs, width, norm, bias=True))
             if hidden_norm:
                 layers.append(build_norm(width, norm))
             layers.append(nn.ReLU(inplace=True))
             inputs = width
-        layers.append(_linear(inputs, outputs, norm, bias=False))
+        layers.append(_build_linear(inputs, outputs, norm, bias=False))
         if output_norm:
             layers.append(build_norm(outputs, norm, offset=False))
         self.layers = nn.Sequential(*layers)
@@ -55,8 +55,9 @@ class MLP(nn.Module):
         return y
 
 
-def _linear(inputs: int, outputs: int, norm: Norm, *, bias: bool) -> nn.Linear:
-    layer = (nn.Linear if norm == "batch" else StandardisedLinear)(inputs, outputs, bias=bias)
+def _build_linear(inputs: int, outputs: int, norm: Norm, *, bias: bool) -> nn.Linear:
+    kind = nn.Linear if norm == "batch" else StandardisedLinear
+    layer = kind(inputs, outputs, bias=bias)
     initialise_weights(layer)
     return layer
 

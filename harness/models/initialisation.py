@@ -21,7 +21,8 @@ def initialise_weights(layer: nn.Conv2d | nn.Linear) -> None:
     deviation = 1 / math.sqrt(layer.weight[0].numel())
     # Each weight is the normal quantile of one uniform number. `nn.init.trunc_normal_` is not used, because its
     # algorithm depends on the version of torch, and the same run key must always give the same weights.
-    low, high = ((1 + math.erf(bound / math.sqrt(2))) / 2 for bound in (-2, 2))
+    low = (1 + math.erf(-2 / math.sqrt(2))) / 2
+    high = (1 + math.erf(2 / math.sqrt(2))) / 2
     with torch.no_grad():
         layer.weight.uniform_(2 * low - 1, 2 * high - 1).erfinv_().mul_(deviation * math.sqrt(2))
         layer.weight.clamp_(-2 * deviation, 2 * deviation)  # rounding can exceed the bounds

@@ -42,7 +42,8 @@ class ViewsInBatch:
     @contextmanager
     def set_to(self, count: int) -> Iterator[None]:
         """Return a context in which a batch consists of `count` views, one after the other."""
-        before, self.count = self.count, count
+        before = self.count
+        self.count = count
         try:
             yield
         finally:
@@ -76,10 +77,10 @@ class BatchNorm(nn.Module):
         self.register_buffer("running_var", torch.ones(features))
         self.group: dist.ProcessGroup | None = None
         self.views = ViewsInBatch()
-        # For each view, the tensors in SEEN hold the sum of the batch means and the sum of the batch variances since
-        # the last call of `update_running_stats`, and the number of batches. The variances are biased, as in haiku,
-        # while torch uses unbiased variances. The state_dict does not contain the tensors in SEEN. The number of
-        # batches is a tensor too, because torch would otherwise compile the code again for each new number.
+        # For each view, these tensors hold the sum of the batch means, the sum of the batch variances, and the number
+        # of batches since the last call of `update_running_stats`. The variances are biased, as in haiku, while torch
+        # uses unbiased variances. The number of batches is a tensor too, because torch would otherwise compile the code
+        # again for each new number.
         for name in BATCH_STATISTICS:
             self.register_buffer(name, torch.zeros(1, features), persistent=False)
 
@@ -91,22 +92,24 @@ class BatchNorm(nn.Module):
         views = self.views.count
         if self.group is None and not torch.compiler.is_compiling():
             if views == 1:  # the backward pass of `chunk` would copy the gradient, even for a single part
-                return self._one_view(x, 0)
+                return self._normalise_view(x, 0)
             rows = len(self.seen_count)
-            return torch.cat([self._one_view(part, view % rows) for view, part in enumerate(x.chunk(views))])
+            return torch.cat([self._normalise_view(part, view % rows) for view, part in enumerate(x.chunk(views))])
         y, mean, variance = normalise_views(x, self.weight, self.bias, self.eps, views, self.group)
         with torch.no_grad():
             # `isfinite(mean)` serves as a 1 that torch.compile can add in the kernel that already reads the mean
-            counted, rows = torch.isfinite(mean), len(self.seen_count)
+            counted = torch.isfinite(mean)
+            rows = len(self.seen_count)
             if views != rows:  # the running statistics need only the sum over all rows
-                sums = (each.sum(0, keepdim=True) for each in (mean, variance, counted))
-                mean, variance, counted = (F.pad(total, (0, 0, 0, rows - 1)) for total in sums)
+                mean = _sum_into_first_row(mean, rows)
+                variance = _sum_into_first_row(variance, rows)
+                counted = _sum_into_first_row(counted, rows)
             self.seen_means += mean
             self.seen_variances += variance
             self.seen_count += counted
         return y
 
-    def _one_view(self, x: Tensor, view: int) -> Tensor:
+    def _normalise_view(self, x: Tensor, view: int) -> Tensor:
         """Normalise one view with a single kernel of torch, which reads and writes the data only once."""
         mean, variance = self.running_mean.new_zeros(2, x.shape[1]).unbind()
         # with a momentum of 1, the kernel returns the statistics of this batch
@@ -121,6 +124,10 @@ class BatchNorm(nn.Module):
     def extra_repr(self) -> str:
         """Return the text that print(module) shows."""
         return f"{self.weight.numel()}, momentum={self.momentum}, eps={self.eps}"
+
+
+def _sum_into_first_row(values: Tensor, rows: int) -> Tensor:
+    return F.pad(values.sum(0, keepdim=True), (0, 0, 0, rows - 1))
 
 
 def standardise_weight(weight: Tensor) -> Tensor:
@@ -172,7 +179,7 @@ def build_norm(features: int, norm: Norm, *, offset: bool = True) -> BatchNorm |
 
 def find_batch_norms(module: nn.Module) -> list[BatchNorm]:
     """Return every BatchNorm in `module`, in order; `module` can be a BatchNorm itself."""
-    return [m for m in module.modules() if isinstance(m, BatchNorm)]
+    return [layer for layer in module.modules() if isinstance(layer, BatchNorm)]
 
 
 def copy_network(network: N) -> N:
@@ -187,29 +194,34 @@ def update_running_stats(modules: Sequence[nn.Module], across: dist.ProcessGroup
     Call this function once per update. To average over processes that do not share statistics, pass a process group
     that contains all processes as `across`. To save the search through a network, pass its layers as `modules`.
     """
-    found = ([module] if isinstance(module, BatchNorm) else find_batch_norms(module) for module in modules)
-    layers = [layer for part in found for layer in part if layer.training]
+    layers = []
+    for module in modules:
+        found = [module] if isinstance(module, BatchNorm) else find_batch_norms(module)
+        layers += [layer for layer in found if layer.training]
     if not layers:
         return
     (momentum,) = {layer.momentum for layer in layers}
-    seen = [[getattr(layer, name) for layer in layers] for name in BATCH_STATISTICS]
-    sums = [torch.cat(tensors, dim=1).sum(0) for tensors in seen]
+    seen_means = [layer.seen_means for layer in layers]
+    seen_variances = [layer.seen_variances for layer in layers]
+    seen_counts = [layer.seen_count for layer in layers]
     # the statistics of all layers are concatenated, so that a few GPU kernels are enough for any number of layers
-    totals = torch.stack(sums)
+    totals = torch.stack([torch.cat(seen, dim=1).sum(0) for seen in (seen_means, seen_variances, seen_counts)])
     if across is not None:
         dist.all_reduce(totals, group=across)
-    features = [means.shape[1] for means in seen[0]]
-    means, variances = ((total / totals[2].clamp_min(1)).split(features) for total in (totals[0], totals[1]))
-    weights = (momentum * totals[2].clamp_max(1)).split(features)  # a weight of 0 leaves unused layers unchanged
+    mean_sums, variance_sums, counts = totals.unbind()
+    features = [seen.shape[1] for seen in seen_means]
+    means = (mean_sums / counts.clamp_min(1)).split(features)
+    variances = (variance_sums / counts.clamp_min(1)).split(features)
+    weights = (momentum * counts.clamp_max(1)).split(features)  # a weight of 0 leaves unused layers unchanged
     running = [layer.running_mean for layer in layers] + [layer.running_var for layer in layers]
     torch._foreach_lerp_(running, [*means, *variances], [*weights, *weights])
-    torch._foreach_zero_([tensor for tensors in seen for tensor in tensors])
+    torch._foreach_zero_([*seen_means, *seen_variances, *seen_counts])
 
 
 def set_momentum(module: nn.Module, momentum: float) -> None:
     """Set the weight of new values in the running statistics of every BatchNorm in `module`."""
-    for m in find_batch_norms(module):
-        m.momentum = momentum
+    for layer in find_batch_norms(module):
+        layer.momentum = momentum
 
 
 def set_views_per_batch(module: nn.Module, views: ViewsInBatch, usual: int) -> None:
@@ -222,8 +234,8 @@ def set_views_per_batch(module: nn.Module, views: ViewsInBatch, usual: int) -> N
 
 def set_process_group(module: nn.Module, group: dist.ProcessGroup | None) -> None:
     """Let the processes in `group` share the batch statistics of every BatchNorm in `module`; None ends the sharing."""
-    for m in find_batch_norms(module):
-        m.group = group
+    for layer in find_batch_norms(module):
+        layer.group = group
 
 
 class AdoptedBatchNorm(BatchNorm):
@@ -273,18 +285,22 @@ def adopt_batch_norms(network: nn.Module, called: str = "the encoder") -> None:
 def find_training_obstacle(network: nn.Module) -> str:
     """Return which batch norm of a network cannot be replaced, and why; empty if all can."""
     for name, layer in network.named_modules():
-        if isinstance(layer, _BatchNorm) and (problem := _find_obstacle(layer)):
+        if not isinstance(layer, _BatchNorm):
+            continue
+        if problem := _find_obstacle(layer):
             return f"its batch norm {name!r} {problem}"
     return ""
 
 
 def _find_obstacle(layer: _BatchNorm) -> str | None:
-    """Return why our batch norm cannot stand in for a layer; None if it can."""
+    """Return why our batch norm cannot replace a layer; None if it can."""
     forward = type(layer).forward
     is_from_timm = forward.__module__.startswith("timm.") and forward.__qualname__ in _TIMM_FORWARDS
     if forward not in _PLAIN_FORWARDS and not is_from_timm:
         return "has a forward method of its own"
-    return "keeps no running statistics" if layer.running_mean is None else None
+    if layer.running_mean is None:
+        return "keeps no running statistics"
+    return None
 
 
 def use_torch_batch_norms(network: nn.Module) -> None:
@@ -340,32 +356,34 @@ class _Normalise(torch.autograd.Function):
         views: int,
         group: dist.ProcessGroup | None,
     ) -> tuple[Tensor, Tensor, Tensor]:
-        mean, variance = _moments(x, views)
+        mean, variance = _compute_moments(x, views)
         if group is not None:
             # Chan's formula combines the variances of the processes more precisely than E[x^2] - E[x]^2 would
             means, variances = _all_gather(torch.stack([mean, variance]), group).unbind(1)
             mean = means.mean(0)
             variance = (variances + (means - mean).square()).mean(0)
-        deviation = torch.rsqrt(variance + eps)
-        scale = weight * deviation
+        inverse_std = torch.rsqrt(variance + eps)
+        scale = weight * inverse_std
         offset = -mean * scale if bias is None else bias - mean * scale
         y = _scale_and_shift(x, scale, offset)
-        ctx.save_for_backward(x, weight, mean, deviation)
-        ctx.views, ctx.group, ctx.biased = views, group, bias is not None
+        ctx.save_for_backward(x, weight, mean, inverse_std)
+        ctx.views = views
+        ctx.group = group
+        ctx.has_bias = bias is not None
         ctx.mark_non_differentiable(mean, variance)
         return y, mean, variance
 
     @staticmethod
     def backward(ctx: Any, dy: Tensor, _mean: None, _variance: None) -> tuple[Tensor | None, ...]:
-        x, weight, mean, deviation = ctx.saved_tensors
-        sums = torch.stack(_gradient_sums(dy, x, mean, deviation, ctx.views))
+        x, weight, mean, inverse_std = ctx.saved_tensors
+        sums = torch.stack(_sum_gradients(dy, x, mean, inverse_std, ctx.views))
         own_bias, own_weight = sums.sum(1).unbind(0)
         count = x.numel() // x.shape[1] // ctx.views
         if ctx.group is not None:
             sums = _all_reduce(sums, ctx.group)
             count *= dist.get_world_size(ctx.group)
-        dx = _input_gradient(dy, x, mean, deviation, weight, sums, count)
-        return dx, own_weight, own_bias if ctx.biased else None, None, None, None
+        dx = _compute_input_gradient(dy, x, mean, inverse_std, weight, sums, count)
+        return dx, own_weight, (own_bias if ctx.has_bias else None), None, None, None
 
 
 def _all_gather(local: Tensor, group: dist.ProcessGroup) -> Tensor:
@@ -385,7 +403,7 @@ def _all_reduce(local: Tensor, group: dist.ProcessGroup) -> Tensor:
     return local
 
 
-def _moments(x: Tensor, views: int) -> tuple[Tensor, Tensor]:
+def _compute_moments(x: Tensor, views: int) -> tuple[Tensor, Tensor]:
     """Return the mean and biased variance of each view in this process, in single precision or higher: (views, C)."""
     if torch.compiler.is_compiling():
         wide = _at_least_float32(x.unflatten(0, (views, -1)))
@@ -397,16 +415,17 @@ def _moments(x: Tensor, views: int) -> tuple[Tensor, Tensor]:
     return torch.stack([mean for mean, _ in each]), torch.stack([variance for _, variance in each])
 
 
-def _gradient_sums(dy: Tensor, x: Tensor, mean: Tensor, deviation: Tensor, views: int) -> tuple[Tensor, Tensor]:
+def _sum_gradients(dy: Tensor, x: Tensor, mean: Tensor, inverse_std: Tensor, views: int) -> tuple[Tensor, Tensor]:
     """Return the sums of dy and of u dy over each view in this process, (views, C), where u is the normalised x."""
     if torch.compiler.is_compiling():
-        wide, gradient = (_at_least_float32(each.unflatten(0, (views, -1))) for each in (x, dy))
+        wide = _at_least_float32(x.unflatten(0, (views, -1)))
+        gradient = _at_least_float32(dy.unflatten(0, (views, -1)))
         over = [1, *range(3, wide.ndim)]
-        u = (wide - _broadcast_over_views(mean, wide)) * _broadcast_over_views(deviation, wide)
+        u = (wide - _broadcast_over_views(mean, wide)) * _broadcast_over_views(inverse_std, wide)
         return gradient.sum(over), (gradient * u).sum(over)
     ones = torch.ones_like(mean[0])
     sums_dy, sums_u_dy = [], []
-    for part, gradient, m, d in zip(x.chunk(views), dy.chunk(views), mean, deviation, strict=True):
+    for part, gradient, m, d in zip(x.chunk(views), dy.chunk(views), mean, inverse_std, strict=True):
         # torch's kernel returns the sums of dy and of u dy as the gradients of bias and weight
         arguments = (part, ones, None, None, m, d, True, 0.0, [False, True, True])
         _, sum_u_dy, sum_dy = torch.ops.aten.native_batch_norm_backward(gradient, *arguments)
@@ -420,23 +439,22 @@ def _scale_and_shift(x: Tensor, factor: Tensor, offset: Tensor) -> Tensor:
     return _to_dtype_of(x, torch.addcmul(_repeat_per_image(offset, x), x, _repeat_per_image(factor, x)))
 
 
-def _input_gradient(
-    dy: Tensor, x: Tensor, mean: Tensor, deviation: Tensor, weight: Tensor, sums: Tensor, count: int
+def _compute_input_gradient(
+    dy: Tensor, x: Tensor, mean: Tensor, inverse_std: Tensor, weight: Tensor, sums: Tensor, count: int
 ) -> Tensor:
     """Compute the gradient of x by the formula in `_Normalise`, from the sums of dy and u dy over `count` values."""
     sum_dy, sum_u_dy = sums.unbind(0)
     # torch.compile makes a single kernel from the next operations, in which repeated multiplications take little time
     if torch.compiler.is_compiling():
-        u = (_at_least_float32(x) - _repeat_per_image(mean, x)) * _repeat_per_image(deviation, x)
+        u = (_at_least_float32(x) - _repeat_per_image(mean, x)) * _repeat_per_image(inverse_std, x)
         dx = _at_least_float32(dy) - _repeat_per_image(sum_dy, x) / count - u * (_repeat_per_image(sum_u_dy, x) / count)
-        return _to_dtype_of(x, dx * _repeat_per_image(weight * deviation, x))
-    a = weight * deviation
-    b = -a * deviation * sum_u_dy / count
+        return _to_dtype_of(x, dx * _repeat_per_image(weight * inverse_std, x))
+    a = weight * inverse_std
+    b = -a * inverse_std * sum_u_dy / count
     c = -a * sum_dy / count - b * mean
-    return _to_dtype_of(
-        x,
-        torch.addcmul(torch.addcmul(_repeat_per_image(c, x), x, _repeat_per_image(b, x)), dy, _repeat_per_image(a, x)),
-    )
+    dx = torch.addcmul(_repeat_per_image(c, x), x, _repeat_per_image(b, x))  # dx = c + b x + a dy
+    dx = torch.addcmul(dx, dy, _repeat_per_image(a, x))
+    return _to_dtype_of(x, dx)
 
 
 def _to_dtype_of(x: Tensor, result: Tensor) -> Tensor:
@@ -455,8 +473,9 @@ def _repeat_per_image(values: Tensor, x: Tensor) -> Tensor:
     tensor, and autograd would not allow the following ReLU to overwrite the output.
     """
     views, channels = values.shape
-    each = values if views == 1 else values[:, None].expand(-1, len(x) // views, -1).reshape(-1, channels)
-    return each.view(-1, channels, *[1] * (x.ndim - 2))
+    if views > 1:
+        values = values[:, None].expand(-1, len(x) // views, -1).reshape(-1, channels)
+    return values.view(-1, channels, *[1] * (x.ndim - 2))
 
 
 def _broadcast_over_views(values: Tensor, parts: Tensor) -> Tensor:

@@ -32,13 +32,17 @@ def count_multiply_adds(module: nn.Module, input_shape: tuple[int, ...], device:
 
 def count_depth(module: nn.Module) -> int:
     """Return the number of convolutions and linear layers outside of shortcuts, plus one for a classifier."""
-    layers = (name for name, layer in module.named_modules() if isinstance(layer, nn.Conv2d | nn.Linear))
-    return 1 + sum("downsample" not in name.split(".") for name in layers)
+    depth = 1
+    for name, layer in module.named_modules():
+        if isinstance(layer, nn.Conv2d | nn.Linear) and "downsample" not in name.split("."):
+            depth += 1
+    return depth
 
 
 def count_largest_map_bytes(module: nn.Module, image_shape: tuple[int, ...], device: str = "meta") -> int:
     """Return the bytes of the largest tensor that a layer returns for one image, in float32."""
-    shadow, sizes = copy.deepcopy(module).to(device).eval(), [0]
+    shadow = copy.deepcopy(module).to(device).eval()
+    sizes = [0]
 
     def note(_layer: nn.Module, _inputs: object, output: object) -> None:
         if isinstance(output, Tensor):
@@ -57,7 +61,8 @@ def count_checkpointed_bytes(encoder: ResNet, image_shape: tuple[int, ...]) -> i
     The result is the size of the inputs of all blocks, plus the largest memory that is needed inside a block. Only the
     shapes of tensors are computed, on torch's meta device.
     """
-    shadow, inputs = copy.deepcopy(encoder).to("meta").eval(), 0
+    shadow = copy.deepcopy(encoder).to("meta").eval()
+    inputs = 0
     insides = [count_activation_bytes(shadow, image_shape, lambda network, images: network.maps(images, []))]
     with torch.no_grad():
         x = shadow.maps(torch.empty((1, *image_shape), device="meta"), [])
@@ -89,33 +94,37 @@ class _FusedAttention(TorchFunctionMode):
         return function(*args, **(kwargs or {}))
 
 
-def _whole(network: Any, images: Tensor) -> object:
+def _run_whole(network: Any, images: Tensor) -> object:
     return network(images)
 
 
 def count_activation_bytes(
     module: nn.Module,
     image_shape: tuple[int, ...],
-    forward: Callable[[Any, Tensor], object] = _whole,
+    forward: Callable[[Any, Tensor], object] = _run_whole,
     device: str = "meta",
 ) -> int:
     """Return the memory in bytes that training keeps for each image until the backward pass, in float32.
 
     The memory of parameters is not included. The result is the memory for three images minus the memory for two, which
-    leaves out tensors whose size does not depend on the number of images.
+    leaves out tensors whose size does not depend on the number of images. Batch norm needs at least two.
     """
     shadow = copy.deepcopy(module).to(device).train()
-    parameters = {tensor.untyped_storage()._cdata for tensor in (*shadow.parameters(), *shadow.buffers())}
-    totals = []
-    for images in (2, 3):  # batch norm needs at least two images
-        storages: dict[int, torch.UntypedStorage] = {}
+    for_two = _count_saved_bytes(shadow, forward, torch.zeros((2, *image_shape), device=device))
+    for_three = _count_saved_bytes(shadow, forward, torch.zeros((3, *image_shape), device=device))
+    return for_three - for_two
 
-        def note(tensor: Tensor, storages: dict[int, torch.UntypedStorage] = storages) -> Tensor:
-            storage = tensor.untyped_storage()
-            storages[storage._cdata] = storage  # keep a reference to the memory, so that its address is not used again
-            return tensor
 
-        with torch.enable_grad(), _FusedAttention(), saved_tensors_hooks(note, lambda tensor: tensor):
-            forward(shadow, torch.zeros((images, *image_shape), device=device))
-        totals.append(sum(storage.nbytes() for at, storage in storages.items() if at not in parameters))
-    return totals[1] - totals[0]
+def _count_saved_bytes(module: nn.Module, forward: Callable[[Any, Tensor], object], images: Tensor) -> int:
+    """Return the bytes that a forward pass saves for the backward pass, apart from parameters and buffers."""
+    storages: dict[int, torch.UntypedStorage] = {}
+
+    def note(tensor: Tensor) -> Tensor:
+        storage = tensor.untyped_storage()
+        storages[storage._cdata] = storage  # keep a reference to the memory, so that its address is not used again
+        return tensor
+
+    parameters = {tensor.untyped_storage()._cdata for tensor in (*module.parameters(), *module.buffers())}
+    with torch.enable_grad(), _FusedAttention(), saved_tensors_hooks(note, lambda tensor: tensor):
+        forward(module, images)
+    return sum(storage.nbytes() for address, storage in storages.items() if address not in parameters)

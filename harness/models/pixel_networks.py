@@ -1,11 +1,12 @@
 """Networks that predict a class or a depth for every pixel.
 
-The network for semantic segmentation in BYOL's Appendix D.4: the FCN-16s of MoCo.
-
-The network for depth estimation by Laina et al. (2016, arXiv 1606.00373), which BYOL's Appendix D.6 uses.
+`FCN` is MoCo's FCN-16s for semantic segmentation (BYOL's Appendix D.4). `DepthNetwork` is the network of Laina et al.
+(2016, arXiv 1606.00373), which BYOL's Appendix D.6 uses.
 """
 
 from __future__ import annotations
+
+import math
 
 from torch import Tensor, nn
 from torch.nn import functional as F
@@ -34,10 +35,8 @@ class FCN(nn.Module):
         self.encoder = encoder
         layers: list[nn.Module] = []
         for inputs in (encoder.features, FCN_HEAD_CHANNELS):
-            layers += [
-                build_convolution(inputs, FCN_HEAD_CHANNELS, 3, norm="batch"),
-                build_norm(FCN_HEAD_CHANNELS, "batch"),
-            ]
+            layers.append(build_convolution(inputs, FCN_HEAD_CHANNELS, 3, norm="batch"))
+            layers.append(build_norm(FCN_HEAD_CHANNELS, "batch"))
             layers.append(nn.ReLU(inplace=True))
         self.head = nn.Sequential(*layers)
         dilate_last_stage(self.head, HEAD_DILATION)
@@ -89,7 +88,7 @@ class DepthNetwork(nn.Module):
         self.head = nn.Sequential(*layers)
         self.prediction = nn.Conv2d(inputs, 1, 3, padding=1)
         initialise_weights(self.prediction)
-        self._finer = 2 ** len(filters)
+        self._upscaling = 2 ** len(filters)
 
     def forward(self, x: Tensor) -> Tensor:
         """Return depths in metres (B, H, W) for images (B, 3, H, W).
@@ -100,7 +99,8 @@ class DepthNetwork(nn.Module):
         """
         size = x.shape[-2:]
         y = self.prediction(self.head(self.encoder.maps(x, self.encoder.stages)))
-        rows, columns = (-(-side * self._finer // self.encoder.stride) for side in size)
+        rows = math.ceil(size[0] * self._upscaling / self.encoder.stride)
+        columns = math.ceil(size[1] * self._upscaling / self.encoder.stride)
         return F.interpolate(y[..., :rows, :columns], size, mode="bilinear", align_corners=False)[:, 0]
 
 

@@ -151,9 +151,9 @@ class ResNet(Encoder):
             raise ValueError(f"no encoder named {encoder!r}: choose one of {', '.join(ENCODERS)}")
         architecture = ENCODERS[encoder]
         base = architecture.channels * width
-        self.conv1 = build_convolution(
-            3, base, 7 if architecture.stem == "imagenet" else 3, 1 if architecture.stem == "cifar" else 2, norm=norm
-        )
+        stem_kernel = 7 if architecture.stem == "imagenet" else 3
+        stem_stride = 1 if architecture.stem == "cifar" else 2
+        self.conv1 = build_convolution(3, base, stem_kernel, stem_stride, norm=norm)
         self.bn1 = build_norm(base, norm)
         self.pool = nn.MaxPool2d(3, 2, 1) if architecture.stem == "imagenet" else nn.Identity()
         self.stem = Stem()
@@ -163,7 +163,8 @@ class ResNet(Encoder):
             channels = base * 2**i
             blocks: list[nn.Module] = []
             for j in range(depth):
-                blocks.append(architecture.block(inputs, channels, 2 if i > 0 and j == 0 else 1, norm))
+                stride = 2 if i > 0 and j == 0 else 1
+                blocks.append(architecture.block(inputs, channels, stride, norm))
                 inputs = channels * architecture.block.expansion
             self.add_module(name, nn.Sequential(*blocks))
         self.features = inputs

@@ -1,7 +1,7 @@
 """Provide the images that this process gets for each update, and prepare them during the previous update.
 
-`ViewFeed` provides augmented views, and `SceneFeed` provides whole images with masks, boxes or depth maps. Every
-training of a network loads its images through `ViewFeed` or `SceneFeed`.
+`ViewFeed` provides augmented views, and `DenseFeed` provides whole images with masks, boxes or depth maps. Every
+training of a network loads its images through `ViewFeed` or `DenseFeed`.
 """
 
 from __future__ import annotations
@@ -58,19 +58,21 @@ class BatchFeed(ABC, Generic[T]):
     """
 
     def __init__(self, numbers: Integers, seed: int, ranks: Ranks) -> None:
-        self._numbers, self._device, self._plan = numbers, ranks.device, ranks.plan
+        self._numbers = numbers
+        self._device = ranks.device
+        self._plan = ranks.plan
         self.images = len(numbers)  # the number of images in an epoch
         self._stream = ShuffledEpochs(self.images, seed)
-        self._ahead: Prefetcher[T] | None = None
+        self._prefetcher: Prefetcher[T] | None = None
 
     def batches(self, first: int, total: int) -> Iterator[T]:
         """Return an iterator over the batches of the updates `first` to `total` - 1."""
-        self._ahead = Prefetcher(self._load(first, total), self._device)
-        return iter(self._ahead)
+        self._prefetcher = Prefetcher(self._load(first, total), self._device)
+        return iter(self._prefetcher)
 
     def stalled_ms(self) -> float | None:
         """Return the mean time in milliseconds that recent updates have waited for their batch, if any has."""
-        return None if self._ahead is None else self._ahead.stalled_ms()
+        return None if self._prefetcher is None else self._prefetcher.stalled_ms()
 
     def expected_images(self, step: int) -> np.ndarray:
         """Return the dataset index of each image that all processes together should use in an update."""
@@ -86,7 +88,7 @@ class BatchFeed(ABC, Generic[T]):
     def _load(self, first: int, total: int) -> Iterator[T]:
         """Yield the batches of the updates `first` to `total` - 1."""
 
-    def _chunks(self, first: int, total: int) -> Iterator[tuple[Integers, Integers]]:
+    def _locate_chunks(self, first: int, total: int) -> Iterator[tuple[Integers, Integers]]:
         """Yield the epochs of this process's images and their positions in the split, for many updates at a time."""
         updates = max(1, CHUNK_IMAGES // self._images_per_update)
         for start in range(first, total, updates):
@@ -135,23 +137,27 @@ class ViewFeed(BatchFeed[TrainingBatch]):
     ) -> None:
         split = spec.training_split
         super().__init__(dataset.image_numbers(split), spec.seed, ranks)
-        self._spec, self._view_specs, self._dataset, self._threads = spec, views, dataset, ranks.threads
-        self._indices, size = dataset.positions(split), sizes or spec.data.image_size
+        self._spec = spec
+        self._view_specs = views
+        self._dataset = dataset
+        self._threads = ranks.threads
+        self._indices = dataset.positions(split)
+        size = sizes or spec.data.image_size
         self._loader = Loader(dataset.beton_path(split), ranks.plan.microbatch, size, ranks.threads, ranks.device)
 
     def close(self) -> None:
         self._loader.close()
 
     def _load(self, first: int, total: int) -> Iterator[TrainingBatch]:
-        for epochs, offsets in self._chunks(first, total):
-            batches = self._loader.batches(self._indices[offsets], functools.partial(self._draws, epochs))
+        for epochs, offsets in self._locate_chunks(first, total):
+            batches = self._loader.batches(self._indices[offsets], functools.partial(self._draw_view_params, epochs))
             for _ in range(len(offsets) // self._images_per_update):
                 read = [next(batches) for _ in range(self._plan.groups_per_rank)]
                 images = torch.cat([batch.index for batch in read])
                 labels = torch.cat([classifier_labels(batch, self._dataset.facts.record) for batch in read])
-                yield TrainingBatch([self._views(batch) for batch in read], images, labels)
+                yield TrainingBatch([self._make_views(batch) for batch in read], images, labels)
 
-    def _draws(
+    def _draw_view_params(
         self, epochs: Integers, part: range, index: Integers, height: Integers, width: Integers
     ) -> tuple[ViewParams, ...]:
         """Draw random augmentation parameters for each view of a batch.
@@ -164,7 +170,7 @@ class ViewFeed(BatchFeed[TrainingBatch]):
             for number, view in enumerate(self._view_specs)
         )
 
-    def _views(self, batch: Batch) -> tuple[Tensor, ...]:
+    def _make_views(self, batch: Batch) -> tuple[Tensor, ...]:
         mean, std = self._dataset.mean, self._dataset.std
         each = zip(batch.crops, batch.view_params, strict=True)
         if self._spec.precision == "float64":  # the compiled CPU code supports only single precision
@@ -182,7 +188,7 @@ def draw_noise_views(
     return tuple(part.view(images, 3, size, size) for part, size in zip(parts, sizes, strict=True))
 
 
-class SceneFeed(BatchFeed[T], Generic[PreparedImage, T]):
+class DenseFeed(BatchFeed[T], Generic[PreparedImage, T]):
     """Loads the batches of a split; `make` prepares each image, and `collate` combines the images on the device."""
 
     def __init__(
@@ -194,18 +200,20 @@ class SceneFeed(BatchFeed[T], Generic[PreparedImage, T]):
         collate: Callable[[list[PreparedImage], torch.device], T],
         ranks: Ranks,
     ) -> None:
-        self._scenes, self._make, self._collate = DenseLoader(dataset, split, ranks.threads), make, collate
-        super().__init__(self._scenes.numbers, seed, ranks)
+        self._loader = DenseLoader(dataset, split, ranks.threads)
+        self._make = make
+        self._collate = collate
+        super().__init__(self._loader.numbers, seed, ranks)
 
     def close(self) -> None:
-        self._scenes.close()
+        self._loader.close()
 
     def _load(self, first: int, total: int) -> Iterator[T]:
-        for epochs, order in self._chunks(first, total):
-            for images in self._scenes.batches(order, self._images_per_update, self._at(epochs)):
+        for epochs, order in self._locate_chunks(first, total):
+            for images in self._loader.batches(order, self._images_per_update, self._bind_epochs(epochs)):
                 yield self._collate(images, self._device)
 
-    def _at(self, epochs: Integers) -> Callable[[int, int, Tensor, bytes], PreparedImage]:
+    def _bind_epochs(self, epochs: Integers) -> Callable[[int, int, Tensor, bytes], PreparedImage]:
         """Return a function that calls `make` with the epoch of an image, which it looks up in `epochs`."""
         return lambda place, number, pixels, target: self._make(int(epochs[place]), number, pixels, target)
 
@@ -217,12 +225,13 @@ class Prefetcher(Generic[T]):
     """
 
     def __init__(self, batches: Iterator[T], device: torch.device) -> None:
-        self._batches, self._device = batches, device
+        self._batches = batches
+        self._device = device
         self._waits: deque[tuple[torch.cuda.Event, torch.cuda.Event]] = deque(maxlen=TIMED_UPDATES)
         self._cpu_waits_ms: deque[float] = deque(maxlen=TIMED_UPDATES)
 
     def __iter__(self) -> Iterator[T]:
-        return self._ahead() if has_streams(self._device) else self._in_turn()
+        return self._iterate_ahead() if has_streams(self._device) else self._iterate_in_turn()
 
     def stalled_ms(self) -> float | None:
         """Return the mean time in milliseconds that updates have waited for a batch since the last call.
@@ -237,33 +246,34 @@ class Prefetcher(Generic[T]):
         self._cpu_waits_ms.clear()
         return sum(waits_ms) / len(waits_ms) if waits_ms else None
 
-    def _in_turn(self) -> Iterator[T]:
+    def _iterate_in_turn(self) -> Iterator[T]:
         asked = time.perf_counter()
         for batch in self._batches:
             self._cpu_waits_ms.append(1000 * (time.perf_counter() - asked))
             yield batch
             asked = time.perf_counter()
 
-    def _ahead(self) -> Iterator[T]:
+    def _iterate_ahead(self) -> Iterator[T]:
         side = torch.cuda.Stream(self._device)
         # the main stream may still be computing tensors from which the next batch is made
         side.wait_stream(torch.cuda.current_stream(self._device))
 
-        def following() -> T | None:
+        def prepare_next() -> T | None:
             with torch.cuda.stream(side):
                 return next(self._batches, None)
 
-        batch = following()
+        batch = prepare_next()
         while batch is not None:
             main = torch.cuda.current_stream(self._device)
-            before, after = (torch.cuda.Event(enable_timing=True) for _ in range(2))
+            before = torch.cuda.Event(enable_timing=True)
+            after = torch.cuda.Event(enable_timing=True)
             before.record(main)
             main.wait_stream(side)
             for tensor in _find_tensors(batch):
                 # without `record_stream`, torch could reuse the tensor's memory before the update has finished
                 tensor.record_stream(main)
-            ready = following()
-            after.record(main)  # if the loader is slow, the process waits in `following`, and the GPU has nothing to do
+            ready = prepare_next()
+            after.record(main)  # if the loader is slow, the GPU has had nothing to do since `before`
             self._waits.append((before, after))
             yield batch
             batch = ready

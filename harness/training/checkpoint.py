@@ -33,19 +33,6 @@ _FOLDER = 0x10  # the attribute that marks an entry of a zip file as a folder
 _NAME = re.compile(r"checkpoint-(\d{9})\.pt")
 
 
-def _write(content: dict[str, Any], file: BinaryIO) -> None:
-    """Save a checkpoint with torch.
-
-    If saving fails, raise the original OSError, such as a full disk, instead of torch's RuntimeError.
-    """
-    try:
-        torch.save(content, file)
-    except RuntimeError as error:
-        if isinstance(error.__context__, OSError):
-            raise error.__context__ from None
-        raise
-
-
 class Checkpoints:
     """A folder of checkpoints; each file is named `checkpoint-<number of updates>.pt`."""
 
@@ -65,9 +52,12 @@ class Checkpoints:
             left.unlink()
         path = self.folder / f"checkpoint-{step:09d}.pt"
         write_durably(path, lambda file: _write({"format": FORMAT, "step": step, "state": state}, file))
-        paths = self._paths()
-        for other in set(paths) - set(paths[: paths.index(path) + 1][-KEPT_CHECKPOINTS:]):
-            other.unlink()
+        paths = self._list_files()
+        up_to_this = paths[: paths.index(path) + 1]
+        kept = up_to_this[-KEPT_CHECKPOINTS:]
+        for other in paths:
+            if other not in kept:
+                other.unlink()
         return path
 
     def latest(self) -> tuple[int, dict[str, Any]] | None:
@@ -79,7 +69,7 @@ class Checkpoints:
         Networks and optimizers copy the loaded values to their own device. Values such as Adam's step count stay on the
         CPU, because reading them from the GPU would delay every update.
         """
-        for path in reversed(self._paths()):
+        for path in reversed(self._list_files()):
             content = read_file(path)  # zipfile and torch would report a failure of the storage as damage
             try:
                 saved = _load(content)
@@ -93,27 +83,8 @@ class Checkpoints:
                 self._warn(f"{path} is damaged ({type(error).__name__}); using the previous checkpoint")
         return None
 
-    def _paths(self) -> list[Path]:
+    def _list_files(self) -> list[Path]:
         return [path for path in list_folder(self.folder) if _NAME.fullmatch(path.name)]
-
-
-def _load(content: bytes) -> Any:
-    """Return the tensors and plain values in the content of a file; nothing that the file names is executed."""
-    _verify(content)
-    return torch.load(io.BytesIO(content), map_location="cpu", weights_only=True)
-
-
-def _verify(content: bytes) -> None:
-    """Raise BadZipFile if a checkpoint does not match the checksums in its file, which torch.load does not compare."""
-    with zipfile.ZipFile(io.BytesIO(content)) as archive:
-        # The list of contents has no checksum. If it marks a tensor as a folder, torch returns uninitialised memory.
-        if any(
-            entry.compress_type != zipfile.ZIP_STORED or entry.external_attr & _FOLDER for entry in archive.infolist()
-        ):
-            raise zipfile.BadZipFile("the list of contents has changed since it was written")
-        damaged = archive.testzip()
-    if damaged is not None:
-        raise zipfile.BadZipFile(f"{damaged} has changed since it was written")
 
 
 def save_encoder(path: Path, encoder: Encoder) -> None:
@@ -153,3 +124,34 @@ def load_last_state(path: Path, remedy: str) -> LastState:
         if "can't allocate memory" in str(error):
             raise
         raise DataError(f"{path} is damaged ({type(error).__name__})", remedy) from None
+
+
+def _write(content: dict[str, Any], file: BinaryIO) -> None:
+    """Save a checkpoint with torch.
+
+    If saving fails, raise the original OSError, such as a full disk, instead of torch's RuntimeError.
+    """
+    try:
+        torch.save(content, file)
+    except RuntimeError as error:
+        if isinstance(error.__context__, OSError):
+            raise error.__context__ from None
+        raise
+
+
+def _load(content: bytes) -> Any:
+    """Return the tensors and plain values in the content of a file; nothing that the file names is executed."""
+    _verify(content)
+    return torch.load(io.BytesIO(content), map_location="cpu", weights_only=True)
+
+
+def _verify(content: bytes) -> None:
+    """Raise BadZipFile if a checkpoint does not match the checksums in its file, which torch.load does not compare."""
+    with zipfile.ZipFile(io.BytesIO(content)) as archive:
+        # The list of contents has no checksum. If it marks a tensor as a folder, torch returns uninitialised memory.
+        for entry in archive.infolist():
+            if entry.compress_type != zipfile.ZIP_STORED or entry.external_attr & _FOLDER:
+                raise zipfile.BadZipFile("the list of contents has changed since it was written")
+        damaged = archive.testzip()
+    if damaged is not None:
+        raise zipfile.BadZipFile(f"{damaged} has changed since it was written")

@@ -97,9 +97,13 @@ def compile_blocks(network: nn.Module, backend: Backend = "inductor", fills_batc
 def _find_repeated_blocks(module: nn.Module, is_listed: bool = False) -> list[nn.Module]:
     """Return the blocks of a foreign network: the innermost members of lists that consist of several layers."""
     is_list = isinstance(module, nn.Sequential | nn.ModuleList)
-    inner = [block for child in module.children() for block in _find_repeated_blocks(child, is_list)]
+    inner = []
+    for child in module.children():
+        inner += _find_repeated_blocks(child, is_list)
+    if inner:
+        return inner
     is_block = is_listed and not isinstance(module, nn.ModuleList | BatchNorm) and len(list(module.children())) > 1
-    return inner or ([module] if is_block else [])
+    return [module] if is_block else []
 
 
 class _EqualBatches:
@@ -111,15 +115,19 @@ class _EqualBatches:
     """
 
     def __init__(self) -> None:
-        self._largest = self._images = 0
+        self._images = 0  # in the present batch
+        self._largest = 0
 
     def fill_up(self, network: nn.Module, inputs: tuple[Tensor, ...]) -> tuple[Tensor, ...] | None:
         """Add images of zeros to a batch; torch calls this method before the network."""
         if network.training:
             return None
-        self._images, self._largest = len(inputs[0]), max(self._largest, len(inputs[0]))
+        self._images = len(inputs[0])
+        self._largest = max(self._largest, len(inputs[0]))
         missing = self._largest - self._images
-        return (F.pad(inputs[0], (0, 0, 0, 0, 0, 0, 0, missing)),) if missing else None  # `pad` always copies the batch
+        if not missing:  # `pad` always copies the batch
+            return None
+        return (F.pad(inputs[0], (0, 0, 0, 0, 0, 0, 0, missing)),)
 
     def cut(self, network: nn.Module, _inputs: tuple[Tensor, ...], output: Tensor) -> Tensor:
         """Remove the outputs for the added images; torch calls this method after the network."""

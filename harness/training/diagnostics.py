@@ -61,17 +61,18 @@ def alignment(first: Tensor, second: Tensor) -> Tensor:
     The RAFT paper defines alignment without dividing by the dimension d, but the values in its tables are divided by
     d = 128: the worst rows show 0.0156 = 2 / 128.
     """
-    u1, u2 = (F.normalize(vectors.detach().double(), dim=1) for vectors in (first, second))
+    u1 = F.normalize(first.detach().double(), dim=1)
+    u2 = F.normalize(second.detach().double(), dim=1)
     return (u1 - u2).square().mean()
 
 
-def uniformity(vectors: Tensor, t: float = 2.0) -> Tensor:
-    """Return the logarithm of the mean of exp(-t |u_i - u_j|^2) over all pairs i != j of vectors of length 1.
+def uniformity(vectors: Tensor) -> Tensor:
+    """Return the logarithm of the mean of exp(-2 |u_i - u_j|^2) over all pairs i != j of vectors of length 1.
 
-    The result is 0 if all vectors are equal, and close to -2t if they point in very different directions.
+    The result is 0 if all vectors are equal, and close to -4 if they point in very different directions.
     """
     distances = torch.pdist(F.normalize(vectors.detach().double(), dim=1))
-    return (-t * distances.square()).logsumexp(0) - math.log(len(distances))
+    return (-2 * distances.square()).logsumexp(0) - math.log(len(distances))
 
 
 def count_directions(representations: Tensor) -> list[int]:
@@ -95,22 +96,26 @@ class DirectionLog:
     """
 
     def __init__(self, total: int, ranks: Ranks) -> None:
-        self._ranks, self._updates = ranks, math.ceil(COUNTED_IMAGES / ranks.plan.update_batch)
+        self._ranks = ranks
+        self._updates = math.ceil(COUNTED_IMAGES / ranks.plan.update_batch)
         self._moments = sorted({max(1, round(total * fraction)) for fraction in MOMENTS})
         self._kept: dict[int, list[Tensor]] = {}
         self._counts: dict[int, list[int]] = {}
 
     def keep(self, done: int, representations: Tensor) -> None:
         """Keep the representations of the update after which `done` updates are finished, if a moment needs them."""
-        if moments := [moment for moment in self._moments if 0 <= moment - done < self._updates]:
+        moments = [moment for moment in self._moments if 0 <= moment - done < self._updates]
+        if moments:
             gathered = self._ranks.gather_all(representations)[:COUNTED_IMAGES].clone()
             for moment in moments:
                 self._kept.setdefault(moment, []).append(gathered)
 
     def count(self, done: int) -> None:
         """Count the directions of the moments that have passed; this waits for the GPU, so only reports call it."""
-        for moment in [moment for moment in self._kept if moment <= done]:
-            self._counts[moment] = count_directions(torch.cat([part.cpu() for part in self._kept.pop(moment)]))
+        for moment in list(self._kept):
+            if moment <= done:
+                parts = [part.cpu() for part in self._kept.pop(moment)]
+                self._counts[moment] = count_directions(torch.cat(parts))
 
     def results(self) -> tuple[DirectionCounts, ...]:
         return tuple(DirectionCounts(moment, tuple(counts)) for moment, counts in sorted(self._counts.items()))
@@ -143,7 +148,8 @@ class OnlineClassifier:
         """Classify the images of an update, then train on them."""
         self.state.step = step  # the classifier may have been added when the run was resumed
         finite = representations.detach().nan_to_num(0, 0, 0)  # one overflow in float16 would ruin the weights
-        self._correct = train_step(self.state, [(finite, labels)])[1]["correct"]
+        _, outputs = train_step(self.state, [(finite, labels)])
+        self._correct = outputs["correct"]
 
     def top1(self) -> float:
         """Return the percentage of correctly classified images in the last update."""

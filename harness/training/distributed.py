@@ -57,11 +57,13 @@ class Ranks:
             return cls(plan, None, device, threads)
         if plan.ranks_per_group == plan.world:
             return cls(plan, dist.group.WORLD, device, threads)
-        own, timeout = None, None if silent_rank_s is None else timedelta(seconds=silent_rank_s)
+        own = None
+        timeout = None if silent_rank_s is None else timedelta(seconds=silent_rank_s)
         for first in range(0, plan.world, plan.ranks_per_group):  # torch requires every rank to create every group
             ranks = tuple(range(first, first + plan.ranks_per_group))
             group = dist.new_group(list(ranks), timeout)
-            own = group if ranks == plan.group_ranks else own
+            if ranks == plan.group_ranks:
+                own = group
         return cls(plan, own, device, threads)
 
     @classmethod
@@ -193,7 +195,8 @@ class _Gather(torch.autograd.Function):
 
     @staticmethod
     def forward(ctx: Any, local: Tensor, group: dist.ProcessGroup) -> Tensor:
-        ctx.group, ctx.size = group, local.shape[0]
+        ctx.group = group
+        ctx.size = local.shape[0]
         gathered = local.new_empty(dist.get_world_size(group) * local.shape[0], *local.shape[1:])
         dist.all_gather_into_tensor(gathered, local.contiguous(), group=group)
         return gathered

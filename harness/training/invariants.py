@@ -53,7 +53,9 @@ class FirstUpdatesCheck:
     """
 
     def __init__(self, expected: Callable[[int], np.ndarray], ranks: Ranks, method: Method) -> None:
-        self._expected, self._ranks, self._method = expected, ranks, method
+        self._expected = expected
+        self._ranks = ranks
+        self._method = method
         self._recorded: list[tuple[int, Tensor, Tensor]] = []
 
     def record(self, step: int, images: Tensor, loss: Tensor) -> None:
@@ -68,7 +70,8 @@ class FirstUpdatesCheck:
 
         All processes must call this method after the same update.
         """
-        recorded, self._recorded = self._recorded, []
+        recorded = self._recorded
+        self._recorded = []
         if not recorded:
             return
         # gather_all concatenates tensors along their first dimension, which must therefore be the images
@@ -78,8 +81,9 @@ class FirstUpdatesCheck:
         for step, used, loss in zip(steps, all_images.T, torch.stack(losses).tolist(), strict=True):
             mistake = _find_image_mistake(used, self._expected(step))
             # a loss that is not finite is no mistake: the training raises Diverged for it
-            if math.isfinite(loss) and not low - LOSS_RANGE_TOLERANCE <= loss <= high + LOSS_RANGE_TOLERANCE:
-                mistake = mistake or f"the loss is {loss:g}, but {self._method.name} only allows {low:g} to {high:g}"
+            is_in_range = low - LOSS_RANGE_TOLERANCE <= loss <= high + LOSS_RANGE_TOLERANCE
+            if mistake is None and math.isfinite(loss) and not is_in_range:
+                mistake = f"the loss is {loss:g}, but {self._method.name} only allows {low:g} to {high:g}"
             if mistake:
                 raise InvariantError(f"update {step + 1}: {mistake}")
 
@@ -94,24 +98,35 @@ def _find_image_mistake(used: np.ndarray, expected: np.ndarray) -> str | None:
 
 
 def _find_target_mistake(state: TrainingState, spec: PretrainSpec) -> str | None:
-    """Return a message if the target network is missing, surplus, trained by gradients, or not updated every time."""
+    """Return a message if the target network is missing, is surplus, or has a mistake of its own."""
     kind = spec.objective.target
-    target = next((network for network in state.networks if isinstance(network, MovingAverage)), None)
     is_declared = kind in ("ema", "constant")
-    if spec.objective.is_custom_class and is_declared != (target is not None):
-        # a class may move its teacher by code of its own, which cannot be checked here
-        return None if is_declared else f'{state.method.name} has a MovingAverage; say so with target="ema" in @method'
-    if is_declared != (target is not None):
-        return f"the target {kind} {'needs a' if target is None else 'must not have a'} network of its own"
-    if target is None:
+    averages = [network for network in state.networks if isinstance(network, MovingAverage)]
+    if not averages:
+        # a custom class may move its teacher by code of its own, which cannot be checked here
+        if is_declared and not spec.objective.is_custom_class:
+            return f"the target {kind} needs a network of its own"
         return None
-    others = {p.data_ptr() for network in state.networks if network is not target for p in network.parameters()}
+    if not is_declared:
+        if spec.objective.is_custom_class:
+            return f'{state.method.name} has a MovingAverage; say so with target="ema" in @method'
+        return f"the target {kind} must not have a network of its own"
+    return _find_average_mistake(state, averages[0], expected_updates=state.step if kind == "ema" else 0)
+
+
+def _find_average_mistake(state: TrainingState, target: MovingAverage, expected_updates: int) -> str | None:
+    """Return a message if a target network is trained by gradients, or was not updated as often as expected."""
+    others: set[int] = set()
+    for network in state.networks:
+        if network is not target:
+            others.update(p.data_ptr() for p in network.parameters())
     if any(p.data_ptr() in others for p in target.parameters()):
         return "the target shares parameters with the online network"
     if any(p.requires_grad or p.grad is not None for p in target.parameters()):
         return "a gradient reaches the target network"
-    expected = state.step if kind == "ema" else 0
-    return None if target.updates == expected else f"the target was updated {target.updates} times, not {expected}"
+    if target.updates != expected_updates:
+        return f"the target was updated {target.updates} times, not {expected_updates}"
+    return None
 
 
 def _find_buffer_mistake(state: TrainingState) -> str | None:
@@ -141,5 +156,6 @@ def _find_unshared_statistics(state: TrainingState) -> str | None:
 def _find_statistics_mistake(ranks: Ranks, spec: PretrainSpec) -> str | None:
     """Return a message if batch statistics are computed over another number of images than the spec says."""
     sharing = dist.get_world_size(ranks.group) if ranks.group is not None else 1
-    images, expected = sharing * ranks.plan.microbatch, spec.schedule.statistics_batch
+    images = sharing * ranks.plan.microbatch
+    expected = spec.schedule.statistics_batch
     return None if images == expected else f"batch statistics are over {images} images, not {expected}"

@@ -54,7 +54,7 @@ class LARS(TorchOptimizer):
                 self._update(group, weights)
 
     def _update(self, group: dict[str, Any], weights: list[Tensor]) -> None:
-        updates = [gradient for w in weights if (gradient := w.grad) is not None]
+        updates = [w.grad for w in weights if w.grad is not None]
         if group["adapt"]:
             updates = _scale_by_trust_ratio(weights, updates, group["weight_decay"], group["trust"])
         momenta = []
@@ -76,11 +76,11 @@ def _scale_by_trust_ratio(
     w_norms = torch.stack(torch._foreach_norm(weights))
     u_norms = torch.stack(torch._foreach_norm(updates))
     ratios = torch.where((w_norms > 0) & (u_norms > 0), trust * w_norms / u_norms, 1.0)
-    torch._foreach_mul_(updates, _factors(ratios, updates))
+    torch._foreach_mul_(updates, _expand_ratios(ratios, updates))
     return updates
 
 
-def _factors(ratios: Tensor, updates: list[Tensor]) -> list[Tensor]:
+def _expand_ratios(ratios: Tensor, updates: list[Tensor]) -> list[Tensor]:
     """Return the factor for each tensor in a form that `_foreach_mul_` accepts.
 
     A GPU multiplies all tensors in a few kernels only if each factor is a tensor of the same shape as the tensor that

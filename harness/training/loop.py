@@ -41,13 +41,13 @@ class DeviceFullError(RuntimeError):
 
     def __init__(self, done: int, ranks: Ranks) -> None:
         free, total = torch.cuda.mem_get_info()
-        held, images = torch.cuda.max_memory_allocated(), ranks.plan.microbatch
+        held = torch.cuda.max_memory_allocated()
+        images = ranks.plan.microbatch
         others = total - free - torch.cuda.memory_reserved()
-        memory, own, theirs = (f"{size / 1e9:.0f}" for size in (total, held, others))
         super().__init__(
-            f"update {done}: a pass of {images} images needs more than the GPU's {memory} GB, of which this run used "
-            f"{own} and other processes {theirs}; split the update across more GPUs with HARNESS_WORKERS: the run "
-            "continues from its last checkpoint"
+            f"update {done}: a pass of {images} images needs more than the GPU's {total / 1e9:.0f} GB, of which this "
+            f"run used {held / 1e9:.0f} and other processes {others / 1e9:.0f}; split the update across more GPUs with "
+            "HARNESS_WORKERS: the run continues from its last checkpoint"
         )
 
 
@@ -146,20 +146,24 @@ class Training:
         cadence: Cadence,
         ranks: Ranks,
     ) -> None:
-        self.task, self.done = task, 0
-        self._checkpoints, self._observer, self._cadence = checkpoints, observer, cadence
-        self._ranks, self._writes = ranks, ranks.plan.rank == 0
+        self.task = task
+        self.done = 0
+        self._checkpoints = checkpoints
+        self._observer = observer
+        self._cadence = cadence
+        self._ranks = ranks
+        self._is_rank0 = ranks.plan.rank == 0
         saved = checkpoints.latest()
         if saved is not None:
-            self.done = saved[0]
-            task.load_state_dict(saved[1])
+            self.done, state = saved
+            task.load_state_dict(state)
         ranks.check_same_step(self.done)
-        if self._writes:
+        if self._is_rank0:
             observer.resumed(self.done)
-        self._resumed_at = self._saved = self._logged = self.done
-        self._every = max(1, task.total // cadence.reports)
-        self._started = self._last_saved = self._last_logged = time.monotonic()
-        self._pause = cadence.checkpoint_seconds
+        self._resumed_at = self._saved_step = self._logged_step = self.done
+        self._started_s = self._saved_s = self._logged_s = time.monotonic()
+        self._report_every = max(1, task.total // cadence.reports)
+        self._checkpoint_every_s = cadence.checkpoint_seconds
 
     def update(self, batch: Any) -> None:
         """Execute the next update.
@@ -168,8 +172,9 @@ class Training:
         """
         task = self.task
         step = self.done + 1
-        is_reported = step % self._every == 0 or step == task.total
-        is_logged = is_reported or (self._every > self._cadence.log_every and step % self._cadence.log_every == 0)
+        is_reported = step % self._report_every == 0 or step == task.total
+        log_every = self._cadence.log_every
+        is_logged = is_reported or (self._report_every > log_every and step % log_every == 0)
         if is_logged:
             task.measure_next_gradient()
         try:
@@ -179,8 +184,8 @@ class Training:
         self.done = step
         if is_logged:
             self._log_metrics(is_reported)
-        if self._writes:
-            seconds = time.monotonic() - self._started
+        if self._is_rank0:
+            seconds = time.monotonic() - self._started_s
             self._observer.progress(TrainingProgress(self.done, task.total, seconds, self._resumed_at))
 
     def _log_metrics(self, is_reported: bool) -> None:
@@ -190,45 +195,51 @@ class Training:
             metrics = self.task.last_metrics()
         else:
             metrics = {name: value for name, value in self.task.brief_metrics().items() if name in BRIEF_METRICS}
-        if self._writes:
+        if self._is_rank0:
             write = self._observer.report if is_reported else self._observer.log
             write(self.done, {f"{self.task.name}.{name}": value for name, value in (metrics | speed).items()})
-        self._logged = self.done
-        self._last_logged = time.monotonic()  # a report may take long, as for a kNN accuracy, which is no training
+        self._logged_step = self.done
+        self._logged_s = time.monotonic()  # a report may take long, as for a kNN accuracy, which is no training
 
     def _measure_speed(self) -> dict[str, float]:
         """Return the speed of the updates since the last logged one: the only metrics that differ in a repetition."""
         wait_for_gpu()
-        images = (self.done - self._logged) * self._ranks.plan.update_batch
-        speed = {"images_per_s": images / max(time.monotonic() - self._last_logged, 1e-9)}
-        if (stalled_ms := self.task.stalled_ms()) is not None:
+        images = (self.done - self._logged_step) * self._ranks.plan.update_batch
+        speed = {"images_per_s": images / max(time.monotonic() - self._logged_s, 1e-9)}
+        stalled_ms = self.task.stalled_ms()
+        if stalled_ms is not None:
             speed["stalled_ms"] = stalled_ms
         return speed
 
     @property
     def checkpoint_due(self) -> bool:
         """Whether it is time to save a checkpoint."""
-        return self._writes and (time.monotonic() - self._last_saved >= self._pause or self.done == self.task.total)
+        if not self._is_rank0:
+            return False
+        return time.monotonic() - self._saved_s >= self._checkpoint_every_s or self.done == self.task.total
 
     @property
     def stopping(self) -> bool:
         """Whether the training was asked to stop."""
-        return self._writes and self._observer.stopping()
+        return self._is_rank0 and self._observer.stopping()
 
     def save(self) -> None:
         """Save a checkpoint, unless a checkpoint of this update exists already."""
-        if self._saved == self.done:
+        if self._saved_step == self.done:
             return
         begun = time.monotonic()
         self._checkpoints.save(self.done, self.task.state_dict())
-        self._saved, self._last_saved = self.done, time.monotonic()
-        self._pause = max(self._cadence.checkpoint_seconds, (self._last_saved - begun) / self._cadence.checkpoint_share)
+        self._saved_step = self.done
+        self._saved_s = time.monotonic()
+        affordable_s = (self._saved_s - begun) / self._cadence.checkpoint_share
+        self._checkpoint_every_s = max(self._cadence.checkpoint_seconds, affordable_s)
 
 
 def train_to_end(training: Training) -> None:
     """Execute all remaining updates of a training; raise Diverged if its loss is no longer finite."""
-    for _, end in train_on_shared_batches([training]):
-        raise end
+    diverged = dict(train_on_shared_batches([training]))
+    if diverged:
+        raise diverged[training]
 
 
 def train_on_shared_batches(trainings: Sequence[Training]) -> Iterator[tuple[Training, Diverged]]:

@@ -29,23 +29,22 @@ def build_optimizer(spec: OptimizerSpec, module: nn.Module) -> TorchOptimizer:
     that are named `projector` or `predictor` have the spec's multiplier of that name. Parameters with the multiplier 0
     are never trained: they get no gradient and are in no parameter group. A method's `parameter_groups` apply on top.
     """
-    multipliers = {"projector": spec.projector_multiplier, "predictor": spec.predictor_multiplier}
     own_groups = _find_own_groups(module)
     by_rate: dict[tuple[float, bool], list[nn.Parameter]] = {}
     for name, parameter in module.named_parameters():
-        multiplier = next((multipliers[part] for part in name.split(".") if part in multipliers), 1.0)
         own = own_groups.get(parameter, ParameterGroup())
-        multiplier *= own.multiplier
+        multiplier = _find_head_multiplier(spec, name) * own.multiplier
         if multiplier == 0:
             parameter.requires_grad_(False)
         if parameter.requires_grad:
             by_rate.setdefault((multiplier, own.constant_rate), []).append(parameter)
     undecayed = find_undecayed(spec, module) | {parameter for parameter, own in own_groups.items() if not own.decays}
-    groups = [
-        group | ({"constant_rate": True} if is_constant else {})
-        for (factor, is_constant), part in by_rate.items()
-        for group in _split_by_decay(part, factor, undecayed)
-    ]
+    groups = []
+    for (multiplier, is_constant), parameters in by_rate.items():
+        for group in _split_by_decay(parameters, multiplier, undecayed):
+            if is_constant:
+                group["constant_rate"] = True
+            groups.append(group)
     decayed = [{**group, "weight_decay": spec.weight_decay if group["adapt"] else 0.0} for group in groups]
     if spec.name == "sgd":
         return SGD(decayed, lr=0.0, momentum=spec.momentum, nesterov=True)
@@ -55,6 +54,16 @@ def build_optimizer(spec: OptimizerSpec, module: nn.Module) -> TorchOptimizer:
         return Adam(groups, lr=0.0, betas=(spec.momentum, 0.999), eps=1e-8, weight_decay=spec.weight_decay)
     assert spec.trust is not None, "LARS has a trust coefficient"
     return LARS(groups, lr=0.0, weight_decay=spec.weight_decay, momentum=spec.momentum, trust=spec.trust)
+
+
+def _find_head_multiplier(spec: OptimizerSpec, parameter_name: str) -> float:
+    """Return the spec's multiplier for a parameter of a projector or a predictor, and 1 for any other."""
+    for part in parameter_name.split("."):
+        if part == "projector":
+            return spec.projector_multiplier
+        if part == "predictor":
+            return spec.predictor_multiplier
+    return 1.0
 
 
 def _find_own_groups(module: nn.Module) -> dict[nn.Parameter, ParameterGroup]:
@@ -82,29 +91,31 @@ def find_undecayed(spec: OptimizerSpec, module: nn.Module) -> set[nn.Parameter]:
     for pattern in spec.no_decay:
         if pattern == USUAL_EXCLUSIONS:
             names |= {name for name, parameter in named.items() if parameter.ndim <= 1}
-            names |= _find_tokens_and_positions(module) if spec.name == "adamw" else set()
-        elif matched := {name for name in named if fnmatchcase(name, pattern)}:
-            names |= matched
-        else:
+            if spec.name == "adamw":
+                names |= _find_tokens_and_positions(module)
+            continue
+        matched = {name for name in named if fnmatchcase(name, pattern)}
+        if not matched:
             problem = f"optimizer.no_decay: {pattern!r} matches no parameter"
             raise CustomCodeError(problem, f"write a pattern for whole names such as {next(iter(named))!r}")
+        names |= matched
     return {named[name] for name in names}
 
 
 def _find_tokens_and_positions(module: nn.Module) -> set[str]:
     """Return the names of tokens and position embeddings, and of what networks list in `no_weight_decay()`."""
     # an entry of such a list names a parameter or a layer, relative to its network, and may be a pattern
-    listed = [
-        f"{prefix}.{entry}".lstrip(".") + ending
-        for prefix, network in module.named_modules()
-        for entry in getattr(network, "no_weight_decay", tuple)()
-        for ending in ("", ".*")
-    ]
-    return {
-        name
-        for name, _ in module.named_parameters()
-        if _TOKEN_OR_POSITION.search(name) or any(fnmatchcase(name, pattern) for pattern in listed)
-    }
+    listed = []
+    for prefix, network in module.named_modules():
+        list_entries = getattr(network, "no_weight_decay", list)
+        for entry in list_entries():
+            path = f"{prefix}.{entry}".lstrip(".")
+            listed += [path, f"{path}.*"]
+    names = set()
+    for name, _ in module.named_parameters():
+        if _TOKEN_OR_POSITION.search(name) or any(fnmatchcase(name, pattern) for pattern in listed):
+            names.add(name)
+    return names
 
 
 def _split_by_decay(

@@ -77,9 +77,9 @@ def keep_freed_memory() -> None:
     Getting new memory from the operating system takes at least a twentieth of the time of an update. C libraries
     without `mallopt` are left unchanged.
     """
-    if switch := getattr(ctypes.CDLL(None), "mallopt", None):
-        switch(M_MMAP_MAX, 0)
-        switch(M_TRIM_THRESHOLD, 2**31 - 1)
+    if mallopt := getattr(ctypes.CDLL(None), "mallopt", None):
+        mallopt(M_MMAP_MAX, 0)
+        mallopt(M_TRIM_THRESHOLD, 2**31 - 1)
 
 
 class LossScaler:
@@ -103,11 +103,15 @@ class LossScaler:
         Weights, the optimizer's moments and running statistics then get their old values back. The gradients must
         already be averaged over the processes: an overflow in one has then reached all, and all decide alike.
         """
-        weights = [weight for group in optimizer.param_groups for weight in group["params"] if weight.grad is not None]
+        weights = []
+        for group in optimizer.param_groups:
+            weights += [weight for weight in group["params"] if weight.grad is not None]
         gradients = [weight.grad for weight in weights if weight.grad is not None]
         found = torch.zeros_like(self.scale)
         torch._amp_foreach_non_finite_check_and_unscale_(gradients, found, self.scale.reciprocal())
-        statistics = [each for layer in norms for each in (layer.running_mean, layer.running_var)]
+        statistics = []
+        for layer in norms:
+            statistics += [layer.running_mean, layer.running_var]
         with torch.no_grad():
             changing = [*weights, *statistics, *_list_moments(optimizer)]
             copies = torch._foreach_mul(changing, 1.0)  # a few kernels, where `clone` would need one for each tensor
@@ -115,7 +119,8 @@ class LossScaler:
 
         yield
 
-        overflow, zero = found.bool(), torch.zeros_like(found)
+        overflow = found.bool()
+        zero = torch.zeros_like(found)
         with torch.no_grad():
             for tensor in (*weights, *statistics, *_list_moments(optimizer)):
                 # moments that the optimizer has only just created go back to 0
@@ -151,4 +156,7 @@ class LossScaler:
 
 def _list_moments(optimizer: TorchOptimizer) -> list[Tensor]:
     """Return the optimizer's averages of gradients; Adam's `step` is on the CPU, and counts undone updates too."""
-    return [tensor for state in optimizer.state.values() for name, tensor in state.items() if name != "step"]
+    moments = []
+    for state in optimizer.state.values():
+        moments += [tensor for name, tensor in state.items() if name != "step"]
+    return moments

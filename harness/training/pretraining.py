@@ -73,11 +73,13 @@ class Pretraining:
         method_file: Path | None = None,
         runs: ImportFolders | None = None,
     ) -> None:
-        self.spec, self.ranks = spec, ranks
+        self.spec = spec
+        self.ranks = ranks
         images = len(dataset.image_numbers(spec.training_split))
         calibration = load_calibration_views(spec, dataset, ranks) if spec.model.calibrate_norms else None
         self.state = build_pretraining_state(spec, images, dataset.classes, ranks, method_file, runs, calibration)
-        self.total, method = self.state.total, self.state.method
+        self.total = self.state.total
+        method = self.state.method
         views, sizes = zip(*spec.sized_views(), strict=True)
         self._feed = ViewFeed(spec, views, dataset, ranks, sizes)
         self._first_updates = invariants.FirstUpdatesCheck(self._feed.expected_images, ranks, method)
@@ -98,20 +100,26 @@ class Pretraining:
     def update(self, step: int, batch: TrainingBatch) -> None:
         self._seed_random_layers(step)
         microbatches = batch.labelled_microbatches() if self.state.method.uses_labels else batch.microbatches
-        self._last = loss, outputs = train_step(self.state, microbatches)
+        loss, outputs = train_step(self.state, microbatches)
+        self._last = loss, outputs
         if self._classifier is not None:
             self._classifier.update(step, outputs["representations"], batch.labels)
         if "representations" in outputs:
             self.directions.keep(step + 1, outputs["representations"])
         if step >= self._sum_from and "projections" in outputs:
-            metrics = alignment_and_uniformity(outputs, self.ranks)
-            if metrics and self.state.loss_scaler:
-                lost = (metrics["align"] + metrics["uniform"]).isnan()
-                metrics = {name: value.masked_fill(lost, 0) for name, value in metrics.items()} | {"overflows": lost}
-            self._sums = {name: self._sums.get(name, 0.0) + value for name, value in metrics.items()}
+            self._sum_alignment_and_uniformity(outputs)
         if step < invariants.CHECKED_UPDATES:
             invariants.check_state(self.state, self.spec)
         self._first_updates.record(step, batch.images, loss)
+
+    def _sum_alignment_and_uniformity(self, outputs: Outputs) -> None:
+        """Add the metrics of an update to their sums; an update that has overflowed in float16 is only counted."""
+        metrics = alignment_and_uniformity(outputs, self.ranks)
+        if metrics and self.state.loss_scaler:
+            lost = (metrics["align"] + metrics["uniform"]).isnan()
+            metrics = {name: value.masked_fill(lost, 0) for name, value in metrics.items()}
+            metrics["overflows"] = lost
+        self._sums = {name: self._sums.get(name, 0.0) + value for name, value in metrics.items()}
 
     def _seed_random_layers(self, step: int) -> None:
         # our own networks and methods draw no random numbers, and seeding takes the host's time
@@ -131,7 +139,8 @@ class Pretraining:
 
     def last_metrics(self) -> dict[str, float]:
         assert self._last is not None, "metrics follow an update"
-        state, (_, outputs) = self.state, self._last
+        state = self.state
+        _, outputs = self._last
         metrics = self.brief_metrics()
         self.directions.count(state.step)
         reported = self.history[-1]["updates"] if self.history else 0
@@ -159,10 +168,14 @@ class Pretraining:
 
     def results(self) -> dict[str, float]:
         """Return each metric's mean over the last reports; for alignment and uniformity, over the last ten epochs."""
-        names = [name for name in RESULT_METRICS if name in self.history[-1]]
-        means = {name: float(np.mean([report[name] for report in self.history])) for name in names}
+        means = {}
+        for name in RESULT_METRICS:
+            if name in self.history[-1]:
+                means[name] = float(np.mean([report[name] for report in self.history]))
         sums = {name: float(total) for name, total in self._sums.items()}
-        if summed := self.total - self._sum_from - sums.pop("overflows", 0):
+        overflows = sums.pop("overflows", 0)
+        summed = self.total - self._sum_from - overflows
+        if summed:
             means |= {name: total / summed for name, total in sums.items()}
         return {f"{self.name}.{name}": mean for name, mean in means.items()}
 
@@ -170,8 +183,9 @@ class Pretraining:
         """Return whether the encoder has collapsed, which can be measured only for a method with projections."""
         if "spread" not in self.history[-1]:
             return {}
-        spreads, ranks = ([report[name] for report in self.history] for name in ("spread", "effective_rank"))
-        return {"collapsed": is_collapsed(spreads, ranks)}
+        spreads = [report["spread"] for report in self.history]
+        effective_ranks = [report["effective_rank"] for report in self.history]
+        return {"collapsed": is_collapsed(spreads, effective_ranks)}
 
     def save_encoder(self, path: Path) -> None:
         """Save the encoder, without the networks that follow it."""
@@ -181,11 +195,14 @@ class Pretraining:
         sums = {name: float(total) for name, total in self._sums.items()}
         state = {**self.state.state_dict(), "history": self.history, "sums": sums}
         state["directions"] = self.directions.state_dict()
-        return state if self._classifier is None else {**state, "classifier": self._classifier.state.state_dict()}
+        if self._classifier is not None:
+            state["classifier"] = self._classifier.state.state_dict()
+        return state
 
     def load_state_dict(self, state: dict[str, Any]) -> None:
         self.state.load_state_dict(state)
-        self.history, self._sums = list(state["history"]), dict(state["sums"])
+        self.history = list(state["history"])
+        self._sums = dict(state["sums"])
         self.directions.load_state_dict(state["directions"])
         if self._classifier is not None and "classifier" in state:  # the run may have begun without the classifier
             self._classifier.state.load_state_dict(state["classifier"])
@@ -280,7 +297,8 @@ def calibrate_norms(encoder: nn.Module, views: Tensor) -> None:
         layer.running_mean.copy_(mean)
         layer.running_var.copy_(variance)
 
-    if layers := [layer for layer in find_batch_norms(encoder) if layer.bias is not None]:
+    layers = [layer for layer in find_batch_norms(encoder) if layer.bias is not None]
+    if layers:
         with ExitStack() as hooks:
             for layer in layers:
                 hooks.enter_context(layer.register_forward_pre_hook(rewrite))

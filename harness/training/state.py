@@ -46,8 +46,11 @@ class TrainingState:
         precision: Precision,
         ranks: Ranks,
     ) -> None:
-        self.method, self.optimizer = method.train(), build_optimizer(optimizer, method)
-        self.learning_rate, self.total, self.ranks = learning_rate, total, ranks
+        self.method = method.train()
+        self.optimizer = build_optimizer(optimizer, method)
+        self.learning_rate = learning_rate
+        self.total = total
+        self.ranks = ranks
         self.clip_norm = optimizer.clip_norm
         self.step = 0  # the number of finished updates
         self.peak_step = 0  # the update with the highest learning rate, which groups with a constant rate keep
@@ -59,7 +62,9 @@ class TrainingState:
         self.may_skip_layers = bool(find_foreign_encoders(method))
         self.loss_scaler = LossScaler(ranks.device) if precision == "float16" else None
         method.autocast = partial(autocast_networks, precision, ranks.device)
-        method.gather, method.offset, method.gather_all = ranks.gather, ranks.plan.offset, ranks.gather_all
+        method.gather = ranks.gather
+        method.offset = ranks.plan.offset
+        method.gather_all = ranks.gather_all
         norm.set_process_group(method, ranks.group)
         # Joined, each layer sends the statistics of all views in one message, and many small views keep a GPU busy.
         # Compiled networks always join views; a foreign one must too, or its dropout would draw other masks.
@@ -78,19 +83,23 @@ class TrainingState:
 
     @cached_property
     def _buffer_owners(self) -> dict[str, nn.Module]:
-        """The modules with buffers of the method's own, by the prefix of these buffers' names."""
-        encoders = [module for module in self.method.modules() if isinstance(module, Encoder)]
-        layers = {*self.batch_norms, *(layer for encoder in encoders for layer in encoder.modules())}
+        """The modules with buffers of the method's own, by their names."""
+        layers: set[nn.Module] = set(self.batch_norms)
+        for module in self.method.modules():
+            if isinstance(module, Encoder):
+                layers.update(module.modules())
         return {
-            f"{name}." if name else "": module
+            name: module
             for name, module in self.method.named_modules()
             if module._buffers and module not in layers and not _is_layer_of_torch(module)
         }
 
     def own_buffers(self) -> dict[str, Tensor]:
         """Return the buffers that the method changes itself, such as a queue or a centre, by name; BYOL has none."""
-        owners = self._buffer_owners.items()
-        return {prefix + name: each for prefix, module in owners for name, each in module.named_buffers(recurse=False)}
+        buffers: dict[str, Tensor] = {}
+        for name, module in self._buffer_owners.items():
+            buffers.update(module.named_buffers(prefix=name, recurse=False))
+        return buffers
 
     def trained_parameters(self) -> list[nn.Parameter]:
         """Return the parameters that the optimizer changes."""
@@ -99,8 +108,9 @@ class TrainingState:
     def clear_gradients(self) -> None:
         """Forget the last gradients. If layers may be skipped, theirs are 0, so that all processes exchange them."""
         self.optimizer.zero_grad(set_to_none=True)
-        for parameter in self.trained_parameters() if self.may_skip_layers else ():
-            parameter.grad = torch.zeros_like(parameter)
+        if self.may_skip_layers:
+            for parameter in self.trained_parameters():
+                parameter.grad = torch.zeros_like(parameter)
 
     def measure_gradient(self) -> None:
         """Keep the norm of the present gradient if it was asked for; clipping and torch's SGD will overwrite it."""
@@ -127,17 +137,27 @@ class TrainingState:
             "learning_rate": self.learning_rate(self.step - 1),
             "updates": float(self.step),
             **self.method.metrics(),
-            **(self.loss_scaler.metrics() if self.loss_scaler else {}),
         }
-        is_finite, is_undone = math.isfinite(metrics["loss"]), self.loss_scaler and bool(self.loss_scaler.overflow)
-        # a training may be too short for its scale to fall that far
-        may_learn = metrics.get("skipped_updates") != self.total
-        if not (is_finite or (is_undone and may_learn)) or metrics.get("loss_scale", 1.0) < MIN_SCALE:
+        if self.loss_scaler:
+            metrics |= self.loss_scaler.metrics()
+        if self._has_diverged(metrics):
             in_a_row = int(self.ranks.gather_all(self.nonfinite_losses.reshape(1)).max())
             raise Diverged(self.step + 1 - max(1, in_a_row), metrics)
         if self._gradient_norm is not None and self._gradient_norm.isfinite():
             metrics["gradient_norm"] = float(self._gradient_norm)
-        return metrics if is_finite else {name: value for name, value in metrics.items() if math.isfinite(value)}
+        if math.isfinite(metrics["loss"]):
+            return metrics
+        return {name: value for name, value in metrics.items() if math.isfinite(value)}
+
+    def _has_diverged(self, metrics: dict[str, float]) -> bool:
+        if self.loss_scaler and metrics["loss_scale"] < MIN_SCALE:
+            return True
+        if math.isfinite(metrics["loss"]):
+            return False
+        if self.loss_scaler and self.loss_scaler.overflow:
+            # the update was undone, but a training may be too short for its scale to fall below MIN_SCALE
+            return metrics["skipped_updates"] == self.total
+        return True
 
     def copy(self) -> TrainingState:
         """Return an independent copy of a state whose networks are not compiled."""
@@ -145,14 +165,16 @@ class TrainingState:
         return copy.deepcopy(self, {id(self.ranks): self.ranks, id(self.ranks.group): self.ranks.group})
 
     def state_dict(self) -> dict[str, Any]:
-        return {
+        state = {
             "method": self.method.state_dict(),
             "optimizer": self.optimizer.state_dict(),
             "step": self.step,
             "nonfinite_losses": int(self.nonfinite_losses),
             "rng": torch.get_rng_state(),
-            **({"loss_scaler": self.loss_scaler.state_dict()} if self.loss_scaler else {}),
         }
+        if self.loss_scaler:
+            state["loss_scaler"] = self.loss_scaler.state_dict()
+        return state
 
     def load_state_dict(self, state: dict[str, Any]) -> None:
         self.method.load_state_dict(state["method"])

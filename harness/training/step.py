@@ -23,7 +23,8 @@ def train_step(state: TrainingState, microbatches: Sequence[tuple[Any, ...]]) ->
     """
     method, optimizer, ranks, scaler = state.method, state.optimizer, state.ranks, state.loss_scaler
 
-    method.step, method.total = state.step, state.total
+    method.step = state.step
+    method.total = state.total
     state.clear_gradients()
     losses, outputs = [], []
     for microbatch in microbatches:
@@ -45,10 +46,13 @@ def train_step(state: TrainingState, microbatches: Sequence[tuple[Any, ...]]) ->
         # Batch norm's running statistics move once per update, by the mean over the micro-batches of all processes.
         # If SyncBatchNorm spans the whole update, all processes have the same statistics already.
         update_running_stats(state.batch_norms, across=None if ranks.plan.groups == 1 else ranks.world_group)
-    method.outputs = {name: torch.cat([output[name] for output in outputs]) for name in outputs[0]}
+    method.outputs = {}
+    for name in outputs[0]:
+        method.outputs[name] = torch.cat([output[name] for output in outputs])
     with scaler.keep_buffers_on_overflow(state.own_buffers) if scaler else nullcontext():
         method.after_update(state.step, state.total)
     state.step += 1
     mean_loss = torch.stack(losses).mean()
+    # a finite loss sets the count back to 0; an `if` would wait for the GPU
     state.nonfinite_losses = (state.nonfinite_losses + 1) * ~mean_loss.isfinite()
     return mean_loss, method.outputs

@@ -34,8 +34,7 @@ def summarize_unsaved_values(method: Method, file: Path) -> dict[str, object]:
     for where, names in {"": variables, **imported}.items():
         for name, value in names.items():
             if not name.startswith("__"):
-                kind = "class" if isinstance(value, type) else "function" if inspect.isfunction(value) else "global"
-                values[f"the {kind} `{name}`{where}"] = value
+                values[f"the {_name_kind(value)} `{name}`{where}"] = value
     given = vars(Method()).keys()
     for path, module in method.named_modules():
         if type(module).__module__.partition(".")[0] == "harness":
@@ -51,6 +50,12 @@ def digest_tensor(tensor: Tensor) -> str:
     """Return a text that is equal for tensors with equal shapes and bits, even if they are not numbers."""
     bits = tensor.detach().cpu().to_dense().contiguous().flatten().view(torch.uint8)
     return f"{tuple(tensor.shape)} {hashlib.sha256(bits.numpy().data).hexdigest()}"
+
+
+def _name_kind(value: object) -> str:
+    if isinstance(value, type):
+        return "class"
+    return "function" if inspect.isfunction(value) else "global"
 
 
 def _find_globals(method: Method, file: Path) -> dict[str, Any]:
@@ -87,7 +92,8 @@ def _list_parts(value: object, own_package: str | None) -> list[object]:
         return list(value.state_dict().values())
     if isinstance(value, torch.Generator | random.Random):
         return [value.get_state() if isinstance(value, torch.Generator) else value.getstate()]
-    return _list_attributes(value) if str(getattr(value, "__module__", "")).partition(".")[0] == own_package else []
+    package = str(getattr(value, "__module__", "")).partition(".")[0]
+    return _list_attributes(value) if package == own_package else []
 
 
 def _list_attributes(value: object) -> list[object]:

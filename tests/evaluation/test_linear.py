@@ -27,7 +27,7 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation import classification
 from harness.evaluation.frozen_encoder import prepare_for_inference
-from harness.evaluation.linear import LinearEvaluation, classification_losses
+from harness.evaluation.linear import LinearProbe, classification_losses
 from harness.evaluation.seal import Seal, SealError, Selection
 from harness.models.resnet import ResNet
 from harness.specs.linear import LinearSpec
@@ -74,13 +74,13 @@ def encoder() -> ResNet:
     return made
 
 
-def begun(spec: LinearSpec, digits: Dataset) -> LinearEvaluation:
+def begun(spec: LinearSpec, digits: Dataset) -> LinearProbe:
     """Return an evaluation before its first update."""
-    return LinearEvaluation(spec, encoder(), digits, Ranks.split(spec.batch))
+    return LinearProbe(spec, encoder(), digits, Ranks.split(spec.batch))
 
 
 @pytest.fixture
-def trained(spec: LinearSpec, digits: Dataset, tmp_path: Path) -> Iterator[LinearEvaluation]:
+def trained(spec: LinearSpec, digits: Dataset, tmp_path: Path) -> Iterator[LinearProbe]:
     """Return an evaluation after all of its updates."""
     task = begun(spec, digits)
     run(task, tmp_path / "checkpoints")
@@ -88,7 +88,7 @@ def trained(spec: LinearSpec, digits: Dataset, tmp_path: Path) -> Iterator[Linea
     task.close()
 
 
-def run(task: LinearEvaluation, folder: Path) -> Silent:
+def run(task: LinearProbe, folder: Path) -> Silent:
     """Make all updates of an evaluation, and return the observer that has stored its metrics."""
     observer = Silent()
     loop.train_to_end(
@@ -260,7 +260,7 @@ def test_the_precision_of_features() -> None:
 
 
 def test_the_validation_split_chooses_and_the_test_split_scores(
-    trained: LinearEvaluation, digits: Dataset, tmp_path: Path
+    trained: LinearProbe, digits: Dataset, tmp_path: Path
 ) -> None:
     """Check that the classifier with the best accuracy on `valid` is chosen, and its accuracy on `test` is reported."""
     accuracy: dict[str, list[tuple[float, float]]] = {}
@@ -282,7 +282,7 @@ def test_the_validation_split_chooses_and_the_test_split_scores(
 
 
 def test_the_test_split_is_opened_only_after_the_choice(
-    trained: LinearEvaluation, digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    trained: LinearProbe, digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that the test file is opened only once, after `selection.json` has been written."""
     opened: list[tuple[str, bool]] = []
@@ -298,7 +298,7 @@ def test_the_test_split_is_opened_only_after_the_choice(
 
 
 def test_another_recorded_choice_keeps_the_test_split_closed(
-    trained: LinearEvaluation, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    trained: LinearProbe, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Check that the test split is not read if `selection.json` belongs to a run with other classifiers."""
     Seal(tmp_path).record(Selection(metric="m", candidates=("x",), scores=(1.0,)))

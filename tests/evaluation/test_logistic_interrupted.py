@@ -29,7 +29,7 @@ def killed_at(place: str, monkeypatch: pytest.MonkeyPatch) -> None:
         "features": (FeatureCache, "_write"),
         "third fit": (LogisticEvaluation, "_report_fit"),
         "record": (Seal, "record"),
-        "recorded": (LogisticEvaluation, "_fits"),
+        "recorded": (LogisticEvaluation, "_fit"),
         "test features": (LogisticEvaluation, "_score_test_split"),
         "test": (LogisticEvaluation, "_score_fits"),
     }[place]

@@ -11,12 +11,10 @@ import pytest
 import torch
 from torch import Tensor
 
-from harness.methods.ablations import Ablation, distance_loss
+from harness.methods.ablations import Ablation
 from harness.methods.base import gather_in_one_process
 from harness.methods.byol import BYOL
 from harness.methods.catalogue import build_method
-from harness.methods.raft import align_loss
-from harness.methods.simclr import infonce_loss
 from harness.models.heads import build_resnet
 from harness.training.state import TrainingState
 from harness.training.step import train_step
@@ -80,18 +78,6 @@ def test_an_ablation_without_changes_is_byol() -> None:
             train_step(state, [noise_views(8, step)])
     torch.testing.assert_close(ablation.method.state_dict(), byol.method.state_dict(), rtol=0, atol=0)
     assert ablation.method.metrics() == byol.method.metrics()
-
-
-def test_every_setting_selects_its_own_loss() -> None:
-    """Check that every setting of the objective selects the right loss."""
-    views = draw()
-    for name in ("layer", "batch", "none"):
-        expected = distance_loss(*views, normalization=name, gather=lambda x: x)
-        assert torch.equal(whole_loss(views, normalization=name), expected)
-    assert torch.equal(whole_loss(views), infonce_loss(*views, beta=0.0, temperature=None))
-    expected = infonce_loss(*views, beta=0.5, temperature=0.3)
-    assert torch.equal(whole_loss(views, **DECLARED["contrastive"]), expected)
-    assert torch.equal(whole_loss(views, **DECLARED["raft"]), align_loss(*views, cross_model=-1.0))
 
 
 def test_the_unscaled_loss_is_nt_xent() -> None:

@@ -10,8 +10,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from torch import Tensor
 
+from harness.methods.byol import regression_loss
 from harness.methods.raft import align_loss
-from harness.methods.simclr import infonce_loss
 
 
 def draw(batch: int = 5, features: int = 4, seed: int = 0) -> list[Tensor]:
@@ -44,5 +44,5 @@ def test_gradcheck() -> None:
 def test_the_loss_is_an_upper_bound_of_byols(seed: int, beta: float) -> None:
     """Check the RAFT paper's Theorem 4.1: half of BYOL's loss is at most (1 + 1 / beta) times the loss of BYOL'."""
     p1, p2, z1, z2 = draw(seed=seed)
-    byol = infonce_loss(p1, p2, z1, z2, beta=0.0, temperature=None).item() / 2
+    byol = (regression_loss(p1, z2) + regression_loss(p2, z1)).item() / 2
     assert byol <= (1 + 1 / beta) * align_loss(p1, p2, z1, z2, cross_model=beta).item() + 1e-12

@@ -18,7 +18,7 @@ import torch
 from torch import Tensor, nn
 
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.linear import LinearEvaluation
+from harness.evaluation.linear import LinearProbe
 from harness.methods import byol
 from harness.models.interop.resnets import use_same_padding
 from harness.models.resnet import ENCODERS, Architecture, Bottleneck, ResNet
@@ -172,7 +172,7 @@ def test_linear_evaluation_follows_the_released_code(tiny: tuple[PretrainSpec, L
     tensors = released_tensors("online30") | released_tensors("stats30")
     encoder.load_state_dict({name: tensors[f"encoder.{name}"] for name in encoder.state_dict()})
     spec = replace(tiny[1], learning_rates=(SETTINGS["linear_lr"],), momentum=SETTINGS["linear_momentum"], batch=BATCH)
-    task = LinearEvaluation(spec, encoder, digits, Ranks.split(BATCH))
+    task = LinearProbe(spec, encoder, digits, Ranks.split(BATCH))
     task.close()  # the batches are those of the released code
     task.total = SETTINGS["linear_epochs"] * SETTINGS["linear_images"] // BATCH
     head = nn.ModuleDict({"linear": task.heads[0]})

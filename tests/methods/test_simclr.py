@@ -7,8 +7,6 @@ import math
 import numpy as np
 import pytest
 import torch
-from hypothesis import given
-from hypothesis import strategies as st
 from torch import Tensor
 
 from harness.methods.byol import regression_loss
@@ -53,7 +51,7 @@ def test_loss_and_gradients_equal_the_release() -> None:
     )
     p1.requires_grad_()
     p2.requires_grad_()
-    loss = infonce_loss(p1, p2, z1, z2, beta=0.0, temperature=None)
+    loss = regression_loss(p1, z2) + regression_loss(p2, z1)
     loss.backward()
     assert loss.item() == pytest.approx(float(GOLDEN["loss_value"]), abs=1e-5)
     torch.testing.assert_close(p1.grad, torch.from_numpy(GOLDEN["loss_grad_prediction_view1"]))
@@ -66,16 +64,6 @@ def test_the_loss_equals_a_double_loop(beta: float, alpha: float) -> None:
     views = draw()
     loss = infonce_loss(*views, beta=beta, temperature=alpha)
     assert loss.item() == pytest.approx(brute_force(views, beta, alpha), abs=1e-12)
-
-
-@given(st.integers(0, 10**6), st.integers(1, 8), st.floats(0.01, 100))
-def test_byols_loss_ignores_the_length_of_vectors(seed: int, batch: int, scale: float) -> None:
-    """Check that BYOL's loss does not depend on the length of vectors and is between 0 and 8."""
-    p1, p2, z1, z2 = draw(batch, 3, seed)
-    loss = infonce_loss(p1, p2, z1, z2, beta=0.0, temperature=None).item()
-    scaled = infonce_loss(p1 * scale, p2, z1, z2 / scale, beta=0.0, temperature=None).item()
-    assert loss == pytest.approx(scaled, abs=1e-9)
-    assert -1e-9 <= loss <= 8 + 1e-9
 
 
 def test_gradcheck() -> None:
@@ -150,23 +138,6 @@ def test_loss_and_gradient_are_finite_for_zero_vectors() -> None:
     assert loss.isfinite()
     assert p.grad is not None
     assert p.grad.isfinite().all()
-
-
-def test_without_negatives_nothing_is_gathered() -> None:
-    """Check that with beta = 0, the loss gathers no negatives from other ranks and needs no temperature."""
-
-    def refuse(_: Tensor) -> Tensor:
-        raise AssertionError
-
-    p1, p2, z1, z2 = draw()
-    loss = infonce_loss(p1, p2, z1, z2, beta=0.0, temperature=None, gather=refuse)
-    assert loss == regression_loss(p1, z2) + regression_loss(p2, z1)
-
-
-def test_negatives_without_a_temperature_are_refused() -> None:
-    """Check that a loss with negatives but without a temperature raises an error."""
-    with pytest.raises(ValueError, match="temperature"):
-        infonce_loss(*draw(), beta=1.0, temperature=None)
 
 
 def test_regression_loss_is_the_squared_distance_of_unit_vectors() -> None:

@@ -40,7 +40,7 @@ def assert_rehearsal_finds(rows: tuple[str, ...], folder: Path, **variables: str
     )
     checkout.plant(
         "training/pretraining.py",
-        "        names = [name for name in RESULT_METRICS",
+        "        for name in RESULT_METRICS:",
         '        if self.spec.objective.target == "online":\n            __import__("os")._exit(3)\n',
     )
     checkout.plant(

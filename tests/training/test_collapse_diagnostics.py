@@ -80,12 +80,11 @@ def test_alignment_of_equal_and_opposite_views() -> None:
 
 
 def test_uniformity_equals_a_double_loop() -> None:
-    """Check uniformity against a double loop: log of the mean over pairs i != j of exp(-t |u_i - u_j|^2)."""
+    """Check uniformity against a double loop: log of the mean over pairs i != j of exp(-2 |u_i - u_j|^2)."""
     z = torch.randn(9, 4, dtype=torch.float64, generator=torch.Generator().manual_seed(0))
     u = (z / z.norm(dim=1, keepdim=True)).numpy()
-    for t in (2.0, 0.5):
-        pairs = [np.exp(-t * ((u[i] - u[j]) ** 2).sum()) for i in range(9) for j in range(9) if i != j]
-        assert uniformity(5 * z, t) == pytest.approx(np.log(np.mean(pairs)), abs=1e-12)
+    pairs = [np.exp(-2 * ((u[i] - u[j]) ** 2).sum()) for i in range(9) for j in range(9) if i != j]
+    assert uniformity(5 * z) == pytest.approx(np.log(np.mean(pairs)), abs=1e-12)
 
 
 def test_uniformity_at_both_ends_of_its_range() -> None:

@@ -17,7 +17,7 @@ import torch
 from harness.config.expand import expand_table
 from harness.core.devices import allocate_host_tensor, copy_arrays_to_device
 from harness.data.storage.prepared_dataset import Dataset
-from harness.evaluation.linear import LinearEvaluation
+from harness.evaluation.linear import LinearProbe
 from harness.models.resnet import ResNet
 from harness.specs.linear import LinearSpec
 from harness.specs.pretraining import PretrainSpec
@@ -177,7 +177,7 @@ def task_named(name: str, digits: Dataset, device: torch.device) -> Any:
     if name == "linear":
         spec = expand_table("5b", "laptop", 1, "byol").replicates[0].evaluation
         assert isinstance(spec, LinearSpec)
-        return LinearEvaluation(spec, ResNet("resnet_tiny"), digits, Ranks.split(spec.batch, device))
+        return LinearProbe(spec, ResNet("resnet_tiny"), digits, Ranks.split(spec.batch, device))
     return Pretraining(
         pretrain_spec(BYOL) if name == "pretrain" else supervised_spec(), digits, Ranks.join(8, 8, device)
     )

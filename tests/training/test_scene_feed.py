@@ -11,7 +11,7 @@ from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.training import batches
 from harness.training.batch_plan import BatchPlan
-from harness.training.batches import SceneFeed
+from harness.training.batches import DenseFeed
 from harness.training.distributed import Ranks
 
 BATCH, TOTAL = 8, 20  # 20 updates of 8 images are more than one epoch of 120 images
@@ -30,7 +30,7 @@ def seen(dataset: Dataset, plan: BatchPlan, first: int = 0) -> list[list[tuple[i
     def make(epoch: int, number: int, _pixels: Tensor, _target: bytes) -> tuple[int, int]:
         return epoch, number
 
-    feed = SceneFeed(dataset, "train", 5, make, lambda images, _device: images, Ranks(plan, threads=2))
+    feed = DenseFeed(dataset, "train", 5, make, lambda images, _device: images, Ranks(plan, threads=2))
     assert feed.images == 120
     found = list(feed.batches(first, TOTAL))
     for step, batch in enumerate(found, start=first):

@@ -77,7 +77,8 @@ def define_backbone(backbone: Backbone, runs: ImportFolders | None) -> tuple[Imp
         if not backbone.arguments:
             return spec, definition
         stored = json.loads(definition)
-        name, arguments = stored["architecture"], stored["arguments"] | backbone.arguments
+        name = stored["architecture"]
+        arguments = stored["arguments"] | backbone.arguments
     reference = f"{TIMM_PREFIX}{name}"
     with errors_of_network(reference, "check model.arguments"), forbid_fetching(), torch.random.fork_rng(devices=[]):
         settings = complete_timm_settings(name, arguments, reference, backbone.image_size)
@@ -93,8 +94,10 @@ def check_arguments(backbone: Backbone, encoder: Encoder, runs: ImportFolders, s
     """Raise ConfigError if the arguments of a built backbone do not fit its weights, or keep it from pooling."""
     if backbone.continues:
         original = build_backbone(replace(backbone, arguments={}), runs)
-        given, needed = ({name: x.shape for name, x in one.state_dict().items()} for one in (original, encoder))
-        if differing := [name for name in given | needed if given.get(name) != needed.get(name)]:
+        given = {name: tensor.shape for name, tensor in original.state_dict().items()}
+        needed = {name: tensor.shape for name, tensor in encoder.state_dict().items()}
+        differing = [name for name in given | needed if given.get(name) != needed.get(name)]
+        if differing:
             problem = f"model.weights do not fit the network that model.arguments describe ({differing[0]} differs)"
             raise ConfigError(problem, "leave out the arguments that change its tensors")
     with torch.no_grad():

@@ -101,9 +101,12 @@ class ArchitectureOption:
     @classmethod
     def parse(cls, text: str | None) -> Self:
         words = text.split(",") if text else []
-        name = words.pop(0) if words and "=" not in words[0] else None
+        name = None
+        if words and "=" not in words[0]:
+            name = words.pop(0)
         settings: dict[str, int | str] = {}
-        for key, _, value in (word.strip().partition("=") for word in words):
+        for word in words:
+            key, _, value = word.strip().partition("=")
             if key not in _SETTINGS or not re.fullmatch(_SETTINGS[key], value):
                 raise ConfigError(
                     f"cannot be built with --architecture {escape_controls(text)}",
@@ -159,9 +162,12 @@ class FoundEncoder:
 
     def describe_choices(self) -> list[str]:
         """Return a line for everything that was chosen or assumed, with the option that changes it."""
-        lines = [] if self.part == WHOLE_FILE and not self.other_parts else [f"took the encoder {_list([self.part])}"]
+        lines = []
+        took = f"took the encoder {_join_names([self.part])}"
         if self.other_parts:
-            lines[0] += f"; --part chooses another: {_list(self.other_parts)}"
+            lines.append(f"{took}; --part chooses another: {_join_names(self.other_parts)}")
+        elif self.part != WHOLE_FILE:
+            lines.append(took)
         return lines + list(self.architecture.assumptions)
 
 
@@ -198,19 +204,12 @@ def find_encoder(checkpoint: Any, part: str | None = None, architecture: str | N
 
     """
     if isinstance(checkpoint, Skipped):
-        problem = f"holds a whole {_list([checkpoint.name])}, which only its own code can build"
+        problem = f"holds a whole {_join_names([checkpoint.name])}, which only its own code can build"
         raise ConfigError(problem, "save the model's state_dict() instead")
     option = ArchitectureOption.parse(architecture)
     timm_names = list_timm_tensors(option) if option.name else []
-    finders: list[Callable[[str, Mapping[str, Tensor], ArchitectureOption], Iterator[_Part]]] = (
-        [partial(_find_timm_networks, names=timm_names)]
-        if option.name
-        else [_find_resnets, _find_simclr_v2, _find_vits]
-    )
-    places = (
-        found for path, state in _find_states(checkpoint) for find in finders for found in find(path, state, option)
-    )
-    parts = sorted(islice(places, _MAX_PARTS), key=lambda found: (_rank(found.name), found.name.count(".")))
+    places = _find_parts(checkpoint, option, timm_names)
+    parts = sorted(islice(places, _MAX_PARTS), key=lambda found: (_rank_part(found.name), found.name.count(".")))
     if not parts:
         wanted = f"{option.name} of timm" if option.name else "ResNet or ViT"
         raise ConfigError(
@@ -218,29 +217,48 @@ def find_encoder(checkpoint: Any, part: str | None = None, architecture: str | N
             "name its network in timm by `harness import --architecture`, or build it in a .py file",
         )
     chosen = parts[0] if part is None else _choose_part(parts, part)
-    inner = tuple(
-        other.prefix for other in parts if other.state is chosen.state and len(other.prefix) > len(chosen.prefix)
-    )
-    renamed = {
-        chosen.rename(name.removeprefix(chosen.prefix)): tensor
-        for name, tensor in chosen.state.items()
-        if name.startswith(chosen.prefix) and not name.startswith(inner)
-    }
-    needed = set(timm_names)
-    tensors = {name: tensor for name, tensor in renamed.items() if name in needed or not _HEADS.match(name)}
+    tensors = _take_tensors(chosen, parts, set(timm_names))
     others = tuple(other.name for other in parts if other is not chosen)
     return FoundEncoder(tensors, chosen.describe(tensors), chosen.name, others)
 
 
+def _find_parts(checkpoint: Any, option: ArchitectureOption, timm_names: list[str]) -> Iterator[_Part]:
+    """Yield the places that hold the network of timm that the user has named, or else any ResNet or ViT."""
+    for path, state in _find_states(checkpoint):
+        if option.name:
+            yield from _find_timm_networks(path, state, option, timm_names)
+        else:
+            yield from _find_resnets(path, state, option)
+            yield from _find_simclr_v2(path, state, option)
+            yield from _find_vits(path, state, option)
+
+
+def _take_tensors(chosen: _Part, parts: list[_Part], needed: set[str]) -> dict[str, Tensor]:
+    """Return the tensors of a part by their usual names, without the parts inside it, and heads that are not needed."""
+    inner = tuple(
+        other.prefix for other in parts if other.state is chosen.state and len(other.prefix) > len(chosen.prefix)
+    )
+    tensors = {}
+    for name, tensor in chosen.state.items():
+        if not name.startswith(chosen.prefix) or name.startswith(inner):
+            continue
+        usual_name = chosen.rename(name.removeprefix(chosen.prefix))
+        if usual_name in needed or not _HEADS.match(usual_name):
+            tensors[usual_name] = tensor
+    return tensors
+
+
 def _find_states(checkpoint: Any) -> Iterator[tuple[str, dict[str, Tensor]]]:
     """Yield the tensors of each dictionary, outer ones first, with the keys that lead to it, each followed by a dot."""
-    waiting, seen = deque([("", checkpoint)]), {id(checkpoint)}
+    waiting = deque([("", checkpoint)])
+    seen = {id(checkpoint)}
     while waiting:
         path, container = waiting.popleft()
         if not isinstance(container, dict | list | tuple) or len(path) > _MAX_PATH_LENGTH:
             continue
         state = {}
-        for key, value in container.items() if isinstance(container, dict) else enumerate(container):
+        entries = container.items() if isinstance(container, dict) else enumerate(container)
+        for key, value in entries:
             if is_dense_tensor(value) and isinstance(key, str) and len(key) <= _MAX_PATH_LENGTH:
                 state[key] = value
             elif isinstance(value, dict | list | tuple) and id(value) not in seen:  # a pickle can contain itself
@@ -252,8 +270,12 @@ def _find_states(checkpoint: Any) -> Iterator[tuple[str, dict[str, Tensor]]]:
 
 def _find_resnets(path: str, state: Mapping[str, Tensor], option: ArchitectureOption) -> Iterator[_Part]:
     """Yield the ResNets with torchvision's names, and those whose layers an nn.Sequential has numbered."""
-    for block in filter(None, map(_RESNET_BLOCK.fullmatch, state)):
-        prefix, stage = block[1] or "", block[2]
+    for name in state:
+        block = _RESNET_BLOCK.fullmatch(name)
+        if block is None:
+            continue
+        prefix = block[1] or ""
+        stage = block[2]
         first_stage = None if stage == "layer1" else int(stage)
         # only the first of the numbered stages counts, and only after a convolution and a batch norm
         if first_stage and (
@@ -282,7 +304,10 @@ def _find_simclr_v2(path: str, state: Mapping[str, Tensor], option: Architecture
 
 def _find_vits(path: str, state: Mapping[str, Tensor], option: ArchitectureOption) -> Iterator[_Part]:
     """Yield the ViTs with the names of timm (which DINO and MoCo v3 use too), of mmselfsup or of torchvision."""
-    for block in filter(None, map(_VIT_BLOCK.fullmatch, state)):
+    for name in state:
+        block = _VIT_BLOCK.fullmatch(name)
+        if block is None:
+            continue
         prefix = block[1] or ""
         if any(prefix + stem in state for stem in _VIT_STEMS):
             moco = prefix.endswith(("base_encoder.", "momentum_encoder."))
@@ -306,46 +331,51 @@ def _find_timm_networks(
             yield _Part(path, state, prefix, str, partial(describe_timm_network, option=option))
 
 
-def _rank(name: str) -> int:
+def _rank_part(name: str) -> int:
     """Return the place of a part in the order of preference."""
-    return next((rank for words, rank in _RANKS if words.search(name.lower())), _USUAL_RANK)
+    for words, rank in _RANKS:
+        if words.search(name.lower()):
+            return rank
+    return _USUAL_RANK
 
 
 def _choose_part(parts: list[_Part], wanted: str) -> _Part:
     """Return the part of this name, or else the only one whose name has these words, or else this text."""
     words = wanted.strip(".")
-    for fitting in (
-        [part for part in parts if part.name == wanted],
-        [part for part in parts if f".{words}." in f".{part.name}."],
-        [part for part in parts if words in part.name],
-    ):
+    by_name = [part for part in parts if part.name == wanted]
+    by_words = [part for part in parts if f".{words}." in f".{part.name}."]
+    by_text = [part for part in parts if words in part.name]
+    for fitting in (by_name, by_words, by_text):
         if len(fitting) == 1:
             return fitting[0]
-    problem = f"has {len(fitting) or 'no'} encoders that fit --part {escape_controls(wanted)}"
-    raise ConfigError(problem, f"choose one of {_list([part.name for part in parts])}")
+    problem = f"has {len(by_text) or 'no'} encoders that fit --part {escape_controls(wanted)}"
+    raise ConfigError(problem, f"choose one of {_join_names([part.name for part in parts])}")
 
 
 def _describe_content(checkpoint: Any) -> str:
     """Return the names of the modules that have tensors; if there are none, the keys of the content."""
-    modules = dict.fromkeys(
-        path + ".".join(name.split(".")[:2]) + (".*" if name.count(".") > 1 else "")
-        for path, state in _find_states(checkpoint)
-        for name in state
-    )
+    modules = []
+    for path, state in _find_states(checkpoint):
+        for name in state:
+            words = name.split(".")
+            if len(words) > 2:
+                words[2:] = ["*"]
+            modules.append(path + ".".join(words))
     if modules:
-        return f"the tensors {_list(modules)}"
+        return f"the tensors {_join_names(dict.fromkeys(modules))}"
     if isinstance(checkpoint, dict) and checkpoint:
         keys = (
             f"{key} ({value.name})" if isinstance(value, Skipped) else str(key) for key, value in checkpoint.items()
         )
-        return f"the keys {_list(keys)} without named tensors"
+        return f"the keys {_join_names(keys)} without named tensors"
     return "no named tensors"
 
 
-def _list(names: Iterable[str]) -> str:
+def _join_names(names: Iterable[str]) -> str:
     """Return the first names from a foreign file as a text that is safe to print."""
     first = [escape_controls(name[:_MAX_PATH_LENGTH]) for name in islice(names, _SHOWN_KEYS + 1)]
-    return ", ".join(first[:_SHOWN_KEYS]) + (" and more" if len(first) > _SHOWN_KEYS else "")
+    listed = ", ".join(first[:_SHOWN_KEYS])
+    return f"{listed} and more" if len(first) > _SHOWN_KEYS else listed
 
 
 def describe_resnet(
@@ -361,13 +391,14 @@ def describe_resnet(
         option.check_settings("a ResNet without the stem for CIFAR")
         return Architecture()
     option.check_settings("a ResNet", "stem_padding")
-    padding = option.settings.get("stem_padding", 2 if solo_learn else 1)
-    assumption = (
-        f"assumed that the first convolution (3x3) has stride 1, no max-pool and padding {padding}, as "
-        + ("in solo-learn; --architecture stem_padding=1" if solo_learn else "usual; --architecture stem_padding=2")
-        + " sets the other padding"
-    )
-    return Architecture(has_wide_padding=padding == 2, assumptions=() if option.settings else (assumption,))
+    if "stem_padding" in option.settings:
+        return Architecture(has_wide_padding=option.settings["stem_padding"] == 2)
+    if solo_learn:
+        padding = "padding 2, as in solo-learn; --architecture stem_padding=1 sets the other padding"
+    else:
+        padding = "padding 1, as usual; --architecture stem_padding=2 sets the other padding"
+    assumption = f"assumed that the first convolution (3x3) has stride 1, no max-pool and {padding}"
+    return Architecture(has_wide_padding=solo_learn, assumptions=(assumption,))
 
 
 def describe_simclr_v2(_tensors: Mapping[str, Tensor], option: ArchitectureOption) -> Architecture:
@@ -386,13 +417,16 @@ def describe_vit(tensors: Mapping[str, Tensor], option: ArchitectureOption, moco
     depth = 1
     while f"blocks.{depth}.attn.qkv.weight" in tensors:
         depth += 1
-    positions, has_class_token = tensors["pos_embed"].shape[1], "cls_token" in tensors
+    positions = tensors["pos_embed"].shape[1]
+    has_class_token = "cls_token" in tensors
     if positions > _MOST_POSITIONS:
         raise ConfigError(f"holds a ViT with {positions} positions", "build it in a .py file")
     grid = math.isqrt(positions)
     heads = min(max(channels // _CHANNELS_PER_HEAD, 1), _MOST_HEADS)
+    if moco and channels == _MOCO_SMALL_CHANNELS:
+        heads = _MOCO_SMALL_HEADS
     assumed: dict[str, int | str] = {
-        "num_heads": _MOCO_SMALL_HEADS if moco and channels == _MOCO_SMALL_CHANNELS else heads,
+        "num_heads": heads,
         "global_pool": "token" if has_class_token and "fc_norm.weight" not in tensors else "avg",
     }
     chosen = assumed | dict(option.settings)
@@ -421,13 +455,18 @@ def describe_vit(tensors: Mapping[str, Tensor], option: ArchitectureOption, moco
 def describe_timm_network(_tensors: Mapping[str, Tensor], option: ArchitectureOption) -> Architecture:
     """Return the architecture that the user has named."""
     usual = importlib.import_module("timm").models.get_pretrained_cfg(option.name)
-    size = option.settings.get("img_size", usual.input_size[-1] if usual and usual.fixed_input_size else 0)
-    return Architecture(option.name, option.settings, int(size) or None)
+    size = None
+    if "img_size" in option.settings:
+        size = int(option.settings["img_size"])
+    elif usual and usual.fixed_input_size:
+        size = usual.input_size[-1]
+    return Architecture(option.name, option.settings, size)
 
 
 def list_timm_tensors(option: ArchitectureOption) -> list[str]:
     """Return the names of the tensors in the network that the user has named, without its classifier."""
-    timm, name = importlib.import_module("timm"), str(option.name)
+    timm = importlib.import_module("timm")
+    name = str(option.name)
     # only plain names: timm would fetch a name such as hf-hub:owner/model
     if name not in timm.list_models():
         nearest = ", ".join(difflib.get_close_matches(name, timm.list_models())) or "a name of timm.list_models()"

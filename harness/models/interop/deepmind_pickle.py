@@ -51,34 +51,39 @@ def rename_to_torchvision(parameters: Mapping[str, Any], state: Mapping[str, Any
     for module in sorted(parameters):
         if module.startswith(_HEADS):
             continue
-        name, is_norm = _torchvision_name(module)
+        name, is_norm = _translate_name(module)
         if not is_norm:
             # convert the order of dimensions from height, width, input, output to output, input, height, width
-            tensors[f"{name}.weight"] = _tensor(parameters, module, "w").permute(3, 2, 0, 1)
+            tensors[f"{name}.weight"] = _read_tensor(parameters, module, "w").permute(3, 2, 0, 1)
             continue
-        tensors[f"{name}.weight"] = _tensor(parameters, module, "scale").flatten()
-        tensors[f"{name}.bias"] = _tensor(parameters, module, "offset").flatten()
+        tensors[f"{name}.weight"] = _read_tensor(parameters, module, "scale").flatten()
+        tensors[f"{name}.bias"] = _read_tensor(parameters, module, "offset").flatten()
         # haiku stores two moving averages: `average` is corrected for the initial value of 0, and `hidden` is not
-        tensors[f"{name}.running_mean"] = _tensor(state, f"{module}/~/mean_ema", "average").flatten()
-        tensors[f"{name}.running_var"] = _tensor(state, f"{module}/~/var_ema", "average").flatten()
+        tensors[f"{name}.running_mean"] = _read_tensor(state, f"{module}/~/mean_ema", "average").flatten()
+        tensors[f"{name}.running_var"] = _read_tensor(state, f"{module}/~/var_ema", "average").flatten()
     return tensors
 
 
-def _torchvision_name(module: str) -> tuple[str, bool]:
+def _translate_name(module: str) -> tuple[str, bool]:
     """Return torchvision's name for a part of the encoder, and whether this part is a batch norm."""
     inner = module.partition("/~/")[2]
     if inner in _STEM:
         return _STEM[inner], inner.endswith("batchnorm")
-    if (block_match := _BLOCK.fullmatch(inner)) is None:
+    block_match = _BLOCK.fullmatch(inner)
+    if block_match is None:
         raise ValueError(f"its module {module} does not belong to a ResNet of version 1")
     group, block, kind, number, shortcut = block_match.groups()
     prefix = f"layer{int(group) + 1}.{block}"
-    if shortcut is not None:
-        return f"{prefix}.downsample.{int(shortcut == 'batchnorm')}", shortcut == "batchnorm"
-    return f"{prefix}.{'bn' if kind == 'batchnorm' else 'conv'}{int(number) + 1}", kind == "batchnorm"
+    if shortcut == "conv":
+        return f"{prefix}.downsample.0", False
+    if shortcut == "batchnorm":
+        return f"{prefix}.downsample.1", True
+    if kind == "conv":
+        return f"{prefix}.conv{int(number) + 1}", False
+    return f"{prefix}.bn{int(number) + 1}", True
 
 
-def _tensor(tree: Mapping[str, Any], module: str, name: str) -> Tensor:
+def _read_tensor(tree: Mapping[str, Any], module: str, name: str) -> Tensor:
     """Return an array of the checkpoint as a tensor; raise ValueError unless it has four dimensions.
 
     The arrays of batch norm have the shape (1, 1, 1, channels).

@@ -42,7 +42,9 @@ def fetch_model(name: str, folder: Path, say: Callable[[str], None]) -> None:
     if find_library(read_json_object(folder / CONFIG_FILE, name), name) == "transformers":
         _fetch_file(name, PREPROCESSOR_FILE, folder)
     say(f"fetching {name} from the hub, which is needed only once")
-    any(_fetch_file(name, file, folder) for file in WEIGHTS_FILES)
+    for file in WEIGHTS_FILES:
+        if _fetch_file(name, file, folder):
+            break
     for part in list_weights_files(folder, name):
         if not part.exists():
             _fetch_file(name, part.name, folder)
@@ -50,10 +52,10 @@ def fetch_model(name: str, folder: Path, say: Callable[[str], None]) -> None:
 
 def _fetch_file(name: str, file: str, folder: Path, is_first: bool = False) -> bool:
     """Fetch one file of a model, and return whether the model has this file."""
-    hub, errors = importlib.import_module("huggingface_hub"), importlib.import_module("huggingface_hub.errors")
-    importlib.import_module(
-        "huggingface_hub.utils.logging"
-    ).set_verbosity_error()  # it would report every further attempt
+    hub = importlib.import_module("huggingface_hub")
+    errors = importlib.import_module("huggingface_hub.errors")
+    hub_logging = importlib.import_module("huggingface_hub.utils.logging")
+    hub_logging.set_verbosity_error()  # it would report every further attempt
     try:
         if is_first:  # without a network, this fails at once, while a download would try again for 25 seconds
             hub.get_hf_file_metadata(hub.hf_hub_url(name, file))
@@ -64,24 +66,31 @@ def _fetch_file(name: str, file: str, folder: Path, is_first: bool = False) -> b
         remedy = f"accept its terms at https://huggingface.co/{name}, and log in with `hf auth login`"
         raise ConfigError(f"{name} is a gated model", remedy) from None
     except Exception as error:  # the errors of the hub, of its HTTP client and of the disk have no common base
-        answers = (getattr(cause, "response", None) for cause in (error, error.__cause__))
-        refused = any(getattr(answer, "status_code", None) in (401, 403, 404) for answer in answers)
-        if refused or isinstance(error, errors.HFValidationError):
-            near = difflib.get_close_matches(name, list_timm_names()) if name.startswith("timm/") else []
-            others = ", ".join(other for other in near if other != name)
-            remedy = f"did you mean {others}?" if others else "check the name, or log in with `hf auth login`"
-            raise ConfigError(f"{name} is no file here, and no model that the hub gives you", remedy) from None
-        reason = mask_secrets(first_line(error.__cause__ if isinstance(error.__cause__, Exception) else error))[:200]
-        remedy = "check the network, or download the model elsewhere and name its folder"
-        raise ConfigError(f"{name} cannot be fetched from the hub ({reason})", remedy) from None
+        raise _explain_failed_fetch(name, error, isinstance(error, errors.HFValidationError)) from None
     return True
+
+
+def _explain_failed_fetch(name: str, error: Exception, is_invalid_name: bool) -> ConfigError:
+    """Return the error for a model that the hub refuses, or that the network does not deliver."""
+    answers = [getattr(cause, "response", None) for cause in (error, error.__cause__)]
+    is_refused = any(getattr(answer, "status_code", None) in (401, 403, 404) for answer in answers)
+    if is_refused or is_invalid_name:
+        near = difflib.get_close_matches(name, list_timm_names()) if name.startswith("timm/") else []
+        others = ", ".join(other for other in near if other != name)
+        remedy = f"did you mean {others}?" if others else "check the name, or log in with `hf auth login`"
+        return ConfigError(f"{name} is no file here, and no model that the hub gives you", remedy)
+    cause = error.__cause__ if isinstance(error.__cause__, Exception) else error
+    reason = mask_secrets(first_line(cause))[:200]
+    remedy = "check the network, or download the model elsewhere and name its folder"
+    return ConfigError(f"{name} cannot be fetched from the hub ({reason})", remedy)
 
 
 @contextmanager
 def forbid_fetching() -> Iterator[None]:
     """Make every request to the hub fail, so that a library cannot fetch what a foreign configuration names."""
     constants: Any = importlib.import_module("huggingface_hub.constants")
-    was_offline, constants.HF_HUB_OFFLINE = constants.HF_HUB_OFFLINE, True
+    was_offline = constants.HF_HUB_OFFLINE
+    constants.HF_HUB_OFFLINE = True
     try:
         yield
     finally:
@@ -123,7 +132,8 @@ def read_json_object(path: Path, reference: str) -> dict[str, Any]:
 
 def find_library(config: Mapping[str, Any], reference: str) -> Literal["timm", "transformers"]:
     """Return the library of a model; raise ConfigError if its configuration shows that it cannot be an encoder."""
-    own_file, names = "build it in a Python file of your own, and name that file", _list_setting_names(config)
+    own_file = "build it in a Python file of your own, and name that file"
+    names = _list_setting_names(config)
     if "auto_map" in names:
         raise ConfigError(
             f"{reference} needs code from its repository, which is never executed", f"to trust it, {own_file}"
@@ -134,8 +144,10 @@ def find_library(config: Mapping[str, Any], reference: str) -> Literal["timm", "
         raise ConfigError(f"{reference}: its {CONFIG_FILE} is neither timm's nor that of transformers", own_file)
     if "vocab_size" in config and not {"vision_config", "image_size", "num_channels"} & config.keys():
         raise not_for_images(reference, config["model_type"])
-    if loading := next(filter(_LOADING_SETTINGS.fullmatch, names), None):
-        raise ConfigError(f"{reference} sets {loading}, by which transformers could load other files or code", own_file)
+    loading = [name for name in names if _LOADING_SETTINGS.fullmatch(name)]
+    if loading:
+        problem = f"{reference} sets {loading[0]}, by which transformers could load other files or code"
+        raise ConfigError(problem, own_file)
     if config.get("is_encoder_decoder"):
         raise ConfigError(f"{reference} is a {config['model_type']} model, and no plain encoder of images", own_file)
     require_transformers(reference)
@@ -170,9 +182,10 @@ def require_transformers(reference: str) -> None:
 
 def list_weights_files(folder: Path, reference: str) -> list[Path]:
     """Return the files that hold the weights of a model."""
-    first = next((folder / name for name in WEIGHTS_FILES if (folder / name).is_file()), None)
-    if first is None:
+    present = [folder / name for name in WEIGHTS_FILES if (folder / name).is_file()]
+    if not present:
         raise ConfigError(f"{reference} has no weights", f"it needs {WEIGHTS_FILES[0]} or {WEIGHTS_FILES[2]}")
+    first = present[0]
     if first.suffix != ".json":
         return [first]
     parts = read_json_object(first, reference).get("weight_map")

@@ -61,8 +61,9 @@ _TO_TORCHVISION: tuple[tuple[str, Any], ...] = (
     (r"shortcut\.normalization", "downsample.1"),
 )
 
-STEP = 0.01  # to which the numbers are rounded; far above the differences between machines
-DIRECTIONS = 3
+# the numbers of a fingerprint are rounded to this step, which is far above the differences between machines
+FINGERPRINT_STEP = 0.01
+FINGERPRINT_DIRECTIONS = 3
 
 
 class LibraryEncoder(Encoder):
@@ -70,7 +71,8 @@ class LibraryEncoder(Encoder):
 
     def __init__(self, network: nn.Module, spec: ImportedEncoderSpec) -> None:
         super().__init__()
-        self.network, self.features = network, spec.features
+        self.network = network
+        self.features = spec.features
         self.renormalise = nn.Identity() if spec.mean is None else Renormalisation(spec.mean, spec.std or ())
 
     def forward(self, x: Tensor) -> Tensor:
@@ -186,9 +188,9 @@ class LibraryModel:
     """A network of another library with its weights.
 
     Attributes:
-        definition: what `build_library_encoder` needs to build the network again.
+        definition: the file from which `build_library_encoder` builds the network again.
         image_size, mean, std: what the model says about its images, unchecked; None if it says nothing.
-        notes: what the user should know about its weights.
+        notes: remarks for the user about its weights.
 
     """
 
@@ -210,13 +212,16 @@ def load_model_folder(folder: Path, reference: str) -> LibraryModel:
     for file in list_weights_files(folder, reference):
         if not file.is_file():
             raise ConfigError(f"{reference} lacks {file.name}, a part of its weights", "fetch it again")
-        tensors |= read_safetensors(file)[0] if file.suffix == ".safetensors" else read_state_dict(file)
+        if file.suffix == ".safetensors":
+            tensors |= read_safetensors(file)[0]
+        else:
+            tensors |= read_state_dict(file)
     if library == "timm":
         return load_timm_model(config, tensors, reference)
     has_preprocessor = (folder / PREPROCESSOR_FILE).is_file()
-    prepared = read_json_object(folder / PREPROCESSOR_FILE, reference) if has_preprocessor else {}
+    preprocessing = read_json_object(folder / PREPROCESSOR_FILE, reference) if has_preprocessor else {}
     with errors_of_network(reference), forbid_fetching():
-        return _load_transformers_model(config, prepared, tensors, reference)
+        return _load_transformers_model(config, preprocessing, tensors, reference)
 
 
 def load_exported_model(facts: Mapping[str, str], tensors: dict[str, Tensor], reference: str) -> LibraryModel:
@@ -237,32 +242,38 @@ def load_exported_model(facts: Mapping[str, str], tensors: dict[str, Tensor], re
 
 def load_timm_model(config: Mapping[str, Any], tensors: Mapping[str, Tensor], reference: str) -> LibraryModel:
     """Load tensors into the model that `config` describes, as timm's config.json does: `architecture`, `model_args`."""
-    timm, architecture = importlib.import_module("timm"), str(config["architecture"])
+    timm = importlib.import_module("timm")
+    architecture = str(config["architecture"])
     with errors_of_network(reference):
-        prepared, arguments = config.get("pretrained_cfg", config), dict(config.get("model_args") or {})
-        size = prepared.get("input_size", [None])[-1]
-        if prepared.get("fixed_input_size") and size:
+        preprocessing = config.get("pretrained_cfg", config)
+        arguments = dict(config.get("model_args") or {})
+        size = preprocessing.get("input_size", [None])[-1]
+        if preprocessing.get("fixed_input_size") and size:
             arguments.setdefault("img_size", size)
         settings = complete_timm_settings(architecture, arguments, reference)
         network: Any = build_timm_network(settings)
         wanted = network.state_dict().keys()
-        rename = getattr(inspect.getmodule(timm.models.model_entrypoint(architecture)), "checkpoint_filter_fn", None)
+        module = inspect.getmodule(timm.models.model_entrypoint(architecture))
+        rename = getattr(module, "checkpoint_filter_fn", None)
         if rename is not None and not wanted <= tensors.keys():  # the file has the names of an older version
             tensors = rename(dict(tensors), network)
-        classifier = network.pretrained_cfg.get("classifier") or ()
-        heads = tuple(
-            f"{name.partition('.')[0]}." for name in ([classifier] if isinstance(classifier, str) else classifier)
-        )
+        classifiers = network.pretrained_cfg.get("classifier") or ()
+        if isinstance(classifiers, str):
+            classifiers = [classifiers]
+        heads = tuple(f"{name.partition('.')[0]}." for name in classifiers)
         for name, tensor in network.state_dict().items():
             if name in tensors and tensors[name].shape != tensor.shape:
                 shapes = f"{list(tensors[name].shape)}, and {architecture} needs {list(tensor.shape)}"
                 raise ConfigError(f"{reference}: {name} has the shape {shapes}")
         missing, unused = network.load_state_dict(tensors, strict=False)
     _check_complete(reference, architecture, missing)
-    if unused := [name for name in unused if not name.startswith(heads) and not _is_recomputed(name, network)]:
+    unused = [name for name in unused if not name.startswith(heads) and not _is_recomputed(name, network)]
+    if unused:
         raise ConfigError(f"{reference} has the tensor {unused[0]}, for which {architecture} has no place")
     definition = json.dumps(settings, sort_keys=True).encode()
-    return LibraryModel("timm", architecture, network, definition, size, prepared.get("mean"), prepared.get("std"))
+    mean = preprocessing.get("mean")
+    std = preprocessing.get("std")
+    return LibraryModel("timm", architecture, network, definition, size, mean, std)
 
 
 def complete_timm_settings(
@@ -277,12 +288,17 @@ def complete_timm_settings(
         raise ConfigError(
             f"{reference}: {unknown_name_message(architecture, ['those of timm'], 'architecture', known)}"
         )
-    if loading := next(filter(_TIMM_LOADING.fullmatch, arguments), None):
-        raise ConfigError(f"{reference}: its model_args set {loading}, which would read another file; refused")
+    loading = [name for name in arguments if _TIMM_LOADING.fullmatch(name)]
+    if loading:
+        raise ConfigError(f"{reference}: its model_args set {loading[0]}, which would read another file; refused")
     with torch.device("meta"):
         classes = type(build_timm_network({"architecture": architecture, "arguments": arguments})).__mro__
-    accepted = {name for one in classes for name in inspect.signature(one).parameters}
-    sizes = _ANY_IMAGE_SIZE | ({"img_size": image_size} if image_size and "img_size" not in arguments else {})
+    accepted: set[str] = set()
+    for base in classes:
+        accepted.update(inspect.signature(base).parameters)
+    sizes: dict[str, int] = dict(_ANY_IMAGE_SIZE)
+    if image_size and "img_size" not in arguments:
+        sizes["img_size"] = image_size
     added = {name: value for name, value in sizes.items() if name in accepted}
     return {"architecture": architecture, "arguments": {**arguments, **added}}
 
@@ -293,16 +309,19 @@ def _is_recomputed(name: str, network: nn.Module) -> bool:
 
 
 def _load_transformers_model(
-    config: Mapping[str, Any], prepared: Mapping[str, Any], tensors: dict[str, Tensor], reference: str
+    config: Mapping[str, Any], preprocessing: Mapping[str, Any], tensors: dict[str, Tensor], reference: str
 ) -> LibraryModel:
-    transformers, model_type = importlib.import_module("transformers"), str(config["model_type"])
+    transformers = importlib.import_module("transformers")
+    model_type = str(config["model_type"])
     transformers.logging.set_verbosity_error()  # it would list the tensors of the head, which are left out on purpose
     transformers.logging.disable_progress_bar()
     if model_type not in transformers.CONFIG_MAPPING:
         raise ConfigError(
             f"{reference} is a {model_type} model, which transformers does not know", "update transformers"
         )
-    settings = _network_settings(config) | ({"mask_ratio": 0.0} if model_type == "vit_mae" else {})
+    settings = _keep_network_settings(config)
+    if model_type == "vit_mae":
+        settings["mask_ratio"] = 0.0
     model_class, built_config = find_transformers_class(settings)
     if model_class.main_input_name != "pixel_values":
         raise not_for_images(reference, model_type)
@@ -314,28 +333,40 @@ def _load_transformers_model(
         None, config=built_config, state_dict=tensors, dtype=torch.float32, output_loading_info=True, **arguments
     )
     _check_complete(reference, model_type, sorted(loading["missing_keys"]))
-    cropped = prepared.get("do_center_crop", True) and prepared.get("crop_size")
-    size = cropped or prepared.get("size") or getattr(built_config, "image_size", None)
-    if isinstance(size, dict):
-        size = size.get("height") or size.get("shortest_edge")
-    mean, std = prepared.get("image_mean"), prepared.get("image_std")
-    if prepared.get("do_normalize") is False:
+    size = _find_image_size(preprocessing, built_config)
+    mean = preprocessing.get("image_mean")
+    std = preprocessing.get("image_std")
+    if preprocessing.get("do_normalize") is False:
         mean, std = (0.0, 0.0, 0.0), (1.0, 1.0, 1.0)
     definition = json.dumps({"config": settings, "arguments": arguments}, sort_keys=True).encode()
     return LibraryModel("transformers", model_type, network, definition, size, mean, std)
 
 
-def _network_settings(config: Mapping[str, Any]) -> dict[str, Any]:
+def _find_image_size(preprocessing: Mapping[str, Any], config: Any) -> Any:
+    """Return the side of a model's images, from its preprocessor's settings or else from its configuration."""
+    if preprocessing.get("do_center_crop", True) and preprocessing.get("crop_size"):
+        size = preprocessing["crop_size"]
+    elif preprocessing.get("size"):
+        size = preprocessing["size"]
+    else:
+        size = getattr(config, "image_size", None)
+    if isinstance(size, dict):
+        return size.get("height") or size.get("shortest_edge")
+    return size
+
+
+def _keep_network_settings(config: Mapping[str, Any]) -> dict[str, Any]:
     """Return those settings of a configuration of transformers on which the features depend."""
-    return {
-        name: _network_settings(value) if isinstance(value, dict) else value
-        for name, value in config.items()
-        if not _NO_PART_OF_NETWORK.fullmatch(name) or name == "output_channels"
-    }
+    settings = {}
+    for name, value in config.items():
+        if not _NO_PART_OF_NETWORK.fullmatch(name) or name == "output_channels":
+            settings[name] = _keep_network_settings(value) if isinstance(value, dict) else value
+    return settings
 
 
 def _check_complete(reference: str, architecture: str, missing: list[str]) -> None:
-    if missing := [name for name in missing if not name.endswith("num_batches_tracked")]:
+    missing = [name for name in missing if not name.endswith("num_batches_tracked")]
+    if missing:
         problem = f"{reference} lacks {len(missing)} of the tensors of {architecture}, such as {missing[0]}"
         raise ConfigError(problem, "they would be random, so get the complete weights")
 
@@ -347,16 +378,20 @@ def load_python_model(path: Path) -> LibraryModel:
         torch.default_generator.manual_seed(0)  # a file that loads no weights then always gives the same encoder
         module = execute_python_file(source, path, find_imported_files(source, path))  # weights may lie beside them
         # the tensors in which two networks of the file differ are those that it leaves random
-        network, second = _build_with_weights(module, path), _build_with_weights(module, path)
+        network = _build_with_weights(module, path)
+        second = _build_with_weights(module, path)
     with errors_of_network(path):
-        tensors, others = network.state_dict(), second.state_dict()
+        tensors = network.state_dict()
+        others = second.state_dict()
         drawn = [name for name, tensor in tensors.items() if not torch.equal(tensor, others[name])]
     notes = []
     if drawn:
         notes.append(f"{len(drawn)} of its tensors are random, such as {drawn[0]}; load_weights(encoder) can load them")
     elif tensors and not hasattr(module, "load_weights"):
         notes.append("build_encoder() seems to load weights; runs may call it, so do that in load_weights(encoder)")
-    size, mean, std = (getattr(module, name, None) for name in ("IMAGE_SIZE", "MEAN", "STD"))
+    size = getattr(module, "IMAGE_SIZE", None)
+    mean = getattr(module, "MEAN", None)
+    std = getattr(module, "STD", None)
     return LibraryModel("python", type(network).__name__, network, source, size, mean, std, tuple(notes))
 
 
@@ -384,13 +419,16 @@ def draw_noise_images(side: int) -> Tensor:
 
 
 def take_fingerprint(network: nn.Module, side: int) -> tuple[float, ...]:
-    """Return the image size, and for the features of noise the logarithm of their length and a few projections."""
+    """Return numbers by which a network is recognised from what it computes.
+
+    They are the image size, and for the features of noise the logarithm of their length and a few projections.
+    """
     was_training = network.training
     with torch.no_grad():
         features = network.eval()(draw_noise_images(side)).flatten().double()
     network.train(was_training)
     length = features.norm().item() or 1.0
-    directions = torch.randn(DIRECTIONS, len(features), generator=torch.Generator().manual_seed(0)).double()
+    directions = torch.randn(FINGERPRINT_DIRECTIONS, len(features), generator=torch.Generator().manual_seed(0)).double()
     numbers = [math.log(length), *(directions @ features / length).tolist()]
     return (float(side), *(round(number, 2) for number in numbers))
 
@@ -398,4 +436,4 @@ def take_fingerprint(network: nn.Module, side: int) -> tuple[float, ...]:
 def has_fingerprint(network: nn.Module, expected: tuple[float, ...]) -> bool:
     """Return whether a network still gives a fingerprint; rounding may fall to the other side on another machine."""
     found = take_fingerprint(network, int(expected[0]))
-    return all(abs(ours - theirs) < 1.5 * STEP for ours, theirs in zip(found, expected, strict=True))
+    return all(abs(ours - theirs) < 1.5 * FINGERPRINT_STEP for ours, theirs in zip(found, expected, strict=True))

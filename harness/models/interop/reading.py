@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import math
 import pickle
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -69,7 +69,7 @@ class CheckedEncoder:
     Attributes:
         image_size: the side in pixels of the images that it was made for; None if nothing tells.
         definition: the file from which its library builds it; empty for our ResNets.
-        notes: what the user should know about choices that the import has made.
+        notes: remarks for the user about choices that the import has made.
 
     """
 
@@ -87,13 +87,19 @@ def read_encoder(file: Path, options: ImportOptions, reference: str) -> tuple[Ch
             raise ConfigError(
                 f"{reference} says itself what its architecture is", "leave out --architecture and --part"
             )
-        sha256 = files_sha256(list_model_files(file, reference) if file.is_dir() else [file])
-        model = load_model_folder(file, reference) if file.is_dir() else load_python_model(file)
+        if file.is_dir():
+            sha256 = files_sha256(list_model_files(file, reference))
+            model = load_model_folder(file, reference)
+        else:
+            sha256 = files_sha256([file])
+            model = load_python_model(file)
         source = {"file": file.name, "origin": model.library, "sha256": sha256}
         return check_library_model(model, options, reference), source
     if file.is_dir():
-        first = min((str(path) for path in file.iterdir() if FILE_ENDINGS.search(path.name)), default=None)
-        remedy = "name a folder that timm or transformers has saved, or a file" + (f" such as {first}" if first else "")
+        remedy = "name a folder that timm or transformers has saved, or a file"
+        candidates = [str(path) for path in file.iterdir() if FILE_ENDINGS.search(path.name)]
+        if candidates:
+            remedy += f" such as {min(candidates)}"
         raise ConfigError(f"{reference} is a folder without {CONFIG_FILE}", remedy)
     return _read_checkpoint_encoder(file, options, reference)
 
@@ -113,10 +119,10 @@ def _read_checkpoint_encoder(
         found = find_encoder(content, options.part, options.architecture or exported_padding)
     except ConfigError as error:
         in_model_folder = file.name in WEIGHTS_FILES and is_model_folder(file.parent)
-        raise ConfigError(
-            f"{reference} {error.problem}", "name its folder" if in_model_folder else error.remedy
-        ) from None
-    architecture, notes = found.architecture, found.describe_choices()
+        remedy = "name its folder" if in_model_folder else error.remedy
+        raise ConfigError(f"{reference} {error.problem}", remedy) from None
+    architecture = found.architecture
+    notes = found.describe_choices()
     if architecture.timm_name is not None:
         config = {"architecture": architecture.timm_name, "model_args": architecture.arguments}
         model = replace(load_timm_model(config, found.tensors, reference), image_size=architecture.image_size)
@@ -127,11 +133,12 @@ def _read_checkpoint_encoder(
         is_simclr = options.simclr or architecture.is_simclr
         if is_simclr:
             conventions = SIMCLR_CONVENTIONS
-        elif architecture.has_wide_padding or exported_padding:
-            conventions = replace(conventions, padding="wide_stem" if architecture.has_wide_padding else "torch")
-        encoder = check_resnet(
-            found.tensors, conventions, _pretraining_size(file, source["origin"]), options, reference
-        )
+        elif architecture.has_wide_padding:
+            conventions = replace(conventions, padding="wide_stem")
+        elif exported_padding:  # --architecture has replaced the padding that the file states
+            conventions = replace(conventions, padding="torch")
+        size = _read_pretraining_size(file, source["origin"])
+        encoder = check_resnet(found.tensors, conventions, size, options, reference)
         if found.part != WHOLE_FILE and not options.mean and not is_simclr:
             notes.append(ASSUMED_NORMALISATION)
     if found.part != WHOLE_FILE:
@@ -150,14 +157,15 @@ def _read_file(file: Path) -> tuple[Any, EncoderConventions, dict[str, str]]:
     if is_torch_file(start):
         return read_checkpoint(file), TORCH_CONVENTIONS, source | {"origin": "torch"}
     if is_safetensors_file(start):
-        return *read_safetensors(file), source | {"origin": "safetensors"}
+        tensors, conventions = read_safetensors(file)
+        return tensors, conventions, source | {"origin": "safetensors"}
     if start.startswith(pickle.PROTO):
         return read_deepmind_checkpoint(file), DEEPMIND_CONVENTIONS, source | {"origin": "haiku"}
     known = "a file of torch.save, a safetensors file or a BYOL checkpoint of DeepMind"
     raise ConfigError(f"{file} is not {known}", f"it begins with {start[:16]!r}, so fetch it again or convert it")
 
 
-def _pretraining_size(file: Path, origin: str) -> int | None:
+def _read_pretraining_size(file: Path, origin: str) -> int | None:
     """Return the height and width of the images on which the encoder in a file was trained; None if it does not say."""
     if origin == "haiku":
         return DEEPMIND_IMAGE_SIZE
@@ -220,7 +228,9 @@ def check_library_model(model: LibraryModel, options: ImportOptions, reference: 
     images = draw_noise_images(size or ASSUMED_IMAGE_SIZE)
     encoder = wrap_network(model.network.float().cpu(), spec)
     features = _compute_features(encoder, images, reference)
-    notes = model.notes if model.mean is not None or options.mean else (*model.notes, ASSUMED_NORMALISATION)
+    notes = model.notes
+    if model.mean is None and not options.mean:
+        notes = (*notes, ASSUMED_NORMALISATION)
     if resnet := _as_our_resnet(model.network, EncoderConventions(mean=mean, std=std), images, features):
         return replace(resnet, image_size=size, notes=notes)
     state = {name: tensor.clone(memory_format=torch.contiguous_format) for name, tensor in encoder.state_dict().items()}
@@ -276,16 +286,24 @@ def _choose_normalisation(
     own_mean: Any, own_std: Any, options: ImportOptions, reference: str
 ) -> tuple[tuple[float, ...], tuple[float, ...]] | tuple[None, None]:
     """Return the mean and the deviation of an encoder's images; None for both if they are ImageNet's."""
-    chosen = []
-    for name, given, usual in (
-        ("mean", options.mean or own_mean, IMAGENET_MEAN),
-        ("std", options.std or own_std, IMAGENET_STD),
-    ):
-        values = usual if given is None else given if isinstance(given, list | tuple) else [given]
-        lowest = 0 if name == "std" else -math.inf
-        if len(values) not in (1, 3) or not all(isinstance(x, int | float) and lowest < x < math.inf for x in values):
-            problem = f"{reference}: its {name} must be one or three finite numbers, a std above 0, not {given!r}"
-            raise ConfigError(problem)
-        chosen.append(tuple(round(float(value), 7) for value in values) * (3 // len(values)))
-    mean, std = chosen
-    return (None, None) if (mean, std) == (tuple(IMAGENET_MEAN), tuple(IMAGENET_STD)) else (mean, std)
+    mean = _check_channels("mean", options.mean or own_mean, IMAGENET_MEAN, reference)
+    std = _check_channels("std", options.std or own_std, IMAGENET_STD, reference)
+    if mean == tuple(IMAGENET_MEAN) and std == tuple(IMAGENET_STD):
+        return None, None
+    return mean, std
+
+
+def _check_channels(name: str, given: Any, usual: Sequence[float], reference: str) -> tuple[float, ...]:
+    """Return a mean or a std for red, green and blue; `given` is one number, three numbers, or None for `usual`."""
+    if given is None:
+        values = list(usual)
+    elif isinstance(given, list | tuple):
+        values = list(given)
+    else:
+        values = [given]
+    if len(values) == 1:
+        values *= 3
+    lowest = 0 if name == "std" else -math.inf
+    if len(values) != 3 or not all(isinstance(x, int | float) and lowest < x < math.inf for x in values):
+        raise ConfigError(f"{reference}: its {name} must be one or three finite numbers, a std above 0, not {given!r}")
+    return tuple(round(float(value), 7) for value in values)

@@ -6,6 +6,7 @@ described by `EncoderConventions`.
 
 from __future__ import annotations
 
+import itertools
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -57,8 +58,10 @@ class EncoderConventions:
     def __str__(self) -> str:
         if not (self.mean and self.std):
             return f"{self.padding} padding and {self.inputs} inputs"
-        mean, std = (",".join(map(str, values)) for values in (self.mean, self.std))
-        return ("" if self.padding == "torch" else f"{self.padding} padding, ") + f"mean {mean} and deviation {std}"
+        mean = ",".join(map(str, self.mean))
+        std = ",".join(map(str, self.std))
+        scaling = f"mean {mean} and deviation {std}"
+        return scaling if self.padding == "torch" else f"{self.padding} padding, {scaling}"
 
     def apply_to(self, encoder: ResNet) -> None:
         """Make `encoder` pad and scale normalised images by these conventions, without changing its weights."""
@@ -149,12 +152,15 @@ def infer_shape(tensors: Mapping[str, Tensor]) -> ResNetShape:
 
     The function `match_resnet` checks the sizes of all tensors later.
     """
-    stem = _output_channels("conv1.weight", tensors)
+    stem = _count_output_channels("conv1.weight", tensors)
     stages: list[tuple[int, int]] = []
-    while (first := f"layer{len(stages) + 1}.0.conv1.weight") in tensors or not stages:
-        channels = _output_channels(first, tensors)
+    for stage in itertools.count(1):
+        first = f"layer{stage}.0.conv1.weight"
+        if stage > 1 and first not in tensors:
+            break
+        channels = _count_output_channels(first, tensors)
         blocks = 1
-        while first.replace(".0.", f".{blocks}.") in tensors:
+        while f"layer{stage}.{blocks}.conv1.weight" in tensors:
             blocks += 1
         stages.append((blocks, channels))
     return ResNetShape("bottleneck" if "layer1.0.conv3.weight" in tensors else "basic", stem, tuple(stages))
@@ -173,7 +179,8 @@ def _build_from_text(text: re.Match[str]) -> ResNet:
         depth, channels = map(int, stage.split("x"))
         blocks: list[nn.Module] = []
         for j in range(depth):
-            blocks.append(kind(inputs, channels, 2 if name != net.stages[0] and j == 0 else 1, "batch"))
+            stride = 2 if name != net.stages[0] and j == 0 else 1
+            blocks.append(kind(inputs, channels, stride, "batch"))
             inputs = channels * kind.expansion
         net.add_module(name, nn.Sequential(*blocks))
     net.features = inputs
@@ -194,10 +201,12 @@ def _find_name_and_width(shape: ResNetShape, first: torch.Size) -> tuple[str, in
                 net = ResNet(name, width)
             if infer_shape(net.state_dict()) == shape:
                 fitting[net.conv1.weight.shape] = name, width
-    if first not in fitting and first[2:] == (3, 3) and len(shape.stages) == 4:
+    if first in fitting:
+        return fitting[first]
+    if first[2:] == (3, 3) and len(shape.stages) == 4:
         return f"{shape}-cifar", 1
     if fitting:
-        return fitting.get(first) or next(iter(fitting.values()))
+        return next(iter(fitting.values()))  # `match_resnet` will say how its first convolution differs
     if len(shape.stages) != 4:
         raise ArchitectureMismatchError(
             f"layer{len(shape.stages)} is the last of {len(shape.stages)} stages; a ResNet has 4"
@@ -205,7 +214,7 @@ def _find_name_and_width(shape: ResNetShape, first: torch.Size) -> tuple[str, in
     return str(shape), 1
 
 
-def _output_channels(name: str, tensors: Mapping[str, Tensor]) -> int:
+def _count_output_channels(name: str, tensors: Mapping[str, Tensor]) -> int:
     """Return the number of output channels of a convolution."""
     if name not in tensors:
         raise ArchitectureMismatchError(f"{name} is missing; every ResNet has one")
@@ -246,17 +255,15 @@ def _pad(layer: nn.Module, inputs: tuple[Tensor]) -> Tensor:
     (x,) = inputs
     # compute the padding for every input, because `pixel_networks.dilate_last_stage` may change the layer's stride and
     # dilation
-    kernel, stride = (
-        1 + _square_side(layer.dilation) * (_square_side(layer.kernel_size) - 1),
-        _square_side(layer.stride),
-    )
+    kernel = 1 + _square_side(layer.dilation) * (_square_side(layer.kernel_size) - 1)
+    stride = _square_side(layer.stride)
     top, bottom = _same_padding(x.shape[-2], kernel, stride)
     left, right = _same_padding(x.shape[-1], kernel, stride)
     return F.pad(x, (left, right, top, bottom))
 
 
 def _same_padding(side: int, kernel: int, stride: int) -> tuple[int, int]:
-    windows = -(-side // stride)
+    windows = (side + stride - 1) // stride
     missing = max((windows - 1) * stride + kernel - side, 0)
     return missing // 2, missing - missing // 2
 
@@ -274,9 +281,10 @@ class Renormalisation(nn.Module):
 
     def __init__(self, mean: Sequence[float], std: Sequence[float]) -> None:
         super().__init__()
-        usual_mean, usual_std, own_mean, own_std = (
-            torch.tensor(values, device="cpu")[:, None, None] for values in (IMAGENET_MEAN, IMAGENET_STD, mean, std)
-        )
+        usual_mean = torch.tensor(IMAGENET_MEAN, device="cpu")[:, None, None]
+        usual_std = torch.tensor(IMAGENET_STD, device="cpu")[:, None, None]
+        own_mean = torch.tensor(mean, device="cpu")[:, None, None]
+        own_std = torch.tensor(std, device="cpu")[:, None, None]
         self.register_buffer("scale", usual_std / own_std, persistent=False)
         self.register_buffer("shift", (usual_mean - own_mean) / own_std, persistent=False)
 
@@ -292,5 +300,6 @@ def _renormalise(conversion: Renormalisation, _conv: nn.Module, inputs: tuple[Te
 def _undo_normalisation(_conv: nn.Module, inputs: tuple[Tensor]) -> Tensor:
     """Undo the normalisation of the images: x * std + mean."""
     (x,) = inputs
-    mean, std = (x.new_tensor(values)[:, None, None] for values in (IMAGENET_MEAN, IMAGENET_STD))
+    mean = x.new_tensor(IMAGENET_MEAN)[:, None, None]
+    std = x.new_tensor(IMAGENET_STD)[:, None, None]
     return x * std + mean

@@ -112,8 +112,8 @@ class Skipped:
 
     Attributes:
         name: Such as `argparse.Namespace`.
-        container: What is built instead, once the file has added entries to such an object; torch adds them only to
-            its own dictionaries and lists.
+        container: The type that is built instead, once the file has added entries to such an object; torch adds
+            them only to its own dictionaries and lists.
         is_tensor: Whether the file uses it as a subclass of Tensor.
 
     """
@@ -147,7 +147,10 @@ class _Survey(StandInUnpickler):
 
     def find_class(self, module: str, name: str) -> Any:
         # Protocol 2 has the names of Python 2, of which torch translates only some.
-        modern = ".".join(NAME_MAPPING.get((module, name), (IMPORT_MAPPING.get(module, module), name)))
+        if (module, name) in NAME_MAPPING:
+            modern = ".".join(NAME_MAPPING[module, name])
+        else:
+            modern = f"{IMPORT_MAPPING.get(module, module)}.{name}"
         if _HOSTILE.fullmatch(modern):
             raise ForbiddenPickleError(f"asks for {modern}")
         if modern not in self.stand_ins:
@@ -197,7 +200,7 @@ def _load_archive(file: IO[bytes]) -> Any:
 
 def _repack_as_archive(file: IO[bytes]) -> IO[bytes]:
     """Convert the format before torch 1.6: five pickles, then the length and the numbers of each storage."""
-    for _ in ("magic number", "version", "system"):
+    for _ in range(3):  # the magic number, the version, and facts about the system
         _Survey(file).load()
     start = file.tell()
     survey = _Survey(file)
@@ -249,7 +252,8 @@ def _lower_protocol(content: bytes) -> bytes:
         elif opcode.name.endswith("GET") and memo and (text := memo[int(str(argument))]) is not None:
             written.append(text)
         elif opcode.name == "STACK_GLOBAL":
-            written[-2:] = [pickle.GLOBAL + "\n".join([*map(str, written[-2:]), ""]).encode()]
+            module, name = written[-2:]
+            written[-2:] = [pickle.GLOBAL + f"{module!s}\n{name!s}\n".encode()]
         elif opcode.name != "FRAME":
             written.append(_OLDER_OPCODES.get(opcode.name, content[start:end]))
     return b"".join(map(_encode_opcode, written))

@@ -26,7 +26,7 @@ def test_accuracies_equal_scikit_learns(seed: int, classes: int, images: int) ->
     generator = np.random.default_rng(seed)
     logits = generator.normal(size=(3, images, classes))
     labels = generator.integers(0, classes, images)
-    counted = classification.new_tally("class", 3, images, classes, CPU)
+    counted = classification.build_tally("class", 3, images, classes, CPU)
     for rows in torch.arange(images).split(7):
         counted.add(rows, torch.from_numpy(logits)[:, rows], torch.from_numpy(labels)[rows])
     for head, found in enumerate(counted.results()):
@@ -49,7 +49,7 @@ def test_equal_means_are_equal_numbers() -> None:
         for each in range(3):
             said[10 * each : 10 * each + right[each]] = each
         named.append(torch.nn.functional.one_hot(said, 3))
-    counted = classification.new_tally("class", 2, 30, 3, CPU)
+    counted = classification.build_tally("class", 2, 30, 3, CPU)
     counted.add(torch.arange(30), torch.stack(named).double(), labels)
     assert [found["mean_per_class"] for found in counted.results()] == [20.0, 20.0]
     assert 0.1 + 0.2 + 0.3 != 0.3 + 0.2 + 0.1

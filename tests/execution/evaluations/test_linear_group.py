@@ -18,7 +18,7 @@ import torch.multiprocessing
 
 from harness.config.expand import expand_table
 from harness.evaluation import frozen_encoder
-from harness.evaluation.linear import LinearEvaluation
+from harness.evaluation.linear import LinearProbe
 from harness.evaluation.seal import Seal, Selection
 from harness.execution import active_run, evaluate, run_observer
 from harness.execution.context import RunContext
@@ -235,15 +235,15 @@ def interrupted(
 ) -> list[str]:
     """Return the keys of two evaluations that were killed together in the middle of training."""
     keys = [put(runs, spec) for spec in (plain, clipped)]
-    made = LinearEvaluation.update
+    made = LinearProbe.update
 
-    def update(self: LinearEvaluation, step: int, batch: Any) -> None:
+    def update(self: LinearProbe, step: int, batch: Any) -> None:
         if step == 11 and self.spec == clipped:
             raise Killed
         made(self, step, batch)
 
     with monkeypatch.context() as patch:
-        patch.setattr(LinearEvaluation, "update", update)
+        patch.setattr(LinearProbe, "update", update)
         with pytest.raises(Killed):
             execute_run(keys[0], replace(place, checkpoint_seconds=0.0), keys[1:])
     return keys
@@ -295,15 +295,15 @@ def test_an_evaluation_killed_before_its_record_is_scored_from_its_checkpoint(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     keys = [put(runs, spec) for spec in (plain, clipped)]
-    made = LinearEvaluation.score
+    made = LinearProbe.score
 
-    def score(self: LinearEvaluation, seal: Seal) -> Any:
+    def score(self: LinearProbe, seal: Seal) -> Any:
         if self.spec == clipped:
             raise Killed
         return made(self, seal)
 
     with monkeypatch.context() as patch:
-        patch.setattr(LinearEvaluation, "score", score)
+        patch.setattr(LinearProbe, "score", score)
         with pytest.raises(Killed):
             execute_run(keys[0], place, keys[1:])
     assert [getattr(runs.read(key), "state", None) for key in keys] == ["done", "running"]

@@ -16,7 +16,7 @@ import torch
 import torch.multiprocessing
 
 from harness.config.expand import expand_table
-from harness.evaluation.linear import LinearEvaluation
+from harness.evaluation.linear import LinearProbe
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.plan import read_status
@@ -120,13 +120,13 @@ def test_rank_0_stops_all_ranks(runs: RunsFolder, place: RunContext, tiny: Tiny)
 @pytest.fixture
 def asked(monkeypatch: pytest.MonkeyPatch) -> list[bool]:
     """Return a request to stop: a list whose only value becomes true at the 12th update of a linear evaluation."""
-    given, made = [False], LinearEvaluation.update
+    given, made = [False], LinearProbe.update
 
-    def update(self: LinearEvaluation, step: int, batch: Any) -> None:
+    def update(self: LinearProbe, step: int, batch: Any) -> None:
         given[0] = given[0] or step == 11
         made(self, step, batch)
 
-    monkeypatch.setattr(LinearEvaluation, "update", update)
+    monkeypatch.setattr(LinearProbe, "update", update)
     return given
 
 
