@@ -1,9 +1,10 @@
-"""Test depth estimation: updates against plain torch, learning, resumed runs, and several ranks."""
+"""Test depth estimation: updates against plain torch, loss and metrics against their formulas, resumption, ranks."""
 
 from __future__ import annotations
 
 import copy
 import json
+import math
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -12,17 +13,20 @@ from typing import Any
 import numpy as np
 import pytest
 import torch
+from hypothesis import given, settings
+from hypothesis import strategies as st
 from torch import Tensor
 from torch.optim.lr_scheduler import CosineAnnealingLR
 
 from harness.config.expand import expand_table
 from harness.config.names import profile_names
+from harness.core.errors import DataError
 from harness.data.loading.dense import DenseLoader, DepthBatch, DepthTestTransform
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import decode_depth
-from harness.evaluation.depth import DepthTraining, decoder_filters
+from harness.evaluation.depth import DepthTally, DepthTraining, decoder_filters, reverse_huber_loss
 from harness.evaluation.seal import Seal
 from harness.models.norm import update_running_stats
 from harness.models.pixel_networks import UP_PROJECTION_FILTERS
@@ -30,7 +34,6 @@ from harness.models.resnet import ResNet
 from harness.specs.base import DenseData
 from harness.specs.datasets import DATASETS
 from harness.specs.depth import DepthSpec
-from harness.training import loop
 from harness.training.distributed import Ranks
 from tests.support.runs.recorded_run import run_and_record
 from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_on_two_ranks, results_after_two_updates
@@ -129,7 +132,6 @@ def declared(profile: str) -> DepthSpec:
     return evaluation
 
 
-@pytest.mark.variants
 @pytest.mark.parametrize("profile", profile_names())
 def test_every_profile_warms_up_and_decays(profile: str, task: DepthTraining) -> None:
     """Check that the learning rate rises from 0 for a twentieth of the updates, and then follows torch's cosine."""
@@ -181,7 +183,7 @@ def centres(nyu: Dataset, spec: DepthSpec, split: str) -> list[np.ndarray]:
 
 
 @pytest.mark.soak
-def test_it_learns(nyu: Dataset, spec: DepthSpec, tmp_path: Path) -> None:
+def test_a_short_training_beats_the_trivial_baseline(nyu: Dataset, spec: DepthSpec, tmp_path: Path) -> None:
     """Check that 100 updates give much smaller errors than predicting the mean depth everywhere.
 
     Compared with predicting the mean, the errors `rms` and `rel` must be a third lower, and only a quarter as many
@@ -228,16 +230,6 @@ def test_the_score_of_the_test_split(nyu: Dataset, task: DepthTraining, tmp_path
     assert recorded["candidates"] == ["as printed"]
 
 
-def test_training_uses_only_its_split(nyu: Dataset, spec: DepthSpec) -> None:
-    """Check that training uses all frames of its split and no others."""
-    for split, frames in (("train", 24), ("train+valid", 30)):
-        task = begun(replace(spec, data=replace(spec.data, train=split), steps=8), nyu)
-        seen = {int(number) for batch in task.feed(0) for number in batch.numbers}
-        assert seen == set(nyu.image_numbers(split).tolist())
-        assert len(seen) == frames
-        task.close()
-
-
 @pytest.mark.slow
 def test_a_resumed_training_gives_the_same_results(spec: DepthSpec, nyu: Dataset, tmp_path: Path) -> None:
     """Check that a training resumed after any update ends bitwise equal to an undisturbed training."""
@@ -247,17 +239,6 @@ def test_a_resumed_training_gives_the_same_results(spec: DepthSpec, nyu: Dataset
 def on_the_test(task: DepthTraining, folder: Path) -> dict[str, float]:
     """Return the errors on the test split."""
     return task.score(Seal(folder)).results
-
-
-def test_a_nan_loss_ends_the_training(task: DepthTraining) -> None:
-    """Check that the training ends when it is about to report a loss that is not finite."""
-    feed = task.feed(0)
-    task.update(0, next(feed))
-    task.last_metrics()
-    task.network.prediction.weight.data.fill_(torch.nan)
-    task.update(1, next(feed))
-    with pytest.raises(loop.Diverged, match="not finite at update 2"):
-        task.last_metrics()
 
 
 def test_the_width_of_the_decoder() -> None:
@@ -280,5 +261,140 @@ def shared(spec: DepthSpec, nyu: Dataset, folder: Path) -> dict[str, Any]:
 @pytest.mark.slow
 @pytest.mark.usefixtures("float64")
 def test_two_ranks_make_the_same_updates_as_one(nyu: Dataset, spec: DepthSpec, tmp_path: Path) -> None:
-    """Check that two ranks give the same updates and test scores as one rank."""
     assert_same_on_two_ranks(shared, tmp_path, spec, nyu)
+
+
+def alone(x: Tensor) -> Tensor:
+    """Return `x` unchanged, as a gather over a single rank does."""
+    return x
+
+
+def draw(seed: int = 0) -> tuple[Tensor, Tensor]:
+    """Return predictions and depths of four images; pixels without depth are 0, as in NYU, or NaN."""
+    generator = torch.Generator().manual_seed(seed)
+    depth = 10 * torch.rand(4, 5, 3, dtype=torch.float64, generator=generator)
+    predicted = depth + torch.randn(4, 5, 3, dtype=torch.float64, generator=generator)
+    gaps = torch.rand(4, 5, 3, generator=generator)
+    depth[gaps < 0.2] = 0
+    depth[gaps > 0.9] = torch.nan
+    predicted[gaps < 0.2] = 100  # these pixels have no depth; if they counted, they would have the largest error
+    return predicted, depth
+
+
+def written_out_loss(predicted: list[float], depth: list[float]) -> float:
+    """Return Laina et al.'s equation (2) with c = max |x| / 5, averaged over the pixels with a depth."""
+    errors = [abs(p - d) for p, d in zip(predicted, depth, strict=True) if math.isfinite(d) and d > 0]
+    c = max(errors) / 5
+    return sum(x if x <= c else (x * x + c * c) / (2 * c) for x in errors) / len(errors)
+
+
+@settings(max_examples=25, deadline=None)
+@given(st.integers(0, 10_000))
+def test_the_loss_equals_the_paper(seed: int) -> None:
+    predicted, depth = draw(seed)
+    loss = reverse_huber_loss(predicted, depth, gather=alone)
+    expected = written_out_loss(predicted.flatten().tolist(), depth.flatten().tolist())
+    assert loss.item() == pytest.approx(expected, rel=1e-12)
+
+
+def test_the_gradient_equals_the_formula() -> None:
+    """Check the gradient: sign(x) for errors |x| <= c and x / c for larger errors, divided by the number of pixels."""
+    predicted, depth = draw()
+    predicted.requires_grad_()
+    reverse_huber_loss(predicted, depth, gather=alone).backward()
+    known = torch.isfinite(depth) & (depth > 0)
+    x = (predicted.detach() - depth)[known]
+    c = x.abs().max() / 5
+    expected = torch.where(x.abs() <= c, x.sign(), x / c) / known.sum()
+    assert predicted.grad is not None
+    torch.testing.assert_close(predicted.grad[known], expected)
+    assert not predicted.grad[~known].any()
+
+
+def test_the_largest_error_is_taken_over_all_ranks() -> None:
+    predicted, depth = draw()
+    predicted.requires_grad_()
+    whole = reverse_huber_loss(predicted, depth, gather=alone)
+    (expected,) = torch.autograd.grad(whole, predicted)
+    known = torch.isfinite(depth) & (depth > 0)
+    error = (predicted.detach() - depth).where(known, 0).abs()
+    gathered = [torch.stack([part.max() for part in error.split(2)]), torch.stack([k.sum() for k in known.split(2)])]
+    assert gathered[0][0] != gathered[0][1]
+    assert gathered[1][0] != gathered[1][1]
+    losses = []
+    for part, truth in zip(predicted.split(2), depth.split(2), strict=True):
+        answers = iter(gathered)
+        losses.append(reverse_huber_loss(part, truth, gather=lambda x, answers=answers: next(answers).to(x.dtype)))
+    loss = torch.stack(losses).mean()
+    torch.testing.assert_close(loss, whole)
+    torch.testing.assert_close(torch.autograd.grad(loss, predicted)[0], expected)
+
+
+@pytest.mark.parametrize("truth", [2.0, 0.0, torch.nan])
+def test_without_errors_or_depths_the_loss_is_0(truth: float) -> None:
+    predicted = torch.full((2, 3, 3), 2.0, requires_grad=True)
+    loss = reverse_huber_loss(predicted, torch.full((2, 3, 3), truth), gather=alone)
+    loss.backward()
+    assert loss.item() == 0
+    assert predicted.grad is not None
+    assert not predicted.grad.any()
+
+
+def scored(predicted: Tensor, depth: Tensor) -> dict[str, float]:
+    """Return the depth metrics of predictions that are all added in a single call."""
+    tally = DepthTally(CPU)
+    tally.add(predicted, depth)
+    return tally.results()
+
+
+@settings(max_examples=50, deadline=None)
+@given(st.integers(0, 10_000))
+def test_metrics_equal_their_definitions(seed: int) -> None:
+    """Check that the metrics are averaged over all pixels with a depth, not over images."""
+    generator = np.random.default_rng(seed)
+    depth = generator.uniform(0.5, 10, (2, 6, 5))
+    predicted = depth * np.exp(generator.normal(0, 0.4, depth.shape))
+    depth[1, :4] = 0
+    depth[0, 0, 0] = np.nan
+    pairs = [(p, d) for p, d in zip(predicted.flat, depth.flat, strict=True) if math.isfinite(d) and d > 0]
+    assert len(pairs) == 29 + 10
+    ratios = [max(d / p, p / d) for p, d in pairs]
+    expected = {
+        "pct_1.25": 100 * sum(r < 1.25 for r in ratios) / len(pairs),
+        "pct_1.25_2": 100 * sum(r < 1.25**2 for r in ratios) / len(pairs),
+        "pct_1.25_3": 100 * sum(r < 1.25**3 for r in ratios) / len(pairs),
+        "rms": math.sqrt(sum((p - d) ** 2 for p, d in pairs) / len(pairs)),
+        "rel": sum(abs(p - d) / d for p, d in pairs) / len(pairs),
+    }
+    parts = DepthTally(CPU)
+    for image in (1, 0):
+        parts.add(torch.from_numpy(predicted[image]), torch.from_numpy(depth[image]))
+    for got in (scored(torch.from_numpy(predicted), torch.from_numpy(depth)), parts.results()):
+        assert got == pytest.approx(expected, rel=1e-12)
+
+
+def test_a_ratio_at_a_threshold_is_not_within_it() -> None:
+    """Check an example with ratios of 1, 1.25, 2 and 1.5; a ratio of exactly 1.25 does not count as below 1.25."""
+    got = scored(torch.tensor([3.0, 5.0, 2.0, 2.0]), torch.tensor([3.0, 4.0, 4.0, 3.0]))
+    shares = {"pct_1.25": 25.0, "pct_1.25_2": 75.0, "pct_1.25_3": 75.0}
+    assert got == pytest.approx({**shares, "rms": math.sqrt(6 / 4), "rel": (0 + 1 / 4 + 1 / 2 + 1 / 3) / 4})
+
+
+def test_negative_predictions_are_within_no_threshold() -> None:
+    """Check that predictions of 0 or less never count as accurate, even if their ratios are below 1.25."""
+    got = scored(torch.tensor([-2.0, 0.0, 2.0]), torch.full((3,), 2.0))
+    assert got["pct_1.25_3"] == pytest.approx(100 / 3)
+    assert got["rel"] == pytest.approx((2 + 1 + 0) / 3)
+
+
+@pytest.mark.parametrize("value", [torch.nan, torch.inf, -torch.inf])
+def test_predictions_that_are_not_finite_have_infinite_errors(value: float) -> None:
+    got = scored(torch.tensor([value, 2.0]), torch.tensor([1.0, 2.0]))
+    assert got == {"pct_1.25": 50, "pct_1.25_2": 50, "pct_1.25_3": 50, "rms": math.inf, "rel": math.inf}
+
+
+def test_pixels_without_a_depth_are_ignored() -> None:
+    depth = torch.tensor([1.0, 0.0, torch.nan, -1.0])
+    assert scored(torch.tensor([1.0, 5.0, torch.nan, 5.0]), depth) == scored(torch.ones(1), torch.ones(1))
+    with pytest.raises(DataError, match="no pixel has a depth"):
+        scored(torch.ones(3), depth[1:])

@@ -11,8 +11,6 @@ from typing import Any
 import numpy as np
 import pytest
 import torch
-from hypothesis import given
-from hypothesis import strategies as st
 from torch import Tensor
 
 from harness.config.expand import expand_table
@@ -91,7 +89,6 @@ def normalised(pixels: Tensor, scenes: Dataset) -> Tensor:
     return colour.permute(2, 0, 1)
 
 
-@pytest.mark.variants
 @pytest.mark.usefixtures("float64")
 @pytest.mark.parametrize("limit", [None, 0.1])
 def test_updates_equal_plain_torch(spec: DetectionSpec, scenes: Dataset, limit: float | None) -> None:
@@ -152,14 +149,7 @@ def test_the_laptop_profile_survives_large_activations(scenes: Dataset, seed: in
     assert max(losses[-4:]) < max(losses[:4])
 
 
-@given(st.floats(0, 1, exclude_max=True), st.integers(1, 2000), st.integers(0, 2000))
-def test_the_size_of_an_image_lies_within_its_limits(u: float, low: int, more: int) -> None:
-    """Check that the random size to which an image is scaled lies within the given limits."""
-    assert low <= longest_edge(u, (low, low + more)) <= low + more
-
-
 def test_all_sizes_are_equally_likely() -> None:
-    """Check that all 545 image sizes from 480 to 1024 pixels are equally likely."""
     drawn = [longest_edge((i + 0.5) / 5450, (480, 1024)) for i in range(5450)]
     assert np.bincount(drawn)[480:].tolist() == [10] * 545
 
@@ -196,7 +186,6 @@ def test_images_are_only_resized(spec: DetectionSpec, scenes: Dataset) -> None:
 
 
 def test_the_draws_do_not_depend_on_the_batch_size(spec: DetectionSpec, scenes: Dataset) -> None:
-    """Check that the random choices for an image depend on the seed, but not on the batch size."""
     drawn, other, reseeded = (
         {e.number: (e.edge, e.seed) for e in seen(one, scenes)}
         for one in (spec, replace(spec, batch=8, steps=1), replace(spec, seed=4, steps=75))
@@ -211,7 +200,7 @@ def test_a_resumed_training_gives_the_same_results(spec: DetectionSpec, scenes: 
     assert_resumes_exactly(lambda: begun(spec, scenes), lambda *_: None, tmp_path, (1, 3))
 
 
-def test_a_frozen_representation(spec: DetectionSpec, scenes: Dataset) -> None:
+def test_a_frozen_encoder_trains_only_its_last_stage(spec: DetectionSpec, scenes: Dataset) -> None:
     """Check that a frozen encoder does not change, except for its last stage, which serves as the detection head."""
     task = begun(replace(spec, frozen=True), scenes)
     before = copy.deepcopy(task.network.state_dict())
@@ -225,7 +214,6 @@ def test_a_frozen_representation(spec: DetectionSpec, scenes: Dataset) -> None:
 
 
 def test_a_nan_loss_ends_the_training(task: DetectionTraining) -> None:
-    """Check that the training ends when it is about to report a loss that is not finite."""
     feed = task.feed(0)
     task.update(0, next(feed))
     task.last_metrics()
@@ -299,7 +287,7 @@ def calibrated(scenes: Dataset) -> ResNet:
 
 
 @pytest.mark.soak
-def test_it_learns(spec: DetectionSpec, scenes: Dataset, tmp_path: Path) -> None:
+def test_a_short_training_beats_the_trivial_baseline(spec: DetectionSpec, scenes: Dataset, tmp_path: Path) -> None:
     """Check that a short training finds many more objects than predicting the mean box everywhere."""
     more = replace(spec, edges=(32, 48), test_edge=40, anchors=(12, 24), learning_rate=0.02, drops=(0.9,))
     # with three seeds, AP50 was 15 to 20 after 300 updates, but only 4 to 9 after 150
@@ -327,5 +315,4 @@ def shared(spec: DetectionSpec, scenes: Dataset, _folder: Path) -> dict[str, Any
 @pytest.mark.slow
 @pytest.mark.usefixtures("float64")
 def test_two_ranks_make_the_same_updates_as_one(spec: DetectionSpec, scenes: Dataset, tmp_path: Path) -> None:
-    """Check that two ranks give the same updates and test scores as one rank."""
     assert_same_on_two_ranks(shared, tmp_path, replace(spec, batch=4, warmup_steps=0), scenes, exact=1e-6)

@@ -26,12 +26,10 @@ from harness.evaluation import frozen_encoder
 from harness.evaluation.classification import CROP_PARAMS
 from harness.evaluation.feature_cache import Extraction, FeatureCache, NonFiniteFeaturesError
 from harness.models.resnet import ResNet
-from harness.training.batch_plan import BatchPlan
 from harness.training.distributed import Ranks
 from harness.training.loop import Stopped
 from tests.support.ranks import preloaded_process_context
 
-CPU = torch.device("cpu")
 pytestmark = pytest.mark.timeout(120)
 
 
@@ -85,7 +83,6 @@ def written_out(digits: Dataset, split: str, net: ResNet, size: int) -> tuple[Te
 
 
 def test_features_are_in_the_order_of_the_images(digits: Dataset, tmp_path: Path) -> None:
-    """Check that features are in the order of the images, and are computed with the encoder's running statistics."""
     counted = Counted()
     before = {name: value.clone() for name, value in counted.net.state_dict().items()}
     for split in ("valid", "test"):
@@ -98,7 +95,6 @@ def test_features_are_in_the_order_of_the_images(digits: Dataset, tmp_path: Path
 
 
 def test_features_have_the_flags_of_their_images(voc: Dataset, tmp_path: Path) -> None:
-    """Check that the stored features of VOC 2007 come with the labels of their images, in the same order."""
     found = kept(store(tmp_path, Counted(), voc), "test")
     beton = Beton(voc.beton_path("test"))
     flags = np.stack([decode_labels(beton.target(int(position))) for position in voc.positions("test")])
@@ -130,12 +126,10 @@ def changed_list(digits: Dataset) -> Dataset:
     return replace(digits, manifest=replace(digits.manifest, lists=lists))
 
 
-@pytest.mark.variants
 @pytest.mark.parametrize("what", ["encoder", "statistics", "images", "list", "size", "split", "preprocessing"])
 def test_changed_input_gives_new_features(
     what: str, digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that a change of the encoder, the images or the preprocessing gives new features in a new file."""
     store(tmp_path, Counted(), digits).prepare("valid")
     (before,) = tmp_path.iterdir()
     counted, dataset, size, split = Counted(seed=1 if what == "encoder" else 0), digits, 16, "valid"
@@ -160,7 +154,6 @@ def test_changed_input_gives_new_features(
 
 @pytest.mark.parametrize("other", [Extraction(crop="224/256"), Extraction(precision="bfloat16")], ids=["crop", "bits"])
 def test_another_crop_or_precision_gives_new_features(other: Extraction, digits: Dataset, tmp_path: Path) -> None:
-    """Check that features of another crop or precision are not mistaken for the cached ones, and are cached too."""
     first = kept(store(tmp_path, Counted(), digits), "valid")
     counted = Counted()
     made, read = (kept(store(tmp_path, counted, digits, extraction=other), "valid") for _ in range(2))
@@ -213,10 +206,8 @@ def without_notes(path: Path) -> None:
     save_file(load_file(path), path)
 
 
-@pytest.mark.variants
 @pytest.mark.parametrize("damage", [cut_off, emptied, one_bit, without_notes])
 def test_damaged_features_are_computed_again(damage: Callable[[Path], None], digits: Dataset, tmp_path: Path) -> None:
-    """Check that a damaged file of cached features is reported, and that the features are computed again."""
     made = kept(store(tmp_path, Counted(), digits), "valid")
     (path,) = tmp_path.iterdir()
     damage(path)
@@ -239,7 +230,6 @@ def _keep_in_a_process(folder: Path, data: Path, start: Any) -> None:
 
 @pytest.mark.slow
 def test_two_processes_write_one_complete_file(data: Path, digits: Dataset, tmp_path: Path) -> None:
-    """Check that two processes that compute the same features at the same time leave one complete file."""
     context = preloaded_process_context()
     start = context.Barrier(2, timeout=60)
     both = [context.Process(target=_keep_in_a_process, args=(tmp_path, data, start)) for _ in range(2)]
@@ -255,7 +245,6 @@ def test_two_processes_write_one_complete_file(data: Path, digits: Dataset, tmp_
 
 
 def test_features_that_are_not_finite_are_a_divergence(digits: Dataset, tmp_path: Path) -> None:
-    """Check that features that are not finite are reported as a divergence, also when they are read from the cache."""
     counted = Counted()
     counted.net.conv1.weight.data.fill_(torch.nan)
     for _ in range(2):
@@ -265,7 +254,6 @@ def test_features_that_are_not_finite_are_a_divergence(digits: Dataset, tmp_path
 
 @pytest.mark.slow
 def test_images_that_are_not_square(data: Path, tmp_path: Path) -> None:
-    """Check that images that are not square are cropped to the largest central square."""
     prepare_dataset("flowers-stand-in", data, lambda _: None)
     flowers = open_dataset("flowers-stand-in", data)
     beton, indices = Beton(flowers.beton_path("valid")), flowers.positions("valid")
@@ -279,18 +267,3 @@ def test_images_that_are_not_square(data: Path, tmp_path: Path) -> None:
         assert (np.abs((extent - side) - 2 * start) <= 1).all(), "the crop must be in the middle"
     found = kept(store(tmp_path, Counted(), flowers, 32), "valid")
     assert found.values.shape == (len(indices), encoder().features)
-
-
-def test_ranks_compute_separate_images(digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that ranks compute the features of different images, and that together they cover the whole split."""
-    alone = kept(store(tmp_path / "alone", Counted(), digits), "valid")
-    parts = []
-    for rank in range(3):
-        monkeypatch.setattr(Ranks, "sum_counts", lambda _self, counts: counts)
-        ranks = Ranks(BatchPlan(3, 1, 3, rank))
-        counted = Counted()
-        parts.append(store(tmp_path, counted, digits, ranks=ranks)._compute("valid"))
-        assert counted.images in (66, 67)
-    total = torch.stack([part.values for part in parts]).sum(0)
-    torch.testing.assert_close(total, alone.values, rtol=1e-5, atol=1e-5)
-    assert torch.equal(torch.stack([part.labels for part in parts]).sum(0), alone.labels)

@@ -38,8 +38,6 @@ from harness.training.distributed import Ranks
 from tests.support.runs.recorded_run import run_and_record
 from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_on_two_ranks, results_after_two_updates
 
-CPU = torch.device("cpu")
-
 
 @pytest.fixture
 def spec() -> FinetuneSpec:
@@ -108,7 +106,6 @@ def test_the_momentum_of_the_running_statistics() -> None:
 
 
 def test_the_momentum_follows_from_the_size_of_the_dataset(spec: FinetuneSpec, digits: Dataset) -> None:
-    """Check that the momentum of all batch norms follows from the number of images in the training split."""
     for split, images in (("train", 1097), ("train+valid", 1297)):
         cell = transfer(spec, "digits", statistics_steps=1.0, batch=32)
         task = begun(replace(cell, data=replace(cell.data, train=split)), digits)
@@ -126,7 +123,6 @@ def test_the_momentum_follows_from_the_size_of_the_dataset(spec: FinetuneSpec, d
 
 
 def test_a_fixed_number_of_updates(spec: FinetuneSpec, digits: Dataset) -> None:
-    """Check that the number of updates does not depend on the dataset, and that the learning rate ends at 0."""
     task = begun(transfer(spec, "digits", steps=5, batch=64), digits)
     assert task.total == sum(1 for _ in task.feed(0)) == 5
     peak = spec.learning_rate * 64 / 256
@@ -137,7 +133,6 @@ def test_a_fixed_number_of_updates(spec: FinetuneSpec, digits: Dataset) -> None:
 
 @pytest.mark.usefixtures("float64")
 def test_each_class_of_voc_2007_is_a_binary_problem(spec: FinetuneSpec, voc: Dataset) -> None:
-    """Check the loss for VOC 2007, where each class is a binary problem, and that images are read with their labels."""
     task = begun(transfer(spec, "voc2007-stand-in", precision="float64"), voc)
     batch = next(task.feed(0))
     file, stored = Beton(voc.beton_path("train")), voc.image_numbers("train+valid")
@@ -201,7 +196,6 @@ def test_validation_average_precision(spec: FinetuneSpec, voc: Dataset, tmp_path
 
 
 def test_training_uses_only_the_images_in_its_list(task: Finetuning, digits: Dataset) -> None:
-    """Check that training on 10 % of the labelled images reads only the images of the list `balanced-10`."""
     listed = set(digits.image_numbers("balanced-10").tolist())
     assert len(listed) == 110
     seen = {int(number) for batch in task.feed(0) for number in batch.images}
@@ -211,7 +205,6 @@ def test_training_uses_only_the_images_in_its_list(task: Finetuning, digits: Dat
 
 @pytest.mark.slow
 def test_a_resumed_fine_tuning_gives_the_same_results(spec: FinetuneSpec, digits: Dataset, tmp_path: Path) -> None:
-    """Check that a fine-tuning resumed after any update ends bitwise equal to an undisturbed training."""
     assert_resumes_exactly(lambda: begun(spec, digits), lambda task, _: task.results(), tmp_path, (1, 4))
 
 
@@ -228,7 +221,6 @@ def test_the_validation_accuracy(task: Finetuning, digits: Dataset, tmp_path: Pa
 
 
 def test_a_nan_loss_ends_the_fine_tuning(task: Finetuning) -> None:
-    """Check that the fine-tuning ends when it is about to report a loss that is not finite."""
     feed = task.feed(0)
     task.update(0, next(feed))
     task.last_metrics()
@@ -239,7 +231,6 @@ def test_a_nan_loss_ends_the_fine_tuning(task: Finetuning) -> None:
 
 
 def test_a_candidate_near_chance_level_ends_early(spec: FinetuneSpec, digits: Dataset, tmp_path: Path) -> None:
-    """Check that a training near chance level is ended after half of its updates, but only if its spec says so."""
     useless = replace(spec, learning_rate=1e-9, hopeless_points=30.0)
     with pytest.raises(NearChanceError, match=r"ended at update 3: \d+\.\d on validation images, where chance is 10.0"):
         run_and_record(begun(useless, digits), tmp_path / "useless")
@@ -251,7 +242,6 @@ def test_a_candidate_near_chance_level_ends_early(spec: FinetuneSpec, digits: Da
 
 
 def test_the_chance_level_on_voc_2007(voc: Dataset) -> None:
-    """Check that the chance level on VOC 2007 is the share of positive labels, without those marked as difficult."""
     file, counted = Beton(voc.beton_path("valid")), []
     for position in voc.positions("valid").tolist():
         counted += [flag for flag in decode_labels(file.target(position)).tolist() if flag != 0]
@@ -260,7 +250,6 @@ def test_the_chance_level_on_voc_2007(voc: Dataset) -> None:
 
 
 def test_a_dataset_too_small_for_an_update_is_refused(spec: FinetuneSpec, digits: Dataset) -> None:
-    """Check that a dataset too small for a single update is refused."""
     with pytest.raises(ValueError, match="1 epochs of 110 images with a batch of 256 are less than one update"):
         begun(replace(spec, epochs=1, batch=256), digits)
 
@@ -281,7 +270,6 @@ def listed(digits: Dataset, tmp_path: Path) -> Callable[[Iterable[int]], Dataset
 
 
 def test_a_list_without_some_classes_is_refused(digits: Dataset, listed: Callable[[Iterable[int]], Dataset]) -> None:
-    """Check that a training list without images of some classes is refused, and that the error names these classes."""
     stored = Beton(digits.beton_path("train"))
     own = listed(stored.indices[np.isin(stored.labels, (0, 1, 2, 3, 4, 6))])
     with pytest.raises(DataError, match=r"the list own-10 has no image of 4 of the 10 classes \(5, 7, 8, \.\.\.\)"):
@@ -290,7 +278,6 @@ def test_a_list_without_some_classes_is_refused(digits: Dataset, listed: Callabl
 
 
 def test_a_class_with_only_difficult_images_is_missing(voc: Dataset, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a class counts as missing if it is marked as difficult in all images that show it."""
     check_every_class_occurs(voc, "train")
     made = decode_labels
 
@@ -330,7 +317,6 @@ def test_validation_images_in_the_training_list_are_not_scored(
 def test_a_list_with_all_validation_images_is_refused(
     digits: Dataset, listed: Callable[[Iterable[int]], Dataset]
 ) -> None:
-    """Check that a training list that contains all validation images is refused."""
     with pytest.raises(DataError, match="every image of valid is in own-10 too; none is left to score"):
         scored(listed(digits.image_numbers("valid")))
 
@@ -343,7 +329,6 @@ def shared(spec: FinetuneSpec, digits: Dataset, _folder: Path) -> dict[str, Any]
 @pytest.mark.slow
 @pytest.mark.usefixtures("float64")
 def test_two_ranks_make_the_same_updates_as_one(digits: Dataset, spec: FinetuneSpec, tmp_path: Path) -> None:
-    """Check that two ranks give the same updates and validation scores as one rank."""
     assert_same_on_two_ranks(shared, tmp_path, spec, digits)
 
 

@@ -142,7 +142,6 @@ def trained_with_own_layers(_rank: int, spec: FinetuneSpec, digits: Dataset) -> 
 
 @pytest.mark.slow
 def test_ranks_may_drop_different_layers_and_values(digits: Dataset, spec: FinetuneSpec) -> None:
-    """Check that ranks keep equal weights if they skip different layers, and that no mask of dropout is used twice."""
     (first, masks), (second, other_masks) = run_on_two_ranks(trained_with_own_layers, spec, digits, silent_rank_s=60)
     torch.testing.assert_close(first, second, rtol=0, atol=0)
     assert len({mask.numpy().tobytes() for mask in (*masks, *other_masks)}) == 4

@@ -45,7 +45,6 @@ def trained(name: str = "resnet_tiny", norm: Norm = "batch") -> ResNet:
     ],
 )
 def test_folded_norms_give_the_same_features(name: str, norm: Norm, conventions: EncoderConventions) -> None:
-    """Check that no batch norm is left, that the features are the same in float64, and that the original is intact."""
     network, view = trained(name, norm).double(), torch.randn(2, 3, 32, 32, dtype=torch.float64)
     conventions.apply_to(network)
     expected = network(view).detach()

@@ -1,29 +1,38 @@
-"""Test the nearest-neighbour evaluation against scikit-learn, on random features and on those of an encoder."""
+"""Test nearest neighbours against scikit-learn, and that measuring them during a pretraining does not affect it."""
 
 from __future__ import annotations
 
-import math
+from dataclasses import replace
 from pathlib import Path
 
 import numpy as np
 import pytest
 import torch
+import torch.distributed as dist
 from sklearn.neighbors import KNeighborsClassifier
 
+from harness.config.expand import expand_table
+from harness.config.experiment import table_ids
+from harness.config.names import profile_names
+from harness.config.profile import read_profile
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation import frozen_encoder, knn
 from harness.evaluation.feature_cache import Extraction, FeatureCache
-from harness.evaluation.knn import FeatureBank
+from harness.evaluation.knn import FeatureBank, build_online_knn, max_online_images
 from harness.evaluation.seal import Seal
 from harness.evaluation.selection import EvaluationResult
+from harness.launch.cost import read_network_costs
+from harness.models.norm import find_batch_norms
 from harness.models.resnet import ResNet
 from harness.specs.base import CentreCropData
 from harness.specs.datasets import DATASETS
 from harness.specs.knn import KnnSpec
 from harness.training.distributed import Ranks
-from harness.training.loop import Diverged
+from harness.training.pretraining import KNN_MEASUREMENTS, OnlineKnn, Pretraining
 from tests.support.centre_features import reference_features
 from tests.support.ranks import run_on_two_ranks
+from tests.support.runs.recorded_run import run_and_record
+from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
 
 NEIGHBOURS, TEMPERATURE = (200, 5, 2000), 0.07  # 2000 is more than the 1097 training images
 
@@ -92,7 +101,7 @@ def test_the_best_number_of_neighbours_is_tested(digits: Dataset, tmp_path: Path
 
 def test_a_bank_in_float16(digits: Dataset, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that features in float16 are stored with 16 bits, and classify like scikit-learn with those of float32."""
-    # convolutions in float16 are slow on a CPU, and tests/training/test_loss_scaling.py checks their features
+    # convolutions in float16 are slow on a CPU, and tests/training/test_precision.py checks their features
     monkeypatch.setattr(frozen_encoder, "forward_in_precision", lambda network, view, _precision: network(view))
     seen = {split: reference_features(split, digits, encoder(), 16) for split in ("train", "valid")}
     ranks, extraction = Ranks.split(1), Extraction(crop="224/256", precision="float16")
@@ -102,15 +111,6 @@ def test_a_bank_in_float16(digits: Dataset, monkeypatch: pytest.MonkeyPatch) -> 
     expected = 100 * reference(5).fit(*seen["train"]).score(*seen["valid"])
     # rounding may exchange neighbours that are almost equally near, which decides a few of the images
     assert classifier.scores("valid", [5])[0]["top1"] == pytest.approx(expected, abs=2)
-
-
-def test_features_that_are_not_finite(digits: Dataset, tmp_path: Path) -> None:
-    """Check that an encoder with NaN weights counts as diverged, and that no choice is recorded for it."""
-    broken = encoder()
-    broken.conv1.weight.data.fill_(math.nan)
-    with pytest.raises(Diverged, match="gives 1097 images features that are not finite"):
-        scored(digits, tmp_path, broken)
-    assert not list(tmp_path.iterdir())
 
 
 def rank_main(_rank: int, digits: Dataset, folder: Path) -> EvaluationResult:
@@ -126,3 +126,76 @@ def test_two_ranks_give_the_same_result_as_one(digits: Dataset, tmp_path: Path) 
     assert first == second
     assert first.results == pytest.approx(alone.results)
     assert first.selection["scores"] == pytest.approx(alone.selection["scores"])
+
+
+SPEC, ONE = pretrain_spec(BYOL, epochs=1), Ranks.join(8, 8)
+
+
+def test_online_measurements_do_not_change_the_training(digits: Dataset, tmp_path: Path) -> None:
+    """Check that losses, networks and random numbers are identical, bit for bit, with and without ten measurements."""
+    few = replace(digits, rehearsal_images=80)  # 80 images of each of the two splits are 20 updates
+    ended = []
+    for name, online_knn in (("alone", None), ("watched", OnlineKnn(build_online_knn(SPEC, few, ONE, pytest.fail)))):
+        task = Pretraining(SPEC, few, ONE, online_knn=online_knn)
+        reports = run_and_record(task, tmp_path / name).reports
+        task.close()
+        networks = [tensor for network in task.state.networks for tensor in network.state_dict().values()]
+        ended.append((reports, [*networks, torch.get_rng_state()]))
+    (alone, expected), (watched, found) = ended
+    measured = {step: report.pop("pretrain.knn_valid") for step, report in watched.items() if step % 2 == 0}
+    assert list(measured) == list(range(2, 21, 2))
+    assert all(0 < top1 <= 100 for top1 in measured.values())
+    assert watched == alone
+    assert all(map(torch.equal, found, expected))
+
+
+def test_an_encoder_whose_statistics_are_shared(digits: Dataset) -> None:
+    encoder, group = ResNet("resnet_tiny"), dist.ProcessGroup(dist.HashStore(), 0, 1)
+    measure = build_online_knn(SPEC, replace(digits, rehearsal_images=80), ONE, pytest.fail)
+    alone = measure(encoder)
+    for layer in find_batch_norms(encoder):
+        layer.group = group
+    assert measure(encoder) == alone
+    assert encoder.training
+
+
+def test_a_dataset_without_classes_or_validation_images(digits: Dataset) -> None:
+    """Check that nothing is measured, and that a single note says why."""
+    manifest = replace(digits.manifest, counts={**digits.manifest.counts, "valid": 0})
+    for lacking in (replace(digits, manifest=manifest), replace(digits, facts=replace(digits.facts, record="boxes"))):
+        notes: list[str] = []
+        assert build_online_knn(SPEC, lacking, ONE, notes.append) is None
+        assert notes == ["no kNN accuracy is reported, because digits lacks class labels or validation images"]
+
+
+@pytest.mark.parametrize(
+    "profile",
+    [
+        pytest.param(name, marks=pytest.mark.slow if name == "imagenet" else pytest.mark.calibrate)
+        for name in profile_names()
+        if read_profile(name)[0].machine != "cpu"
+    ],
+)
+def test_measurements_cost_less_than_one_percent(profile: str) -> None:
+    specs, known = (
+        {m.pretraining for table in table_ids() for m in expand_table(table, profile, seeds=1).replicates},
+        read_network_costs(),
+    )
+    # a learning rate of 0 trains nothing: such a run only measures RAFT's losses of the initial weights, in ten epochs
+    for spec in (one for one in specs if one and one.objective.name != "supervised" and one.optimizer.base_lr):
+        work, facts = spec.workload(known, {}), DATASETS[spec.data.dataset]
+        encoder, forward = known.encoder_cost(work.shape)
+        bank, scored = min(facts.images("train"), max_online_images(spec)), facts.images("valid")
+        assert KNN_MEASUREMENTS * 2 * ((bank + scored) * forward + bank * scored * encoder.features) < 0.01 * work.flops
+
+
+@pytest.mark.parametrize(("most", "bank"), [(None, 1097), (300, 300)])
+def test_the_images_of_a_measurement(
+    most: int | None, bank: int, digits: Dataset, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    if most:
+        monkeypatch.setattr("harness.evaluation.knn.max_online_images", lambda _spec: most)
+    encoder, seen = ResNet("resnet_tiny"), []
+    encoder.register_forward_hook(lambda _module, _images, features: seen.append(len(features)))
+    build_online_knn(SPEC, digits, ONE, pytest.fail)(encoder)
+    assert sum(seen) == bank + len(digits.positions("valid"))

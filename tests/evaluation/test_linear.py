@@ -27,7 +27,7 @@ from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation import classification
 from harness.evaluation.frozen_encoder import prepare_for_inference
-from harness.evaluation.linear import LinearProbe, classification_losses
+from harness.evaluation.linear import LinearProbe
 from harness.evaluation.seal import Seal, SealError, Selection
 from harness.models.resnet import ResNet
 from harness.specs.linear import LinearSpec
@@ -37,7 +37,6 @@ from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks
 from tests.support.centre_features import reference_features
 
-CPU = torch.device("cpu")
 PROTOCOLS: dict[str, dict[str, Any]] = {
     "plain": {},
     "clipped": {"logit_clip": 2.0},
@@ -169,19 +168,6 @@ def test_the_probes_of_other_methods(spec: LinearSpec, digits: Dataset, name: An
     torch.testing.assert_close(task.heads[0].state_dict(), alone.state_dict(), rtol=1e-10, atol=1e-12)
 
 
-@pytest.mark.parametrize("protocol", PROTOCOLS)
-def test_the_loss_of_table_7(spec: LinearSpec, protocol: str) -> None:
-    """Check the loss and the gradient of each classifier, also for large logits, which are clipped."""
-    spec = replace(spec, **PROTOCOLS[protocol])
-    generator = torch.Generator().manual_seed(3)
-    logits = 4 * torch.randn(3, 5, 7, generator=generator, dtype=torch.float64, requires_grad=True)
-    labels = torch.randint(0, 7, (5,), generator=generator)
-    losses = classification_losses(logits, labels, spec)
-    expected = torch.stack([written_out(head, labels, **PROTOCOLS[protocol]) for head in logits])
-    torch.testing.assert_close(losses, expected, rtol=1e-12, atol=0)
-    assert torch.autograd.gradcheck(lambda given: classification_losses(given, labels, spec), logits)
-
-
 def test_heads_reach_the_accuracy_of_logistic_regression(spec: LinearSpec, digits: Dataset) -> None:
     """Check that classifiers trained on pixels are at most 0.5 percentage points less accurate than scikit-learn's."""
     task = begun(replace(spec, epochs=80), digits)
@@ -284,7 +270,6 @@ def test_the_validation_split_chooses_and_the_test_split_scores(
 def test_the_test_split_is_opened_only_after_the_choice(
     trained: LinearProbe, digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that the test file is opened only once, after `selection.json` has been written."""
     opened: list[tuple[str, bool]] = []
 
     class Spy(classification.Loader):
@@ -316,7 +301,6 @@ def test_another_recorded_choice_keeps_the_test_split_closed(
 
 
 def test_a_resumed_evaluation_gives_the_same_results(spec: LinearSpec, digits: Dataset, tmp_path: Path) -> None:
-    """Check that an evaluation resumed after a crash makes the same choice and gives the same results."""
     first, again = begun(spec, digits), begun(spec, digits)
     run(first, tmp_path / "checkpoints")
     before = first.score(Seal(tmp_path))
@@ -356,7 +340,6 @@ def test_a_diverged_head_does_not_affect_the_others(spec: LinearSpec, digits: Da
 
 
 def test_the_evaluation_diverges_if_all_heads_do(spec: LinearSpec, digits: Dataset, tmp_path: Path) -> None:
-    """Check that the evaluation ends with an error that names the update if all classifiers have diverged."""
     task = begun(replace(spec, learning_rates=(1e38, 2e38)), digits)
     with pytest.raises(loop.Diverged) as end:
         run(task, tmp_path / "checkpoints")

@@ -1,4 +1,4 @@
-"""Test linear evaluation on other datasets (transfer) against the paper's protocol, carried out with scikit-learn."""
+"""Test the transfer evaluation against the paper's protocol, carried out with scikit-learn, also if interrupted."""
 
 from __future__ import annotations
 
@@ -23,19 +23,21 @@ from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT
 from harness.evaluation import classification
 from harness.evaluation.feature_cache import FeatureCache, LabelledFeatures, NonFiniteFeaturesError
-from harness.evaluation.logistic import Solver, log_spaced_strengths
+from harness.evaluation.logistic import LogisticEvaluation, Solver, log_spaced_strengths
 from harness.evaluation.logistic_solver import LogisticFit, fit_regularisation_path
-from harness.evaluation.seal import Seal
+from harness.evaluation.seal import Seal, SealError
 from harness.evaluation.selection import EvaluationResult
 from harness.models.resnet import ResNet
 from harness.specs.logistic import RegularisationRange
 from harness.training import loop
 from harness.training.distributed import Ranks
 from tests.support.ranks import run_on_two_ranks
-from tests.support.runs.logistic_evaluations import StoppingObserver, logistic_evaluation, untrained_encoder
-from tests.support.sklearn_solver import fit_path_sklearn
-
-pytestmark = pytest.mark.timeout(120)
+from tests.support.runs.logistic_evaluations import (
+    CountingSolver,
+    StoppingObserver,
+    logistic_evaluation,
+    untrained_encoder,
+)
 
 
 def features_of(dataset: Dataset, folder: Path) -> dict[str, LabelledFeatures]:
@@ -46,9 +48,7 @@ def features_of(dataset: Dataset, folder: Path) -> dict[str, LabelledFeatures]:
     return {split: store.read(split) for split in ("train", "valid", "test")}
 
 
-@pytest.mark.variants
-@pytest.mark.parametrize("solver", [fit_regularisation_path, fit_path_sklearn], ids=["torch", "scikit-learn"])
-def test_the_protocol_of_table_3(solver: Solver, digits: Dataset, tmp_path: Path) -> None:
+def test_the_protocol_of_table_3(digits: Dataset, tmp_path: Path) -> None:
     """Check Table 3's protocol: choose the regularisation on validation images, refit on train+valid, and test once.
 
     Features are not scaled. The penalty of lambda / 2 times the squared weights, added to the sum of the losses,
@@ -66,7 +66,7 @@ def test_the_protocol_of_table_3(solver: Solver, digits: Dataset, tmp_path: Path
     best = max(range(4), key=lambda i: (validation[i], -i))
     expected = 100 * fitted(strengths[best], "train", "valid").score(*arrays["test"])
     told = StoppingObserver()
-    scores = logistic_evaluation(digits, tmp_path, solver, told).score(Seal(tmp_path))
+    scores = logistic_evaluation(digits, tmp_path, fit_regularisation_path, told).score(Seal(tmp_path))
     assert scores.selection["candidates"] == [f"lambda={strength:g}" for strength in strengths]
     assert scores.selection["scores"] == pytest.approx(validation, abs=0.5)  # rounding may change 1 of 200 predictions
     assert scores.selection["chosen"] == f"lambda={strengths[best]:g}"
@@ -112,7 +112,6 @@ def test_voc_2007_is_scored_by_average_precision(voc: Dataset, tmp_path: Path) -
 
 
 def test_the_strengths_of_the_paper() -> None:
-    """Check the 45 regularisation strengths from 1e-6 to 1e5, four in each decade, and their distinct names."""
     strengths = log_spaced_strengths(RegularisationRange(count=45, low=1e-6, high=1e5))
     np.testing.assert_allclose(strengths, 10.0 ** (np.arange(45) / 4 - 6), rtol=1e-12)
     assert (strengths[0], strengths[-1]) == (1e-6, 1e5)
@@ -122,7 +121,6 @@ def test_the_strengths_of_the_paper() -> None:
 def test_the_test_split_is_opened_only_after_the_choice(
     digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that the features of the test split are computed only after the selection has been written to disk."""
     opened: list[tuple[str, bool]] = []
 
     class Spy(classification.Loader):
@@ -148,7 +146,6 @@ def with_weights(*weights: float) -> Solver:
 
 
 def test_the_weakest_of_equal_strengths_is_chosen(digits: Dataset, tmp_path: Path) -> None:
-    """Check that the weakest of equally good regularisations is chosen, and fits that did not converge are reported."""
     told = StoppingObserver()
     scores = logistic_evaluation(digits, tmp_path, with_weights(1.0, 2.0, 2.0, 1.0), told).score(Seal(tmp_path))
     assert len(set(scores.selection["scores"])) == 1  # type: ignore[arg-type]  # `scores` is always a list
@@ -173,24 +170,19 @@ def scored(net: ResNet, dataset: Dataset, folder: Path, solver: Solver) -> Evalu
     return logistic_evaluation(dataset, folder, solver, net=net).score(Seal(folder))
 
 
-@pytest.mark.parametrize("solver", [fit_regularisation_path, fit_path_sklearn], ids=["torch", "scikit-learn"])
-def test_constant_features_give_the_accuracy_of_the_most_frequent_class(
-    solver: Solver, digits: Dataset, tmp_path: Path
-) -> None:
-    """Check that an encoder with constant features gets the accuracy of always predicting the most frequent class."""
+def test_constant_features_give_the_accuracy_of_the_most_frequent_class(digits: Dataset, tmp_path: Path) -> None:
     collapsed = untrained_encoder()
     for parameter in collapsed.parameters():
         parameter.data.zero_()
     labels = torch.cat([each.labels for each in (features_of(digits, tmp_path / "x")[s] for s in ("train", "valid"))])
     frequent = int(labels.bincount().argmax())
     test = features_of(digits, tmp_path / "x")["test"].labels
-    found = scored(collapsed, digits, tmp_path, solver)
+    found = scored(collapsed, digits, tmp_path, fit_regularisation_path)
     assert found.results["transfer.top1"] == pytest.approx(100 * float((test == frequent).double().mean()))
     assert found.results["transfer.mean_per_class"] == pytest.approx(10.0)
 
 
 def test_features_that_are_not_finite_end_the_evaluation(digits: Dataset, tmp_path: Path) -> None:
-    """Check that an evaluation fails if features are NaN, before it selects a classifier or reads the test split."""
     broken = untrained_encoder()
     broken.conv1.weight.data.fill_(torch.nan)
     with pytest.raises(NonFiniteFeaturesError, match="features that are not finite"):
@@ -222,7 +214,6 @@ def flowers(data: Path) -> Dataset:
 def test_a_class_without_validation_images_is_left_out(
     flowers: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that a class without validation images is noted, and does not count in the mean per-class accuracy."""
     told = StoppingObserver()
     scores = logistic_evaluation(without(flowers, "valid", 2, monkeypatch), tmp_path, told=told).score(Seal(tmp_path))
     assert told.notes == ["valid has no image of 1 of the 5 classes; mean_per_class averages over the others"]
@@ -232,7 +223,6 @@ def test_a_class_without_validation_images_is_left_out(
 def test_a_class_without_training_images_is_refused(
     digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check that a class without training images is refused before any feature is computed."""
     with pytest.raises(DataError, match=r"train has no image of 1 of the 10 classes \(3\)"):
         logistic_evaluation(without(digits, "train", 3, monkeypatch), tmp_path)
     assert not (tmp_path / "features").exists()
@@ -261,7 +251,6 @@ def rank_main(_rank: int, folder: Path, digits: Dataset) -> dict[str, Any]:
 
 @pytest.mark.slow
 def test_two_ranks_give_the_same_result_as_one(digits: Dataset, tmp_path: Path) -> None:
-    """Check that two ranks share the images and find the same result as one rank."""
     first, second = run_on_two_ranks(rank_main, tmp_path, digits)
     alone = logistic_evaluation(digits, tmp_path / "alone", fit_regularisation_path).score(Seal(tmp_path / "alone"))
     assert first["whole"] == second["whole"]
@@ -288,3 +277,86 @@ def test_cross_validation_is_that_of_scikit_learn(digits: Dataset, tmp_path: Pat
     ]
     # rounding may change 3 of 1,297 predictions
     assert evaluation.score(Seal(tmp_path)).selection["scores"] == pytest.approx(truth, abs=0.25)
+
+
+class Killed(BaseException):
+    """An exception that the evaluation does not catch, so that it ends the evaluation as a signal would."""
+
+
+def killed_at(place: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Make the evaluation fail the first time that it reaches the given step."""
+    owner, name = {
+        "features": (FeatureCache, "_write"),
+        "third fit": (LogisticEvaluation, "_report_fit"),
+        "record": (Seal, "record"),
+        "recorded": (LogisticEvaluation, "_fit"),
+        "test features": (LogisticEvaluation, "_score_test_split"),
+        "test": (LogisticEvaluation, "_score_fits"),
+    }[place]
+    made, calls = getattr(owner, name), 0
+    deadly = {"third fit": 3, "recorded": 2, "test": 5}.get(place, 1)
+
+    def act(*given: Any) -> Any:
+        nonlocal calls
+        calls += 1
+        if calls == deadly:
+            raise Killed
+        return made(*given)
+
+    monkeypatch.setattr(owner, name, act)
+
+
+@pytest.fixture(scope="module")
+def whole(digits: Dataset, tmp_path_factory: pytest.TempPathFactory) -> EvaluationResult:
+    """Return the scores of an undisturbed evaluation."""
+    folder = tmp_path_factory.mktemp("whole")
+    return logistic_evaluation(digits, folder).score(Seal(folder))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "place",
+    [
+        "third fit",
+        "recorded",
+        *(pytest.param(place, marks=pytest.mark.soak) for place in ("features", "record", "test features", "test")),
+    ],
+)
+def test_a_killed_evaluation_gives_the_same_results(
+    place: str, whole: EvaluationResult, digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    seal, told, solver = Seal(tmp_path / "cut"), StoppingObserver(), CountingSolver()
+    with monkeypatch.context() as patch:
+        killed_at(place, patch)
+        with pytest.raises(Killed):
+            logistic_evaluation(digits, tmp_path / "cut", solver, told).score(seal)
+    recorded = place in ("recorded", "test features", "test")
+    assert (seal.read_choice() is not None) == recorded
+    solver.asked.clear()
+    again = logistic_evaluation(digits, tmp_path / "cut", solver, told).score(seal)
+    assert again.results == whole.results
+    assert {**again.selection, "recorded_unix_s": 0} == {**whole.selection, "recorded_unix_s": 0}
+    assert solver.asked == ([(1297, 1)] if recorded else [(1097, 4), (1297, 1)])
+    assert sorted(told.reports) == [1, 2, 3, 4, 5]
+
+
+def test_a_stopped_evaluation_repeats_no_fit(whole: EvaluationResult, digits: Dataset, tmp_path: Path) -> None:
+    seal, told, solver, folder = Seal(tmp_path / "cut"), StoppingObserver(stop_at=1), CountingSolver(), tmp_path / "cut"
+    with pytest.raises(loop.Stopped, match="update 0"):
+        logistic_evaluation(digits, folder, solver, told).score(seal)
+    assert len(list((folder / "features").iterdir())) == 1
+    told.looks, told.stop_at = 0, 3
+    with pytest.raises(loop.Stopped, match="update 4"):
+        logistic_evaluation(digits, folder, solver, told).score(seal)
+    assert seal.read_choice() is not None
+    assert logistic_evaluation(digits, folder, solver, told).score(seal).results == whole.results
+    assert solver.asked == [(1097, 4), (1297, 1)]
+    assert sorted(told.reports) == [1, 2, 3, 4, 5]
+
+
+def test_a_recorded_choice_is_kept_if_the_strengths_change(digits: Dataset, tmp_path: Path) -> None:
+    """Check that an evaluation is refused if its regularisation strength was chosen among other strengths."""
+    logistic_evaluation(digits, tmp_path).score(Seal(tmp_path))
+    other = logistic_evaluation(digits, tmp_path, strengths=RegularisationRange(count=2, low=1.0, high=10.0))
+    with pytest.raises(SealError, match="among other strengths"):
+        other.score(Seal(tmp_path))

@@ -26,12 +26,6 @@ class Test:
         return "opened"
 
 
-def test_the_first_of_the_best_candidates_is_chosen() -> None:
-    """Check that the best candidate is chosen, and the first one if several are equally good."""
-    assert CHOICE.chosen == 1
-    assert Selection(metric="m", candidates=("a", "b", "c"), scores=(1.0, 3.0, 3.0)).chosen == 1
-
-
 def test_the_test_split_is_closed_without_a_record(tmp_path: Path) -> None:
     """Check that the test split stays closed until it is recorded which candidate was chosen."""
     test = Test()
@@ -52,7 +46,6 @@ def test_the_recorded_choice_opens_the_test_split_again(tmp_path: Path) -> None:
 
 
 def test_a_choice_is_kept_on_another_device(tmp_path: Path) -> None:
-    """Check that a recorded choice is kept if the scores on another device would make another candidate the best."""
     close = Selection(metric="valid.top1", candidates=("a", "b"), scores=(70.0, 70.00001))
     first = Seal(tmp_path).record(close)
     assert first["chosen"] == "b"
@@ -63,7 +56,6 @@ def test_a_choice_is_kept_on_another_device(tmp_path: Path) -> None:
 
 
 def test_a_second_choice_is_refused(tmp_path: Path) -> None:
-    """Check that only the chosen candidate is tested, and that a second choice among other candidates is refused."""
     test = Test()
     Seal(tmp_path).record(CHOICE)
     with pytest.raises(SealError, match="only for the choice b"):

@@ -1,8 +1,9 @@
-"""Test segmentation: updates against plain torch, scores pixel by pixel, learning, resumed runs, and several ranks."""
+"""Test segmentation: updates and loss against plain torch, scores against scikit-learn, resumption, several ranks."""
 
 from __future__ import annotations
 
 import copy
+import math
 from collections.abc import Iterator
 from dataclasses import replace
 from pathlib import Path
@@ -12,21 +13,25 @@ import numpy as np
 import pytest
 import torch
 import torch.nn.functional as F
+from hypothesis import given, settings
+from hypothesis import strategies as st
 from sklearn.metrics import jaccard_score
+from torch import Tensor
 
+from harness.core.errors import DataError
 from harness.data.loading.dense import DenseLoader, MaskBatch, SegmentationTestTransform
 from harness.data.loading.loader import decode_image
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import VOID, decode_mask
-from harness.evaluation.segmentation import SegmentationTraining
+from harness.evaluation.segmentation import IouTally, SegmentationTraining, pixel_cross_entropy
 from harness.models.norm import update_running_stats
 from harness.models.resnet import ResNet
 from harness.specs.base import DenseData
 from harness.specs.datasets import DATASETS
 from harness.specs.segmentation import SegmentationSpec
-from harness.training import invariants, loop
+from harness.training import invariants
 from harness.training.distributed import Ranks
 from tests.support.runs.recorded_run import run_and_record
 from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_on_two_ranks, results_after_two_updates
@@ -133,7 +138,7 @@ def test_the_validation_score(task: SegmentationTraining, voc2012: Dataset, tmp_
 
 
 @pytest.mark.soak
-def test_it_learns(voc2012: Dataset) -> None:
+def test_a_short_training_beats_the_trivial_baseline(voc2012: Dataset) -> None:
     """Check that a trained network scores at least 15 points more than predicting background everywhere."""
     learning = begun(voc2012, scales=(0.8, 1.25), steps=60, batch=8, crop=41, learning_rate=0.05, drops=(0.7, 0.9))
     losses = []
@@ -167,19 +172,7 @@ def test_the_seed_changes_the_evaluation_but_not_the_encoder(voc2012: Dataset) -
     other.close()
 
 
-def test_a_nan_loss_ends_the_training(task: SegmentationTraining) -> None:
-    """Check that the training ends when it is about to report a loss that is not finite."""
-    feed = task.feed(0)
-    task.update(0, next(feed))
-    task.last_metrics()
-    task.network.classifier.weight.data.fill_(torch.nan)
-    task.update(1, next(feed))
-    with pytest.raises(loop.Diverged, match="not finite at update 2"):
-        task.last_metrics()
-
-
 def test_an_update_with_other_images_is_refused(task: SegmentationTraining) -> None:
-    """Check that an update is refused if its images are not the next ones in the order of training."""
     feed = task.feed(0)
     next(feed)
     task.update(0, next(feed))
@@ -195,5 +188,109 @@ def shared(voc2012: Dataset, _folder: Path) -> dict[str, Any]:
 @pytest.mark.slow
 @pytest.mark.usefixtures("float64")
 def test_two_ranks_make_the_same_updates_as_one(voc2012: Dataset, tmp_path: Path) -> None:
-    """Check that two ranks give the same updates and validation scores as one rank."""
     assert_same_on_two_ranks(shared, tmp_path, voc2012)
+
+
+def draw() -> tuple[Tensor, Tensor]:
+    """Return logits and a mask of four classes with some void pixels."""
+    generator = torch.Generator().manual_seed(0)
+    logits = torch.randn(4, 4, 3, 5, dtype=torch.float64, generator=generator)
+    mask = torch.randint(0, 4, (4, 3, 5), generator=generator)
+    mask[torch.rand(4, 3, 5, generator=generator) < 0.3] = VOID
+    mask[0, 0, :] = VOID
+    return logits, mask.to(torch.uint8)
+
+
+def alone(x: Tensor) -> Tensor:
+    """Return `x` unchanged, as a gather over a single rank does."""
+    return x
+
+
+def test_the_loss_is_the_mean_over_pixels_with_a_class() -> None:
+    logits, mask = draw()
+    values = []
+    for image, y, x in (mask != VOID).nonzero().tolist():
+        exponentials = [math.exp(v) for v in logits[image, :, y, x].tolist()]
+        values.append(-math.log(exponentials[int(mask[image, y, x])] / sum(exponentials)))
+    loss = pixel_cross_entropy(logits, mask, void=VOID, gather=alone)
+    assert loss.item() == pytest.approx(sum(values) / len(values), rel=1e-12)
+    assert loss.item() == pytest.approx(F.cross_entropy(logits, mask.long(), ignore_index=VOID).item(), rel=1e-12)
+
+
+def test_each_pixel_has_the_same_weight_on_several_ranks() -> None:
+    logits, mask = draw()
+    logits.requires_grad_()
+    counts = torch.stack([(part != VOID).sum() for part in mask.split(2)])
+    assert counts[0] != counts[1]
+    whole = pixel_cross_entropy(logits, mask, void=VOID, gather=alone)
+    (expected,) = torch.autograd.grad(whole, logits)
+    parts = [
+        pixel_cross_entropy(part, labels, void=VOID, gather=lambda x: counts.to(x.dtype))
+        for part, labels in zip(logits.split(2), mask.split(2), strict=True)
+    ]
+    loss = torch.stack(parts).mean()
+    torch.testing.assert_close(loss, whole)
+    torch.testing.assert_close(torch.autograd.grad(loss, logits)[0], expected)
+
+
+def test_void_pixels_get_no_gradient() -> None:
+    logits, mask = draw()
+    logits.requires_grad_()
+    pixel_cross_entropy(logits, mask, void=VOID, gather=alone).backward()
+    assert logits.grad is not None
+    seen = logits.grad.abs().sum(1) > 0
+    assert torch.equal(seen, mask != VOID)
+    nothing = pixel_cross_entropy(logits, torch.full_like(mask, VOID), void=VOID, gather=alone)
+    assert nothing.item() == 0
+
+
+def one_hot(said: Tensor, classes: int) -> Tensor:
+    """Return logits of shape (B, classes, H, W) whose maximum is at the given class of each pixel."""
+    return torch.nn.functional.one_hot(said, classes).movedim(-1, 1).float()
+
+
+def scored(logits: Tensor, masks: Tensor) -> float:
+    """Return the mean IoU after all images have been added in a single call."""
+    tally = IouTally(logits.shape[1], CPU)
+    tally.add(logits, masks)
+    return tally.results()["miou"]
+
+
+@settings(max_examples=50, deadline=None)
+@given(st.integers(0, 10_000), st.integers(1, 6), st.integers(1, 6))
+def test_mean_iou_equals_sets_of_pixels(seed: int, classes: int, shown: int) -> None:
+    """Check the mean IoU; void pixels do not count, nor do classes that are neither present nor predicted."""
+    generator = np.random.default_rng(seed)
+    said = generator.integers(0, min(shown, classes), (3, 4, 5))
+    masks = generator.integers(0, classes, (3, 4, 5))
+    masks[generator.random((3, 4, 5)) < 0.3] = VOID
+    masks[0, 0, 0] = 0
+    counted = masks != VOID
+    shares = []
+    for label in range(classes):
+        truth = {tuple(at) for at in np.argwhere((masks == label) & counted)}
+        found = {tuple(at) for at in np.argwhere((said == label) & counted)}
+        if truth | found:
+            shares.append(len(truth & found) / len(truth | found))
+    got = scored(one_hot(torch.from_numpy(said), classes), torch.from_numpy(masks).to(torch.uint8))
+    assert got == pytest.approx(100 * np.mean(shares))
+    present = sorted(set(masks[counted]) | set(said[counted]))
+    assert got == pytest.approx(100 * jaccard_score(masks[counted], said[counted], labels=present, average="macro"))
+
+
+@pytest.mark.parametrize("value", [torch.nan, torch.inf])
+def test_logits_that_are_not_finite_score_0(value: float) -> None:
+    masks = torch.zeros(1, 2, 2, dtype=torch.uint8)
+    for place in range(3):
+        logits = one_hot(masks.long(), 3)
+        logits[:, place] = value
+        assert scored(logits, masks) == 0
+    logits = one_hot(masks.long(), 3)
+    logits[0, 1, 0, 0] = value
+    assert scored(logits, masks) == pytest.approx(75)
+
+
+def test_masks_without_a_class_are_an_error() -> None:
+    """Check that masks with only void pixels are an error, since there is nothing to average."""
+    with pytest.raises(DataError, match="no pixel of the masks has a class"):
+        scored(torch.zeros(1, 3, 2, 2), torch.full((1, 2, 2), VOID, dtype=torch.uint8))

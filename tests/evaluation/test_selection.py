@@ -1,4 +1,4 @@
-"""Test the choice among fine-tuned networks, which is recorded before the test split is opened."""
+"""Test the choice among candidates, which is recorded before the test split is opened, and the flag for its edge."""
 
 from __future__ import annotations
 
@@ -18,6 +18,7 @@ from harness.evaluation.selection import (
     candidate_names,
     choose_and_test,
     compare_candidates,
+    flag_grid_edge,
     selection_metric,
 )
 from harness.specs.base import DenseData
@@ -96,7 +97,6 @@ def chosen(candidates: list[ScoredCandidate], folder: Path) -> tuple[dict[str, f
 
 @given(scores=st.lists(st.none() | st.sampled_from([0.0, 10.0, 55.5, 60.0]), min_size=1, max_size=10))
 def test_the_first_of_the_best_candidates_is_chosen(scores: list[float | None]) -> None:
-    """Check that the first of the best candidates is chosen, and a diverged candidate only if all have diverged."""
     order = sorted(range(len(scores)), key=lambda i: (scores[i] is None, -(scores[i] or 0.0)))  # a stable sort
     selection = compare_candidates(SPEC, tried(*scores))
     assert selection.chosen == order[0]
@@ -104,7 +104,6 @@ def test_the_first_of_the_best_candidates_is_chosen(scores: list[float | None]) 
 
 
 def test_the_chosen_network_is_tested_once(tmp_path: Path) -> None:
-    """Check that only the chosen network is loaded and tested, only once, and after the choice is saved to disk."""
     results, tests = chosen(tried(50.0, None, 70.0, 60.0), tmp_path)
     assert results == {"semi.top1": 70.0, "semi.top5": 90.0}
     assert tests.ready == [("key2", "learning_rate=2, run key2")]
@@ -113,7 +112,6 @@ def test_the_chosen_network_is_tested_once(tmp_path: Path) -> None:
 
 
 def test_a_recorded_choice_can_be_tested_again(tmp_path: Path) -> None:
-    """Check that a repeated evaluation tests the network of its recorded choice, even if another now scores higher."""
     first, _ = chosen(tried(50.0, 70.0), tmp_path)
     for scores in ((50.0, 70.0), (70.1, 70.0)):
         again, tests = chosen(tried(*scores), tmp_path)
@@ -149,3 +147,40 @@ def test_segmentations_are_chosen_by_mean_iou() -> None:
     assert {selection_metric(one) for one in others} == {"segmentation.valid.miou"}
     choice = replace(SPEC, evaluation="segmentation", data=SEGMENTATION.data, retrain="train+valid")
     assert compare_candidates(choice, tried(1.0)).metric == "segmentation.valid.miou"
+
+
+def is_flagged(names: list[str], scores: list[float | None]) -> bool:
+    chosen = names[scores.index(max(score for score in scores if score is not None))]
+    return bool(flag_grid_edge({"candidates": names, "scores": scores, "chosen": chosen}))
+
+
+@pytest.mark.parametrize(
+    ("setting", "values", "scores", "flagged"),
+    [
+        ("learning_rate", (0.01, 0.1, 0.005), [3, 2, 1], False),  # the first in the list, but inside the grid
+        ("learning_rate", (0.01, 0.1, 0.005), [2, 3, 1], True),
+        ("learning_rate", (0.01, 0.1, 0.005), [2, None, 3], True),
+        ("learning_rate", (0.2, 0.8), [1, 2], False),
+        ("lambda", (1e-06, 1, 100000), [3, 2, 1], True),
+        ("lambda", (1e-06, 1, 100000), [3, 3, 1], False),
+        ("neighbours", (1, 20, 200), [3, 2, 1], False),
+        ("neighbours", (1, 20, 200), [1, 2, 3], True),
+    ],
+)
+def test_only_scores_that_rise_towards_an_open_edge_are_flagged(
+    setting: str, values: tuple[float, ...], scores: list[float | None], flagged: bool
+) -> None:
+    """Check that a choice is flagged only if the scores rise towards an edge beyond which there are more values."""
+    assert is_flagged([f"{setting}={value}" for value in values], scores) is flagged
+
+
+@pytest.mark.parametrize(
+    ("best", "flagged"), [((0.01, 1e-4), False), ((0.01, 0.0), False), ((0.01, 1e-3), True), ((0.1, 1e-4), True)]
+)
+def test_weight_decays_that_are_divided_by_the_rate(best: tuple[float, float], flagged: bool) -> None:
+    """Check the grid of Table 3, in which the largest decay of a middle rate is not the largest of all candidates."""
+    spec = expand_table("2a", "laptop", seeds=1).replicates[0].candidates[0]
+    assert isinstance(spec, FinetuneSpec)
+    grid = [(rate, decay) for rate in (0.001, 0.01, 0.1) for decay in (0.0, 1e-4, 1e-3)]
+    names = candidate_names([replace(spec, learning_rate=rate, weight_decay=decay / rate) for rate, decay in grid])
+    assert is_flagged(names, [float(point == best) for point in grid]) is flagged

@@ -67,7 +67,6 @@ def test_all_background(data: Path) -> None:
 
 
 def test_the_mean_depth_and_errors_where_lower_is_better(data: Path) -> None:
-    """Check the error of the mean depth map against NumPy, and that a larger error is flagged, not a smaller one."""
     spec = expand_table("4b", "laptop", 1, "byol").replicates[0].evaluation
     assert isinstance(spec, DepthSpec)
     dataset, depths = open_for(spec, data), {}

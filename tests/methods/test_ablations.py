@@ -1,17 +1,24 @@
-"""Check every objective that a run can declare, on one rank and on two."""
+"""Check every objective on one rank and on two, Table 20's normalisations, and the closed-form predictor."""
 
 from __future__ import annotations
 
 import math
 from collections.abc import Callable
 from functools import cache
-from typing import Any
+from typing import Any, Literal
 
+import numpy as np
 import pytest
 import torch
 from torch import Tensor
 
-from harness.methods.ablations import Ablation
+from harness.methods.ablations import (
+    VARIANCE_EPSILON,
+    Ablation,
+    distance_loss,
+    fit_optimal_predictor,
+    least_squares_prediction,
+)
 from harness.methods.base import gather_in_one_process
 from harness.methods.byol import BYOL
 from harness.methods.catalogue import build_method
@@ -60,7 +67,6 @@ def whole_loss(
 
 @pytest.mark.usefixtures("float64")
 def test_an_ablation_without_changes_is_byol() -> None:
-    """Check that the class of all ablations gives BYOL's weights bit for bit, so that rows can be compared."""
     spec = pretrain_spec(small_pretrainings.BYOL)
     byol = initial_state(spec)
     assert type(byol.method) is BYOL
@@ -95,7 +101,7 @@ def test_the_unscaled_loss_is_nt_xent() -> None:
 
 
 @pytest.mark.parametrize("declared", DECLARED)
-def test_gradcheck(declared: str) -> None:
+def test_gradients_equal_finite_differences(declared: str) -> None:
     """Check the gradients of every objective against finite differences."""
     views = [view.requires_grad_() for view in draw(4, 3)]
     assert torch.autograd.gradcheck(lambda *v: whole_loss(list(v), **DECLARED[declared]), views)
@@ -103,7 +109,6 @@ def test_gradcheck(declared: str) -> None:
 
 @pytest.mark.parametrize("declared", DECLARED)
 def test_two_ranks_equal_one_with_the_whole_batch(declared: str) -> None:
-    """Check that the mean over two ranks is the loss of the whole batch."""
     whole = [view.requires_grad_() for view in draw()]
     expected = whole_loss(whole, **DECLARED[declared])
     losses = []
@@ -117,10 +122,127 @@ def test_two_ranks_equal_one_with_the_whole_batch(declared: str) -> None:
 
 
 def test_the_tangential_gradient_is_orthogonal_to_the_prediction() -> None:
-    """Check that the tangential gradient is orthogonal to the prediction, even if the loss does not normalise it."""
     views = [view.requires_grad_() for view in draw()]
     plain, kept = (
         torch.autograd.grad(whole_loss(views, normalization="none", tangential=on), views[0])[0] for on in (False, True)
     )
     assert (plain * views[0]).sum(1).abs().max() > 0.1
     torch.testing.assert_close((kept * views[0]).sum(1), torch.zeros(6, dtype=torch.float64))
+
+
+Normalization = Literal["layer", "batch", "none"]
+NORMALIZATIONS = ("layer", "batch", "none")
+
+
+def draw_shifted(batch: int = 6, features: int = 5) -> list[torch.Tensor]:
+    """Return random predictions p1 and p2 and random targets z1 and z2, with different means and scales."""
+    generator = torch.Generator().manual_seed(0)
+    views = torch.randn(4, batch, features, dtype=torch.float64, generator=generator)
+    return [3 * (k + 1) * view + k for k, view in enumerate(views)]
+
+
+def paper(x: np.ndarray, normalization: str) -> np.ndarray:
+    """Compute the normalisation of Appendix G.6 with loops over the indices, with our epsilon added to the variance."""
+    if normalization == "none":
+        return x
+    batch, d = x.shape
+    y = np.empty_like(x)
+    for i in range(batch):
+        for j in range(d):
+            over = x[i] if normalization == "layer" else x[:, j]
+            variance = sum(v**2 for v in over) / len(over) - over.mean() ** 2
+            y[i, j] = (x[i, j] - over.mean()) / np.sqrt((variance + VARIANCE_EPSILON) * d)
+    return y
+
+
+@pytest.mark.parametrize("normalization", NORMALIZATIONS)
+def test_the_normalisations_equal_the_paper(normalization: Normalization) -> None:
+    views = draw_shifted()
+    p1, p2, z1, z2 = (paper(view.numpy(), normalization) for view in views)
+    expected = ((p1 - z2) ** 2).sum(1).mean() + ((p2 - z1) ** 2).sum(1).mean()
+    loss = distance_loss(*views, normalization=normalization, gather=lambda x: x)
+    assert loss.item() == pytest.approx(expected, rel=1e-12)
+
+
+@pytest.mark.parametrize("normalization", NORMALIZATIONS)
+def test_loss_and_gradient_are_finite_for_constant_predictions(normalization: Normalization) -> None:
+    p = torch.full((4, 3), 2.0, requires_grad=True)
+    z = torch.randn(4, 3)
+    loss = distance_loss(p, p, z, z, normalization=normalization, gather=lambda x: x)
+    loss.backward()
+    assert loss.isfinite()
+    assert p.grad is not None
+    assert p.grad.isfinite().all()
+
+
+def draw_projections(
+    batch: int, width: int, rank: int | None = None, dtype: torch.dtype = torch.float32
+) -> tuple[Tensor, Tensor]:
+    """Return online and target projections; the matrix of online projections has the given rank, up to rounding."""
+    generator = torch.Generator().manual_seed(0)
+    z = torch.randn(batch, rank or width, dtype=torch.float64, generator=generator)
+    if rank is not None:
+        z = z @ torch.randn(rank, width, dtype=torch.float64, generator=generator)
+    return z.to(dtype), torch.randn(batch, width, dtype=torch.float64, generator=generator).to(dtype)
+
+
+@pytest.mark.parametrize(("batch", "width", "rank"), [(4096, 16, None), (64, 16, None), (4096, 16, 3), (8, 16, None)])
+def test_the_solution_equals_numpys(batch: int, width: int, rank: int | None) -> None:
+    """Check the fitted predictor for large batches, small batches, and projections that vary in only 3 dimensions."""
+    z, target = draw_projections(batch, width, rank)
+    expected = np.linalg.lstsq(z.double().numpy(), target.double().numpy(), rcond=1e-5)[0]
+    found = fit_optimal_predictor(z, target)
+    assert found.dtype == torch.float32
+    np.testing.assert_allclose(found.numpy(), expected, rtol=0, atol=1e-5)
+
+
+def test_the_solution_is_finite_after_a_collapse() -> None:
+    """Check that the predictions are finite if all projections are equal or zero."""
+    _, target = draw_projections(64, 16)
+    for value in (0.0, 1e-3, 5.0):
+        z = torch.full((64, 16), value)
+        prediction = least_squares_prediction(z, target, gather=lambda x: x)
+        wanted = target.mean(0).expand_as(target) if value else torch.zeros_like(target)
+        torch.testing.assert_close(prediction, wanted, rtol=0, atol=1e-5)
+
+
+@pytest.mark.parametrize("value", [float("nan"), float("inf")])
+def test_projections_that_are_not_finite_give_such_predictions(value: float) -> None:
+    """Check that NaN or infinity in the projections also appears in the predictions, and causes no solver error."""
+    z, target = draw_projections(64, 4)
+    z[3, 1] = value
+    assert not least_squares_prediction(z, target, gather=lambda x: x).isfinite().all()
+
+
+def test_the_gradient_treats_the_solution_as_a_constant() -> None:
+    z, target = (one.requires_grad_() for one in draw_projections(32, 4, dtype=torch.float64))
+    weights = torch.randn(32, 4, dtype=torch.float64)
+    prediction = least_squares_prediction(z, target, gather=lambda x: x)
+    got_z, got_target = torch.autograd.grad((prediction * weights).sum(), (z, target), allow_unused=True)
+    torch.testing.assert_close(got_z, weights @ fit_optimal_predictor(z, target).T)
+    assert got_target is None
+
+
+def test_two_ranks_use_one_solution() -> None:
+    """Check that two processes fit a single predictor to the projections of the whole batch."""
+    whole = list(draw_projections(32, 4, dtype=torch.float64))
+    parts = [least_squares_prediction(*part, gather=gather) for part, gather, _ in slice_for_ranks(whole, 2)]
+    torch.testing.assert_close(torch.cat(parts), least_squares_prediction(*whole, gather=lambda x: x))
+
+
+@pytest.mark.parametrize("rank", [None, 3])
+def test_rounding_errors_hardly_change_the_prediction(rank: int | None) -> None:
+    z, target = draw_projections(4096, 16, rank)
+    noise = torch.randn(z.shape, generator=torch.Generator().manual_seed(1)) * z.abs() * torch.finfo(z.dtype).eps
+    here, there = (least_squares_prediction(one, target, gather=lambda x: x) for one in (z, z + noise))
+    assert not torch.equal(z, z + noise)
+    torch.testing.assert_close(there, here, rtol=0, atol=1e-4)
+
+
+@pytest.mark.gpu
+@pytest.mark.parametrize("rank", [None, 3])
+def test_gpu_equals_cpu(rank: int | None) -> None:
+    """Check that CPU and GPU give the same prediction."""
+    z, target = draw_projections(4096, 16, rank)
+    here, there = (least_squares_prediction(z.to(d), target.to(d), gather=lambda x: x).cpu() for d in ("cpu", "cuda"))
+    torch.testing.assert_close(there, here, rtol=0, atol=1e-4)

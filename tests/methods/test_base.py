@@ -49,17 +49,9 @@ def train(state: TrainingState, until: int) -> dict[str, Tensor]:
 
 
 def test_parameters_are_trained_and_state_is_resumed() -> None:
-    """Check that the method's own parameter and buffer change, and that a resumed training ends with the same ones."""
     whole, interrupted, resumed = train(start(), 4), start(), start()
     assert not torch.equal(whole["scale"], torch.ones(64))
     assert whole["centre"].any()
     train(interrupted, 2)
     resumed.load_state_dict(interrupted.state_dict())
     torch.testing.assert_close(train(resumed, 4), whole, rtol=0, atol=0)
-
-
-def test_three_views_in_one_batch() -> None:
-    """Check that any number of views can pass together, as they do in compiled networks, with the same result."""
-    joined = start()
-    joined.join_views()
-    torch.testing.assert_close(train(joined, 2), train(start(), 2), rtol=1e-10, atol=1e-12)

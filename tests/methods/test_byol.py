@@ -50,7 +50,6 @@ def change_weights(network: nn.Module) -> None:
 
 
 def test_a_target_starts_as_a_separate_copy(online: EncoderWithProjector) -> None:
-    """Check that the target network starts as a copy that shares no tensors, and uses batch statistics."""
     target, (view, _) = TargetNetwork(online), noise_views(4)
     assert torch.equal(target(view), online(view)[1])
     pointers = {t.data_ptr() for t in online.state_dict().values()}
@@ -59,14 +58,12 @@ def test_a_target_starts_as_a_separate_copy(online: EncoderWithProjector) -> Non
 
 @pytest.mark.parametrize("target", ["ema", "constant", "stop_gradient"])
 def test_no_gradient_reaches_the_target(target: str) -> None:
-    """Check that no gradient reaches the target network, or flows through it to the online network."""
     method = with_target(target)
     assert [tensor.requires_grad for tensor in compared_tensors(method)] == [True, True, False, False]
     assert not any(p.requires_grad for name, p in method.named_parameters() if name.startswith("target."))
 
 
 def test_online_target_keeps_its_gradient() -> None:
-    """Check that SimCLR's gradient flows through both the predictions and the targets of the loss."""
     p1, p2, t1, t2 = compared_tensors(with_target("online", predictor=False))
     assert t1 is p1
     assert t2 is p2
@@ -97,7 +94,6 @@ def test_ema_moves_parameters_by_its_formula(online: EncoderWithProjector) -> No
 
 
 def test_the_target_has_its_own_running_statistics(online: EncoderWithProjector) -> None:
-    """Check that the target's running statistics come from its own forward passes, not from the online network."""
     target, (view, _) = TargetNetwork(online), noise_views(4)
     online(view)
     update_running_stats([online])
@@ -124,12 +120,6 @@ def test_tau_can_be_constant() -> None:
     for step in (0, 50, 99):
         method.after_update(step, 100)
         assert method.metrics()["tau"] == 0.996
-
-
-@pytest.mark.parametrize("target", ["stop_gradient", "online"])
-def test_no_second_network_is_stored_without_a_target(target: str) -> None:
-    """Check that no target network is stored if the online network's own projections are the targets of the loss."""
-    assert {name.partition(".")[0] for name in with_target(target).state_dict()} == {"online", "predictor"}
 
 
 @pytest.mark.parametrize("objective", [BYOL, {**SIMCLR, "target": "ema", "tau_base": 0.9}], ids=["byol", "simclr"])

@@ -1,7 +1,8 @@
-"""Test the losses of custom methods, and compare those in examples/methods/ with the formulas of their papers."""
+"""Test custom methods, both losses and modules, and compare the examples with their papers and with lightly."""
 
 from __future__ import annotations
 
+import copy
 import math
 from dataclasses import replace
 from importlib.metadata import version
@@ -10,15 +11,17 @@ from pathlib import Path
 import pytest
 import torch
 from torch import Tensor
+from torch.utils.flop_counter import FlopCounterMode
 
 from harness.core.errors import ConfigError
+from harness.launch.cost import read_network_costs
 from harness.methods.catalogue import build_method
+from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support import CHECKOUT
 from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
 from tests.support.runs.small_pretrainings import BYOL, initial_state, noise_views, pretrain_spec
 
-pytestmark = pytest.mark.usefixtures("float64")
 HEAD = "import torch\nfrom harness.methods import method\n@method(predictor=False, target='online')\n"
 
 
@@ -38,6 +41,7 @@ def inner(a: list[float], b: list[float]) -> float:
     return sum(x * y for x, y in zip(a, b, strict=True))
 
 
+@pytest.mark.usefixtures("float64")
 def test_barlow_twins_equals_its_formula() -> None:
     """Compare the example with Equations 1 and 2 of the Barlow Twins paper, computed in loops."""
     first, second = torch.randn(2, 7, 4, generator=torch.Generator().manual_seed(0))
@@ -49,8 +53,8 @@ def test_barlow_twins_equals_its_formula() -> None:
     assert loss_of(EXAMPLE_METHODS["barlow_twins"], first, second).item() == pytest.approx(0.024 * expected, rel=1e-12)
 
 
+@pytest.mark.usefixtures("float64")
 def test_the_documented_method_equals_the_example(tmp_path: Path) -> None:
-    """Check that the file in docs/methods.md is a valid method with the example's loss, before its scale."""
     path = tmp_path / "barlow_twins.py"
     path.write_text((CHECKOUT / "docs" / "methods.md").read_text().partition("```python\n")[2].partition("```")[0])
     first, second = torch.randn(2, 7, 4, generator=torch.Generator().manual_seed(0))
@@ -58,6 +62,7 @@ def test_the_documented_method_equals_the_example(tmp_path: Path) -> None:
     torch.testing.assert_close(0.024 * losses[0], losses[1])
 
 
+@pytest.mark.usefixtures("float64")
 def test_vicreg_equals_its_formula() -> None:
     """Compare the example with Equations 1 to 4 of the VICReg paper, computed in loops.
 
@@ -73,6 +78,7 @@ def test_vicreg_equals_its_formula() -> None:
     assert loss_of(EXAMPLE_METHODS["vicreg"], first, second).item() == pytest.approx(expected, rel=1e-12)
 
 
+@pytest.mark.usefixtures("float64")
 def test_byol_as_a_custom_method_makes_the_same_updates(tmp_path: Path) -> None:
     """Check that BYOL's loss in a file gives the same losses and weights as the built-in loss."""
     path = tmp_path / "byol.py"
@@ -111,6 +117,7 @@ def test_byol_as_a_custom_method_makes_the_same_updates(tmp_path: Path) -> None:
         ),
     ],
 )
+@pytest.mark.usefixtures("float64")
 def test_mistakes_at_run_time_name_the_file(result: str, problem: str, tmp_path: Path) -> None:
     """Check that an error in a method names only the lines of its file, and that a wrong result is one sentence."""
     path = tmp_path / "mine.py"
@@ -121,8 +128,8 @@ def test_mistakes_at_run_time_name_the_file(result: str, problem: str, tmp_path:
         method.loss(*torch.randn(2, 4, 3, 16, 16))
 
 
+@pytest.mark.usefixtures("float64")
 def test_an_error_at_import_names_its_line(tmp_path: Path) -> None:
-    """Check that an error outside the loss function names the line of the method's file, and none of torch."""
     path = tmp_path / "mine.py"
     path.write_text(f"{HEAD}def mine(first, second): ...\ntorch.nn.Dropout(2)\n")
     with pytest.raises(ConfigError, match=r"^\S+mine.py: line 5 \(torch.nn.Dropout\(2\)\): ValueError: dropout .*$"):
@@ -136,6 +143,7 @@ def importing_yaml(folder: Path, pin: str) -> Path:
     return folder / "mine.py"
 
 
+@pytest.mark.usefixtures("float64")
 def test_a_pinned_package_can_be_imported(tmp_path: Path) -> None:
     """Check that a method can use a package whose installed version it names."""
     path = importing_yaml(tmp_path, f"pyyaml=={version('pyyaml')}")
@@ -149,9 +157,245 @@ def test_a_pinned_package_can_be_imported(tmp_path: Path) -> None:
         ("absent==1.0", r"mine.py: requires absent==1.0, but it is not installed"),
     ],
 )
+@pytest.mark.usefixtures("float64")
 def test_other_packages_are_refused(pin: str, problem: str, tmp_path: Path) -> None:
     """Check that a method is planned without its packages, but not executed with other code than its key names."""
     path = importing_yaml(tmp_path, pin)
     planned = custom_method_spec(path)
     with pytest.raises(ConfigError, match=problem):
         build_method(planned, 0, path)
+
+
+MODULE = """import torch
+from harness.methods import Method, ParameterGroup, method
+@method()
+class Mine(Method):
+    def __init__(self, spec, encoder, weight: float = 3.0):
+        super().__init__()
+        self.encoder, self.head, self.weight = encoder, torch.nn.Linear(encoder.features, 4), weight
+        {}
+    def loss(self, first, second):
+        a, b = self.run_network(self.head, *self.run_network(self.encoder, first, second))
+        distance = (a - b).square().mean()
+        return {}
+"""
+
+
+def start(path: Path, statistics: int = 8, **optimizer: object) -> TrainingState:
+    """Return the initial state of a method's training of 16 updates, whose peak learning rate is 1 / 32."""
+    spec = custom_method_spec(path, statistics=statistics)
+    return initial_state(replace(spec, optimizer=replace(spec.optimizer, **optimizer)), method_file=path)
+
+
+def write(folder: Path, setup: str = "", result: str = "self.weight * distance") -> Path:
+    """Write a module with one more line in its `__init__`, and with this result of its loss."""
+    (folder / "mine.py").write_text(MODULE.format(setup, result))
+    return folder / "mine.py"
+
+
+@pytest.mark.usefixtures("float64")
+def test_a_bare_loss_gets_the_outputs_of_the_curves(tmp_path: Path) -> None:
+    """Check that a module needs to return only its loss, also if both views pass in one batch."""
+    state, views = start(write(tmp_path)), noise_views(8)
+    expected = copy.deepcopy(state.method.encoder)(views[0])
+    for one in (state.copy(), state):
+        outputs = train_step(one, [views])[1]
+        torch.testing.assert_close(outputs, {"representations": expected, "projections": expected})
+        state.join_views()
+    assert not state.method.encoder._forward_hooks
+
+
+@pytest.mark.usefixtures("float64")
+def test_terms_are_means_over_the_groups(tmp_path: Path) -> None:
+    """Check that scalars beside the loss become metrics, and that a method knows its settings and its update."""
+    result = "self.weight * distance, {'distance': distance, 'when': torch.tensor(self.step / self.total)}"
+    state = start(write(tmp_path, result=result), statistics=4)
+    for step in range(3):
+        loss = train_step(state, [noise_views(4, step), noise_views(4, 9)])[0]
+    metrics = state.last_update_metrics(loss)
+    assert metrics["term_distance"] == pytest.approx(metrics["loss"] / 3, rel=1e-12)
+    assert metrics["term_when"] == 2 / 16
+
+
+@pytest.mark.parametrize(
+    ("group", "rate", "decay"),
+    [("", 0.5, 0.1), ("multiplier=3", 1.5, 0.1), ("decays=False", 0.5, 0), ("constant_rate=True", 1, 0.1)],
+)
+@pytest.mark.usefixtures("float64")
+def test_a_parameter_group_changes_only_its_part(group: str, rate: float, decay: float, tmp_path: Path) -> None:
+    path = write(tmp_path, f"self.parameter_groups = {{'head': ParameterGroup({group})}}")
+    state = start(path, name="sgd", trust=None, weight_decay=0.1)
+    parts = [(state.method.head.weight, rate, decay), (next(state.method.encoder.parameters()), 0.5, 0.1)]
+    before, state.step = [weight.detach().clone() for weight, _, _ in parts], 8
+    train_step(state, [noise_views(8)])
+    for old, (weight, factor, weight_decay) in zip(before, parts, strict=True):
+        expected = old - factor / 32 * 1.9 * (weight.grad + weight_decay * old)  # Nesterov's first step
+        torch.testing.assert_close(weight.detach(), expected, rtol=1e-10, atol=1e-14)
+
+
+@pytest.mark.parametrize(
+    ("setup", "result", "problem"),
+    [
+        ("1 / 0", "distance", r"mine.py: line 8 \(1 / 0\): ZeroDivisionError"),
+        ("del self.encoder", "distance", r"mine.py: Mine holds no encoder; keep it"),
+        ("self.parameter_groups = {'haed': ParameterGroup()}", "distance", r"Mine: parameter_groups: 'haed' names no"),
+        ("self.offset = 0.5", "distance", r"mine.py: Mine sets `self.offset`, which the training overwrites; choose"),
+        ("self.step = torch.nn.Parameter(torch.zeros(()))", "distance", r"mine.py: Mine sets `self.step`"),
+        ("", "distance + c", r"mine.py: line 12 \(return distance \+ c\): NameError"),
+        ("", "distance, {'term': 1.0}", r"mine.py: beside the loss, return only tensors by name"),
+        ("", "distance, {'projections': a[:2]}", r"mine.py: 'projections' must have a row for each of the 8 images"),
+        ("", "a", r"mine.py: the loss must be a scalar"),
+    ],
+)
+@pytest.mark.usefixtures("float64")
+def test_mistakes_of_a_module_name_its_file(setup: str, result: str, problem: str, tmp_path: Path) -> None:
+    """Check that each mistake gives one sentence, at the latest in the first update."""
+    with pytest.raises(ConfigError, match=problem):
+        train_step(start(write(tmp_path, setup, result)), [noise_views(8)])
+
+
+@pytest.mark.parametrize(
+    ("signature", "problem"),
+    [
+        ("def loss(self, first)", r"mine.py: TypeError: Mine.loss"),
+        ("def los(self, first, second)", r"mine.py: NotImplementedError: Mine"),
+    ],
+)
+@pytest.mark.usefixtures("float64")
+def test_a_loss_that_cannot_be_called_is_a_mistake_of_the_file(signature: str, problem: str, tmp_path: Path) -> None:
+    path = write(tmp_path)
+    path.write_text(path.read_text().replace("def loss(self, first, second)", signature))
+    with pytest.raises(ConfigError, match=problem):
+        train_step(start(path), [noise_views(8)])
+
+
+@pytest.mark.usefixtures("float64")
+def test_the_documented_module_trains(tmp_path: Path) -> None:
+    """Check that the class in docs/methods.md is a valid method, whose centre moves and whose term is reported."""
+    text = (CHECKOUT / "docs" / "methods.md").read_text().partition("# centred.py\n")[2].partition("```")[0]
+    (tmp_path / "centred.py").write_text(text)
+    state = start(tmp_path / "centred.py")
+    assert state.last_update_metrics(train_step(state, [noise_views(8)])[0])["term_length"] > 0
+    assert state.method.centre.any()
+
+
+@pytest.mark.usefixtures("float64")
+def test_the_documented_augmentation_erases_a_square_of_what_the_encoder_sees(tmp_path: Path) -> None:
+    text = (CHECKOUT / "docs" / "methods.md").read_text().partition("# erasing.py\n")[2].partition("```")[0]
+    (tmp_path / "erasing.py").write_text(text)
+    state = start(tmp_path / "erasing.py")
+    seen: list[torch.Tensor] = []
+    state.method.encoder.register_forward_pre_hook(lambda _encoder, inputs: seen.append(inputs[0]))
+    train_step(state, [noise_views(8)])
+    images = torch.cat(seen)
+    assert (images == 0).sum((1, 2, 3)).tolist() == [3 * (images.shape[-1] // 4) ** 2] * 16
+
+
+@pytest.mark.parametrize("name", ["moco", "simsiam"])
+@pytest.mark.usefixtures("float64")
+def test_the_plan_counts_the_operations_of_a_module(name: str) -> None:
+    """Compare the plan with torch's count; the plan has the gradient of the images too, and lacks the loss."""
+    spec, state = custom_method_spec(EXAMPLE_METHODS[name]), start(EXAMPLE_METHODS[name])
+    with FlopCounterMode(display=False) as counter:
+        train_step(state, [noise_views(8)])
+    planned = spec.workload(read_network_costs(), {}).flops / spec.updates
+    assert planned == pytest.approx(counter.get_total_flops(), rel=0.05)
+
+
+@pytest.mark.usefixtures("float64")
+def test_the_plan_counts_the_memory_of_a_queue() -> None:
+    """Check that MoCo's 65,536 keys of 128 numbers are in the memory, and in both checkpoints that a run keeps."""
+    spec, costs = custom_method_spec(EXAMPLE_METHODS["moco"]), read_network_costs()
+    bare = replace(spec, objective=replace(spec.objective, method=replace(spec.objective.method, extra_values=0)))
+    assert spec.gpu_bytes(costs, {}, 1) - bare.gpu_bytes(costs, {}, 1) == 4 * 65536 * 128
+    assert spec.workload(costs, {}).temporary_bytes - bare.workload(costs, {}).temporary_bytes == 2 * 4 * 65536 * 128
+
+
+@pytest.mark.usefixtures("float64")
+def test_moco_with_joined_views() -> None:
+    """Check that networks which get a single view keep their results and running statistics when views are joined."""
+    plain, joined = start(EXAMPLE_METHODS["moco"]), start(EXAMPLE_METHODS["moco"])
+    joined.join_views()
+    for state in (plain, joined):
+        train_step(state, [noise_views(8)])
+    torch.testing.assert_close(joined.method.state_dict(), plain.method.state_dict(), rtol=1e-10, atol=1e-12)
+
+
+def cosine(a: Tensor, b: Tensor) -> float:
+    """Return the cosine of two vectors, without torch."""
+    x, y = a.tolist(), b.tolist()
+    return sum(u * v for u, v in zip(x, y, strict=True)) / math.hypot(*x) / math.hypot(*y)
+
+
+@pytest.mark.usefixtures("float64")
+def test_simsiam_equals_its_formula() -> None:
+    """Compare the loss with Equation 4 of the paper, and the gradient with that for constant targets."""
+    method, views = start(EXAMPLE_METHODS["simsiam"]).method, noise_views(8)
+    z1, z2 = (method.online(view)[1] for view in views)
+    p1, p2 = method.predictor(z1), method.predictor(z2)
+    loss = method.loss(*views)[0]
+    assert loss.item() == pytest.approx(-sum(map(cosine, [*p1, *p2], [*z2, *z1])) / 16, rel=1e-10)
+    targets = [torch.tensor(z.tolist()) for z in (*z2, *z1)]
+    expected = -sum(p @ z / p.norm() / z.norm() for p, z in zip([*p1, *p2], targets, strict=True)) / 16
+    torch.testing.assert_close(*(torch.autograd.grad(one, next(method.parameters())) for one in (loss, expected)))
+
+
+@pytest.mark.usefixtures("float64")
+def test_moco_equals_its_algorithm() -> None:
+    """Compare three updates with Algorithm 1 of the first MoCo paper: loss, moving average and queue."""
+    state = start(EXAMPLE_METHODS["moco"])
+    method = state.method
+    method.queue = method.queue[:12].clone()  # the second update drops some keys of the first
+    queue = list(method.queue.clone())
+    for step in range(3):
+        views = noise_views(8, step)
+        with torch.no_grad():
+            queries, keys = method.online(views[0]), method.target(views[1])
+        expected = 0.0
+        for query, key in zip(queries, keys, strict=True):
+            scores = [math.exp(cosine(query, other) / 0.2) for other in (key, *queue)]
+            expected -= math.log(scores[0] / sum(scores)) / 8
+        old = [weight.clone() for weight in method.target.parameters()]
+        assert train_step(state, [views])[0].item() == pytest.approx(expected, rel=1e-10)
+        averages = [0.9 * one + 0.1 * new for one, new in zip(old, method.online.parameters(), strict=True)]
+        torch.testing.assert_close(list(method.target.parameters()), averages, rtol=1e-10, atol=1e-14)
+        queue = [*keys, *queue][:12]
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("float64")
+def test_the_examples_equal_the_losses_of_lightly(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Compare SimSiam, MoCo, Barlow Twins and VICReg with another implementation."""
+    monkeypatch.setenv("LIGHTLY_DID_VERSION_CHECK", "True")
+    losses = pytest.importorskip("lightly.loss")
+    methods, views = (
+        {name: start(EXAMPLE_METHODS[name]).method for name in ("simsiam", "moco", "barlow_twins", "vicreg")},
+        noise_views(8),
+    )
+    ours = {name: method.loss(*views)[0].item() for name, method in methods.items()}
+    z = {name: [methods[name].online(view)[1] for view in views] for name in ("simsiam", "barlow_twins", "vicreg")}
+    similarity, moco = losses.NegativeCosineSimilarity(), methods["moco"]
+    p1, p2 = map(methods["simsiam"].predictor, z["simsiam"])
+    contrast = losses.NTXentLoss(temperature=0.2, memory_bank_size=tuple(moco.queue.shape))
+    contrast.memory_bank.bank = moco.queue.clone()
+    theirs = {
+        "simsiam": (similarity(p1, z["simsiam"][1]) + similarity(p2, z["simsiam"][0])) / 2,
+        "moco": contrast(moco.online(views[0]), moco.target(views[1])),
+        # lightly adds 1e-5 to each variance, which the paper's formula does not; large projections make that negligible
+        "barlow_twins": 0.024 * losses.BarlowTwinsLoss(0.0051)(*(1e5 * one for one in z["barlow_twins"])),
+        "vicreg": losses.VICRegLoss()(*z["vicreg"]),
+    }
+    assert ours == pytest.approx({name: loss.item() for name, loss in theirs.items()}, rel=1e-10)
+
+
+@pytest.mark.usefixtures("float64")
+def test_a_constant_rate_needs_no_search_through_the_schedule(tmp_path: Path) -> None:
+    """Check that an update asks for few rates; examined on ImageNet, a schedule has a hundred million updates."""
+    path = write(tmp_path, "self.parameter_groups = {'head': ParameterGroup(constant_rate=True)}")
+    spec = custom_method_spec(path)
+    state = initial_state(replace(spec, schedule=replace(spec.schedule, warmup_epochs=1)), method_file=path)
+    schedule, asked = state.learning_rate, []
+    state.learning_rate = lambda step: asked.append(step) or schedule(step)
+    train_step(state, [noise_views(8)])
+    assert len(asked) <= len(state.optimizer.param_groups) < state.total
+    assert {group["lr"] for group in state.optimizer.param_groups} == {0, max(map(schedule, range(state.total)))}

@@ -166,7 +166,6 @@ def test_a_moving_average_before_the_step_is_noticed(monkeypatch: pytest.MonkeyP
 
 
 def test_linear_evaluation_follows_the_released_code(tiny: tuple[PretrainSpec, LinearSpec], digits: Dataset) -> None:
-    """Check 10 updates of a linear classifier on the encoder that the released code has pretrained."""
     encoder = ResNet("narrow")
     use_same_padding(encoder)
     tensors = released_tensors("online30") | released_tensors("stats30")

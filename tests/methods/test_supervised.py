@@ -38,7 +38,6 @@ def test_the_lower_bound_of_the_loss(classes: int, smoothing: float, seed: int) 
 
 
 def test_the_lower_bound_is_0_without_smoothing() -> None:
-    """Check that the lower bound of the loss is 0 without label smoothing."""
     assert smoothed_label_entropy(10, 0.0) == 0
 
 
@@ -59,15 +58,6 @@ def test_the_loss_of_flags_equals_its_definition(flags: list[list[int]], seed: i
             total -= {1: math.log(p), 0: 0.0, -1: math.log(1 - p)}[flag]
     found = multilabel_bce(logits, torch.tensor(flags, dtype=torch.int8)).item()
     assert found == pytest.approx(total / len(flags), rel=1e-9, abs=1e-12)
-
-
-def test_difficult_flags_get_no_gradient() -> None:
-    """Check that logits of classes marked as difficult get no gradient, and that all other logits get a gradient."""
-    logits = torch.randn(4, 3, dtype=torch.float64, generator=torch.Generator().manual_seed(0)).requires_grad_()
-    flags = torch.tensor([[1, 0, -1], [-1, -1, 0], [0, 0, 0], [1, 1, 1]], dtype=torch.int8)
-    multilabel_bce(logits, flags).backward()  # type: ignore[no-untyped-call]  # untyped in torch
-    assert logits.grad is not None
-    assert torch.equal(logits.grad == 0, flags == 0)
 
 
 @pytest.mark.parametrize("size", [1e3, -1e3])

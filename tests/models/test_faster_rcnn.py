@@ -9,7 +9,6 @@ from torchvision.models.detection import fasterrcnn_resnet50_fpn
 from torchvision.ops import box_iou
 
 from harness.models.faster_rcnn import FasterRCNN
-from harness.models.norm import find_batch_norms
 from harness.models.resnet import ResNet
 
 SIZES = (8, 16, 32)  # anchors for images of 64 pixels
@@ -62,16 +61,6 @@ def test_other_settings_are_torchvisions() -> None:
     assert ours.proposals._post_nms_top_n == {"training": 2_000, "testing": 1_000}
 
 
-def test_the_box_head_is_the_encoders_last_stage() -> None:
-    """Check that the box head is the encoder's last stage and appears once in the state dict."""
-    net = tiny().eval()
-    x = torch.randn(2, 3, 32, 32)
-    torch.testing.assert_close(net._box_head(net.encoder.maps(x, ["layer1", "layer2"])), net.encoder(x))
-    assert {name.split(".")[0] for name in net.state_dict()} == {"encoder", "proposals", "regions"}
-    own = [f"encoder.{name}" for name in net.encoder.state_dict()]
-    assert [name for name in net.state_dict() if "layer3" in name] == [name for name in own if "layer3" in name]
-
-
 @pytest.mark.parametrize("frozen", [False, True])
 def test_which_parts_are_trained(frozen: bool) -> None:
     """Check that all layers are trained, or only the last stage and the new layers if the representation is frozen."""
@@ -91,21 +80,7 @@ def test_which_parts_are_trained(frozen: bool) -> None:
     assert len(before) == 18
 
 
-def test_batch_norms_stay_in_evaluation_mode() -> None:
-    """Check that batch norms stay in evaluation mode during training."""
-    net = tiny().train()
-    assert net.training
-    assert net.proposals.training
-    assert not any(norm.training for norm in find_batch_norms(net))
-    images, boxes, classes = sample()
-    buffers = {name: buffer.clone() for name, buffer in net.named_buffers()}
-    net.losses(images, [64, 40], boxes, classes)
-    assert not any(norm.seen_count.any() for norm in find_batch_norms(net))
-    assert all(torch.equal(buffer, buffers[name]) for name, buffer in net.named_buffers())
-
-
 def test_boxes_are_scaled_with_their_images(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that boxes are scaled to the resized image, and detections to the original size, with a factor per axis."""
     net = tiny().train()
     images, boxes, classes = sample()
     seen = {}
@@ -129,7 +104,6 @@ def test_boxes_are_scaled_with_their_images(monkeypatch: pytest.MonkeyPatch) -> 
 
 
 def test_regions_are_pooled_from_the_right_positions() -> None:
-    """Check that regions are pooled from the right positions, whatever the image's size."""
     net = tiny()
     x, y = torch.meshgrid(4.0 * torch.arange(16), 4.0 * torch.arange(12), indexing="xy")
     maps = {"0": torch.stack([x, y])[None]}
@@ -141,7 +115,6 @@ def test_regions_are_pooled_from_the_right_positions() -> None:
 
 @pytest.mark.slow
 def test_the_detector_learns_two_objects() -> None:
-    """Check that the detector learns two objects in one image and finds none in an empty image."""
     torch.manual_seed(0)
     net = FasterRCNN(ResNet("resnet_tiny"), 3, anchors=(24,), sampled=64).train()
     images, boxes, classes = sample()

@@ -1,49 +1,22 @@
-"""Check the networks around the encoder: their shapes, their norms and their initial weights."""
+"""Check projector, predictor and classifier: outputs against the released code, norms, and initial weights."""
 
 from __future__ import annotations
 
 from dataclasses import replace
 
+import numpy as np
 import pytest
 import torch
 import torchvision
 from torch import nn
 
 from harness.methods.byol import TargetNetwork
-from harness.models.heads import EncoderWithProjector, build_classifier, build_predictor, build_resnet
-from harness.models.norm import BatchNorm
+from harness.models.heads import MLP, EncoderWithProjector, build_classifier, build_predictor, build_resnet
+from harness.models.norm import BatchNorm, update_running_stats
 from harness.specs.pretraining import ModelSpec
+from tests.support import GOLDEN_FOLDER
 
 MODEL = ModelSpec(encoder="resnet_tiny", width=1, norm="batch", projector=(16, 8), predictor=(16, 8))
-
-
-@pytest.fixture
-def online() -> EncoderWithProjector:
-    """Return a small online network, identical in every test."""
-    torch.manual_seed(0)
-    return EncoderWithProjector(MODEL, build_resnet(MODEL))
-
-
-@pytest.fixture
-def views() -> list[torch.Tensor]:
-    """Return two views of four images."""
-    torch.manual_seed(1)
-    return [torch.randn(4, 3, 16, 16) for _ in range(2)]
-
-
-def test_predictor_maps_projections_to_projections() -> None:
-    """Check that the output of the predictor has the size of a projection."""
-    head = build_predictor(MODEL)
-    assert head(torch.randn(4, 8)).shape == (4, 8)
-
-
-def test_network_returns_representation_and_projection(online: EncoderWithProjector, views: list[torch.Tensor]) -> None:
-    """Check the shapes of representation and projection, and that all batch norms are of our own class."""
-    representation, projection = online(views[0])
-    assert representation.shape == (4, online.encoder.features)
-    assert projection.shape == (4, 8)
-    names = {type(m).__name__ for m in online.modules() if "Norm" in type(m).__name__}
-    assert names == {BatchNorm.__name__}
 
 
 def build(model: ModelSpec) -> nn.ModuleList:
@@ -55,7 +28,6 @@ def build(model: ModelSpec) -> nn.ModuleList:
 
 @pytest.mark.parametrize("norm", ["group", "batch"])
 def test_with_group_norm_images_do_not_affect_each_other(norm: str) -> None:
-    """Check that with group norm an image's prediction does not depend on the rest of the batch."""
     head, network = build(replace(MODEL, norm=norm, projector=(64, 32), predictor=(64, 32), output_norm=True)).double()
     x = torch.randn(4, 3, 16, 16, dtype=torch.float64)
     first = head(network(x)[1])[0]
@@ -72,7 +44,6 @@ def test_a_predictor_without_norm_equals_two_plain_layers() -> None:
 
 
 def test_predictor_starts_as_the_identity() -> None:
-    """Check that RAFT's predictor starts as the identity."""
     head = build_predictor(replace(MODEL, predictor=(8,), predictor_start="identity"))
     x = torch.randn(4, 8)
     assert torch.equal(head(x), x)
@@ -81,7 +52,6 @@ def test_predictor_starts_as_the_identity() -> None:
 
 
 def test_the_initial_scale_applies_to_weights_only() -> None:
-    """Check that the setting `initial_scale` multiplies only the weights of convolutions and linear layers."""
     plain, scaled = (build(replace(MODEL, initial_scale=factor)) for factor in (1.0, 0.5))
     after = torch.get_rng_state()
     build(MODEL)
@@ -93,7 +63,6 @@ def test_the_initial_scale_applies_to_weights_only() -> None:
 
 
 def test_a_classifier_starts_with_the_encoder_of_byol() -> None:
-    """Check that supervised training and BYOL start with the same encoder weights if they have the same seed."""
     torch.manual_seed(3)
     model = replace(MODEL, projector=(), predictor=None, initial_scale=0.5)
     network = build_classifier(model, build_resnet(model), 7)
@@ -117,7 +86,6 @@ def test_initial_networks_never_change() -> None:
 
 
 def test_the_output_norm_applies_to_projections_only() -> None:
-    """Check that the setting `output_norm` normalises projections, but not predictions."""
     head, network = build(replace(MODEL, output_norm=True))
     z = network(torch.randn(32, 3, 16, 16))[1]
     torch.testing.assert_close(z.mean(0), torch.zeros(8), rtol=0, atol=1e-5)
@@ -137,3 +105,63 @@ def test_residuals_can_start_at_zero(encoder: str) -> None:
     assert len(expected) == {"resnet18": 8, "resnet50": 16}[encoder]
     assert zero_weights(EncoderWithProjector(model, build_resnet(model)).encoder) == expected
     assert zero_weights(build_classifier(model, build_resnet(model), 10).encoder) == expected
+
+
+GOLDEN = np.load(GOLDEN_FOLDER / "reference_mlp.npz")
+
+
+def parameter(name: str) -> torch.Tensor:
+    """Return a parameter of the released network as a vector or matrix."""
+    return torch.from_numpy(GOLDEN[f"mlp_param:projector.{name}"]).clone()
+
+
+def test_outputs_and_statistics_equal_the_release() -> None:
+    mlp = MLP(20, (32, 12))
+    first, norm, _, last = mlp.layers
+    first.load_state_dict({"weight": parameter("linear:w").T, "bias": parameter("linear:b")})
+    last.load_state_dict({"weight": parameter("linear_1:w").T})
+    with torch.no_grad():
+        norm.weight.copy_(parameter("batch_norm:scale")[0])
+        norm.bias.copy_(parameter("batch_norm:offset")[0])
+        norm.momentum = 1.0  # after one update, Haiku's corrected averages equal the statistics of the batch
+        x = torch.from_numpy(GOLDEN["mlp_in"])
+        trained = torch.from_numpy(GOLDEN["mlp_out_train"])
+        torch.testing.assert_close(mlp(x), trained, rtol=1e-4, atol=1e-5)
+        update_running_stats([mlp])
+        for ours, theirs in ((norm.running_mean, "mean_ema"), (norm.running_var, "var_ema")):
+            average = torch.from_numpy(GOLDEN[f"mlp_state:projector.batch_norm.~.{theirs}:average"])[0]
+            torch.testing.assert_close(ours, average, rtol=1e-5, atol=1e-6)
+        evaluated = torch.from_numpy(GOLDEN["mlp_out_eval_after_one_update"])
+        torch.testing.assert_close(mlp.eval()(x), evaluated, rtol=1e-4, atol=1e-5)
+
+
+def test_the_last_layer_has_neither_bias_nor_batch_norm() -> None:
+    """Check that the last layer of a projector has neither bias nor batch norm, whatever the depth (Table 14a)."""
+    for widths in ((3,), (8, 3), (8, 7, 3)):
+        mlp = MLP(5, widths)
+        linear = [m for m in mlp.modules() if isinstance(m, nn.Linear)]
+        assert tuple(layer.out_features for layer in linear) == widths
+        assert [layer.bias is not None for layer in linear] == [True] * (len(widths) - 1) + [False]
+        assert sum(isinstance(m, BatchNorm) for m in mlp.modules()) == len(widths) - 1
+        assert isinstance(mlp.layers[-1], nn.Linear)
+        assert mlp(torch.randn(4, 5)).shape == (4, 3)
+
+
+def test_the_last_layer_of_simclr_has_a_batch_norm() -> None:
+    mlp = MLP(5, (8, 3), output_norm=True)
+    last, norm = mlp.layers[-2:]
+    assert isinstance(last, nn.Linear)
+    assert isinstance(norm, BatchNorm)
+    assert last.bias is None
+    assert norm.bias is None
+    y = mlp(torch.randn(64, 5))
+    torch.testing.assert_close(y.mean(0), torch.zeros(3), rtol=0, atol=1e-5)
+    torch.testing.assert_close(y.var(0, correction=0), torch.ones(3), rtol=0, atol=1e-3)
+
+
+def test_with_group_norm_linear_layers_are_standardised() -> None:
+    """Compare with torch's layer norm of each row of weights, with the epsilon of Richemond et al."""
+    mlp, x = MLP(5, (32, 16), norm="group").double(), torch.randn(6, 5, dtype=torch.float64)
+    first, norm, _, last = mlp.layers
+    w1, w2 = (torch.layer_norm(layer.weight, [layer.in_features], eps=1e-4) for layer in (first, last))
+    torch.testing.assert_close(mlp(x), norm(x @ w1.T + first.bias).relu() @ w2.T)

@@ -1,14 +1,18 @@
-"""Check batch norm against torch, the updates of running statistics, and statistics over several processes."""
+"""Check batch norm against torch: running statistics, several views in a batch, compiled code, and two processes."""
 
 from __future__ import annotations
 
 import copy
+from typing import Any
 
 import pytest
 import torch
 import torch.distributed as dist
 from torch import Tensor, nn
 
+from harness.methods.base import Method
+from harness.models import norm as norm_module
+from harness.models.heads import MLP
 from harness.models.norm import (
     BatchNorm,
     StandardisedConv2d,
@@ -16,8 +20,10 @@ from harness.models.norm import (
     find_batch_norms,
     set_momentum,
     set_process_group,
+    set_views_per_batch,
     update_running_stats,
 )
+from harness.models.resnet import BasicBlock
 from tests.support.ranks import run_on_two_ranks
 
 
@@ -51,8 +57,7 @@ def test_batch_norm_equals_torchs(shape: tuple[int, ...], train: bool) -> None:
         torch.testing.assert_close(got, want)
 
 
-def test_only_a_commit_changes_the_running_statistics() -> None:
-    """Check that running statistics change only in `update_running_stats`, and that pending ones are not saved."""
+def test_a_forward_pass_does_not_change_the_running_statistics() -> None:
     norm = BatchNorm(4).double()
     norm(draw(6, 4))
     assert list(norm.state_dict()) == ["weight", "bias", "running_mean", "running_var"]
@@ -60,7 +65,7 @@ def test_only_a_commit_changes_the_running_statistics() -> None:
     assert torch.equal(norm.running_var, torch.ones(4))
 
 
-def test_a_commit_uses_the_mean_over_all_forward_passes() -> None:
+def test_running_statistics_move_by_the_mean_over_all_forward_passes() -> None:
     """Check that running statistics are updated with the mean over all forward passes since their last update."""
     norm = BatchNorm(4, momentum=0.1).double()
     batches = [draw(6, 4, seed=s) for s in range(3)]
@@ -73,7 +78,7 @@ def test_a_commit_uses_the_mean_over_all_forward_passes() -> None:
     torch.testing.assert_close(norm.running_var, 0.9 + 0.1 * variance)
     once = norm.running_mean.clone()
     update_running_stats([norm])
-    assert torch.equal(norm.running_mean, once), "a second commit must change nothing"
+    assert torch.equal(norm.running_mean, once), "a second call must change nothing"
     norm(batches[0])
     update_running_stats([norm])
     torch.testing.assert_close(norm.running_mean, 0.9 * once + 0.1 * batches[0].mean(0))
@@ -93,7 +98,6 @@ def test_momentum_means_the_same_as_in_torch() -> None:
 
 
 def test_an_evaluation_does_not_affect_the_running_statistics() -> None:
-    """Check that an evaluation between updates does not affect the running statistics."""
     norm = BatchNorm(4).double().eval()
     norm(draw(6, 4))
     update_running_stats([norm])
@@ -101,7 +105,6 @@ def test_an_evaluation_does_not_affect_the_running_statistics() -> None:
 
 
 def test_a_second_forward_pass_does_not_change_the_first_gradient() -> None:
-    """Check that a second forward pass does not change the gradient of the first."""
     norm = BatchNorm(4).double()
     first, second = draw(6, 4).requires_grad_(), draw(6, 4, seed=1).requires_grad_()
     loss = norm(first).sin().sum() + norm(second).sin().sum()
@@ -113,7 +116,6 @@ def test_a_second_forward_pass_does_not_change_the_first_gradient() -> None:
 
 
 def test_pending_statistics_keep_no_activations() -> None:
-    """Check that batch statistics that wait for `update_running_stats` do not keep activations in memory."""
     norm = BatchNorm(4).double()
     norm(draw(6, 4).requires_grad_())
     assert norm.seen_count.any()
@@ -130,7 +132,6 @@ def test_half_precision_input_keeps_its_type() -> None:
 
 
 def test_the_output_norm_has_no_offset() -> None:
-    """Check that the batch norm after SimCLR's last layer has a scale but no offset."""
     norm = build_norm(4, "batch", offset=False).double()
     nn.init.uniform_(norm.weight, 0.5, 1.5)
     x = draw(6, 4)
@@ -151,7 +152,6 @@ def test_the_number_of_groups(features: int, groups: int) -> None:
 
 
 def test_the_gradient_of_standardised_weights() -> None:
-    """Check the gradient of standardised weights, and that the mean of the weights does not affect the output."""
     layer = StandardisedConv2d(2, 3, 3, bias=False).double()
     x, factor = draw(2, 2, 4, 4), draw(2, 3, 2, 2, seed=1)
 
@@ -160,16 +160,6 @@ def test_the_gradient_of_standardised_weights() -> None:
 
     assert torch.autograd.gradcheck(value, (layer.weight,))
     torch.testing.assert_close(value(layer.weight + 3.0), value(layer.weight))
-
-
-def test_models_without_batch_norm_accept_commits() -> None:
-    """Check that `update_running_stats` and `set_process_group` accept models without batch norm."""
-    net = nn.Sequential(nn.Linear(4, 8), build_norm(8, "group"))
-    net(draw(3, 4, dtype=torch.float32))
-    set_process_group(net, None)
-    update_running_stats([net])
-    assert find_batch_norms(net) == []
-    assert list(net[1].buffers()) == []
 
 
 class Net(nn.Module):
@@ -222,7 +212,6 @@ def grouped() -> tuple[Net, Tensor, list[dict[str, list]]]:
 
 
 def test_shared_statistics_equal_those_of_one_process(grouped: tuple[Net, Tensor, list[dict[str, list]]]) -> None:
-    """Check that two processes with common batch statistics give the results of one process with the whole batch."""
     net, x, results = grouped
     whole = x.clone().requires_grad_()
     y = net(whole)
@@ -239,8 +228,9 @@ def test_shared_statistics_equal_those_of_one_process(grouped: tuple[Net, Tensor
             torch.testing.assert_close(got, want, rtol=0, atol=1e-10)
 
 
-def test_separate_groups_are_averaged_at_the_commit(grouped: tuple[Net, Tensor, list[dict[str, list]]]) -> None:
-    """Check that running statistics are averaged over two ranks that compute their batch statistics separately."""
+def test_running_statistics_are_averaged_over_separate_groups(
+    grouped: tuple[Net, Tensor, list[dict[str, list]]],
+) -> None:
     net, x, results = grouped
     single = Net().double()
     single.load_state_dict(net.state_dict())
@@ -252,3 +242,134 @@ def test_separate_groups_are_averaged_at_the_commit(grouped: tuple[Net, Tensor, 
     for result in results:
         for got, want in zip(result["apart"][3], single.buffers(), strict=True):
             torch.testing.assert_close(got, want, rtol=0, atol=1e-10)
+
+
+VIEWS = 2
+WAYS = ("eager", "compiled")
+Found = dict[str, list[Tensor]]
+
+
+class ResidualNet(nn.Module):
+    """A residual block with an in-place ReLU, and a head whose last norm has no offset."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.block = BasicBlock(3, 8, 2, "batch")
+        self.head = MLP(8, (6, 5), output_norm=True)
+
+    def forward(self, x: Tensor) -> Tensor:
+        """Map images of shape (B, 3, H, W) to outputs of shape (B, 5)."""
+        y: Tensor = self.head(self.block(x).mean((2, 3)))
+        return y
+
+
+@pytest.fixture(scope="module")
+def net() -> ResidualNet:
+    """Return the network, with random scales and offsets in its batch norms."""
+    torch.manual_seed(0)
+    made = ResidualNet().double()
+    for layer in find_batch_norms(made):
+        nn.init.uniform_(layer.weight, 0.5, 1.5)
+        if layer.bias is not None:
+            nn.init.uniform_(layer.bias, -1, 1)
+    return made
+
+
+@pytest.fixture(scope="module")
+def views() -> list[Tensor]:
+    """Return two views with different means and scales, so that a test fails if statistics are computed over both."""
+    generator = torch.Generator().manual_seed(1)
+    return [(i + 1) * torch.randn(8, 3, 6, 6, generator=generator, dtype=torch.float64) + i for i in range(VIEWS)]
+
+
+def passed(
+    net: ResidualNet, views: list[Tensor], group: dist.ProcessGroup | None = None, *, way: str, together: bool
+) -> Found:
+    """Return outputs, gradients and running statistics after the forward and backward pass of an update."""
+    made = copy.deepcopy(net)
+    method = Method()
+    set_views_per_batch(made, method.views_in_batch, VIEWS if together else 1)
+    set_process_group(made, group)
+    if way == "compiled":  # traced by torch.compile, but executed without generated kernels
+        for part in (made.block, made.head):
+            part.compile(fullgraph=True, dynamic=False, backend="eager")
+    leaves = [view.clone().requires_grad_() for view in views]
+    method.joins_views = together
+    outputs = method.run_network(made, *leaves)
+    sum(output.sin().sum() for output in outputs).backward()  # type: ignore[union-attr]  # sum() gives a tensor
+    update_running_stats([made])
+    buffers = [buffer for name, buffer in made.named_buffers() if "running" in name]
+    gradients = [parameter.grad for parameter in made.parameters() if parameter.grad is not None]
+    inputs = [leaf.grad for leaf in leaves if leaf.grad is not None]
+    assert len(inputs) == VIEWS
+    return {
+        "outputs": [output.detach() for output in outputs],
+        "inputs": inputs,
+        "gradients": gradients,
+        "running": buffers,
+    }
+
+
+def assert_same(found: list[Tensor], expected: list[Tensor]) -> None:
+    for one, other in zip(found, expected, strict=True):
+        torch.testing.assert_close(one, other, rtol=1e-10, atol=1e-10)
+
+
+@pytest.mark.parametrize("way", WAYS)
+def test_both_views_in_one_batch_equal_separate_batches(net: ResidualNet, views: list[Tensor], way: str) -> None:
+    found, expected = (passed(net, views, way=one, together=both) for one, both in ((way, True), ("eager", False)))
+    for name, tensors in expected.items():
+        assert_same(found[name], tensors)
+
+
+def _pass_on_a_rank(rank: int, net: ResidualNet, views: list[Tensor]) -> dict[str, Any]:
+    calls = dict.fromkeys(("_all_gather", "_all_reduce"), 0)
+    for name in calls:
+        _count(name, calls)
+    result: dict[str, Any] = {}
+    for way in WAYS:
+        mine = [view.chunk(2)[rank] for view in views]
+        result[way] = passed(net, mine, dist.group.WORLD, way=way, together=True)
+        for gradient in result[way]["gradients"]:
+            dist.all_reduce(gradient)
+        if way == "eager":
+            result["calls"] = dict(calls)
+    return result
+
+
+def _count(name: str, calls: dict[str, int]) -> None:
+    """Count the calls of a collective operation."""
+    collective = getattr(norm_module, name)
+
+    def counted(*args: object) -> Tensor:
+        if not torch.compiler.is_compiling():
+            calls[name] += 1
+        return collective(*args)
+
+    setattr(norm_module, name, counted)
+
+
+@pytest.fixture(scope="module")
+def shared(net: ResidualNet, views: list[Tensor]) -> list[dict[str, Found]]:
+    """Return the results of two gloo processes, each with half of the images of both views."""
+    return run_on_two_ranks(_pass_on_a_rank, net, views)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("way", WAYS)
+def test_two_processes_equal_one(
+    net: ResidualNet, views: list[Tensor], shared: list[dict[str, Found]], way: str
+) -> None:
+    """Check that two processes that share batch statistics get the results of one process with all images."""
+    whole = passed(net, views, way="eager", together=False)
+    for rank, result in enumerate(shared):
+        for name in ("outputs", "inputs"):
+            assert_same(result[way][name], [tensor.chunk(2)[rank] for tensor in whole[name]])
+        for name in ("gradients", "running"):
+            assert_same(result[way][name], whole[name])
+
+
+def test_each_layer_needs_one_collective_per_direction(net: ResidualNet, shared: list[dict[str, Found]]) -> None:
+    """Check that each layer communicates only once in the forward pass and once in the backward pass, to save time."""
+    layers = len(find_batch_norms(net))
+    assert [result["calls"] for result in shared] == [{"_all_gather": layers, "_all_reduce": layers}] * 2

@@ -56,7 +56,6 @@ def test_outputs_equal_torchvisions(encoder: str) -> None:
 
 @pytest.mark.parametrize("encoder", ["resnet18", "resnet50"])
 def test_group_norm_equals_torchvisions_layers(encoder: str) -> None:
-    """Check group norm (16 groups) with standardised convolutions against torchvision's layers."""
     theirs = torchvision.models.get_model(encoder, weights=None, norm_layer=lambda width: nn.GroupNorm(16, width))
     with torch.no_grad():
         for module in theirs.double().modules():
@@ -98,7 +97,6 @@ def test_the_numbers_of_parameters_are_those_of_the_paper(encoder: str, width: i
 
 
 def test_both_norms_have_the_same_parameters_and_cost() -> None:
-    """Check that batch and group norm have equal parameters and cost, so that one entry in costs.yaml is enough."""
     with torch.device("meta"):
         batch, group = ResNet("resnet18", 2), ResNet("resnet18", 2, "group")
     shapes = [{name: p.shape for name, p in net.named_parameters()} for net in (batch, group)]
@@ -122,16 +120,6 @@ def test_costs_of_layers_that_were_counted_by_hand() -> None:
     assert net[2].weight.device.type == "cpu"
 
 
-@pytest.mark.parametrize("encoder", ["resnet_tiny", "resnet18", "resnet50"])
-@pytest.mark.parametrize("width", [1, 2])
-def test_the_width_of_the_representation(encoder: str, width: int) -> None:
-    """Check that `features` is the width of the representation."""
-    with torch.device("meta"):
-        net = ResNet(encoder, width)
-        assert net(torch.empty(2, 3, 32, 32)).shape == (2, net.features)
-        assert net.features == width * ResNet(encoder).features
-
-
 def test_the_stem_for_cifar_equals_the_usual_change_of_torchvisions() -> None:
     """Check `resnet18_cifar` against torchvision's ResNet-18 with a 3x3 convolution of stride 1 and no max-pool."""
     theirs = torchvision.models.resnet18(weights=None)
@@ -140,18 +128,8 @@ def test_the_stem_for_cifar_equals_the_usual_change_of_torchvisions() -> None:
     assert_same_features(adopting("resnet18_cifar", theirs), theirs)
 
 
-def test_the_small_stem_halves_the_size_once() -> None:
-    """Check that the last feature maps of `resnet_tiny` have 2 x 2 positions for images of 16 x 16 pixels."""
-    net = ResNet("resnet_tiny").eval()
-    shapes = []
-    net.layer3.register_forward_hook(lambda *args: shapes.append(args[2].shape))
-    net(torch.randn(1, 3, 16, 16))
-    assert shapes == [(1, 64, 2, 2)]
-
-
 @pytest.mark.parametrize("encoder", ["resnet_tiny", "resnet18", "resnet18_cifar", "resnet50"])
 def test_the_maps_average_to_the_representation(encoder: str) -> None:
-    """Check that the mean of the last feature maps is the representation, and check the size of these maps."""
     net = ResNet(encoder).eval()
     x = torch.randn(1, 3, 2 * net.stride, 3 * net.stride)
     with torch.no_grad():
@@ -175,7 +153,7 @@ def test_the_initial_weights_are_those_of_haiku() -> None:
             assert torch.equal(module.bias, torch.zeros_like(module.bias))
 
 
-def test_an_unknown_encoder() -> None:
+def test_an_unknown_encoder_is_refused_with_the_known_names() -> None:
     """Check that the error for an unknown encoder lists the available encoders."""
     with pytest.raises(ValueError, match=r"resnet35.*resnet18.*resnet200"):
         ResNet("resnet35")

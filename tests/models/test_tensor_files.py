@@ -14,7 +14,6 @@ from harness.models.tensor_files import load_tensors, save_tensors, tensors_sha2
 
 
 def test_a_file_with_a_changed_bit_is_refused(tmp_path: Path) -> None:
-    """Check that a file with a changed bit is refused, unless its tensors are still read correctly."""
     tensors, path = {"weight": torch.arange(64.0), "count": torch.tensor(3)}, tmp_path / "encoder.safetensors"
     save_tensors(path, tensors)
     whole, refused = path.read_bytes(), 0

@@ -1,7 +1,7 @@
 """The speed of the step and of the loader beside lightly, held by counts, since times depend on the machine's load.
 
 `make bench-step` and `make bench-loader` measure the times. The kernels and bytes of a compiled update are limited in
-training/test_step_cost.py, and the host's work in training/test_host_time.py. The loader owes its speed to FFCV and to
+training/test_step_cost.py, and the host's work in training/test_step_cost.py. The loader owes its speed to FFCV and to
 the numba kernels: test_whole_table.py shows that FFCV reads, and data/augmentation/ tests the kernels.
 """
 

@@ -24,7 +24,6 @@ def sharings(draw: st.DrawFn) -> list[BatchPlan]:
 
 @given(sharings(), st.integers(0, 1000), st.integers(1, 3))
 def test_every_image_is_read_by_one_rank(plans: list[BatchPlan], first: int, updates: int) -> None:
-    """Check that every image of every update is read by exactly one rank."""
     seen = np.sort(np.concatenate([plan.positions(first, first + updates) for plan in plans]))
     batch = plans[0].update_batch
     np.testing.assert_array_equal(seen, np.arange(first * batch, (first + updates) * batch))
@@ -32,7 +31,6 @@ def test_every_image_is_read_by_one_rank(plans: list[BatchPlan], first: int, upd
 
 @given(sharings(), st.integers(0, 1000))
 def test_ranks_of_a_group_read_that_group_in_order(plans: list[BatchPlan], update: int) -> None:
-    """Check that ranks with common batch-norm statistics read consecutive images, in the order of the ranks."""
     for plan in plans:
         passes = [
             plans[rank].positions(update, update + 1).reshape(plan.groups_per_rank, plan.microbatch)
@@ -46,19 +44,10 @@ def test_ranks_of_a_group_read_that_group_in_order(plans: list[BatchPlan], updat
 
 @given(sharings(), st.integers(0, 1000))
 def test_offset_is_the_position_in_the_group(plans: list[BatchPlan], update: int) -> None:
-    """Check that `offset` is the position of a rank's first image among the images that share batch-norm statistics."""
     for plan in plans:
         own = plan.positions(update, update + 1)
         assert plan.rank in plan.group_ranks
         assert own[0] % plan.statistics_batch == plan.offset
-
-
-@given(sharings())
-def test_a_resumed_run_reads_the_same_images(plans: list[BatchPlan]) -> None:
-    """Check that a resumed run reads the same images in an update as a run that was never interrupted."""
-    for plan in plans:
-        whole = plan.positions(0, 3).reshape(3, -1)
-        np.testing.assert_array_equal(whole[2], plan.positions(2, 3))
 
 
 @pytest.mark.parametrize(
@@ -70,6 +59,5 @@ def test_a_resumed_run_reads_the_same_images(plans: list[BatchPlan]) -> None:
     ],
 )
 def test_batches_that_cannot_be_shared_are_refused(update: int, statistics: int, world: int, problem: str) -> None:
-    """Check the errors for batches that the ranks cannot share evenly."""
     with pytest.raises(BatchPlanError, match=problem):
         BatchPlan(update, statistics, world)

@@ -1,4 +1,4 @@
-"""Check the batches of an update: the views that the spec declares, in its precision, prepared in the right order."""
+"""Check the batches of an update: their images on any number of ranks, their views, and their prefetching."""
 
 from __future__ import annotations
 
@@ -14,10 +14,13 @@ import pytest
 import torch
 from torch import Tensor
 
-from harness.data.storage.prepared_dataset import Dataset
+from harness.data.loading.sampler import ShuffledEpochs
+from harness.data.preparation.prepare import prepare_dataset
+from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.specs.views import ViewSpec
 from harness.training import batches
-from harness.training.batches import Prefetcher, TrainingBatch, ViewFeed
+from harness.training.batch_plan import BatchPlan
+from harness.training.batches import DenseFeed, Prefetcher, TrainingBatch, ViewFeed
 from harness.training.distributed import Ranks
 from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
 
@@ -48,7 +51,6 @@ def test_views_have_the_declared_precision(digits: Dataset) -> None:
 
 @pytest.mark.parametrize("first", [0, 90])  # the update lies within the first epoch, or spans two epochs
 def test_supervised_runs_get_the_first_view(digits: Dataset, first: int) -> None:
-    """Check that a supervised run gets the same images and the same first view as BYOL."""
     one, two = (fed(digits, "float32", views, first) for views in (1, 2))
     assert torch.equal(one.images, two.images)
     assert torch.equal(one.labels, two.labels)
@@ -121,7 +123,6 @@ def made(count: int, log: Log) -> Iterator[tuple[Tensor]]:
 
 
 def test_the_next_batch_is_prepared_during_an_update(log: Log) -> None:
-    """Check that the next batch is prepared on a second CUDA stream, and that updates wait only for their own batch."""
     ahead = Prefetcher(made(3, log), CPU)
     for (number,) in ahead:
         log.append(f"update {int(number)}")
@@ -155,7 +156,6 @@ def test_events_are_not_kept_for_ever(log: Log, monkeypatch: pytest.MonkeyPatch)
 
 
 def test_batches_are_prepared_one_by_one_on_a_cpu(log: Log, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that batches are prepared one after another on a device without CUDA streams."""
     monkeypatch.setattr(batches, "has_streams", lambda _device: False)
     monkeypatch.setattr(batches, "time", SimpleNamespace(perf_counter=lambda: len(log)))
     ahead = Prefetcher(made(2, log), CPU)
@@ -164,3 +164,49 @@ def test_batches_are_prepared_one_by_one_on_a_cpu(log: Log, monkeypatch: pytest.
     assert log == ["make 0", "update 0", "make 1", "update 1"]
     assert ahead.stalled_ms() == 1000, "two batches have taken a second each, and the updates do not count"
     assert ahead.stalled_ms() is None
+
+
+BATCH, TOTAL = 8, 20  # 20 updates of 8 images are more than one epoch of 120 images
+
+
+@pytest.fixture(scope="module")
+def voc2012(tmp_path_factory: pytest.TempPathFactory) -> Dataset:
+    directory = tmp_path_factory.mktemp("scenes")
+    prepare_dataset("voc2012-stand-in", directory, lambda _: None)
+    return open_dataset("voc2012-stand-in", directory)
+
+
+def seen(dataset: Dataset, plan: BatchPlan, first: int = 0) -> list[list[tuple[int, int]]]:
+    """Return the epoch and the index of each image in each update."""
+
+    def make(epoch: int, number: int, _pixels: Tensor, _target: bytes) -> tuple[int, int]:
+        return epoch, number
+
+    feed = DenseFeed(dataset, "train", 5, make, lambda images, _device: images, Ranks(plan, threads=2))
+    assert feed.images == 120
+    found = list(feed.batches(first, TOTAL))
+    for step, batch in enumerate(found, start=first):
+        assert {number for _, number in batch} <= set(feed.expected_images(step).tolist())
+    feed.close()
+    return found
+
+
+def test_every_image_appears_once_per_epoch(voc2012: Dataset) -> None:
+    found = [one for batch in seen(voc2012, BatchPlan(BATCH, BATCH)) for one in batch]
+    epochs, places = ShuffledEpochs(120, 5).locate(np.arange(TOTAL * BATCH))
+    assert found == list(zip(epochs.tolist(), voc2012.image_numbers("train")[places].tolist(), strict=True))
+    assert {number for epoch, number in found if epoch == 0} == set(voc2012.image_numbers("train").tolist())
+
+
+@pytest.mark.parametrize("statistics", [BATCH, 2, 1])
+def test_two_ranks_read_the_images_of_one(voc2012: Dataset, statistics: int) -> None:
+    alone = seen(voc2012, BatchPlan(BATCH, statistics))
+    two = [seen(voc2012, BatchPlan(BATCH, statistics, 2, rank)) for rank in range(2)]
+    assert [first + second for first, second in zip(*two, strict=True)] == alone
+
+
+def test_resumptions_and_chunks_do_not_change_the_images(voc2012: Dataset, monkeypatch: pytest.MonkeyPatch) -> None:
+    whole = seen(voc2012, BatchPlan(BATCH, BATCH))
+    assert seen(voc2012, BatchPlan(BATCH, BATCH), first=13) == whole[13:]
+    monkeypatch.setattr(batches, "CHUNK_IMAGES", 3 * BATCH)
+    assert seen(voc2012, BatchPlan(BATCH, BATCH)) == whole

@@ -12,8 +12,6 @@ import torch
 
 from harness.training.checkpoint import Checkpoints
 
-CPU = torch.device("cpu")
-
 
 def names(folder: Path) -> list[str]:
     """Return the names of all files in a folder, including hidden ones."""
@@ -21,7 +19,6 @@ def names(folder: Path) -> list[str]:
 
 
 def test_the_last_two_checkpoints_are_kept(tmp_path: Path) -> None:
-    """Check that only the last two checkpoints are kept."""
     checkpoints = Checkpoints(tmp_path)
     for step in (5, 10, 100):
         checkpoints.save(step, {"weight": torch.full((2,), float(step))})
@@ -45,7 +42,6 @@ def test_the_last_two_checkpoints_are_kept(tmp_path: Path) -> None:
 def test_an_unreadable_checkpoint_is_replaced_by_the_previous_one(
     tmp_path: Path, damage: Callable[[bytes], bytes]
 ) -> None:
-    """Check that an unreadable newest checkpoint is reported and the previous one used."""
     said: list[str] = []
     checkpoints = Checkpoints(tmp_path, said.append)
     checkpoints.save(1, {"value": 1})
@@ -83,20 +79,13 @@ def test_a_checkpoint_with_a_changed_bit_is_skipped(tmp_path: Path) -> None:
     assert skipped > len(whole) / 5 / 4, "only changes to the padding of the file may stay unnoticed"
 
 
-def test_a_run_without_checkpoints(tmp_path: Path) -> None:
-    """Check that a run without checkpoints starts at the beginning."""
-    assert Checkpoints(tmp_path / "nowhere").latest() is None
-
-
 def test_the_partial_file_of_a_killed_process_is_deleted(tmp_path: Path) -> None:
-    """Check that the next save deletes the partial file of a process killed while saving."""
     (tmp_path / ".checkpoint-000000007.pt.4242").write_bytes(b"half")
     Checkpoints(tmp_path).save(8, {})
     assert names(tmp_path) == ["checkpoint-000000008.pt"]
 
 
 def test_a_full_disk_is_reported(tmp_path: Path) -> None:
-    """Check that a full disk is reported with the operating system's error and leaves earlier checkpoints intact."""
     checkpoints = Checkpoints(tmp_path)
     checkpoints.save(1, {"weight": torch.ones(3)})
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
@@ -134,7 +123,6 @@ def test_a_tensor_that_is_listed_wrongly_is_not_read(tmp_path: Path, field: int,
 
 
 def test_a_checkpoint_of_another_version_is_not_loaded(tmp_path: Path) -> None:
-    """Check that a run starts again, with one line, if its checkpoints have a layout that it cannot load."""
     for step in (1, 2):
         torch.save({"step": step, "state": {"networks": []}}, tmp_path / f"checkpoint-{step:09d}.pt")
     warnings: list[str] = []

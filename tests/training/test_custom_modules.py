@@ -99,7 +99,6 @@ def test_two_processes_equal_one(split: tuple[str, int, bool], two: list[dict[An
 
 @pytest.mark.slow
 def test_a_batch_norm_of_torch_and_a_mean_over_all(two: list[dict[Any, Any]], tmp_path: Path) -> None:
-    """Check that torch's batch norm in a head, and `mean_over_all` with its gradient, use the images of both ranks."""
     alone = train_in_float64(write_module_method(tmp_path, **OWN_NORM))
     for found in two:
         torch.testing.assert_close(found["own norm"], alone, rtol=1e-10, atol=1e-10)
@@ -122,7 +121,6 @@ def test_collect_holds_all_groups_in_order(tmp_path: Path) -> None:
     torch.testing.assert_close(state.method.collect("z")[:, 0], pixels)
 
 
-@pytest.mark.variants
 @examples
 def test_whole_updates_on_the_accelerator(name: str, accelerator: ModuleType, digits: Dataset) -> None:
     """Check that an example gives the CPU's loss from the loader on, and that the host does not wait for the device."""
@@ -175,7 +173,6 @@ def test_the_comparison_of_compiled_updates(name: str, monkeypatch: pytest.Monke
 
 @pytest.mark.slow
 def test_traced_heads_of_a_module(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that DINO's heads can be traced for its large and its small crops, and give the same updates."""
     monkeypatch.setattr(compilation, "COMPILED_BLOCKS", (compilation.MLP,))  # all blocks would take a minute
     spec = example_spec("dino", precision="float64")
     state = initial_state(spec, method_file=EXAMPLE_METHODS["dino"])
@@ -185,7 +182,6 @@ def test_traced_heads_of_a_module(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_a_network_in_evaluation_mode_gets_its_batch_unchanged(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that a frozen network of a compiled method may get batches of changing size that are not images."""
     monkeypatch.setattr(compilation, "COMPILED_BLOCKS", ())
     path = write_module_method(
         tmp_path, init="self.frozen = torch.nn.Tanh()", loss="self.frozen(z); self.frozen(z[:2])"

@@ -1,20 +1,23 @@
-"""Check that two processes make the same updates as one: losses, parameters, buffers and target network."""
+"""Check that two processes make the same updates as one: gradients, losses, parameters, buffers and target network."""
 
 from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 import torch
+import torch.distributed as dist
 import torch.multiprocessing
+from torch import nn
 
 from harness.specs.pretraining import PretrainSpec
 from harness.training import diagnostics
 from harness.training.batch_plan import BatchPlanError
-from harness.training.distributed import Ranks
+from harness.training.distributed import Ranks, average_gradients
 from harness.training.step import train_step
-from tests.support.ranks import run_on_two_ranks
+from tests.support.ranks import pretend_rank0, run_on_two_ranks
 from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
 from tests.support.runs.small_pretrainings import (
     BYOL,
@@ -119,7 +122,6 @@ def two(tmp_path_factory: pytest.TempPathFactory) -> list[dict[str, Any]]:
 @pytest.mark.usefixtures("float64")
 @pytest.mark.parametrize("case", [*CASES, *LABELLED])
 def test_two_ranks_make_the_same_updates_as_one(case: str, two: list[dict[str, Any]]) -> None:
-    """Check that one and two ranks give the same losses, diagnostics and networks, up to a relative error of 1e-8."""
     labelled = case in LABELLED
     alone = train_on_labels(LABELLED[case], UPDATES) if labelled else train(CASES[case], updates_of(case))
     for found in two:
@@ -130,26 +132,77 @@ def test_two_ranks_make_the_same_updates_as_one(case: str, two: list[dict[str, A
 
 
 def test_rank_0_writes_before_others_read(two: list[dict[str, Any]]) -> None:
-    """Check that inside `rank0_first`, rank 0 can create a file before the other rank looks for this file."""
     assert [found["file there"] for found in two] == [None, True]
 
 
 def test_ranks_that_read_different_checkpoints_stop(two: list[dict[str, Any]]) -> None:
-    """Check that ranks that read different checkpoints all stop."""
     for found in two:
         assert found["same"] == "agreed"
         assert "[5, 6]" in found["other"]
 
 
 def test_a_batch_that_the_ranks_cannot_share_is_refused(two: list[dict[str, Any]]) -> None:
-    """Check that two ranks split an evaluation's batch of 8 images evenly, and refuse a batch of 9."""
     for found in two:
         assert found["microbatch"] == 4
         assert found["refused"] == "2 ranks cannot share a batch of 9 evenly"
 
 
-def test_one_rank_needs_no_process_group() -> None:
-    """Check that a single process needs no process group."""
-    ranks = Ranks.split(9)
-    ranks.check_same_step(3)
-    assert (ranks.plan.microbatch, ranks.world_group, ranks.rank0_first(lambda: "done")) == (9, None, "done")
+UNREACHED = "0.weight"
+
+
+def network() -> nn.Sequential:
+    """Return a network in which one layer is unused, and another is frozen."""
+    torch.manual_seed(0)
+    made = nn.Sequential(nn.Linear(4, 4), nn.Conv2d(3, 8, 3), nn.Conv2d(8, 8, 3), nn.Conv2d(8, 8, 1)).double()
+    made[3].requires_grad_(False)
+    return made.to(memory_format=torch.channels_last)
+
+
+def loss_of_rank(net: nn.Sequential, rank: int, seed: int) -> torch.Tensor:
+    """Return the loss of images that only this rank has; each layer is used twice."""
+    x = torch.randn(2, 3, 8, 8, generator=torch.Generator().manual_seed(10 * seed + rank), dtype=torch.float64)
+    return sum(net[3](net[2](net[1](view))).sin().sum() for view in (x, 2 * x))  # type: ignore[return-value]
+
+
+def _work(rank: int) -> dict[str, Any]:
+    net = network()
+    for seed in range(2):
+        loss_of_rank(net, rank, seed).backward()
+    average_gradients(net.parameters(), dist.group.WORLD)
+    gradients = {name: parameter.grad for name, parameter in net.named_parameters()}
+    strides = all(p.grad is None or p.grad.stride() == p.stride() for p in net.parameters())
+    return {"gradients": gradients, "strides": strides}
+
+
+@pytest.fixture(scope="module")
+def found() -> list[dict[str, Any]]:
+    """Return the gradients of both ranks, and whether they have the memory layout of their parameters."""
+    return run_on_two_ranks(_work)
+
+
+def test_gradients_are_the_mean_over_ranks(found: list[dict[str, Any]]) -> None:
+    """Check that gradients are summed over passes and averaged over ranks; unused parameters have no gradient."""
+    expected: dict[str, Any] = {}
+    for rank in range(2):
+        net = network()
+        (loss_of_rank(net, rank, 0) + loss_of_rank(net, rank, 1)).backward()
+        for name, parameter in net.named_parameters():
+            if parameter.grad is not None:
+                expected[name] = expected.get(name, 0) + parameter.grad / 2
+    assert UNREACHED not in expected
+    for one in found:
+        assert {name for name, gradient in one["gradients"].items() if gradient is not None} == expected.keys()
+        for name, gradient in expected.items():
+            torch.testing.assert_close(one["gradients"][name], gradient, rtol=1e-12, atol=1e-12)
+
+
+def test_gradients_keep_the_memory_layout(found: list[dict[str, Any]]) -> None:
+    assert all(one["strides"] for one in found)
+
+
+def test_an_update_of_several_passes_sends_its_gradients_once() -> None:
+    with pretend_rank0(2), patch.object(dist, "all_reduce") as all_reduce:
+        state = initial_state(pretrain_spec(BYOL, update=16, statistics=4))
+        train_step(state, [noise_views(4)] * 2)
+    gradients, _running_statistics = (call.args[0] for call in all_reduce.call_args_list)
+    assert len(gradients) == sum(parameter.numel() for parameter in state.trained_parameters())

@@ -69,7 +69,6 @@ def test_joined_views_keep_their_own_statistics(way: str) -> None:
 
 
 def test_further_views_leave_the_first_two_alone(digits: Dataset) -> None:
-    """Check that the feed adds small views that differ from each other, and gives the first two as without them."""
     groups = []
     for spec in (pretrain_spec(BYOL), with_local_views()):
         views, sizes = zip(*spec.sized_views(), strict=True)

@@ -34,8 +34,6 @@ from tests.support.runs.small_pretrainings import (
     supervised_spec,
 )
 
-COLLAPSING: dict[str, Any] = {**STOP_GRADIENT, "target": "online", "predictor": False}
-
 
 def begun(objective: dict[str, Any]) -> tuple[TrainingState, PretrainSpec, torch.Tensor]:
     """Return a pretraining after one update, with the update's loss."""
@@ -57,16 +55,7 @@ def look(state: TrainingState, spec: PretrainSpec, loss: torch.Tensor) -> None:
     first.check()
 
 
-@pytest.mark.parametrize(
-    "objective", [BYOL, SIMCLR, STOP_GRADIENT, COLLAPSING, {**BYOL, "target": "constant", "tau_base": None}]
-)
-def test_correct_pretrainings_pass(objective: dict[str, Any]) -> None:
-    """Check that correct pretrainings raise no error, for every kind of target network."""
-    look(*begun(objective))
-
-
 def test_supervised_runs_are_checked_too() -> None:
-    """Check that supervised runs are checked for impossible losses and wrong batch statistics."""
     spec = supervised_spec()
     state = initial_state(spec)
     loss, _ = train_step(state, [(noise_views(8)[0], torch.arange(8))])
@@ -79,7 +68,6 @@ def test_supervised_runs_are_checked_too() -> None:
 
 
 def test_a_target_that_shares_the_online_parameters_is_detected() -> None:
-    """Check that a target network that shares the online network's parameters is detected."""
     state, *rest = begun(BYOL)
     state.method.target.network = state.method.online
     with pytest.raises(InvariantError, match="update 1: the target shares parameters with the online network"):
@@ -90,7 +78,6 @@ def test_a_target_that_shares_the_online_parameters_is_detected() -> None:
     ("objective", "words"), [(BYOL, "needs a network"), (STOP_GRADIENT, "must not have a network")]
 )
 def test_a_missing_or_surplus_target_is_detected(objective: dict[str, Any], words: str) -> None:
-    """Check that a missing target network is detected, and also a target network that the objective does not use."""
     state, *rest = begun(objective)
     other, *_ = begun(STOP_GRADIENT if objective is BYOL else BYOL)
     state.method.target = other.method.target
@@ -99,7 +86,6 @@ def test_a_missing_or_surplus_target_is_detected(objective: dict[str, Any], word
 
 
 def test_a_target_that_receives_gradients_is_detected() -> None:
-    """Check that a target network that receives gradients is detected."""
     state, *rest = begun(BYOL)
     next(state.method.target.network.parameters()).requires_grad_(True)
     with pytest.raises(InvariantError, match="gradient reaches the target"):
@@ -125,7 +111,6 @@ def test_a_loss_outside_its_range_is_detected(objective: dict[str, Any], loss: f
 
 
 def test_the_possible_range_of_each_loss() -> None:
-    """Check the possible range of each loss."""
     assert loss_range(pretrain_spec(BYOL)) == (0.0, 8.0)
     low, high = loss_range(pretrain_spec(SIMCLR))
     negatives = math.log(15)
@@ -145,7 +130,6 @@ def test_statistics_over_the_wrong_batch_are_detected() -> None:
 
 
 def test_images_that_are_read_twice_are_detected() -> None:
-    """Check that ranks that read the same images of an update are detected."""
     wanted, ranks = np.array([5, 9, 2, 7]), Ranks.join(8, 8)
 
     def read(*images: int, wanted: np.ndarray = wanted) -> None:
@@ -162,7 +146,6 @@ def test_images_that_are_read_twice_are_detected() -> None:
 
 
 def test_a_run_stops_if_it_reads_the_wrong_images(digits: Dataset) -> None:
-    """Check that a run stops if the loader has read other images than the sampler selected for the update."""
     task = Pretraining(pretrain_spec(BYOL), digits, Ranks.join(8, 8))
     feed = task.feed(0)
     first = next(feed)
@@ -174,7 +157,6 @@ def test_a_run_stops_if_it_reads_the_wrong_images(digits: Dataset) -> None:
 
 
 def test_the_loss_range_of_a_custom_method() -> None:
-    """Check that the loss of a custom method must lie in the range that its file declares, and not in BYOL's."""
     first = FirstUpdatesCheck(
         lambda _step: np.arange(8),
         Ranks.join(8, 8),

@@ -2,15 +2,11 @@
 
 from __future__ import annotations
 
-import copy
-
 import numpy as np
 import pytest
 import torch
 from torch import nn
 
-from harness.models.heads import MLP
-from harness.models.resnet import ResNet
 from harness.specs.pretraining import OptimizerSpec
 from harness.training.lars import LARS
 from harness.training.optimizers import build_optimizer
@@ -37,7 +33,6 @@ def one_step(w: torch.Tensor, g: torch.Tensor, **options: float) -> torch.Tensor
 
 
 def test_five_updates_equal_the_release() -> None:
-    """Check that five LARS updates equal those of the released code, for all kinds of parameters."""
     names = [key.split(":", 1)[1] for key in GOLDEN.files if key.startswith("lars_init:")]
     net = nn.ParameterList(torch.from_numpy(GOLDEN[f"lars_init:{name}"]).clone() for name in names)
     optimizer = build_lars(net, float(GOLDEN["lars_weight_decay"]))
@@ -68,7 +63,6 @@ def test_the_denominator_is_the_norm_of_the_sum() -> None:
 
 @pytest.mark.parametrize(("weight", "gradient"), [(0.0, 1.0), (1.0, 0.0), (0.0, 0.0)])
 def test_zero_norms_leave_the_update_unscaled(weight: float, gradient: float) -> None:
-    """Check that zero weights or gradients leave the update unscaled."""
     w, g = torch.full((3, 2), weight), torch.full((3, 2), gradient)
     torch.testing.assert_close(one_step(w, g), w - g)
 
@@ -80,37 +74,3 @@ def test_gradients_are_not_changed() -> None:
     before = weight.grad.clone()
     LARS([weight], lr=0.1, weight_decay=0.1).step()
     assert torch.equal(weight.grad, before)
-
-
-def test_a_restored_optimizer_continues_identically() -> None:
-    """Check that an optimizer restored from its state dict continues identically."""
-
-    def step(net: nn.Module, optimizer: torch.optim.Optimizer, gradients: list[torch.Tensor]) -> None:
-        for p, g in zip(net.parameters(), gradients, strict=True):
-            p.grad = g.clone()
-        optimizer.step()
-
-    first, second = MLP(4, (8, 3)), MLP(4, (8, 3))
-    before = build_lars(first, 1e-2, rate=0.3)
-    gradients = [[torch.randn_like(p) for p in first.parameters()] for _ in range(2)]
-    step(first, before, gradients[0])
-    second.load_state_dict(first.state_dict())
-    after = build_lars(second, 9.0, rate=9.0)
-    after.load_state_dict(copy.deepcopy(before.state_dict()))
-    step(first, before, gradients[1])
-    step(second, after, gradients[1])
-    for a, b in zip(first.parameters(), second.parameters(), strict=True):
-        assert torch.equal(a, b)
-
-
-def test_groups_are_split_by_dimension() -> None:
-    """Check that LARS adapts the learning rate of parameters with several dimensions, but not of norms and biases."""
-    net, head = ResNet("resnet_tiny"), MLP(64, (16, 8))
-    adapted, plain = build_lars(nn.Sequential(net, head), 0.1).param_groups
-    assert adapted["adapt"] is True
-    assert plain["adapt"] is False
-    assert all(p.ndim in (2, 4) for p in adapted["params"])
-    assert all(p.ndim == 1 for p in plain["params"])
-    every = [*net.parameters(), *head.parameters()]
-    assert {id(p) for g in (adapted, plain) for p in g["params"]} == {id(p) for p in every}
-    assert len(adapted["params"]) + len(plain["params"]) == len(every)

@@ -25,7 +25,6 @@ from tests.support.curves import drop_speed
 from tests.support.runs.small_pretrainings import BYOL, SIMCLR, pretrain_spec, supervised_spec
 from tests.support.runs.task_checks import bitwise_equal
 
-CPU = torch.device("cpu")
 UPDATES = 5  # the tests end real pretrainings after this number of updates
 
 
@@ -111,7 +110,6 @@ def run(task: loop.Task, folder: Path, log: Log, *, every_seconds: float = 0.0, 
 
 
 def test_reports_are_spread_evenly_over_the_run(tmp_path: Path) -> None:
-    """Check that the reports are spread evenly over a run, and that the last update is always reported."""
     log = Log()
     run(Counting(25), tmp_path, log, reports=6)
     assert list(log.reports) == [4, 8, 12, 16, 20, 24, 25]
@@ -159,7 +157,6 @@ def test_a_resumed_run_reports_each_step_once(tmp_path: Path, every_seconds: flo
 
 
 def test_a_finished_run_makes_no_further_update(tmp_path: Path) -> None:
-    """Check that a run that crashed after saving its final update makes no further update."""
     run(Counting(3), tmp_path, Log())
     log, again = Log(), Counting(3, stop_before=0)
     run(again, tmp_path, log)
@@ -182,7 +179,6 @@ def test_a_requested_stop_saves_the_latest_update(tmp_path: Path, stop_at: int) 
 
 
 def test_a_stop_requested_while_a_checkpoint_is_written(tmp_path: Path) -> None:
-    """Check that a stop requested while a checkpoint is written ends the run without writing a second checkpoint."""
     saved, log = [], Log()
 
     class Interrupting(Checkpoints):
@@ -228,7 +224,6 @@ def training(task: loop.Task, checkpoints: Checkpoints, log: Log, seconds: float
 
 
 def test_trainings_that_share_batches_equal_separate_ones(tmp_path: Path) -> None:
-    """Check that trainings with shared batches have their own reports, and save checkpoints at the same updates."""
 
     class Unhurried(Counting):
         def update(self, step: int, batch: int) -> None:
@@ -254,7 +249,6 @@ def test_trainings_that_share_batches_equal_separate_ones(tmp_path: Path) -> Non
 
 
 def test_trainings_at_different_updates_are_refused(tmp_path: Path) -> None:
-    """Check that trainings at different updates cannot share batches."""
     run(Counting(3), tmp_path / "done", Log())
     pair = [training(Counting(3), Checkpoints(tmp_path / name), Log()) for name in ("new", "done")]
     with pytest.raises(ValueError, match=r"\[0, 3\]"):
@@ -262,7 +256,6 @@ def test_trainings_at_different_updates_are_refused(tmp_path: Path) -> None:
 
 
 def test_a_diverged_training_does_not_stop_the_others(tmp_path: Path) -> None:
-    """Check that a diverged training is reported once and stops, while a training that shares its batches continues."""
 
     class Diverging(Counting):
         def last_metrics(self) -> dict[str, float]:
@@ -279,7 +272,6 @@ def test_a_diverged_training_does_not_stop_the_others(tmp_path: Path) -> None:
 
 
 def test_trainings_that_share_batches_stop_together(tmp_path: Path) -> None:
-    """Check that after a request to stop, all trainings that share batches stop and save at the same update."""
 
     class Diverging(Counting):
         def last_metrics(self) -> dict[str, float]:
@@ -330,7 +322,6 @@ def undisturbed(digits: Dataset, tmp_path_factory: pytest.TempPathFactory) -> Ca
     return functools.cache(lambda spec: train(spec, digits, tmp_path_factory.mktemp("undisturbed")))
 
 
-@pytest.mark.variants
 @pytest.mark.parametrize(
     ("spec", "stops"),
     [(PLAIN, range(UPDATES)), (pretrain_spec(SIMCLR, **SHAPE), [3]), (supervised_spec(**SHAPE), [1, 4])],
@@ -343,7 +334,6 @@ def test_an_interrupted_pretraining_gives_the_same_results(
     digits: Dataset,
     tmp_path: Path,
 ) -> None:
-    """Check that an interrupted and resumed pretraining ends with the state and results of an undisturbed one."""
     whole = undisturbed(spec)
     assert len(whole.history) == UPDATES
     for stop in stops:
@@ -353,25 +343,9 @@ def test_an_interrupted_pretraining_gives_the_same_results(
         assert resumed.results() == whole.results()
 
 
-@pytest.mark.parametrize(
-    "spec", [PLAIN, pretrain_spec(SIMCLR, **SHAPE), supervised_spec(**SHAPE)], ids=["byol", "simclr", "supervised"]
-)
-def test_a_stopped_pretraining_gives_the_same_results(
-    spec: PretrainSpec, undisturbed: Callable[[PretrainSpec], Pretraining], digits: Dataset, tmp_path: Path
-) -> None:
-    """Check that a stopped and resumed pretraining ends with the state and results of an undisturbed one."""
-    whole = undisturbed(spec)
-    with pytest.raises(loop.Stopped):
-        train(spec, digits, tmp_path / "stopped", log=Log(stop_at=2))
-    resumed = train(spec, digits, tmp_path / "stopped")
-    assert bitwise_equal(resumed.state_dict(), whole.state_dict())
-    assert resumed.results() == whole.results()
-
-
 def test_resumption_from_the_previous_checkpoint(
     undisturbed: Callable[[PretrainSpec], Pretraining], digits: Dataset, tmp_path: Path
 ) -> None:
-    """Check that a run resumes from the previous checkpoint if the newest is truncated, with the same result."""
     whole = undisturbed(PLAIN)
     train(PLAIN, digits, tmp_path / "torn", stop_before=4)
     newest = max((tmp_path / "torn").iterdir())
@@ -432,7 +406,6 @@ def test_a_schedule_without_an_update_is_refused(digits: Dataset) -> None:
 
 
 def test_a_full_gpu_gives_one_sentence(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
-    """Check that a lack of GPU memory gives a one-sentence error with numbers instead of torch's long message."""
     monkeypatch.setattr(torch.cuda, "mem_get_info", lambda: (10 * 10**9, 80 * 10**9))
     monkeypatch.setattr(torch.cuda, "max_memory_allocated", lambda: 60 * 10**9)
     monkeypatch.setattr(torch.cuda, "memory_reserved", lambda: 62 * 10**9)

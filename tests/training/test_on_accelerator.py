@@ -52,7 +52,6 @@ mechanisms = pytest.mark.parametrize(
 
 
 def test_several_arrays_are_copied_in_one_transfer(accelerator: ModuleType) -> None:
-    """Check that several arrays copied to the device in one transfer are separated correctly."""
     arrays = {
         "a": np.array([True, False, True]),
         "b": np.arange(5.0),
@@ -96,7 +95,6 @@ def as_compiled(state: TrainingState) -> Iterator[None]:
         yield
 
 
-@pytest.mark.variants
 @mechanisms
 def test_the_host_does_not_wait_for_an_update(accelerator: ModuleType, name: str, tmp_path: Path) -> None:
     """Check that the CPU never waits for the accelerator, not even after resuming from a checkpoint."""
@@ -133,7 +131,6 @@ def _waits_of_a_rank(_rank: int) -> dict[str, dict[str, int]]:
 @pytest.mark.slow
 @pytest.mark.usefixtures("accelerator")
 def test_two_ranks_do_not_wait() -> None:
-    """Check that neither of two ranks waits for the device, however many images share batch-norm statistics."""
     for found in run_on_two_ranks(_waits_of_a_rank, accelerator=True):
         assert len(found) == 12
         assert not any(found.values()), found

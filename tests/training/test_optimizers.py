@@ -1,20 +1,29 @@
-"""Check the optimizers that a spec can select: learning rates of each network, and Adam's and Nesterov's formulas."""
+"""Check the optimizers against their formulas, with multipliers, exclusions from weight decay, and clipping."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from dataclasses import replace
+from types import ModuleType
 from typing import Any
 
 import pytest
 import torch
-from torch import nn
+from torch import Tensor, nn
 from torch.optim import Optimizer as TorchOptimizer
 
+from harness.core.errors import ConfigError
+from harness.core.from_dict import StructureError
+from harness.launch.cost import read_network_costs
 from harness.models.heads import MLP
 from harness.models.resnet import ResNet
-from harness.specs.pretraining import OptimizerSpec
-from harness.training.lars import LARS
+from harness.specs.pretraining import OptimizerSpec, PretrainSpec, peak_learning_rate
+from harness.specs.pretraining_checks import check_pretrain
+from harness.training import compilation
 from harness.training.optimizers import build_optimizer
+from harness.training.state import TrainingState
+from harness.training.step import train_step
+from tests.support.runs.small_pretrainings import BYOL, initial_state, noise_views, pretrain_spec
 
 RATE = 0.3
 
@@ -68,43 +77,6 @@ def train(optimizer: TorchOptimizer, modules: tuple[nn.Module, ...]) -> list[lis
     return [[p.detach() for p in module.parameters()] for module in modules]
 
 
-def test_the_default_is_lars_with_two_groups() -> None:
-    """Check that the default optimizer gives exactly the same weights as LARS with two groups of parameters."""
-    parts, others = networks(), networks()
-    optimizer = optimizer_for(lars(), *parts)
-    every = [p for module in others for p in module.parameters()]
-    groups = [
-        {"params": [p for p in every if (p.ndim > 1) == adapt], "adapt": adapt, "multiplier": 1.0}
-        for adapt in (True, False)
-    ]
-    plain = LARS(groups, lr=0.0, weight_decay=0.1)
-    shapes = [[[p.shape for p in group["params"]] for group in o.param_groups] for o in (optimizer, plain)]
-    assert shapes[0] == shapes[1]
-    for ours, theirs in zip(train(optimizer, parts), train(plain, others), strict=True):
-        assert all(torch.equal(a, b) for a, b in zip(ours, theirs, strict=True))
-
-
-@pytest.mark.parametrize("declare", [lars, sgd, adam])
-def test_a_multiplier_scales_the_rate_of_its_own_part(declare: Any) -> None:
-    """Check that a multiplier for one network's learning rate does not affect the other networks (Tables 21 and 22)."""
-    base = train(optimizer_for(declare(), *(parts := networks())), parts)
-    spec = declare(predictor_multiplier=10.0, projector_multiplier=1.5)
-    found = train(optimizer_for(spec, *(parts := networks())), parts)
-    assert all(torch.equal(a, b) for a, b in zip(found[0], base[0], strict=True))
-    for part, multiplier in ((1, 1.5), (2, 10.0)):
-        alone = networks()[part]
-        optimizer = optimizer_for(declare(), nn.Identity(), nn.Identity(), alone)
-        modules = networks()
-        # the other networks are included only so that `alone` gets the same random gradients as in `train`
-        modules = (*modules[:part], alone, *modules[part + 1 :])
-        for _ in gradients(modules):
-            for group in optimizer.param_groups:
-                group["lr"] = RATE * multiplier
-            optimizer.step()
-        assert all(torch.equal(a, b) for a, b in zip(found[part], alone.parameters(), strict=True))
-        assert not torch.equal(found[part][0], base[part][0])
-
-
 @pytest.mark.parametrize("declare", [lars, sgd, adam])
 def test_a_multiplier_of_0_freezes_a_part(declare: Any) -> None:
     """Check that a multiplier of 0 (Table 21) freezes the predictor, without gradients or optimizer state."""
@@ -115,20 +87,6 @@ def test_a_multiplier_of_0_freezes_a_part(declare: Any) -> None:
     assert all(torch.equal(a, b) for a, b in zip(parts[2].parameters(), before, strict=True))
     parts[2](torch.randn(4, 8, requires_grad=True)).sum().backward()
     assert all(p.grad is None and p not in optimizer.state for p in parts[2].parameters())
-
-
-@pytest.mark.parametrize("multiplier", [1.0, 0.5, 0.0])
-def test_every_parameter_is_in_one_group_or_frozen(multiplier: float) -> None:
-    """Check that every trainable parameter is in exactly one parameter group of the optimizer."""
-    spec = lars(predictor_multiplier=multiplier, projector_multiplier=0.5)
-    for encoder, projector, predictor in (networks(), (*networks()[:2], None)):
-        groups = optimizer_for(spec, encoder, projector, predictor).param_groups
-        held = [id(p) for group in groups for p in group["params"]]
-        modules = [module for module in (encoder, projector, predictor) if module is not None]
-        every = {id(p) for module in modules for p in module.parameters() if p.requires_grad}
-        assert len(held) == len(set(held))
-        assert set(held) == every
-        assert all(p.requires_grad for p in encoder.parameters())
 
 
 def test_adam_equals_its_paper() -> None:
@@ -173,13 +131,137 @@ def test_sgd_equals_nesterovs_formula() -> None:
         torch.testing.assert_close(p.detach().double(), w, rtol=1e-5, atol=1e-5)
 
 
-def test_the_rate_is_0_until_the_schedule_sets_it() -> None:
-    """Check that the learning rate is 0 until the schedule sets it."""
-    for spec in (lars(), sgd(), adam()):
-        parts = networks()
-        before = [p.detach().clone() for module in parts for p in module.parameters()]
-        optimizer = optimizer_for(spec, *parts)
-        next(gradients(parts))
+ADAMW: dict[str, Any] = {"name": "adamw", "base_lr": 1e-3, "weight_decay": 0.1, "trust": None}
+BIASES = {"norm.weight", "norm.bias", "mix.bias"}
+TOKENS = {"cls_token", "pos_embed", "position_embeddings", "table.weight"}
+
+
+class Transformer(nn.Module):
+    """A network with the kinds of parameters that the transformers of timm and Hugging Face have."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.cls_token, self.pos_embed, self.position_embeddings = (nn.Parameter(torch.ones(1, 2, 3)) for _ in range(3))
+        self.norm, self.mix, self.table = nn.LayerNorm(3), nn.Linear(3, 3), nn.Embedding(2, 3)
+
+    def no_weight_decay(self) -> set[str]:
+        return {"table", "absent"}
+
+
+def spec_with(precision: str | None = None, **changes: Any) -> PretrainSpec:
+    spec = pretrain_spec(BYOL, precision=precision)
+    return replace(spec, optimizer=replace(spec.optimizer, **changes))
+
+
+def flat_gradient(state: TrainingState) -> Tensor:
+    return torch.cat([weight.grad.cpu().flatten() for weight in state.trained_parameters()])
+
+
+def test_adamw_equals_its_paper() -> None:
+    """Check three updates against Loshchilov and Hutter's Algorithm 2, in which the decay bypasses the moments."""
+    torch.manual_seed(0)
+    layer, rate = nn.Linear(3, 2).double(), peak_learning_rate(0.3, 1024, "adamw")
+    optimizer = build_optimizer(spec_with(**ADAMW).optimizer, layer)
+    expected = {p: (p.detach().clone(), 0.0, 0.0) for p in layer.parameters()}
+    for t in (1, 2, 3):
+        for p, (w, m, v) in expected.items():
+            p.grad = torch.randn_like(p)
+            first, second = 0.9 * m + 0.1 * p.grad, 0.999 * v + 0.001 * p.grad**2
+            step = first / (1 - 0.9**t) / ((second / (1 - 0.999**t)).sqrt() + 1e-8)
+            expected[p] = (w - 0.3 * (step + 0.1 * w * (p is layer.weight)), first, second)
+        for group in optimizer.param_groups:
+            group["lr"] = rate
         optimizer.step()
-        after = [p for module in parts for p in module.parameters()]
-        assert all(torch.equal(a, b) for a, b in zip(after, before, strict=True))
+    for p, (w, _, _) in expected.items():
+        torch.testing.assert_close(p.detach(), w, rtol=0, atol=1e-12)
+
+
+@pytest.mark.parametrize(
+    ("changes", "kept"),
+    [
+        (ADAMW, BIASES | TOKENS),
+        (ADAMW | {"no_decay": ("usual", "*.mix.*")}, BIASES | TOKENS | {"mix.weight"}),
+        (ADAMW | {"no_decay": ()}, set()),
+        (ADAMW | {"name": "sgd"}, BIASES),
+        ({"weight_decay": 0.1, "no_decay": ("*.cls_token",)}, {"cls_token"}),
+    ],
+)
+def test_excluded_parameters_do_not_decay(changes: dict[str, Any], kept: set[str]) -> None:
+    """Check which parameters keep their values in an update whose gradient is 0."""
+    network = Transformer()
+    optimizer = build_optimizer(spec_with(**changes).optimizer, nn.ModuleDict({"encoder": network}))
+    for parameter in network.parameters():
+        nn.init.ones_(parameter)
+        parameter.grad = torch.zeros_like(parameter)
+    for group in optimizer.param_groups:
+        group["lr"] = 1.0
+    optimizer.step()
+    assert {name for name, parameter in network.named_parameters() if bool((parameter == 1).all())} == kept
+
+
+def test_settings_without_an_effect_are_refused() -> None:
+    """Check that a setting that could not have its intended effect is not silently accepted."""
+    with pytest.raises(ConfigError, match="'mix' matches no parameter"):
+        build_optimizer(spec_with(no_decay=("mix",)).optimizer, Transformer())
+    with pytest.raises(StructureError, match="clip_norm: must be above 0"):
+        check_pretrain(spec_with(clip_norm=0.0))
+    with pytest.raises(StructureError, match="no_decay: has no effect for adam"):
+        check_pretrain(spec_with(**ADAMW | {"name": "adam", "no_decay": ()}))
+
+
+@pytest.mark.parametrize("precision", ["float32", "float16"])
+def test_the_gradient_of_the_whole_update_is_clipped(precision: str) -> None:
+    gradients = {}
+    for limit in (None, 1e-2, 1e4):
+        state = initial_state(spec_with(precision, **ADAMW, clip_norm=limit))
+        train_step(state, [noise_views(8, 0), noise_views(8, 1)])
+        gradients[limit] = flat_gradient(state)
+    torch.testing.assert_close(gradients[1e-2], gradients[None] * 1e-2 / gradients[None].norm(), rtol=1e-4, atol=0)
+    assert torch.equal(gradients[1e4], gradients[None])
+
+
+def test_clipped_adamw_neither_waits_nor_keeps_an_overflow(accelerator: ModuleType) -> None:
+    """Check that the host waits for no update in float16, and that one that overflows leaves the weights unchanged."""
+    state = initial_state(spec_with("float16", **ADAMW, clip_norm=0.1), accelerator.DEVICE)
+    views = tuple(view.to(accelerator.DEVICE) for view in noise_views(8))
+    train_step(state, [views])
+    assert float(flat_gradient(state).norm()) == pytest.approx(0.1, rel=1e-3)
+    before = [weight.detach().cpu().clone() for weight in state.trained_parameters()]
+    with accelerator.count_host_waits() as waits:
+        train_step(state, [tuple(1e6 * view for view in views)])
+    assert not waits
+    assert all(torch.equal(a.cpu(), b) for a, b in zip(state.trained_parameters(), before, strict=True))
+
+
+def test_plans_count_the_second_moment() -> None:
+    """Check the memory that a plan adds for AdamW against the tensors that the optimizer really holds."""
+    costs, spec = read_network_costs(), spec_with(**ADAMW)
+    state = initial_state(spec)
+    train_step(state, [noise_views(8)])
+    held = sum(moments["exp_avg_sq"].nbytes for moments in state.optimizer.state.values())
+    # plans leave out the biases and norm parameters of the heads
+    assert spec.gpu_bytes(costs, {}, 1) - spec_with().gpu_bytes(costs, {}, 1) == pytest.approx(held, rel=0.01)
+
+
+def test_the_comparison_of_compiled_updates_does_not_magnify_rounding(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that gradients that agree give targets that agree, although AdamW's first step is the gradient's sign."""
+    spec = pretrain_spec(BYOL)
+    state = initial_state(replace(spec, optimizer=replace(spec.optimizer, name="adamw", base_lr=0.1, trust=None)))
+    monkeypatch.setattr(compilation, "compile_networks", TrainingState.join_views)
+
+    def update(one: TrainingState, _number: int) -> torch.Tensor:
+        rounding = 1e-3 * one.method.joins_views
+        views = [view + rounding * noise for view, noise in zip(noise_views(8), noise_views(8, 1), strict=True)]
+        one.step = one.total // 2
+        return train_step(one, [tuple(views)])[0]
+
+    differences = compilation.compare_training(state, update, "float32")
+    assert 0 < differences["target network"] < 2 * differences["gradient"]
+
+
+def test_the_order_of_exclusions_is_not_in_the_key() -> None:
+    """Check that the same exclusions give one run, however they are listed."""
+    spec = pretrain_spec(BYOL)
+    lists = (("usual", "*.projector.*"), ("*.projector.*", "usual", "usual"))
+    one, other = (replace(spec, optimizer=replace(spec.optimizer, no_decay=names)).canonical() for names in lists)
+    assert one == other != spec

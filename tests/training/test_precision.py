@@ -1,19 +1,36 @@
-"""Check which parts of an update depend on the precision of the run."""
+"""Check training in bfloat16 and float16 against float32, and float16's overflows, on the CPU and an accelerator."""
 
 from __future__ import annotations
 
+import copy
+import math
 import resource
+from contextlib import closing
 from dataclasses import replace
+from pathlib import Path
+from typing import Any
 
 import pytest
 import torch
 from torch import Tensor
 
+from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
-from harness.training import precision
-from harness.training.precision import prepare_device
+from harness.data.storage.prepared_dataset import Dataset
+from harness.evaluation.finetune import Finetuning
+from harness.evaluation.frozen_encoder import prepare_for_inference
+from harness.models.heads import MLP
+from harness.models.resnet import ResNet, Stem
+from harness.specs.base import Precision
+from harness.training import compilation
+from harness.training.checkpoint import Checkpoints
+from harness.training.distributed import CPU, Ranks
+from harness.training.loop import Diverged
+from harness.training.precision import INITIAL_SCALE, MIN_SCALE, prepare_device
+from harness.training.pretraining import Pretraining
 from harness.training.state import TrainingState
 from harness.training.step import train_step
+from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.small_pretrainings import (
     BYOL,
     MECHANISMS,
@@ -23,20 +40,22 @@ from tests.support.runs.small_pretrainings import (
     noise_views,
     pretrain_spec,
 )
+from tests.support.runs.task_checks import bitwise_equal
 
-CPU = torch.device("cpu")
-SPECS = {
+BFLOAT16_SPECS = {
     "byol": pretrain_spec(BYOL),
     "simclr": pretrain_spec(SIMCLR),
     **{name: mechanism_spec(name) for name in MECHANISMS},
 }
 # In the tests' narrow heads, a group has four features, whose variance may by chance be so small that rounding decides.
-_GROUP_NORM = SPECS["group norm"]
-SPECS["group norm"] = replace(_GROUP_NORM, model=replace(_GROUP_NORM.model, projector=(256, 16), predictor=(256, 16)))
+_GROUP_NORM = BFLOAT16_SPECS["group norm"]
+BFLOAT16_SPECS["group norm"] = replace(
+    _GROUP_NORM, model=replace(_GROUP_NORM.model, projector=(256, 16), predictor=(256, 16))
+)
 # Tolerances for bfloat16, which keeps 8 bits; batch-norm statistics over only 8 images amplify its rounding errors. In
 # the worst case, the loss in bfloat16 differs by 6 % from that in float32, and the two gradients have a cosine
 # similarity of 0.956.
-LOSS, DIRECTION = 0.1, 0.93
+BFLOAT16_LOSS, DIRECTION = 0.1, 0.93
 
 
 def loss_and_gradient(state: TrainingState) -> tuple[Tensor, Tensor]:
@@ -47,22 +66,21 @@ def loss_and_gradient(state: TrainingState) -> tuple[Tensor, Tensor]:
     return loss.detach(), torch.cat([gradient.flatten() for gradient in found if gradient is not None])
 
 
-@pytest.mark.variants
-@pytest.mark.parametrize("name", SPECS)
+@pytest.mark.parametrize("name", BFLOAT16_SPECS)
 def test_bfloat16_stays_near_float32(name: str) -> None:
     """Check that bfloat16 gives nearly the same loss and gradient as float32, for every kind of loss and network."""
-    spec = SPECS[name]
+    spec = BFLOAT16_SPECS[name]
     exact, gradient = loss_and_gradient(initial_state(spec))
     rounded, other = loss_and_gradient(initial_state(replace(spec, precision="bfloat16")))
     assert rounded.dtype == torch.float32
     assert not torch.equal(gradient, other)
-    assert float(rounded) == pytest.approx(float(exact), rel=LOSS, abs=LOSS)
+    assert float(rounded) == pytest.approx(float(exact), rel=BFLOAT16_LOSS, abs=BFLOAT16_LOSS)
     assert float(torch.cosine_similarity(gradient, other, dim=0)) > DIRECTION
 
 
 def test_weights_stay_in_float32() -> None:
     """Check that weights, statistics and target network stay in float32, because bfloat16 would lose small changes."""
-    spec = replace(SPECS["byol"], precision="bfloat16")
+    spec = replace(BFLOAT16_SPECS["byol"], precision="bfloat16")
     state = initial_state(spec)
     seen: set[torch.dtype] = set()
     state.method.online.encoder.conv1.register_forward_hook(lambda _module, _given, out: seen.add(out.dtype))
@@ -76,7 +94,7 @@ def test_weights_stay_in_float32() -> None:
 
 
 @pytest.mark.parametrize(("name", "rounds"), [("float32", False), ("tf32", True), ("bfloat16", False)])
-def test_only_the_precision_tf32_allows_tf32(name: precision.Precision, rounds: bool) -> None:
+def test_only_the_precision_tf32_allows_tf32(name: Precision, rounds: bool) -> None:
     """Check that only the precision tf32 allows TF32; torch's default would use it in convolutions."""
     before = torch.backends.cuda.matmul.allow_tf32, torch.backends.cudnn.allow_tf32, torch.backends.cudnn.benchmark
     try:
@@ -87,7 +105,6 @@ def test_only_the_precision_tf32_allows_tf32(name: precision.Precision, rounds: 
 
 
 def test_a_gpu_without_bfloat16_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that bfloat16 is refused on a GPU that only emulates it, such as a V100."""
     monkeypatch.setattr(torch.cuda, "get_device_capability", lambda _device: (7, 0))
     with pytest.raises(ConfigError, match="does not support bfloat16; add PRECISION=float16 to `make`"):
         prepare_device("bfloat16", torch.device("cuda", 0))
@@ -102,3 +119,187 @@ def test_a_cpu_keeps_freed_memory() -> None:
         torch.ones(4_000_000)
         cleared.append(resource.getrusage(resource.RUSAGE_SELF).ru_minflt - before)
     assert sum(cleared[20:]) < 4_000
+
+
+LARS = pretrain_spec(BYOL, precision="float16")
+SPECS = {
+    "lars": LARS,
+    "sgd": replace(
+        pretrain_spec(SIMCLR, precision="float16"), optimizer=replace(LARS.optimizer, name="sgd", trust=None)
+    ),
+    "adam": mechanism_spec("raft", precision="float16"),
+}
+# float16 keeps 11 bits. Losses may differ from float32 by 1 %, and the change of the weights by 15 % of its length,
+# because statistics over only 8 images amplify rounding errors.
+LOSS, CHANGE = 0.01, 0.15
+
+
+@pytest.fixture(params=["cpu", "accelerator"])
+def device(request: pytest.FixtureRequest) -> torch.device:
+    return CPU if request.param == "cpu" else request.getfixturevalue("accelerator").DEVICE
+
+
+def update(state: TrainingState, brightness: float = 1.0) -> Tensor:
+    """Make the next update on noise; a `brightness` of a million overflows in the forward pass."""
+    views = noise_views(state.ranks.plan.microbatch, state.step + 100 * state.ranks.plan.rank)
+    return train_step(state, [tuple((brightness * view).to(state.ranks.device) for view in views)])[0]
+
+
+def flat_weights(state: TrainingState) -> Tensor:
+    return torch.cat([weight.detach().cpu().flatten() for weight in state.trained_parameters()])
+
+
+def learned(state: TrainingState) -> list[Tensor]:
+    """Return copies of the trained weights, the running statistics and the optimizer's moments."""
+    moments = [each for one in state.optimizer.state.values() for name, each in one.items() if name != "step"]
+    return [flat_weights(state), *(each.cpu().clone() for each in (*state.method.buffers(), *moments))]
+
+
+def test_float16_follows_float32(device: torch.device) -> None:
+    """Check that three updates in float16 give nearly the losses and the weights of float32."""
+    half, single = initial_state(LARS, device), initial_state(replace(LARS, precision="float32"))
+    start, seen = flat_weights(single), set()
+    half.method.encoder.conv1.register_forward_hook(lambda _module, _given, output: seen.add(output.dtype))
+    for _ in range(3):
+        assert float(update(half)) == pytest.approx(float(update(single)), rel=LOSS)
+    assert seen == {torch.float16}
+    assert (flat_weights(half) - flat_weights(single)).norm() < CHANGE * (flat_weights(single) - start).norm()
+
+
+@pytest.mark.slow
+def test_compiled_updates_in_float16(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that traced updates in float16 undo an overflow, and then follow uncompiled updates in float32."""
+    monkeypatch.setattr(compilation, "COMPILED_BLOCKS", (Stem, MLP))  # the residual blocks have no other layers
+    half, single = initial_state(LARS), initial_state(replace(LARS, precision="float32"))
+    compilation.compile_networks(half, "aot_eager")
+    start, before = flat_weights(single), learned(half)
+    update(half, brightness=1e6)
+    assert bitwise_equal(learned(half)[: len(before)], before)
+    half.step = 0
+    for _ in range(3):
+        assert float(update(half)) == pytest.approx(float(update(single)), rel=LOSS)
+    assert half.loss_scaler.metrics()["skipped_updates"] == 1
+    assert (flat_weights(half) - flat_weights(single)).norm() < CHANGE * (flat_weights(single) - start).norm()
+
+
+def test_small_gradients_are_not_rounded_to_zero(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a loss whose gradients lie below the range of float16 gives the gradient of float32."""
+    gradients = []
+    for precision in ("float16", "float32"):
+        state = initial_state(pretrain_spec(BYOL, precision=precision))
+        monkeypatch.setattr(state.method, "loss", lambda *views, own=state.method.loss: (1e-6 * own(*views)[0], {}))
+        update(state)
+        gradients.append(torch.cat([weight.grad.flatten() for weight in state.trained_parameters()]))
+    assert (gradients[0] - gradients[1]).norm() < CHANGE * gradients[1].norm()
+
+
+@pytest.mark.parametrize("name", SPECS)
+def test_an_overflow_changes_nothing_but_the_scale(device: torch.device, name: str) -> None:
+    """Check that overflows are undone: in the first backward pass, which creates the moments, and in a forward pass."""
+    state = initial_state(SPECS[name], device)
+    start = flat_weights(state)
+    state.loss_scaler.scale.fill_(2.0**40)
+    loss = update(state)
+    assert torch.equal(flat_weights(state), start)
+    assert state.last_update_metrics(loss)["loss_scale"] == 2.0**39
+    state.loss_scaler.scale.fill_(64)
+    update(state)
+    before = learned(state)
+    assert not torch.equal(before[0], start)
+    update(state, brightness=1e6)
+    assert bitwise_equal(learned(state), before)
+    metrics = state.last_update_metrics(update(state))
+    assert (metrics["loss_scale"], metrics["skipped_updates"]) == (32, 2)
+    assert all(tensor.isfinite().all() for tensor in learned(state))
+
+
+def test_endless_overflows_count_as_divergence() -> None:
+    """Check that a training whose gradients are never finite ends, although its loss is finite."""
+    state = initial_state(LARS)
+    state.trained_parameters()[0].register_hook(lambda gradient: gradient * torch.nan)
+    state.loss_scaler.scale.fill_(MIN_SCALE)
+    with pytest.raises(Diverged):
+        state.last_update_metrics(update(state))
+
+
+def test_an_overflow_in_a_reported_forward_pass_is_no_divergence(digits: Dataset) -> None:
+    """Check that the report leaves out what has overflowed, and that results and online classifier stay finite."""
+    reports = []
+    with closing(Pretraining(LARS, digits, Ranks.join(8, 8), online_classifier=True)) as task:
+        task.total, task._sum_from = 3, 0
+        for step, batch in enumerate(task.feed(0)):
+            batch.microbatches[0][0].mul_(1 if step == 1 else 1e6)
+            task.update(step, batch)
+            reports.append(task.last_metrics())
+    assert ["loss" in report for report in reports] == [False, True, False]
+    assert all(math.isfinite(value) for report in reports for value in report.values())
+    for name in ("loss", "spread", "align", "uniform"):
+        assert task.results()[f"pretrain.{name}"] == pytest.approx(reports[1][name])
+    assert task._classifier.layer.weight.isfinite().all()
+
+
+def test_a_short_training_whose_forward_passes_all_overflow_has_diverged() -> None:
+    state = initial_state(LARS)
+    state.total = 2
+    state.last_update_metrics(update(state, brightness=1e6))
+    with pytest.raises(Diverged):
+        state.last_update_metrics(update(state, brightness=1e6))
+
+
+def test_float16_resumes_exactly(device: torch.device, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Check that a checkpoint between an overflow and the next growth of the scale continues bit for bit."""
+    monkeypatch.setattr("harness.training.precision.GROWTH_INTERVAL", 2)
+    whole, resumed = initial_state(LARS, device), initial_state(LARS, device)
+    whole.loss_scaler.scale.fill_(64)
+    update(whole, brightness=1e6)
+    update(whole)
+    Checkpoints(tmp_path).save(2, whole.state_dict())
+    resumed.load_state_dict(Checkpoints(tmp_path).latest()[1])
+    for state in (whole, resumed):
+        update(state)
+        assert state.loss_scaler.metrics() == {"loss_scale": 64, "skipped_updates": 1}
+        update(state)
+    assert bitwise_equal(learned(resumed), learned(whole))
+
+
+@pytest.mark.parametrize("name", SPECS)
+def test_the_host_does_not_wait_for_the_decision(accelerator: Any, name: str) -> None:
+    """Check that the CPU does not wait for the device to learn whether an update has overflowed."""
+    state = initial_state(SPECS[name], accelerator.DEVICE)
+    views = tuple(view.to(accelerator.DEVICE) for view in noise_views(8))
+    with accelerator.count_host_waits() as waits:
+        train_step(state, [views])
+        train_step(state, [tuple(1e6 * view for view in views)])
+    assert not waits
+    assert state.loss_scaler.metrics()["skipped_updates"] >= 1
+
+
+def _overflow_on_one_rank(rank: int) -> tuple[dict[str, float], list[Tensor]]:
+    state = initial_state(pretrain_spec(BYOL, update=16, statistics=8, precision="float16"))
+    state.loss_scaler.scale.fill_(64)
+    update(state, brightness=1e6 if rank == 1 else 1.0)
+    update(state)
+    return state.loss_scaler.metrics(), learned(state)
+
+
+@pytest.mark.slow
+def test_all_ranks_skip_the_same_update() -> None:
+    """Check that an overflow on one of two ranks, which share no batch statistics, is undone on both."""
+    first, second = run_on_two_ranks(_overflow_on_one_rank)
+    assert first[0] == {"loss_scale": 32, "skipped_updates": 1}
+    assert bitwise_equal(first, second)
+
+
+def test_evaluations_in_float16(digits: Dataset) -> None:
+    """Check that frozen features follow those of float32, and that fine-tuning scales its loss and saves the scale."""
+    torch.manual_seed(5)
+    encoder, (view, _) = ResNet("resnet_tiny", 1, "batch"), noise_views(8)
+    half, single = (
+        prepare_for_inference(copy.deepcopy(encoder), view.device, name)(view) for name in ("float16", "float32")
+    )
+    assert 0 < (half - single).norm() < LOSS * single.norm()
+    spec = expand_table("2a", "laptop", seeds=1, cell="byol_10pct").replicates[0].candidates[0]
+    task = Finetuning(replace(spec, precision="float16"), encoder, digits, Ranks.join(spec.batch, spec.batch))
+    task.update(0, next(task.feed(0)))
+    task.close()
+    assert task.last_metrics()["loss_scale"] == task.state_dict()["loss_scaler"]["loss_scale"] == INITIAL_SCALE

@@ -17,7 +17,6 @@ BATCH = 4096
 
 @pytest.mark.parametrize(("epochs", "base", "tau_base"), [(300, 0.3, 0.99), (1000, 0.2, 0.996)])
 def test_rates_and_taus_equal_the_release(epochs: int, base: float, tau_base: float) -> None:
-    """Check two recipes' numbers of updates, learning rates and values of tau against BYOL's released code."""
     total, warmup = total_updates(epochs, IMAGES, BATCH), total_updates(10, IMAGES, BATCH)
     assert [total, warmup] == GOLDEN[f"sched{epochs}_total_warmup"].tolist()
     peak = peak_learning_rate(base, BATCH)
@@ -30,7 +29,6 @@ def test_rates_and_taus_equal_the_release(epochs: int, base: float, tau_base: fl
 
 
 def test_the_rate_starts_and_ends_at_0() -> None:
-    """Check that the learning rate starts at 0, peaks after the warm-up and ends at 0."""
     assert warmup_and_decay(0, 100, 10, 2.0) == 0
     assert warmup_and_decay(5, 100, 10, 2.0) == pytest.approx(1.0)
     assert warmup_and_decay(10, 100, 10, 2.0) == pytest.approx(2.0)
@@ -42,7 +40,6 @@ def test_the_rate_starts_and_ends_at_0() -> None:
 
 
 def test_without_a_warm_up_the_rate_starts_at_its_peak() -> None:
-    """Check that a schedule without warm-up starts at its peak."""
     assert warmup_and_decay(0, 100, 0, 2.0) == pytest.approx(2.0)
 
 
@@ -52,7 +49,6 @@ def test_batches_continue_across_epochs() -> None:
 
 
 def test_adams_rate_does_not_depend_on_the_batch_size() -> None:
-    """Check that the learning rate grows with the batch size for LARS and SGD, but not for Adam."""
     assert peak_learning_rate(3e-4, 128, "adam") == 3e-4
     assert peak_learning_rate(0.3, 4096, "lars") == peak_learning_rate(0.3, 4096) == pytest.approx(4.8)
 

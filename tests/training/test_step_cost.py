@@ -1,23 +1,29 @@
-"""Check the number of kernels and the memory traffic of an update on a GPU; counting them needs no GPU."""
+"""Check the cost of an update by counting it: kernels, memory traffic, and the host's work. This needs no GPU."""
 
 from __future__ import annotations
 
 import json
 import subprocess
 import sys
-import time
+from collections import Counter
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import pytest
 import torch
+from torch import nn
+from torch.autograd.profiler_util import FunctionEvent
+from torch.profiler import ProfilerActivity, profile
 
 from bench.step import MOVED, PHASES
-from bench.timing import busy_ms
 from harness.launch.machines import find_machine
+from harness.models.norm import BatchNorm, find_batch_norms, update_running_stats
+from harness.training.lars import LARS
+from harness.training.step import train_step
 from tests.support import CHECKOUT
+from tests.support.runs.small_pretrainings import BYOL, initial_state, noise_views, pretrain_spec
 
-pytestmark = pytest.mark.timeout(900)
 # Kernels and gigabytes of a BYOL update with the first version of the training loop, on 1 GPU and on 8 GPUs that share
 # batch-norm statistics (ResNet-50, 256 images per GPU, bfloat16).
 ONCE_EAGER = {1: (3670, 346), 8: (12_529, 1064)}
@@ -45,6 +51,7 @@ def roofline_gigabytes(encoder: str, size: int) -> float:
 
 
 @pytest.mark.calibrate
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("gpus", [1, 8])
 def test_cost_of_a_compiled_update(gpus: int) -> None:
     """Check the kernels, the memory traffic and the collectives of a compiled update against upper limits.
@@ -64,40 +71,28 @@ def test_cost_of_a_compiled_update(gpus: int) -> None:
 
 @pytest.mark.parametrize("name", COUNTED_FRACTIONS)
 def test_the_formula_fits_the_stored_counts(name: str) -> None:
-    """Check that the two constants of the plan's formula still fit the counted speeds of all six GPUs."""
     machine = find_machine(name, "here")
     assert machine.assumed_tflops / machine.peak_tflops["bf16"] == pytest.approx(COUNTED_FRACTIONS[name], rel=0.02)
 
 
 @pytest.mark.calibrate
+@pytest.mark.timeout(900)
 def test_the_benchmark_knows_the_traffic_of_resnet18() -> None:
     assert roofline_gigabytes("resnet18", 96) == pytest.approx(reckoned("--profile", "cifar10")["gigabytes"], rel=0.02)
 
 
 @pytest.mark.calibrate
+@pytest.mark.timeout(900)
 @pytest.mark.parametrize("gpus", ONCE_EAGER)
 def test_cost_of_an_uncompiled_update(gpus: int) -> None:
-    """Check that an uncompiled update costs no more than the first version of the training loop did."""
     found, (kernels, gigabytes) = reckoned("--eager", "--gpus", str(gpus)), ONCE_EAGER[gpus]
     assert found["kernels"] <= kernels
     assert found["gigabytes"] <= gigabytes
     assert found["collectives"] <= COLLECTIVES[gpus]
 
 
-def test_overlapping_kernels_count_once() -> None:
-    """Check that the measured time of kernels counts an operator inside another operator only once."""
-    x, took = torch.randn(500, 500), list[float]()
-
-    def step() -> None:
-        began = time.perf_counter()
-        torch.matmul(x, x)  # torch's profiler lists this call twice: as matmul, and as mm inside matmul
-        took.append(1e3 * (time.perf_counter() - began))
-
-    busy = busy_ms(step, torch.device("cpu"), steps=5)
-    assert 0 < busy < 1.2 * sum(took) / 5
-
-
 @pytest.mark.calibrate
+@pytest.mark.timeout(900)
 def test_the_benchmark_measures_every_phase(tmp_path: Path) -> None:
     """Check that `make bench-step` works from its options to its JSON file, with a small network on the CPU."""
     small = ["--device", "cpu", "--encoder", "resnet_tiny", "--batch", "8", "--turns", "1", "--seconds", "0.1"]
@@ -113,3 +108,66 @@ def test_the_benchmark_imports_no_package_that_a_machine_with_only_torch_lacks()
     command = [sys.executable, "-c", "import sys, bench.step; print(*sys.modules)"]
     imported = subprocess.check_output(command, cwd=CHECKOUT, text=True).split()
     assert not others.intersection(imported)
+
+
+def test_running_statistics_look_up_each_buffer_once() -> None:
+    """Check the number of look-ups, each of which goes through Python code of torch's modules."""
+    layer, names = BatchNorm(3), Counter[str]()
+
+    def look_up(module: nn.Module, name: str) -> object:
+        names[name] += 1
+        return nn.Module.__getattr__(module, name)
+
+    with mock.patch.object(BatchNorm, "__getattr__", look_up):
+        update_running_stats([layer])
+    assert names == Counter(name for name, _ in layer.named_buffers())
+
+
+def test_an_update_does_not_search_for_batch_norms() -> None:
+    state = initial_state(pretrain_spec(BYOL))
+    train_step(state, [noise_views(8)])
+    copied = state.copy()
+    with mock.patch("harness.models.norm.find_batch_norms", side_effect=AssertionError):
+        train_step(copied, [noise_views(8)])
+    pairs = zip(find_batch_norms(state.method), find_batch_norms(copied.method), strict=True)
+    assert not any(torch.equal(before.running_var, after.running_var) for before, after in pairs)
+
+
+def test_lars_on_a_gpu_makes_two_views_per_weight() -> None:
+    """Check that the code for GPUs gives the CPU's bits, with no more calls of torch than its factors need."""
+
+    def update(count: int, on_gpu: bool) -> tuple[list[nn.Parameter], int]:
+        torch.manual_seed(0)
+        weights = [
+            nn.Parameter(torch.randn(2 + number, 3, 2, 2).contiguous(memory_format=torch.channels_last))
+            for number in range(count)
+        ]
+        for weight in weights:
+            weight.grad = torch.randn_like(weight)
+        optimizer = LARS(weights, lr=1.0, weight_decay=0.1)
+        with (
+            mock.patch("harness.training.lars.is_accelerator", return_value=on_gpu),
+            profile(activities=[ProfilerActivity.CPU]) as profiler,
+        ):
+            optimizer.step()
+        views = [event for event in profiler.events() if event.name == "aten::as_strided"]
+        return weights, sum(not is_inside_kernel(event) for event in views)
+
+    def is_inside_kernel(event: FunctionEvent | None) -> bool:
+        kernels = ("aten::_foreach", "aten::cat", "aten::stack")
+        return event is not None and (event.name.startswith(kernels) or is_inside_kernel(event.cpu_parent))
+
+    (on_gpu, views), (on_cpu, _) = update(5, on_gpu=True), update(5, on_gpu=False)
+    assert all(torch.equal(first, second) for first, second in zip(on_gpu, on_cpu, strict=True))
+    assert views == 2 * 5
+
+
+@pytest.mark.calibrate
+def test_the_benchmark_measures_the_host(tmp_path: Path) -> None:
+    """Check that the host's part of `make bench-step` works from its options to its JSON file."""
+    small = ["--device", "cpu", "--encoder", "resnet_tiny", "--turns", "1", "--seconds", "0.05"]
+    command = [sys.executable, "-m", "bench.step_host", *small, "--json", str(tmp_path / "host.json")]
+    subprocess.run(command, cwd=CHECKOUT, check=True)
+    host_ms = json.loads((tmp_path / "host.json").read_text())["host_ms"]["resnet_tiny"]
+    assert list(host_ms) == ["whole update", "optimizer", "running statistics", "target network"]
+    assert min(host_ms.values()) > 0

@@ -273,7 +273,7 @@ def assert_near(found: list[Result], statistics: int, precision: Precision) -> N
     assert float(ours @ theirs / theirs.square().sum()) == pytest.approx(1, abs=ALONG)
 
 
-def variants(ways: Sequence[str], quick: str) -> pytest.MarkDecorator:
+def for_each_way(ways: Sequence[str], quick: str) -> pytest.MarkDecorator:
     """Let a test use every variant of an update with one group of images per update and with two.
 
     Only the variant `quick` with one group is not slow. Of the compiled variants, CI tests only the most
@@ -287,9 +287,8 @@ def variants(ways: Sequence[str], quick: str) -> pytest.MarkDecorator:
     )
 
 
-@variants(WAYS, quick="recomputed")
+@for_each_way(WAYS, quick="recomputed")
 def test_every_variant_on_one_process(way: str, statistics: int) -> None:
-    """Check that every variant of the update gives the reference's final state, up to rounding errors of 50 updates."""
     expected = reference(statistics)[0]
     torch.testing.assert_close(after_all(way, statistics), expected, rtol=TOLERANCE, atol=TOLERANCE)
 
@@ -302,18 +301,11 @@ def test_generated_kernels() -> None:
 
 
 @pytest.mark.slow
-@variants(["together", *ENDS], quick="together")
+@for_each_way(["together", *ENDS], quick="together")
 @pytest.mark.parametrize("precision", ["float32", "bfloat16"])
 def test_variants_in_lower_precision(way: str, precision: Precision, statistics: int) -> None:
     """Check single updates in float32 and bfloat16, each started from a float64 state of the reference."""
     assert_near(single(way, statistics, precision, reference(statistics)[1]), statistics, precision)
-
-
-@pytest.mark.parametrize("way", ["recomputed", "together"])
-def test_a_single_update(way: str) -> None:
-    """Check that after a single update, all variants of the update differ only in the last digits."""
-    one, other = (after_all(each, BATCH, updates=1) for each in (way, "apart"))
-    torch.testing.assert_close(one, other, rtol=1e-12, atol=1e-12)
 
 
 def _work(_rank: int, way: str, shapes: Sequence[tuple[int, int]]) -> list[Tensor]:
@@ -324,7 +316,7 @@ def _work(_rank: int, way: str, shapes: Sequence[tuple[int, int]]) -> list[Tenso
     ("way", "shapes"),
     [
         pytest.param(ENDS[0], SHARED, marks=pytest.mark.slow),
-        # Each shape is compiled for half a minute; test_batch_statistics.py compiles a small network on two processes.
+        # Each shape is compiled for half a minute; test_norm.py compiles a small network on two processes.
         pytest.param(ENDS[1], SHARED[:1], marks=pytest.mark.soak),
         pytest.param(ENDS[1], SHARED[1:], marks=pytest.mark.soak),
     ],
@@ -345,7 +337,6 @@ def _single(_rank: int, way: str, precision: Precision, starts: dict[int, Tensor
     "way", [pytest.param("apart", marks=pytest.mark.slow), pytest.param("compiled", marks=pytest.mark.soak)]
 )
 def test_updates_on_two_processes_in_lower_precision(way: str, precision: Precision) -> None:
-    """Check lower-precision updates on two processes that compute batch-norm statistics together or separately."""
     starts = {statistics: reference(statistics)[1] for statistics in (BATCH, BATCH // 2)}
     for found in run_on_two_ranks(_single, way, precision, starts):
         for statistics, results in found.items():

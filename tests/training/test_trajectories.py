@@ -94,7 +94,6 @@ ALIKE = {"tanbyol_lp", "tanbyol_prime_lp", "tanraft_lp"}
 
 
 def test_no_two_cells_have_the_same_trajectory() -> None:
-    """Check that no two cells have the same recorded updates, so that the records reveal a mix-up of settings."""
     seen = [
         (*one["losses"], one["parameters"])
         for table in TABLES

@@ -33,7 +33,6 @@ def agree(got: Tensor, want: np.ndarray) -> None:
 
 @pytest.mark.parametrize("size", list(RELEASED))
 def test_released_checkpoints_give_the_released_outputs(size: str) -> None:
-    """Check that encoder, projector and predictor give the outputs of DeepMind's code to 1e-4."""
     encoder, width, state = match_resnet(read_deepmind_checkpoint(CHECKPOINTS / f"byol_{size}_checkpoint.pkl"))
     assert (encoder, width) == (RELEASED[size], 1)
     net = build_imported_encoder(encoder, width, DEEPMIND_CONVENTIONS).eval()
@@ -79,7 +78,6 @@ def head(name: str, size: str, inputs: int) -> MLP:
 
 
 def test_every_tensor_of_the_released_resnet_50_is_mapped() -> None:
-    """Check that the modules of the released ResNet-50 checkpoint give all tensors of our ResNet-50, and no others."""
     tree = json.loads((CHECKPOINTS / "resnet50_checkpoint_tree.json").read_text())
     parameters, state = (
         {module: {name: np.zeros(shape, "f4") for name, shape in leaves.items()} for module, leaves in half.items()}
@@ -101,7 +99,6 @@ class Asks:
 @pytest.mark.parametrize("protocol", [0, 2, 4])
 @pytest.mark.parametrize("function", [os.system, eval, getattr, print, np.load])
 def test_a_pickle_that_calls_a_function_is_refused(function: Any, protocol: int, tmp_path: Path) -> None:
-    """Check that a pickle that calls a function is refused before the call, and that the error names the function."""
     path = tmp_path / "evil.pkl"
     path.write_bytes(pickle.dumps({"experiment_state": Asks(function, f"touch {tmp_path}/ran")}, protocol))
     with pytest.raises(DeepMindCheckpointError, match=rf"evil\.pkl asks for \w+\.{function.__name__},.*refused"):

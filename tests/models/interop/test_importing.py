@@ -51,7 +51,6 @@ def silent(_: str) -> None:
 def test_an_import_is_recorded_as_a_finished_run(
     runs: RunsFolder, imported: Callable[..., tuple[str, list[str]]]
 ) -> None:
-    """Check key, spec and record of an imported encoder, and its embeddings against those of BYOL's released code."""
     file = GOLDEN / "byol_small_checkpoint.pkl"
     key, said = imported(file)
     record, spec = runs.read(key), read_spec(runs, key)
@@ -150,7 +149,6 @@ def test_a_table_cell_names_an_import(
 
 
 def test_an_imported_cell_cannot_change_settings(here: Site, tmp_path: Path) -> None:
-    """Check that a table cannot change settings of an imported encoder, and that unknown encoder names are refused."""
     shutil.copytree(CHECKOUT / "experiments", tmp_path / "checkout" / "experiments", dirs_exist_ok=True)
     path = tmp_path / "checkout" / "experiments" / "tables" / "tabletheirs.yaml"
     path.write_text(TABLE.replace("imported: theirs}", "imported: theirs, set: {model.width: 2}}"))
@@ -164,7 +162,6 @@ def test_an_imported_cell_cannot_change_settings(here: Site, tmp_path: Path) -> 
 def test_files_that_cannot_be_imported(
     here: Site, imported: Callable[..., tuple[str, list[str]]], tmp_path: Path
 ) -> None:
-    """Check that every invalid import gives a one-sentence error with the file name and leaves nothing behind."""
     torch.save({"conv1.weight": torch.zeros(64, 3, 7, 7)}, tmp_path / "other.pth")
     (tmp_path / "weights.h5").write_bytes(b"")
     for file, name, message in (
@@ -181,7 +178,6 @@ def test_files_that_cannot_be_imported(
 
 
 def test_keys_do_not_depend_on_the_machine(imported: Callable[..., tuple[str, list[str]]], runs: RunsFolder) -> None:
-    """Check that importing the same checkpoint gives the same run key on every machine."""
     key, _ = imported(GOLDEN / "byol_tiny_checkpoint.pkl")
     spec = json.loads((runs.attempt_folder(key) / "spec.json").read_text())
     assert spec == {

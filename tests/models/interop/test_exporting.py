@@ -35,7 +35,6 @@ def silent(_: str) -> None:
     """Accept a message without printing it."""
 
 
-@pytest.mark.variants
 @pytest.mark.parametrize("form", ["torchvision", "timm"])
 def test_an_export_loads_into_torchvision(
     form: str, imported: Callable[..., tuple[str, list[str]]], exported: Callable[..., Path], tmp_path: Path

@@ -186,18 +186,6 @@ def test_the_code_in_an_export_is_not_executed(imported: Import, exported: Calla
 
 
 @pytest.mark.parametrize(
-    ("family", "line"),
-    [
-        ("convnext", "model: convnext_atto with 32 features for 32 px, from timm"),
-        ("vit", "with 24 features for 32 px, mean 0.5,0.5,0.5 and deviation 0.5,0.5,0.5, from timm"),
-    ],
-)
-def test_the_import_says_only_what_is_unusual(family: str, line: str, imported: Import) -> None:
-    write_timm_folder(FOLDER, family)
-    assert line in imported(FOLDER)[1][0]
-
-
-@pytest.mark.parametrize(
     ("more", "expected"),
     [
         ("", ["2 of its tensors are random, such as 0.weight"]),

@@ -1,11 +1,11 @@
-"""Check that the architecture of a ResNet is found from its tensors."""
+"""Check that the architecture of a ResNet is found from its tensors, and that it can pad like TensorFlow's SAME."""
 
 from __future__ import annotations
 
 import pytest
 import torch
 import torchvision
-from torch import Tensor
+from torch import Tensor, nn
 
 from harness.models.interop.resnets import (
     ArchitectureMismatchError,
@@ -13,6 +13,7 @@ from harness.models.interop.resnets import (
     build_imported_encoder,
     infer_shape,
     match_resnet,
+    use_same_padding,
 )
 
 
@@ -21,14 +22,12 @@ from harness.models.interop.resnets import (
     [("resnet_tiny", 1), ("resnet18_cifar", 1), ("resnet34", 2), ("resnet200", 2), ("resnet50", 4)],
 )
 def test_depth_and_width_are_inferred_from_shapes(encoder: str, width: int) -> None:
-    """Check that depth and width are inferred from the shapes of the tensors."""
     with torch.device("meta"):
         tensors = build_imported_encoder(encoder, width).state_dict()
         assert match_resnet(tensors)[:2] == (encoder, width)
 
 
 def test_an_encoder_can_be_built_from_the_text_of_its_shape() -> None:
-    """Check that an encoder without a name can be built from a text such as `basic-16-1x8-2x8-1x32-3x16`."""
     shape = ResNetShape("basic", 16, ((1, 8), (2, 8), (1, 32), (3, 16)))
     assert str(shape) == "basic-16-1x8-2x8-1x32-3x16"
     net = build_imported_encoder(str(shape), 1)
@@ -67,13 +66,11 @@ def changed(**changes: Tensor | None) -> dict[str, Tensor]:
     ],
 )
 def test_the_first_wrong_tensor_is_named(changes: dict[str, Tensor | None], message: str) -> None:
-    """Check that the error names the first wrong tensor, its shape and the required shape."""
     with pytest.raises(ArchitectureMismatchError, match=message):
         match_resnet(changed(**changes))
 
 
 def test_wide_and_grouped_resnets_are_refused() -> None:
-    """Check that torchvision's wide and grouped ResNets are refused."""
     for name, tensor in (("wide_resnet50_2", "layer1.0.conv3.weight"), ("resnext50_32x4d", "layer1.0.conv2.weight")):
         with torch.device("meta"):
             state = torchvision.models.get_model(name, weights=None).state_dict()
@@ -85,3 +82,23 @@ def test_wide_and_grouped_resnets_are_refused() -> None:
 def test_a_first_convolution_without_weights_is_refused(shape: tuple[int, ...]) -> None:
     with pytest.raises(ArchitectureMismatchError, match=r"conv1\.weight: found"):
         match_resnet({"conv1.weight": torch.empty(shape)})
+
+
+@pytest.mark.parametrize("side", [7, 8, 9, 12])
+@pytest.mark.parametrize("kernel", [3, 7])
+def test_same_padding_by_brute_force(side: int, kernel: int) -> None:
+    """Check TensorFlow's SAME padding: ceil(side / 2) windows, and any extra pixel of padding right and below."""
+    conv = nn.Conv2d(1, 1, kernel, 2, kernel // 2, bias=False)
+    x = torch.randn(1, 1, side, side + 1)
+    weight = conv.weight.detach().clone()
+    use_same_padding(conv)
+    rows, columns = -(-side // 2), -(-(side + 1) // 2)
+    before = [max((n - 1) * 2 + kernel - s, 0) // 2 for n, s in ((rows, side), (columns, side + 1))]
+    canvas = torch.zeros(side + 2 * kernel, side + 1 + 2 * kernel)
+    canvas[before[0] : before[0] + side, before[1] : before[1] + side + 1] = x[0, 0]
+    got = conv(x)[0, 0]
+    assert got.shape == (rows, columns)
+    for i in range(rows):
+        for j in range(columns):
+            window = canvas[2 * i : 2 * i + kernel, 2 * j : 2 * j + kernel]
+            torch.testing.assert_close(got[i, j], (window * weight[0, 0]).sum())

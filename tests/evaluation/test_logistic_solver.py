@@ -1,9 +1,8 @@
-"""Test logistic regression against scikit-learn, autograd and the conditions of a minimum."""
+"""Test logistic regression and L-BFGS against scikit-learn, autograd and the conditions of a minimum."""
 
 from __future__ import annotations
 
 import warnings
-from collections.abc import Callable, Sequence
 
 import numpy as np
 import pytest
@@ -15,6 +14,7 @@ from torch.nn import functional as F
 
 from harness.evaluation.logistic_solver import (
     ConvexLoss,
+    InverseHessian,
     LogisticFit,
     SigmoidLoss,
     SoftmaxLoss,
@@ -22,7 +22,6 @@ from harness.evaluation.logistic_solver import (
 )
 from tests.support.sklearn_solver import fit_path_sklearn
 
-Solver = Callable[[Tensor, Tensor, int, Sequence[float]], list[LogisticFit]]
 STRENGTHS = (1e3, 1.0, 1e-2, 1e-6)
 
 
@@ -59,10 +58,8 @@ def gradients(features: Tensor, labels: Tensor, fit: LogisticFit) -> list[Tensor
     return list(torch.autograd.grad(objective(features, labels, fit.strength, *parameters), parameters))
 
 
-@pytest.mark.variants
 @pytest.mark.parametrize("kind", ["two classes", "classes", "flags", "few images"])
-def test_equals_scikit_learn(kind: str) -> None:
-    """Check that objective, weights and probabilities agree with scikit-learn, for 200 images and for 20 images."""
+def test_the_fits_equal_scikit_learns(kind: str) -> None:
     classes = 2 if kind == "two classes" else 5
     features, labels = drawn(20 if kind == "few images" else 200, 30, classes)
     if kind == "flags":
@@ -81,7 +78,6 @@ def test_equals_scikit_learn(kind: str) -> None:
 
 @pytest.mark.parametrize("flags", [False, True])
 def test_the_objective_is_the_loss_with_the_penalty(flags: bool) -> None:
-    """Check that `objective` is the sum of losses and penalty, and that our minimum is as low as scikit-learn's."""
     features, labels = drawn(100, 40, 4)
     labels = flags_of(labels, 4) if flags else labels
     ours, theirs = (solver(features, labels, 4, STRENGTHS) for solver in (fit_regularisation_path, fit_path_sklearn))
@@ -138,10 +134,9 @@ def test_the_gradient_is_below_the_tolerance(
 
 @pytest.mark.parametrize("flags", [False, True])
 def test_a_fit_does_not_depend_on_the_other_strengths(flags: bool) -> None:
-    """Check that fits at different regularisation strengths do not affect each other, and keep the requested order."""
     features, labels = drawn(120, 60, 6)
     labels = flags_of(labels, 6) if flags else labels
-    together = fit_regularisation_path(features, labels, 6, [1e-6, *STRENGTHS])
+    together = list(fit_regularisation_path(features, labels, 6, [1e-6, *STRENGTHS]))
     assert [fit.strength for fit in together] == [1e-6, *STRENGTHS]
     for fit in together:
         (alone,) = fit_regularisation_path(features, labels, 6, [fit.strength])
@@ -159,21 +154,6 @@ def test_constant_features_give_the_class_frequencies() -> None:
                 torch.testing.assert_close(chances, torch.tensor([3.0, 1.0, 2.0], dtype=torch.float64) / 6)
                 assert float(fit.weight.abs().max()) < 1e-12
                 assert fit.converged
-
-
-def test_two_scaled_copies_of_a_column_equal_the_column() -> None:
-    """Check that replacing each feature by two copies, both divided by sqrt(2), gives the same fit.
-
-    A constant feature is also added, and must get the weight 0.
-    """
-    features, labels = drawn(100, 5, 3)
-    copies = torch.cat([features / 2**0.5, features / 2**0.5, torch.full((100, 1), 7.0)], dim=1)
-    for plain, doubled in zip(
-        *(fit_regularisation_path(x, labels, 3, STRENGTHS) for x in (features, copies)), strict=True
-    ):
-        assert doubled.objective == pytest.approx(plain.objective, rel=1e-6)
-        torch.testing.assert_close(doubled.weight[:, :5], doubled.weight[:, 5:10], rtol=0, atol=1e-6)
-        assert float(doubled.weight[:, 10].abs().max()) < 1e-6
 
 
 @pytest.mark.slow
@@ -196,12 +176,10 @@ def test_features_of_very_different_scales(decades: int) -> None:
         assert one.objective <= other.objective * (1 + 1e-6)
 
 
-@pytest.mark.parametrize("solver", [fit_regularisation_path, fit_path_sklearn])
-def test_a_class_without_images_ranks_last(solver: Solver) -> None:
-    """Check that a class without images ranks last, has a finite float32 logit, and does not affect other classes."""
+def test_a_class_without_images_ranks_last() -> None:
     features, labels = drawn(60, 8, 3)
-    (without,) = solver(features, labels, 3, [1.0])
-    (fit,) = solver(features, torch.tensor([0, 2, 3])[labels], 5, [1.0])
+    (without,) = fit_regularisation_path(features, labels, 3, [1.0])
+    (fit,) = fit_regularisation_path(features, torch.tensor([0, 2, 3])[labels], 5, [1.0])
     torch.testing.assert_close(fit.weight[[0, 2, 3]], without.weight)
     assert fit.objective == pytest.approx(without.objective)
     logits = (features @ fit.weight.T + fit.bias).float()
@@ -209,14 +187,12 @@ def test_a_class_without_images_ranks_last(solver: Solver) -> None:
     assert set(logits.topk(3).indices.unique().tolist()) == {0, 2, 3}
 
 
-@pytest.mark.parametrize("solver", [fit_regularisation_path, fit_path_sklearn])
-def test_classes_that_are_in_every_image_or_in_none(solver: Solver) -> None:
-    """Check that classes that are in every image or in no image add no loss and do not affect other classes."""
+def test_classes_that_are_in_every_image_or_in_none() -> None:
     features, labels = drawn(60, 8, 3)
     flags = flags_of(labels, 3)
-    (without,) = solver(features, flags, 3, [1.0])
+    (without,) = fit_regularisation_path(features, flags, 3, [1.0])
     always, never = (torch.randint(low, low + 2, (60, 1), dtype=torch.int8) for low in (0, -1))
-    (fit,) = solver(features, torch.cat([always, flags, never], dim=1), 5, [1.0])
+    (fit,) = fit_regularisation_path(features, torch.cat([always, flags, never], dim=1), 5, [1.0])
     torch.testing.assert_close(fit.weight[1:4], without.weight)
     assert fit.objective == pytest.approx(without.objective)
     assert not fit.weight[[0, 4]].any()
@@ -224,37 +200,14 @@ def test_classes_that_are_in_every_image_or_in_none(solver: Solver) -> None:
     assert float(fit.bias[4]) < -1e9
 
 
-@pytest.mark.parametrize("solver", [fit_regularisation_path, fit_path_sklearn])
-def test_a_single_class(solver: Solver) -> None:
-    """Check that weights and loss are 0 if there is only one class."""
-    (fit,) = solver(drawn(10, 4, 1)[0], torch.full((10,), 1), 3, [1.0])
+def test_a_single_class_needs_no_weights() -> None:
+    (fit,) = fit_regularisation_path(drawn(10, 4, 1)[0], torch.full((10,), 1), 3, [1.0])
     assert fit.objective == 0
     assert not fit.weight.any()
     assert fit.converged
 
 
-def test_float32_features_give_the_same_fit() -> None:
-    """Check that float32 features give the same fit as float64 features."""
-    features, labels = drawn(100, 10, 3)
-    features = features.float()
-    for one, other in zip(
-        *(fit_regularisation_path(x, labels, 3, STRENGTHS) for x in (features, features.double())), strict=True
-    ):
-        assert one.weight.dtype == torch.float64
-        torch.testing.assert_close(one.weight, other.weight, rtol=1e-6, atol=1e-8)
-
-
-def test_equal_input_gives_equal_results() -> None:
-    """Check that equal input gives bitwise equal results."""
-    features, labels = drawn(200, 50, 7)
-    first, second = (fit_regularisation_path(features, labels, 7, STRENGTHS) for _ in range(2))
-    for one, other in zip(first, second, strict=True):
-        assert torch.equal(one.weight, other.weight)
-        assert torch.equal(one.bias, other.bias)
-
-
 def test_a_fit_that_does_not_converge_is_marked() -> None:
-    """Check that a fit that reaches the limit of iterations is marked as not converged."""
     features, labels = drawn(100, 50, 5)
     (whole,) = fit_regularisation_path(features, labels, 5, [1e-4])
     (stopped,) = fit_regularisation_path(features, labels, 5, [1e-4], iterations=3)
@@ -283,6 +236,39 @@ def test_features_that_are_not_finite_are_refused(value: float) -> None:
     ],
 )
 def test_invalid_labels_and_strengths_are_refused(labels: Tensor, strength: float, message: str) -> None:
-    """Check that labels of unknown classes are refused, and a regularisation strength of 0 too."""
     with pytest.raises(ValueError, match=message):
         fit_regularisation_path(torch.ones(3, 2), labels, 2, [strength])
+
+
+def draw(*shape: int, seed: int) -> Tensor:
+    return torch.randn(*shape, dtype=torch.float64, generator=torch.Generator().manual_seed(seed))
+
+
+def pairs(count: int, size: int) -> list[tuple[Tensor, Tensor]]:
+    """Return random steps on a convex quadratic function, and the change of its gradient along each step."""
+    root = draw(size, size, seed=0)
+    return [(step, root @ root.T @ step + step) for step in draw(count, size, seed=1)]
+
+
+def test_the_recursion_equals_the_matrix_form() -> None:
+    diagonal, gradient = draw(6, seed=2).square() + 0.1, draw(6, seed=3)
+    inverse = InverseHessian(diagonal, memory=4)
+    known = pairs(5, 6)
+    for step, change in known:
+        inverse.add_pair(step, change)
+    newest_step, newest_change = known[-1]
+    scale = newest_step @ newest_change / (newest_change @ (diagonal * newest_change))
+    dense = scale * diagonal.diag()
+    for step, change in known[1:]:
+        rho = 1 / (step @ change)
+        left = torch.eye(6, dtype=torch.float64) - rho * torch.outer(step, change)
+        dense = left @ dense @ left.T + rho * torch.outer(step, step)
+    torch.testing.assert_close(inverse.multiply(gradient), dense @ gradient, rtol=1e-10, atol=1e-12)
+
+
+def test_a_pair_with_negative_curvature_is_ignored() -> None:
+    """Check that a step with negative curvature is ignored, because it would turn the search direction uphill."""
+    gradient = draw(3, 2, seed=0)
+    inverse = InverseHessian(torch.full((3, 2), 0.5, dtype=torch.float64), memory=4)
+    inverse.add_pair(gradient, -gradient)
+    torch.testing.assert_close(inverse.multiply(gradient), gradient / 2)

@@ -1,25 +1,29 @@
-"""Check supervised pretraining: its first updates against plain torch, and the files it leaves."""
+"""Check a supervised pretraining against plain torch, and that calibrated batch norms keep an encoder's features."""
 
 from __future__ import annotations
 
+import copy
 import math
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+import timm
 import torch
 import torch.nn.functional as F
 from safetensors.torch import load_file
+from torch import Tensor, nn
 
-from harness.data.storage.prepared_dataset import Dataset
+from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.evaluation.classification import Scorer
 from harness.models.heads import build_classifier, build_resnet
-from harness.models.norm import BATCH_STATISTICS, find_batch_norms, update_running_stats
+from harness.models.norm import BATCH_STATISTICS, adopt_batch_norms, find_batch_norms, update_running_stats
+from harness.models.resnet import ResNet
 from harness.training.distributed import Ranks
-from harness.training.pretraining import Pretraining
-from tests.support.runs.small_pretrainings import supervised_spec
-
-CPU = torch.device("cpu")
+from harness.training.pretraining import Pretraining, calibrate_norms, load_calibration_views
+from tests.support.ranks import run_on_two_ranks
+from tests.support.runs.small_pretrainings import BYOL, pretrain_spec, supervised_spec
+from tests.support.runs.task_checks import bitwise_equal
 
 
 @pytest.fixture
@@ -31,8 +35,7 @@ def task(digits: Dataset) -> Iterator[Pretraining]:
 
 
 @pytest.mark.usefixtures("float64")
-def test_first_updates_equal_plain_torch(task: Pretraining, digits: Dataset) -> None:
-    """Check the first updates against torch's SGD and cross-entropy in a simple loop."""
+def test_supervised_updates_equal_plain_torch(task: Pretraining, digits: Dataset) -> None:
     torch.manual_seed(task.spec.seed)
     network = build_classifier(task.spec.model, build_resnet(task.spec.model), digits.classes).double()
     decayed = [p for p in network.parameters() if p.ndim > 1]
@@ -57,7 +60,6 @@ def test_first_updates_equal_plain_torch(task: Pretraining, digits: Dataset) -> 
 
 
 def test_only_the_encoder_is_saved(task: Pretraining, tmp_path: Path) -> None:
-    """Check that only the encoder is saved, without the classifier and with the encoder's parameter names."""
     task.save_encoder(tmp_path / "encoder.safetensors")
     saved, encoder = load_file(tmp_path / "encoder.safetensors"), task.state.method.network.encoder.state_dict()
     assert saved.keys() == encoder.keys()
@@ -76,8 +78,7 @@ def test_scores_use_running_statistics(task: Pretraining, digits: Dataset) -> No
     assert [scores] == scorer.scores("test", 1, lambda views: torch.cat([network(one) for one in views.split(8)])[None])
 
 
-def test_diagnostics(task: Pretraining) -> None:
-    """Check that `train_top1` is the accuracy on the images of an update, and that results average five reports."""
+def test_train_top1_is_the_accuracy_of_the_update_and_results_average_five_reports(task: Pretraining) -> None:
     reports = []
     for step, batch in zip(range(7), task.feed(0), strict=False):
         before = [task.state.method.network(view).argmax(1) for (view,) in batch.microbatches]
@@ -92,3 +93,53 @@ def test_diagnostics(task: Pretraining) -> None:
         f"pretrain.{name}": pytest.approx(sum(one[name] for one in reports[-5:]) / 5) for name in ("loss", "train_top1")
     }
     assert task.collapse_flags() == {}
+
+
+def calibrate_copy(theirs: nn.Module, views: Tensor) -> nn.Module:
+    """Give torch's network statistics that do not suit the views; return a copy with the tensors of a calibration."""
+    for tensor in theirs.state_dict().values():
+        if tensor.ndim == 1:
+            tensor.add_(torch.rand_like(tensor))
+    ours, calibrated = copy.deepcopy(theirs), copy.deepcopy(theirs)
+    adopt_batch_norms(ours)
+    calibrate_norms(ours, views)
+    assert ours.training
+    calibrated.load_state_dict(ours.state_dict())
+    return calibrated
+
+
+@pytest.mark.parametrize("name", ["test_resnet", "test_efficientnet"])
+@torch.no_grad()
+@pytest.mark.usefixtures("float64")
+def test_training_mode_gives_the_features_of_the_given_weights(name: str) -> None:
+    """Check with the batch norms of torch and timm, of which the latter include their activation."""
+    torch.manual_seed(0)
+    given, (views, others) = timm.create_model(name, num_classes=0), torch.randn(2, 4, 3, 32, 32)
+    calibrated, features = calibrate_copy(given, views), given.eval()(views)
+    torch.testing.assert_close(calibrated.eval()(others), given(others))
+    torch.testing.assert_close(calibrated.train()(views), features)
+    assert not torch.allclose(given.train()(views), features, rtol=0.1)
+
+
+@pytest.mark.usefixtures("float64")
+def test_a_constant_channel_and_a_norm_without_parameters_keep_their_output() -> None:
+    given, (views, others) = nn.Sequential(nn.BatchNorm1d(3), nn.BatchNorm1d(3, affine=False)), torch.randn(2, 8, 3)
+    views[:, 0] = 0
+    torch.testing.assert_close(calibrate_copy(given, views).eval()(others), given.eval()(others))
+
+
+def calibrate_on_rank(rank: int, data: Path) -> dict[str, Tensor]:
+    torch.manual_seed(0)
+    torch.set_default_dtype(torch.float64)
+    encoder, spec = ResNet("resnet_tiny"), pretrain_spec(BYOL)
+    views = load_calibration_views(spec, open_dataset("digits", data), Ranks.join(8, 8))
+    calibrate_norms(encoder, views + 1e-6 * rank)  # as if the second device rounded differently
+    return dict(encoder.state_dict())
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("float64")
+def test_two_processes_start_with_the_weights_of_one(data: Path) -> None:
+    first, second = run_on_two_ranks(calibrate_on_rank, data)
+    assert bitwise_equal(first, second)
+    torch.testing.assert_close(first, calibrate_on_rank(0, data))

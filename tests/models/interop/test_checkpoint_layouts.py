@@ -147,7 +147,6 @@ LAYOUTS: dict[str, tuple[str, Callable[[nn.Module, nn.Module], Any], str]] = {
 }
 
 
-@pytest.mark.variants
 @pytest.mark.parametrize("project", list(LAYOUTS))
 def test_the_resnet_of_each_project(project: str, check: Check, tmp_path: Path) -> None:
     """Check checkpoints built to each project's layout; MoCo's has the format before torch 1.6, like its release."""
@@ -186,7 +185,6 @@ def test_the_vit_of_dino_and_its_parts(check: Check, tmp_path: Path) -> None:
 
 
 def test_the_heads_of_a_vit(check: Check, tmp_path: Path) -> None:
-    """Check that MoCo v3's ViT-S gets its 12 heads and DINO's its 6, and that any other number can be set (built)."""
     network = vit(0, 384, 12)
     moco = beside("module.base_encoder.", "module.momentum_encoder.", "module.base_encoder.head.")(network, network)
     assert "num_heads=12" in check(saved(tmp_path / "vit-s.pth.tar", moco), network)
@@ -265,7 +263,6 @@ def test_what_cannot_be_an_encoder_is_explained() -> None:
 def test_checkpoints_of_the_real_lightly_and_lightning(
     check: Check, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Check files that Lightning writes after an update of lightly's BYOL, with Namespace and OmegaConf in them."""
     monkeypatch.setenv("LIGHTLY_DID_VERSION_CHECK", "True")  # or else lightly looks for updates online
     lightning, omegaconf = pytest.importorskip("pytorch_lightning"), pytest.importorskip("omegaconf")
     losses, modules = pytest.importorskip("lightly.loss"), pytest.importorskip("lightly.models.modules")

@@ -26,7 +26,6 @@ from harness.models.interop.torch_files import Skipped, read_checkpoint, read_sa
 
 @pytest.mark.parametrize(("encoder", "form"), [("resnet18", "safetensors"), ("resnet50", "pth")])
 def test_torchvisions_weights_give_its_outputs(encoder: str, form: str, tmp_path: Path) -> None:
-    """Check that our encoders give torchvision's features if they load its weights, from either file format."""
     theirs = torchvision.models.get_model(encoder, weights=None)
     with torch.no_grad():
         for name, buffer in theirs.named_buffers():  # random values, to test that buffers are copied
@@ -182,7 +181,6 @@ def test_stand_ins_do_not_outlive_the_reading(tmp_path: Path) -> None:
 
 
 def test_damaged_torch_and_safetensors_files(tmp_path: Path) -> None:
-    """Check that truncated, malicious and unrelated torch and safetensors files give a one-sentence error."""
     whole, path = tmp_path / "whole.pth", tmp_path / "broken.pth"
     torch.save(OrderedDict(w=torch.zeros(1000)), whole)
     for size in (0, 10, 2000):
