@@ -53,6 +53,8 @@ class LinearProbe:
         self._feed = ViewFeed(spec, (training_view(spec.data),), dataset, ranks)
         self.total = total_updates(spec.epochs, self._feed.images, spec.batch)
         self.encoder = prepare_for_inference(encoder, self.device, spec.precision)
+        if spec.precision == "float64":
+            self.encoder.double()
         torch.manual_seed(spec.seed)
         first = nn.Linear(encoder.features, dataset.classes)
         initialise_weights(first)  # initialised like the classifier in the paper's released code
@@ -74,7 +76,14 @@ class LinearProbe:
         """Yield features and labels; if several evaluations train together, the features are computed only once."""
         for batch in self._feed.batches(first, self.total):
             ((view,),) = batch.microbatches
-            yield self.encoder(view), batch.labels
+            yield self._encode(view), batch.labels
+
+    def _encode(self, view: Tensor) -> Tensor:
+        """Return the features of images in the dtype of the heads, whatever the precision of the encoder."""
+        if self.spec.precision == "float64":  # the images for scores come in float32
+            view = view.double()
+        features: Tensor = self.encoder(view)
+        return features.to(self.heads[0].weight.dtype)
 
     @staticmethod
     def _compute_logits(features: Tensor, heads: list[nn.Linear]) -> Tensor:
@@ -136,7 +145,7 @@ class LinearProbe:
         """Return the metrics of each head on a split."""
 
         def logits(view: Tensor) -> Tensor:
-            return self._compute_logits(self.encoder(view), heads)
+            return self._compute_logits(self._encode(view), heads)
 
         return self._scorer.scores(split, len(heads), logits)
 

@@ -320,9 +320,12 @@ def fit_classifier(features: np.ndarray, labels: np.ndarray, strength: float) ->
     return classifier, losses + strength / 2 * np.square(classifier.coef_).sum()
 
 
-@pytest.mark.parametrize("kind", ["linear", "finetune", "knn"])
+@pytest.mark.parametrize(
+    ("kind", "precision"),
+    [("linear", "bfloat16"), ("linear", "float64"), ("finetune", "bfloat16"), ("knn", "bfloat16")],
+)
 def test_the_encoder_computes_in_the_precision_of_its_evaluation(
-    kind: str, small: SmallRuns, pretrained: tuple[str, ResNet]
+    kind: str, precision: str, small: SmallRuns, pretrained: tuple[str, ResNet]
 ) -> None:
     key, _ = pretrained
     evaluations = {
@@ -337,5 +340,5 @@ def test_the_encoder_computes_in_the_precision_of_its_evaluation(
             dtypes.add(output.dtype)
 
     with nn.modules.module.register_module_forward_hook(note_dtype):
-        small.execute(evaluations[kind] | {"precision": "bfloat16"})
-    assert dtypes == {torch.bfloat16}
+        small.execute(evaluations[kind] | {"precision": precision})
+    assert dtypes == {getattr(torch, precision)}
