@@ -104,6 +104,7 @@ class Part:
         return self.whole.positions(split)[: self.images]
 
 
+@pytest.mark.slow
 @settings(max_examples=20, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(st.integers(1, 9), st.integers(1, 300))
 def test_every_image_counts_once_for_any_number_of_ranks(
@@ -131,6 +132,7 @@ def test_every_image_counts_once_for_any_number_of_ranks(
         assert each[0] == pytest.approx(alone[0], rel=1e-12)
 
 
+@pytest.mark.slow
 @pytest.mark.ffcv
 def test_average_precision_ranks_the_images_of_all_ranks(voc: Dataset) -> None:
     weights = torch.randn(1, 3 * 16 * 16, 5, generator=torch.Generator().manual_seed(0))
@@ -190,7 +192,8 @@ def test_equal_means_are_equal_numbers() -> None:
 
 def test_top5_is_always_right_with_fewer_than_five_classes() -> None:
     """Check that every top-5 prediction is correct if there are only three classes."""
-    logits, labels = torch.randn(7, 3), torch.tensor([0, 1, 2, 0, 1, 2, 0])
+    logits = torch.randn(7, 3)
+    labels = torch.tensor([0, 1, 2, 0, 1, 2, 0])
     assert classification.top_k_hits(logits, labels)[:, 1].all()
 
 
@@ -227,7 +230,8 @@ def written_out(scores: list[float], flags: list[int]) -> Fraction | None:
 
 def drawn(draw: st.DrawFn) -> tuple[Tensor, Tensor]:
     """Generate flags and logits with few distinct values, so that many scores are equal."""
-    images, classes = draw(st.integers(1, 24)), draw(st.integers(1, 4))
+    images = draw(st.integers(1, 24))
+    classes = draw(st.integers(1, 4))
     logits = draw(st.lists(st.integers(-3, 3), min_size=images * classes, max_size=images * classes))
     flags = draw(st.lists(st.sampled_from([ABSENT, DIFFICULT, PRESENT]), min_size=len(logits), max_size=len(logits)))
     shape = (images, classes)

@@ -138,7 +138,8 @@ def test_every_profile_warms_up_and_decays(profile: str, task: DepthTraining) ->
     task.spec = declared(profile)
     peak, steps, warmup = task.spec.learning_rate, task.spec.steps, task.spec.steps // 20
     optimizer = torch.optim.SGD([torch.zeros(1)], lr=peak)
-    cosine, expected = CosineAnnealingLR(optimizer, steps - warmup), list(np.linspace(0, peak, warmup, endpoint=False))
+    cosine = CosineAnnealingLR(optimizer, steps - warmup)
+    expected = list(np.linspace(0, peak, warmup, endpoint=False))
     for _ in range(steps - warmup):
         expected += cosine.get_last_lr()
         optimizer.step()
@@ -209,7 +210,8 @@ def test_the_score_of_the_test_split(nyu: Dataset, task: DepthTraining, tmp_path
     """
     run_and_record(task, tmp_path)
     scores = task.score(Seal(tmp_path))
-    file, network = Beton(nyu.beton_path("test")), task.network.eval()
+    file = Beton(nyu.beton_path("test"))
+    network = task.network.eval()
     scenes = DenseLoader(nyu, "test", 1)
     said, truth = [], []
     (frames,) = scenes.batches(np.arange(10), 10, DepthTestTransform(task.spec.frame, task.spec.crop))

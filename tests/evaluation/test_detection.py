@@ -278,7 +278,8 @@ def test_a_score_of_the_mean_box_is_flagged(spec: DetectionSpec, scenes: Dataset
 def calibrated(scenes: Dataset) -> ResNet:
     """Return a random encoder whose batch norms have the statistics of some images, as after a pretraining."""
     torch.manual_seed(0)
-    encoder, file = ResNet("resnet_tiny"), Beton(scenes.beton_path("train"))
+    encoder = ResNet("resnet_tiny")
+    file = Beton(scenes.beton_path("train"))
     views = torch.stack([normalised(decode_image(file, at)[:60, :60], scenes).float() for at in range(32)])
     set_momentum(encoder, 1.0)
     encoder.train()(views)

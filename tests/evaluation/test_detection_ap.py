@@ -78,7 +78,8 @@ def development_kit(images: list[Image], classes: int) -> Fraction | None:
                 which = overlaps.index(best)
                 if truths[i][which][1]:
                     continue
-                right, wrong = right + (not detected[i][which]), wrong + detected[i][which]
+                right = right + (not detected[i][which])
+                wrong = wrong + detected[i][which]
                 detected[i][which] = True
             else:
                 wrong += 1
@@ -235,8 +236,10 @@ def area(box: Box) -> int:
 @st.composite
 def cells(draw: st.DrawFn) -> Box:
     """Generate the box of an object in the middle of a random cell of a 3 x 3 grid."""
-    column, row = draw(st.integers(0, 2)), draw(st.integers(0, 2))
-    left, top = column * CELL + GAP, row * CELL + GAP
+    column = draw(st.integers(0, 2))
+    row = draw(st.integers(0, 2))
+    left = column * CELL + GAP
+    top = row * CELL + GAP
     return left, top, left + draw(st.integers(1, SIDE)), top + draw(st.integers(1, SIDE))
 
 
@@ -254,7 +257,8 @@ def scenes(draw: st.DrawFn, difficulties: list[int]) -> Image:
             box = (left - nearer[0], top - nearer[1], right + farther[0], bottom + farther[1])
             label = (label + draw(st.sampled_from([0, 0, 1]))) % CLASSES
         else:
-            left, top = draw(st.integers(0, 40)), draw(st.integers(0, 40))
+            left = draw(st.integers(0, 40))
+            top = draw(st.integers(0, 40))
             box = (left, top, left + draw(st.integers(1, 40)), top + draw(st.integers(1, 40)))
             label = draw(st.integers(0, CLASSES - 1))
         found.append((box, draw(scores), label))
@@ -286,7 +290,6 @@ def crowded(box: Box, hard: Box) -> bool:
     return 2 * max(width, 0) * max(height, 0) >= area(box)
 
 
-@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(pages([0, 1]))
 def test_difficult_objects_equal_crowds(images: list[Image]) -> None:
@@ -304,7 +307,6 @@ def test_difficult_objects_equal_crowds(images: list[Image]) -> None:
     assert coco(images, crowds=True) == pytest.approx(scored(images, CLASSES), rel=1e-9, abs=1e-9)
 
 
-@pytest.mark.slow
 @settings(max_examples=100, deadline=None)
 @given(pages([0, 1]))
 def test_difficult_objects_equal_ignored_ones(images: list[Image]) -> None:

@@ -71,7 +71,8 @@ def kept(made: FeatureCache, split: str) -> room.LabelledFeatures:
 
 def written_out(digits: Dataset, split: str, net: ResNet, size: int) -> tuple[Tensor, np.ndarray]:
     """Return features and labels of a split of the digits dataset, computed without the data loader."""
-    beton, indices = Beton(digits.beton_path(split)), digits.positions(split)
+    beton = Beton(digits.beton_path(split))
+    indices = digits.positions(split)
     pixels = torch.from_numpy(beton.pixels(indices))
     zero, side = (np.full(len(indices), each) for each in (0, pixels.shape[1]))
     whole = crop_only_params(zero, zero, side, side)
@@ -104,7 +105,8 @@ def test_features_have_the_flags_of_their_images(voc: Dataset, tmp_path: Path) -
 
 def test_features_are_computed_once(digits: Dataset, tmp_path: Path) -> None:
     """Check that a second evaluation of the same encoder reads bitwise equal features without computing them."""
-    first, again = Counted(), Counted()
+    first = Counted()
+    again = Counted()
     made = kept(store(tmp_path, first, digits), "valid")
     read = kept(store(tmp_path, again, digits), "valid")
     assert (first.images, again.images) == (200, 0)
@@ -169,7 +171,9 @@ def test_an_interrupted_split_continues(
     """Check that saved images are not computed again, that the features are the same, and that no part remains."""
     monkeypatch.setattr(frozen_encoder, "LARGEST_BATCH", 32)
     monkeypatch.setattr(room, "PART_INTERVAL_S", 0.0 if killed else 1e9)
-    whole, first, second = kept(store(tmp_path / "whole", Counted(), digits), "valid"), Counted(), Counted()
+    whole = kept(store(tmp_path / "whole", Counted(), digits), "valid")
+    first = Counted()
+    second = Counted()
 
     def stopping() -> bool:
         if killed and first.images == 96:
@@ -211,7 +215,8 @@ def test_damaged_features_are_computed_again(damage: Callable[[Path], None], dig
     made = kept(store(tmp_path, Counted(), digits), "valid")
     (path,) = tmp_path.iterdir()
     damage(path)
-    counted, notes = Counted(), list[str]()
+    counted = Counted()
+    notes = list[str]()
     again = kept(store(tmp_path, counted, digits, note=notes.append), "valid")
     assert counted.images == 200
     assert torch.equal(made.values, again.values)
@@ -256,7 +261,8 @@ def test_features_that_are_not_finite_are_a_divergence(digits: Dataset, tmp_path
 def test_images_that_are_not_square(data: Path, tmp_path: Path) -> None:
     prepare_dataset("flowers-stand-in", data, lambda _: None)
     flowers = open_dataset("flowers-stand-in", data)
-    beton, indices = Beton(flowers.beton_path("valid")), flowers.positions("valid")
+    beton = Beton(flowers.beton_path("valid"))
+    indices = flowers.positions("valid")
     heights, widths = beton.heights[indices], beton.widths[indices]
     assert (heights != widths).any()
     drawn = CROP_PARAMS[Extraction().crop](heights, widths)

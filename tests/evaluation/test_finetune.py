@@ -72,7 +72,8 @@ def test_first_updates_equal_plain_torch(digits: Dataset, spec: FinetuneSpec) ->
     weights, others = ([p for p in network.parameters() if (p.ndim > 1) is more] for more in (True, False))
     groups = [{"params": weights, "weight_decay": 1e-2}, {"params": others, "weight_decay": 0.0}]
     optimizer = torch.optim.SGD(groups, lr=0.0, momentum=0.9, nesterov=True)
-    peak, total = spec.learning_rate * spec.batch / 256, 2 * 110 // spec.batch
+    peak = spec.learning_rate * spec.batch / 256
+    total = 2 * 110 // spec.batch
     assert task.total == total
     for step, batch in zip(range(4), task.feed(0), strict=False):
         ((view,),) = batch.microbatches
@@ -135,7 +136,8 @@ def test_a_fixed_number_of_updates(spec: FinetuneSpec, digits: Dataset) -> None:
 def test_each_class_of_voc_2007_is_a_binary_problem(spec: FinetuneSpec, voc: Dataset) -> None:
     task = begun(transfer(spec, "voc2007-stand-in", precision="float64"), voc)
     batch = next(task.feed(0))
-    file, stored = Beton(voc.beton_path("train")), voc.image_numbers("train+valid")
+    file = Beton(voc.beton_path("train"))
+    stored = voc.image_numbers("train+valid")
     flags = [decode_labels(file.target(int(np.searchsorted(stored, number)))) for number in batch.images.tolist()]
     assert np.array_equal(batch.labels.numpy(), np.stack(flags))
     assert {DIFFICULT, PRESENT, ABSENT} == set(batch.labels.unique().tolist())
@@ -176,14 +178,14 @@ def test_validation_mean_accuracy_per_class(spec: FinetuneSpec, pets: Dataset, t
     task.close()
 
 
-@pytest.mark.slow
 def test_validation_average_precision(spec: FinetuneSpec, voc: Dataset, tmp_path: Path) -> None:
     """Check the validation 11-point average precision of VOC 2007 against scikit-learn's precisions."""
     task = begun(transfer(spec, "voc2007-stand-in", steps=20), voc)
     told = run_and_record(task, tmp_path)
     losses = [told.reports[step]["finetune.loss"] for step in range(1, 21)]
     assert np.mean(losses[10:]) < np.mean(losses[:5]), "the loss must fall"
-    file, logits = Beton(voc.beton_path("valid")), validation_logits(task, voc).double()
+    file = Beton(voc.beton_path("valid"))
+    logits = validation_logits(task, voc).double()
     flags = np.stack([decode_labels(file.target(int(position))) for position in voc.positions("valid")])
     found = []
     for own, scores in zip(flags.T, logits.numpy().T, strict=True):
@@ -230,6 +232,7 @@ def test_a_nan_loss_ends_the_fine_tuning(task: Finetuning) -> None:
         task.last_metrics()
 
 
+@pytest.mark.slow
 def test_a_candidate_near_chance_level_ends_early(spec: FinetuneSpec, digits: Dataset, tmp_path: Path) -> None:
     useless = replace(spec, learning_rate=1e-9, hopeless_points=30.0)
     with pytest.raises(NearChanceError, match=r"ended at update 3: \d+\.\d on validation images, where chance is 10.0"):
@@ -237,7 +240,8 @@ def test_a_candidate_near_chance_level_ends_early(spec: FinetuneSpec, digits: Da
     never_requested = begun(replace(useless, hopeless_points=None), digits)
     run_and_record(never_requested, tmp_path / "unasked")
     assert never_requested.results()[selection_metric(spec)] < 40
-    plain, watched = begun(spec, digits), begun(replace(spec, hopeless_points=0.0), digits)
+    plain = begun(spec, digits)
+    watched = begun(replace(spec, hopeless_points=0.0), digits)
     assert run_and_record(plain, tmp_path / "plain").reports == run_and_record(watched, tmp_path / "watched").reports
 
 

@@ -41,7 +41,9 @@ class Foreign(Encoder):
         torch.manual_seed(3)
         first_norm = first_norm or nn.BatchNorm2d(8, eps=1e-3, momentum=0.01)
         self.blocks = nn.Sequential(Block(3, first_norm, dropout), Block(8, nn.BatchNorm2d(8, affine=False), dropout))
-        self.last_norm, self.extra, self.uses_extra = nn.BatchNorm1d(8, momentum=None), nn.Linear(8, 8), False
+        self.last_norm = nn.BatchNorm1d(8, momentum=None)
+        self.extra = nn.Linear(8, 8)
+        self.uses_extra = False
 
     def forward(self, x: Tensor) -> Tensor:
         y = self.last_norm(self.blocks(x).mean((2, 3)))
@@ -51,7 +53,9 @@ class Foreign(Encoder):
 class Block(nn.Module):
     def __init__(self, inputs: int, norm: nn.Module, dropout: float) -> None:
         super().__init__()
-        self.conv, self.norm, self.drop = nn.Conv2d(inputs, 8, 3, 2, bias=False), norm, nn.Dropout(dropout)
+        self.conv = nn.Conv2d(inputs, 8, 3, 2, bias=False)
+        self.norm = norm
+        self.drop = nn.Dropout(dropout)
 
     def forward(self, x: Tensor) -> Tensor:
         return self.drop(self.norm(self.conv(x))).tanh()
@@ -68,7 +72,7 @@ def begun(spec: FinetuneSpec, digits: Dataset, encoder: Encoder, device: torch.d
     return Finetuning(spec, encoder, digits, Ranks.join(spec.batch, spec.batch, device))
 
 
-@pytest.mark.parametrize("library", ["torch", pytest.param("timm", marks=pytest.mark.slow)])
+@pytest.mark.parametrize("library", ["torch", "timm"])
 @pytest.mark.usefixtures("float64")
 def test_an_update_equals_that_of_the_library(library: str, spec: FinetuneSpec, digits: Dataset) -> None:
     """Check loss and gradients against the unchanged network, and the running statistics against their formula."""

@@ -45,7 +45,8 @@ def trained(name: str = "resnet_tiny", norm: Norm = "batch") -> ResNet:
     ],
 )
 def test_folded_norms_give_the_same_features(name: str, norm: Norm, conventions: EncoderConventions) -> None:
-    network, view = trained(name, norm).double(), torch.randn(2, 3, 32, 32, dtype=torch.float64)
+    network = trained(name, norm).double()
+    view = torch.randn(2, 3, 32, 32, dtype=torch.float64)
     conventions.apply_to(network)
     expected = network(view).detach()
     frozen = prepare_for_inference(network, CPU, "float64")
@@ -59,7 +60,9 @@ def test_features_do_not_depend_on_the_pass(images: int, passes: list[int], monk
     """Check that a CPU divides a batch into passes by the number of pixels, which changes only the rounding."""
     monkeypatch.setattr(frozen_encoder, "PASS_PIXELS", images * 16 * 16)
     monkeypatch.setattr(torch, "get_num_threads", lambda: 1)
-    network, view, seen = trained(), torch.randn(7, 3, 16, 16), list[int]()
+    network = trained()
+    view = torch.randn(7, 3, 16, 16)
+    seen = list[int]()
     expected = network(view).detach()
     network.register_forward_hook(lambda _module, _given, out: seen.append(len(out)))
     torch.testing.assert_close(prepare_for_inference(network, CPU)(view), expected, rtol=1e-5, atol=1e-5)
@@ -69,7 +72,9 @@ def test_features_do_not_depend_on_the_pass(images: int, passes: list[int], monk
 def test_features_on_an_accelerator(accelerator: ModuleType, digits: Dataset, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that an accelerator gets whole batches through the prefetcher, and computes the features of the CPU."""
     monkeypatch.setattr(frozen_encoder, "PASS_PIXELS", 1)
-    network, views, prefetched = trained(), list[Tensor](), list[torch.device]()
+    network = trained()
+    views = list[Tensor]()
+    prefetched = list[torch.device]()
 
     def prefetch(batches: Any, device: torch.device) -> Prefetcher[Any]:
         prefetched.append(device)

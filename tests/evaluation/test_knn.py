@@ -104,7 +104,8 @@ def test_a_bank_in_float16(digits: Dataset, monkeypatch: pytest.MonkeyPatch) -> 
     # convolutions in float16 are slow on a CPU, and tests/training/test_precision.py checks their features
     monkeypatch.setattr(frozen_encoder, "forward_in_precision", lambda network, view, _precision: network(view))
     seen = {split: reference_features(split, digits, encoder(), 16) for split in ("train", "valid")}
-    ranks, extraction = Ranks.split(1), Extraction(crop="224/256", precision="float16")
+    ranks = Ranks.split(1)
+    extraction = Extraction(crop="224/256", precision="float16")
     store = FeatureCache(None, encoder(), digits, 16, ranks, pytest.fail, extraction)
     classifier = knn.KnnClassifier(store, TEMPERATURE, ranks)
     assert classifier.bank.features.dtype == torch.float16
@@ -131,6 +132,7 @@ def test_two_ranks_give_the_same_result_as_one(digits: Dataset, tmp_path: Path) 
 SPEC, ONE = pretrain_spec(BYOL, epochs=1), Ranks.join(8, 8)
 
 
+@pytest.mark.slow
 def test_online_measurements_do_not_change_the_training(digits: Dataset, tmp_path: Path) -> None:
     """Check that losses, networks and random numbers are identical, bit for bit, with and without ten measurements."""
     few = replace(digits, rehearsal_images=80)  # 80 images of each of the two splits are 20 updates
@@ -150,7 +152,8 @@ def test_online_measurements_do_not_change_the_training(digits: Dataset, tmp_pat
 
 
 def test_an_encoder_whose_statistics_are_shared(digits: Dataset) -> None:
-    encoder, group = ResNet("resnet_tiny"), dist.ProcessGroup(dist.HashStore(), 0, 1)
+    encoder = ResNet("resnet_tiny")
+    group = dist.ProcessGroup(dist.HashStore(), 0, 1)
     measure = build_online_knn(SPEC, replace(digits, rehearsal_images=80), ONE, pytest.fail)
     alone = measure(encoder)
     for layer in find_batch_norms(encoder):
@@ -177,15 +180,14 @@ def test_a_dataset_without_classes_or_validation_images(digits: Dataset) -> None
     ],
 )
 def test_measurements_cost_less_than_one_percent(profile: str) -> None:
-    specs, known = (
-        {m.pretraining for table in table_ids() for m in expand_table(table, profile, seeds=1).replicates},
-        read_network_costs(),
-    )
+    specs = {m.pretraining for table in table_ids() for m in expand_table(table, profile, seeds=1).replicates}
+    known = read_network_costs()
     # a learning rate of 0 trains nothing: such a run only measures RAFT's losses of the initial weights, in ten epochs
     for spec in (one for one in specs if one and one.objective.name != "supervised" and one.optimizer.base_lr):
         work, facts = spec.workload(known, {}), DATASETS[spec.data.dataset]
         encoder, forward = known.encoder_cost(work.shape)
-        bank, scored = min(facts.images("train"), max_online_images(spec)), facts.images("valid")
+        bank = min(facts.images("train"), max_online_images(spec))
+        scored = facts.images("valid")
         assert KNN_MEASUREMENTS * 2 * ((bank + scored) * forward + bank * scored * encoder.features) < 0.01 * work.flops
 
 

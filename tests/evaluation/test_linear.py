@@ -106,7 +106,8 @@ def written_out(logits: Tensor, labels: Tensor, logit_clip: float = math.inf, lo
     """Return Table 7's loss from its definition: cross-entropy of clipped logits, and a penalty on their squares."""
     clipped = logits
     if math.isfinite(logit_clip):
-        rise, fall = torch.exp(logits / logit_clip), torch.exp(-logits / logit_clip)
+        rise = torch.exp(logits / logit_clip)
+        fall = torch.exp(-logits / logit_clip)
         clipped = logit_clip * (rise - fall) / (rise + fall)
     likelihood = torch.log(torch.exp(clipped).sum(1)) - clipped[torch.arange(len(labels)), labels]
     return likelihood.mean() + logit_penalty * (clipped**2).sum() / clipped.numel()
@@ -159,7 +160,8 @@ def test_the_probes_of_other_methods(spec: LinearSpec, digits: Dataset, name: An
         else torch.optim.SGD(alone.parameters(), momentum=0.9, nesterov=True, weight_decay=decay)
     )
     for step in range(4):
-        features, labels = torch.randn(128, 64), torch.randint(0, 10, (128,))
+        features = torch.randn(128, 64)
+        labels = torch.randint(0, 10, (128,))
         task.update(step, (features, labels))
         optimizer.param_groups[0]["lr"] = (math.cos(math.pi * step / task.total) + 1) / 2
         optimizer.zero_grad()
@@ -174,7 +176,8 @@ def test_heads_reach_the_accuracy_of_logistic_regression(spec: LinearSpec, digit
     task.close()
     pixels, labels = load_digits(return_X_y=True)
     parts = {split: digits.image_numbers(split) for split in ("train", "valid", "test")}
-    features, truth = torch.from_numpy(pixels / 16).float(), torch.from_numpy(labels)
+    features = torch.from_numpy(pixels / 16).float()
+    truth = torch.from_numpy(labels)
     stream = ShuffledEpochs(len(parts["train"]), seed=0)
     for step in range(task.total):
         rows = parts["train"][stream.locate(np.arange(128 * step, 128 * (step + 1)))[1]]
@@ -198,7 +201,8 @@ def test_heads_reach_the_accuracy_of_logistic_regression(spec: LinearSpec, digit
 
 def test_heads_start_with_equal_weights(spec: LinearSpec, digits: Dataset) -> None:
     """Check that all classifiers start with the same weights, which depend on the seed."""
-    one, again = begun(spec, digits), begun(replace(spec, seed=spec.seed + 1), digits)
+    one = begun(spec, digits)
+    again = begun(replace(spec, seed=spec.seed + 1), digits)
     for task in (one, again):
         task.close()
         assert all(torch.equal(head.weight, task.heads[0].weight) for head in task.heads)
@@ -219,7 +223,8 @@ def test_the_training_views(digits: Dataset, changed: bool) -> None:
     view = replace(pretraining, crop_area=spec.data.crop_area, flip=spec.data.flip)
     if not changed:
         view = replace(view, jitter=0.0, grayscale=0.0, blur=0.0, solarize=0.0)
-    indices, beton = digits.positions("train"), Beton(digits.beton_path("train"))
+    indices = digits.positions("train")
+    beton = Beton(digits.beton_path("train"))
     epoch, offsets = ShuffledEpochs(len(indices), spec.seed).locate(np.arange(spec.batch))
     chosen = indices[offsets]
     pixels = torch.from_numpy(beton.pixels(chosen))
@@ -234,7 +239,8 @@ def test_the_training_views(digits: Dataset, changed: bool) -> None:
 
 def test_the_precision_of_features() -> None:
     """Check that features are computed in the requested precision, and returned in float32."""
-    net, view = encoder().eval(), torch.randn(8, 3, 16, 16, generator=torch.Generator().manual_seed(0))
+    net = encoder().eval()
+    view = torch.randn(8, 3, 16, 16, generator=torch.Generator().manual_seed(0))
     exact = prepare_for_inference(net, view.device, "float32")(view)
     seen: set[torch.dtype] = set()
     net.conv1.register_forward_hook(lambda _module, _given, out: seen.add(out.dtype))
@@ -301,7 +307,8 @@ def test_another_recorded_choice_keeps_the_test_split_closed(
 
 
 def test_a_resumed_evaluation_gives_the_same_results(spec: LinearSpec, digits: Dataset, tmp_path: Path) -> None:
-    first, again = begun(spec, digits), begun(spec, digits)
+    first = begun(spec, digits)
+    again = begun(spec, digits)
     run(first, tmp_path / "checkpoints")
     before = first.score(Seal(tmp_path))
     run(again, tmp_path / "checkpoints")

@@ -118,6 +118,7 @@ def test_the_strengths_of_the_paper() -> None:
     assert len({f"{strength:.6g}" for strength in strengths}) == 45
 
 
+@pytest.mark.slow
 def test_the_test_split_is_opened_only_after_the_choice(
     digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -211,6 +212,7 @@ def flowers(data: Path) -> Dataset:
     return open_dataset("flowers-stand-in", data)
 
 
+@pytest.mark.slow
 def test_a_class_without_validation_images_is_left_out(
     flowers: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -237,7 +239,8 @@ def rank_main(_rank: int, folder: Path, digits: Dataset) -> dict[str, Any]:
             net.conv1.weight.data.fill_(weight)
         passed: list[int] = []
         net.register_forward_hook(lambda _module, _given, out, passed=passed: passed.append(len(out)))
-        told, here = StoppingObserver(), folder / name
+        told = StoppingObserver()
+        here = folder / name
         try:
             seen[name] = (
                 logistic_evaluation(digits, here, fit_regularisation_path, told, net=net).score(Seal(here)).results
@@ -261,12 +264,12 @@ def test_two_ranks_give_the_same_result_as_one(digits: Dataset, tmp_path: Path) 
     assert (first["whole reports"], second["whole reports"]) == ([1, 2, 3, 4, 5], [])
 
 
-@pytest.mark.slow
 def test_cross_validation_is_that_of_scikit_learn(digits: Dataset, tmp_path: Path) -> None:
     """Check the accuracy of each strength out of five stratified folds of the training and validation images."""
     seen = features_of(digits, tmp_path / "mine")
     pooled = seen["train"].concatenate(seen["valid"])
-    values, labels = pooled.values.double().numpy(), pooled.labels.numpy()
+    values = pooled.values.double().numpy()
+    labels = pooled.labels.numpy()
     folds = labels.argsort(kind="stable").argsort() % 5
     assert np.ptp([np.bincount(labels[folds == fold]) for fold in range(5)], axis=0).max() == 1
     evaluation = logistic_evaluation(digits, tmp_path, fit_regularisation_path, StoppingObserver())
@@ -325,7 +328,9 @@ def whole(digits: Dataset, tmp_path_factory: pytest.TempPathFactory) -> Evaluati
 def test_a_killed_evaluation_gives_the_same_results(
     place: str, whole: EvaluationResult, digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    seal, told, solver = Seal(tmp_path / "cut"), StoppingObserver(), CountingSolver()
+    seal = Seal(tmp_path / "cut")
+    told = StoppingObserver()
+    solver = CountingSolver()
     with monkeypatch.context() as patch:
         killed_at(place, patch)
         with pytest.raises(Killed):
@@ -340,8 +345,12 @@ def test_a_killed_evaluation_gives_the_same_results(
     assert sorted(told.reports) == [1, 2, 3, 4, 5]
 
 
+@pytest.mark.slow
 def test_a_stopped_evaluation_repeats_no_fit(whole: EvaluationResult, digits: Dataset, tmp_path: Path) -> None:
-    seal, told, solver, folder = Seal(tmp_path / "cut"), StoppingObserver(stop_at=1), CountingSolver(), tmp_path / "cut"
+    seal = Seal(tmp_path / "cut")
+    told = StoppingObserver(stop_at=1)
+    solver = CountingSolver()
+    folder = tmp_path / "cut"
     with pytest.raises(loop.Stopped, match="update 0"):
         logistic_evaluation(digits, folder, solver, told).score(seal)
     assert len(list((folder / "features").iterdir())) == 1
@@ -354,6 +363,7 @@ def test_a_stopped_evaluation_repeats_no_fit(whole: EvaluationResult, digits: Da
     assert sorted(told.reports) == [1, 2, 3, 4, 5]
 
 
+@pytest.mark.slow
 def test_a_recorded_choice_is_kept_if_the_strengths_change(digits: Dataset, tmp_path: Path) -> None:
     """Check that an evaluation is refused if its regularisation strength was chosen among other strengths."""
     logistic_evaluation(digits, tmp_path).score(Seal(tmp_path))

@@ -96,7 +96,8 @@ def test_derivatives_equal_autograd(flags: bool) -> None:
     generator = torch.Generator().manual_seed(1)
     logits, change = torch.randn(2, 40, 5, dtype=torch.float64, generator=generator)
     target = flags_of(labels, 5) if flags else labels
-    identity, bias = torch.eye(40, dtype=torch.float64), torch.zeros(5, dtype=torch.float64)
+    identity = torch.eye(40, dtype=torch.float64)
+    bias = torch.zeros(5, dtype=torch.float64)
 
     def value(z: Tensor) -> Tensor:
         return objective(identity, target, 0.0, z.T, bias)
@@ -156,7 +157,6 @@ def test_constant_features_give_the_class_frequencies() -> None:
                 assert fit.converged
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("decades", [2, 6])
 def test_features_of_very_different_scales(decades: int) -> None:
     """Check that for features of very different scales, the objective is correct and as low as scikit-learn's.
@@ -251,7 +251,8 @@ def pairs(count: int, size: int) -> list[tuple[Tensor, Tensor]]:
 
 
 def test_the_recursion_equals_the_matrix_form() -> None:
-    diagonal, gradient = draw(6, seed=2).square() + 0.1, draw(6, seed=3)
+    diagonal = draw(6, seed=2).square() + 0.1
+    gradient = draw(6, seed=3)
     inverse = InverseHessian(diagonal, memory=4)
     known = pairs(5, 6)
     for step, change in known:

@@ -121,7 +121,8 @@ def test_the_validation_score(task: SegmentationTraining, voc2012: Dataset, tmp_
     file, said, true = Beton(voc2012.beton_path("valid")), [], []
     task.network.eval()
     for position in voc2012.positions("valid").tolist():
-        pixels, mask = decode_image(file, position), decode_mask(file.target(position))
+        pixels = decode_image(file, position)
+        mask = decode_mask(file.target(position))
         crop = SegmentationTestTransform(SPEC.crop)(0, 0, pixels, file.target(position))
         with torch.no_grad():
             logits = task.network(
@@ -164,7 +165,8 @@ def test_a_resumed_training_gives_the_same_results(voc2012: Dataset, tmp_path: P
 
 def test_the_seed_changes_the_evaluation_but_not_the_encoder(voc2012: Dataset) -> None:
     """Check that the seed changes the head and the order of images, but not the encoder, as Table 4a needs."""
-    first, other = begun(voc2012), begun(voc2012, seed=4)
+    first = begun(voc2012)
+    other = begun(voc2012, seed=4)
     assert torch.equal(first.network.encoder.conv1.weight, other.network.encoder.conv1.weight)
     assert not torch.equal(first.network.classifier.weight, other.network.classifier.weight)
     assert not torch.equal(next(first.feed(0)).numbers, next(other.feed(0)).numbers)

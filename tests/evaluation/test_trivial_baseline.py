@@ -78,11 +78,13 @@ def test_the_mean_depth_and_errors_where_lower_is_better(data: Path) -> None:
     train = depths[spec.data.train]
     rms = float(np.sqrt(((depths["test"] - train.mean(0).filled(train.mean())) ** 2).mean()))
     assert score_trivial_baseline(spec, dataset, "test", 1)["rms"] == pytest.approx(rms, rel=1e-5)
-    worse, better = {"depth.rms": 1.1 * rms, "depth.pct_1.25": 0.0}, {"depth.rms": 0.9 * rms, "depth.pct_1.25": 100.0}
+    worse = {"depth.rms": 1.1 * rms, "depth.pct_1.25": 0.0}
+    better = {"depth.rms": 0.9 * rms, "depth.pct_1.25": 100.0}
     assert set(flag_trivial_scores(worse, spec, dataset, 1)) == {"trivial.depth.rms", "trivial.depth.pct_1.25"}
     assert flag_trivial_scores(better, spec, dataset, 1) == {}
 
 
+@pytest.mark.slow
 def test_a_run_records_its_flags(
     runs: RunsFolder, place: RunContext, spec: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -49,7 +49,9 @@ def train(state: TrainingState, until: int) -> dict[str, Tensor]:
 
 
 def test_parameters_are_trained_and_state_is_resumed() -> None:
-    whole, interrupted, resumed = train(start(), 4), start(), start()
+    whole = train(start(), 4)
+    interrupted = start()
+    resumed = start()
     assert not torch.equal(whole["scale"], torch.ones(64))
     assert whole["centre"].any()
     train(interrupted, 2)

@@ -50,7 +50,8 @@ def change_weights(network: nn.Module) -> None:
 
 
 def test_a_target_starts_as_a_separate_copy(online: EncoderWithProjector) -> None:
-    target, (view, _) = TargetNetwork(online), noise_views(4)
+    target = TargetNetwork(online)
+    (view, _) = noise_views(4)
     assert torch.equal(target(view), online(view)[1])
     pointers = {t.data_ptr() for t in online.state_dict().values()}
     assert pointers.isdisjoint(t.data_ptr() for t in target.state_dict().values())
@@ -72,7 +73,8 @@ def test_online_target_keeps_its_gradient() -> None:
 
 def test_stop_gradient_equals_a_hard_copy() -> None:
     """Check that copying the online network to the target after every update (tau = 0) equals a stop-gradient."""
-    hard, stopped = with_target("ema"), with_target("stop_gradient")
+    hard = with_target("ema")
+    stopped = with_target("stop_gradient")
     change_weights(hard.online)
     stopped.online.load_state_dict(hard.online.state_dict())
     hard.target.follow(hard.online, 0.0)
@@ -94,7 +96,8 @@ def test_ema_moves_parameters_by_its_formula(online: EncoderWithProjector) -> No
 
 
 def test_the_target_has_its_own_running_statistics(online: EncoderWithProjector) -> None:
-    target, (view, _) = TargetNetwork(online), noise_views(4)
+    target = TargetNetwork(online)
+    (view, _) = noise_views(4)
     online(view)
     update_running_stats([online])
     before = copy.deepcopy(list(target.buffers()))

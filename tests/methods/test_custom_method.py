@@ -196,7 +196,8 @@ def write(folder: Path, setup: str = "", result: str = "self.weight * distance")
 @pytest.mark.usefixtures("float64")
 def test_a_bare_loss_gets_the_outputs_of_the_curves(tmp_path: Path) -> None:
     """Check that a module needs to return only its loss, also if both views pass in one batch."""
-    state, views = start(write(tmp_path)), noise_views(8)
+    state = start(write(tmp_path))
+    views = noise_views(8)
     expected = copy.deepcopy(state.method.encoder)(views[0])
     for one in (state.copy(), state):
         outputs = train_step(one, [views])[1]
@@ -295,7 +296,8 @@ def test_the_documented_augmentation_erases_a_square_of_what_the_encoder_sees(tm
 @pytest.mark.usefixtures("float64")
 def test_the_plan_counts_the_operations_of_a_module(name: str) -> None:
     """Compare the plan with torch's count; the plan has the gradient of the images too, and lacks the loss."""
-    spec, state = custom_method_spec(EXAMPLE_METHODS[name]), start(EXAMPLE_METHODS[name])
+    spec = custom_method_spec(EXAMPLE_METHODS[name])
+    state = start(EXAMPLE_METHODS[name])
     with FlopCounterMode(display=False) as counter:
         train_step(state, [noise_views(8)])
     planned = spec.workload(read_network_costs(), {}).flops / spec.updates
@@ -305,7 +307,8 @@ def test_the_plan_counts_the_operations_of_a_module(name: str) -> None:
 @pytest.mark.usefixtures("float64")
 def test_the_plan_counts_the_memory_of_a_queue() -> None:
     """Check that MoCo's 65,536 keys of 128 numbers are in the memory, and in both checkpoints that a run keeps."""
-    spec, costs = custom_method_spec(EXAMPLE_METHODS["moco"]), read_network_costs()
+    spec = custom_method_spec(EXAMPLE_METHODS["moco"])
+    costs = read_network_costs()
     bare = replace(spec, objective=replace(spec.objective, method=replace(spec.objective.method, extra_values=0)))
     assert spec.gpu_bytes(costs, {}, 1) - bare.gpu_bytes(costs, {}, 1) == 4 * 65536 * 128
     assert spec.workload(costs, {}).temporary_bytes - bare.workload(costs, {}).temporary_bytes == 2 * 4 * 65536 * 128
@@ -314,7 +317,8 @@ def test_the_plan_counts_the_memory_of_a_queue() -> None:
 @pytest.mark.usefixtures("float64")
 def test_moco_with_joined_views() -> None:
     """Check that networks which get a single view keep their results and running statistics when views are joined."""
-    plain, joined = start(EXAMPLE_METHODS["moco"]), start(EXAMPLE_METHODS["moco"])
+    plain = start(EXAMPLE_METHODS["moco"])
+    joined = start(EXAMPLE_METHODS["moco"])
     joined.join_views()
     for state in (plain, joined):
         train_step(state, [noise_views(8)])
@@ -323,16 +327,19 @@ def test_moco_with_joined_views() -> None:
 
 def cosine(a: Tensor, b: Tensor) -> float:
     """Return the cosine of two vectors, without torch."""
-    x, y = a.tolist(), b.tolist()
+    x = a.tolist()
+    y = b.tolist()
     return sum(u * v for u, v in zip(x, y, strict=True)) / math.hypot(*x) / math.hypot(*y)
 
 
 @pytest.mark.usefixtures("float64")
 def test_simsiam_equals_its_formula() -> None:
     """Compare the loss with Equation 4 of the paper, and the gradient with that for constant targets."""
-    method, views = start(EXAMPLE_METHODS["simsiam"]).method, noise_views(8)
+    method = start(EXAMPLE_METHODS["simsiam"]).method
+    views = noise_views(8)
     z1, z2 = (method.online(view)[1] for view in views)
-    p1, p2 = method.predictor(z1), method.predictor(z2)
+    p1 = method.predictor(z1)
+    p2 = method.predictor(z2)
     loss = method.loss(*views)[0]
     assert loss.item() == pytest.approx(-sum(map(cosine, [*p1, *p2], [*z2, *z1])) / 16, rel=1e-10)
     targets = [torch.tensor(z.tolist()) for z in (*z2, *z1)]
@@ -350,7 +357,8 @@ def test_moco_equals_its_algorithm() -> None:
     for step in range(3):
         views = noise_views(8, step)
         with torch.no_grad():
-            queries, keys = method.online(views[0]), method.target(views[1])
+            queries = method.online(views[0])
+            keys = method.target(views[1])
         expected = 0.0
         for query, key in zip(queries, keys, strict=True):
             scores = [math.exp(cosine(query, other) / 0.2) for other in (key, *queue)]
@@ -362,16 +370,13 @@ def test_moco_equals_its_algorithm() -> None:
         queue = [*keys, *queue][:12]
 
 
-@pytest.mark.slow
 @pytest.mark.usefixtures("float64")
 def test_the_examples_equal_the_losses_of_lightly(monkeypatch: pytest.MonkeyPatch) -> None:
     """Compare SimSiam, MoCo, Barlow Twins and VICReg with another implementation."""
     monkeypatch.setenv("LIGHTLY_DID_VERSION_CHECK", "True")
     losses = pytest.importorskip("lightly.loss")
-    methods, views = (
-        {name: start(EXAMPLE_METHODS[name]).method for name in ("simsiam", "moco", "barlow_twins", "vicreg")},
-        noise_views(8),
-    )
+    methods = {name: start(EXAMPLE_METHODS[name]).method for name in ("simsiam", "moco", "barlow_twins", "vicreg")}
+    views = noise_views(8)
     ours = {name: method.loss(*views)[0].item() for name, method in methods.items()}
     z = {name: [methods[name].online(view)[1] for view in views] for name in ("simsiam", "barlow_twins", "vicreg")}
     similarity, moco = losses.NegativeCosineSimilarity(), methods["moco"]

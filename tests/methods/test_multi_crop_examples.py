@@ -69,7 +69,8 @@ def test_lejepa_is_its_algorithm_2() -> None:
     state, views = start("lejepa")
     lejepa: Any = state.method
     projections = project(lejepa, views)
-    z, directions = projections.numpy(), lejepa.draw_directions(projections).numpy()
+    z = projections.numpy()
+    directions = lejepa.draw_directions(projections).numpy()
     np.testing.assert_allclose(np.linalg.norm(directions, axis=0), 1)
     t = np.linspace(-3, 3, 33)
     phi = np.exp(-(t**2) / 2)
@@ -81,21 +82,22 @@ def test_lejepa_is_its_algorithm_2() -> None:
     assert not np.allclose(lejepa.draw_directions(projections), directions)
 
 
-@pytest.mark.slow
 def test_losses_are_those_of_lightly(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check both losses and DINO's centre against another implementation, whose SIGReg has float32 constants."""
     monkeypatch.setenv("LIGHTLY_DID_VERSION_CHECK", "True")
     lightly = pytest.importorskip("lightly.loss")
     state, views = start("dino")
     dino: Any = state.method
-    theirs, state.step = lightly.DINOLoss(len(dino.centre)), state.total // 2
+    theirs = lightly.DINOLoss(len(dino.centre))
+    state.step = state.total // 2
     for _ in range(2):
         expected = theirs(scores(dino.teacher.network, views[:2]), scores(dino.student, views), teacher_temp=0.04)
         torch.testing.assert_close(train_step(state, [views])[0], expected, rtol=1e-10, atol=0)
         torch.testing.assert_close(dino.centre, theirs.center[0, 0], rtol=1e-9, atol=1e-13)
     state, views = start("lejepa")
     lejepa: Any = state.method
-    projections, theirs = project(lejepa, views), lightly.LeJEPALoss()
+    projections = project(lejepa, views)
+    theirs = lightly.LeJEPALoss()
     monkeypatch.setattr(theirs.sigreg, "_generate_unit_vectors", lambda *_: lejepa.draw_directions(projections))
     expected = theirs(global_proj=projections[:2], local_proj=projections[2:])
     torch.testing.assert_close(lejepa.loss(*views)[0].detach(), expected, rtol=1e-6, atol=0)

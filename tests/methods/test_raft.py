@@ -115,7 +115,8 @@ def trained(sign: float, cross_model: float, loss: Loss) -> tuple[Tensor, Tensor
         x1 = torch.randn(8, 5, dtype=torch.float64, generator=generator)
         x2 = x1 + 0.3 * torch.randn(8, 5, dtype=torch.float64, generator=generator)
         with torch.no_grad():
-            z1, z2 = l2_normalize(teacher(x1)), l2_normalize(teacher(x2))
+            z1 = l2_normalize(teacher(x1))
+            z2 = l2_normalize(teacher(x2))
         optimizer.zero_grad()
         loss(l2_normalize(encoder(x1)) @ W.T, l2_normalize(encoder(x2)) @ W.T, z1, z2, cross_model).backward()
         optimizer.step()

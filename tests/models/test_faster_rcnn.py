@@ -27,7 +27,8 @@ def sample() -> tuple[list[Tensor], list[Tensor], list[Tensor]]:
     boxes = torch.tensor([[6, 10, 30, 42], [34, 4, 58, 20]])
     image = torch.zeros(3, 48, 64)
     for sign, (left, top, right, bottom) in zip((-2, 2), boxes.tolist(), strict=True):
-        across, down = torch.linspace(-2, 2, right - left), torch.linspace(-2, 2, bottom - top)
+        across = torch.linspace(-2, 2, right - left)
+        down = torch.linspace(-2, 2, bottom - top)
         image[0, top:bottom, left:right] = across
         image[1, top:bottom, left:right] = down[:, None]
         image[2, top:bottom, left:right] = sign
@@ -51,7 +52,8 @@ def test_the_architecture_is_r50_c4() -> None:
 def test_other_settings_are_torchvisions() -> None:
     """Check that the detector has torchvision's default settings, but as many proposals as Detectron2."""
     with torch.device("meta"):
-        ours, theirs = FasterRCNN(ResNet("resnet50"), 90), fasterrcnn_resnet50_fpn(weights=None, weights_backbone=None)
+        ours = FasterRCNN(ResNet("resnet50"), 90)
+        theirs = fasterrcnn_resnet50_fpn(weights=None, weights_backbone=None)
     for mine, reference in ((ours.proposals, theirs.rpn), (ours.regions, theirs.roi_heads)):
         for part in ("proposal_matcher", "fg_bg_sampler", "box_coder"):
             assert vars(getattr(mine, part)) == vars(getattr(reference, part))

@@ -80,7 +80,8 @@ def test_a_classifier_starts_with_the_encoder_of_byol() -> None:
 def test_initial_networks_never_change() -> None:
     """Check that a seed gives the same initial networks as in earlier versions, by comparing sums of their weights."""
     torch.manual_seed(3)
-    online, head = EncoderWithProjector(MODEL, build_resnet(MODEL)), build_predictor(MODEL)
+    online = EncoderWithProjector(MODEL, build_resnet(MODEL))
+    head = build_predictor(MODEL)
     sums = [sum(p.detach().double().abs().sum().item() for p in module.parameters()) for module in (online, head)]
     assert sums == pytest.approx([3718.569261554512, 72.23600482055917], rel=1e-6)
 
@@ -161,7 +162,8 @@ def test_the_last_layer_of_simclr_has_a_batch_norm() -> None:
 
 def test_with_group_norm_linear_layers_are_standardised() -> None:
     """Compare with torch's layer norm of each row of weights, with the epsilon of Richemond et al."""
-    mlp, x = MLP(5, (32, 16), norm="group").double(), torch.randn(6, 5, dtype=torch.float64)
+    mlp = MLP(5, (32, 16), norm="group").double()
+    x = torch.randn(6, 5, dtype=torch.float64)
     first, norm, _, last = mlp.layers
     w1, w2 = (torch.layer_norm(layer.weight, [layer.in_features], eps=1e-4) for layer in (first, last))
     torch.testing.assert_close(mlp(x), norm(x @ w1.T + first.bias).relu() @ w2.T)

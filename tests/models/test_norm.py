@@ -86,7 +86,8 @@ def test_running_statistics_move_by_the_mean_over_all_forward_passes() -> None:
 
 def test_momentum_means_the_same_as_in_torch() -> None:
     """Check that momentum is the weight of the new value, as in torch; in Haiku, it is the weight of the old value."""
-    ours, theirs = nn.Sequential(BatchNorm(4), nn.ReLU(), BatchNorm(4)).double(), nn.BatchNorm1d(4, momentum=0.03)
+    ours = nn.Sequential(BatchNorm(4), nn.ReLU(), BatchNorm(4)).double()
+    theirs = nn.BatchNorm1d(4, momentum=0.03)
     set_momentum(ours, 0.03)
     assert [norm.momentum for norm in find_batch_norms(ours)] == [0.03, 0.03]
     x = draw(6, 4)
@@ -106,7 +107,8 @@ def test_an_evaluation_does_not_affect_the_running_statistics() -> None:
 
 def test_a_second_forward_pass_does_not_change_the_first_gradient() -> None:
     norm = BatchNorm(4).double()
-    first, second = draw(6, 4).requires_grad_(), draw(6, 4, seed=1).requires_grad_()
+    first = draw(6, 4).requires_grad_()
+    second = draw(6, 4, seed=1).requires_grad_()
     loss = norm(first).sin().sum() + norm(second).sin().sum()
     update_running_stats([norm])
     loss.backward()
@@ -153,7 +155,8 @@ def test_the_number_of_groups(features: int, groups: int) -> None:
 
 def test_the_gradient_of_standardised_weights() -> None:
     layer = StandardisedConv2d(2, 3, 3, bias=False).double()
-    x, factor = draw(2, 2, 4, 4), draw(2, 3, 2, 2, seed=1)
+    x = draw(2, 2, 4, 4)
+    factor = draw(2, 3, 2, 2, seed=1)
 
     def value(weight: Tensor) -> Tensor:
         return (torch.func.functional_call(layer, {"weight": weight}, (x,)) * factor).sum()
@@ -207,10 +210,12 @@ def _work(rank: int, net: Net, x: Tensor) -> dict[str, list]:
 def grouped() -> tuple[Net, Tensor, list[dict[str, list]]]:
     """Return the network, a batch, and the results of two gloo processes that get half of the batch each."""
     torch.manual_seed(0)
-    net, x = Net().double(), draw(8, 3, 6, 6)
+    net = Net().double()
+    x = draw(8, 3, 6, 6)
     return net, x, run_on_two_ranks(_work, net, x)
 
 
+@pytest.mark.slow
 def test_shared_statistics_equal_those_of_one_process(grouped: tuple[Net, Tensor, list[dict[str, list]]]) -> None:
     net, x, results = grouped
     whole = x.clone().requires_grad_()
@@ -228,6 +233,7 @@ def test_shared_statistics_equal_those_of_one_process(grouped: tuple[Net, Tensor
             torch.testing.assert_close(got, want, rtol=0, atol=1e-10)
 
 
+@pytest.mark.slow
 def test_running_statistics_are_averaged_over_separate_groups(
     grouped: tuple[Net, Tensor, list[dict[str, list]]],
 ) -> None:
@@ -315,6 +321,7 @@ def assert_same(found: list[Tensor], expected: list[Tensor]) -> None:
         torch.testing.assert_close(one, other, rtol=1e-10, atol=1e-10)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", WAYS)
 def test_both_views_in_one_batch_equal_separate_batches(net: ResidualNet, views: list[Tensor], way: str) -> None:
     found, expected = (passed(net, views, way=one, together=both) for one, both in ((way, True), ("eager", False)))
@@ -369,6 +376,7 @@ def test_two_processes_equal_one(
             assert_same(result[way][name], whole[name])
 
 
+@pytest.mark.slow
 def test_each_layer_needs_one_collective_per_direction(net: ResidualNet, shared: list[dict[str, Found]]) -> None:
     """Check that each layer communicates only once in the forward pass and once in the backward pass, to save time."""
     layers = len(find_batch_norms(net))

@@ -52,7 +52,9 @@ def test_the_number_of_parameters_of_the_fcn() -> None:
         names = [f"encoder.{name}" for name in encoder.state_dict()]
         net = FCN(encoder, 21)
     assert sum(p.numel() for p in encoder.parameters()) == 23_508_032
-    weights, norms, classifier = 9 * 256 * (2048 + 256), 2 * 2 * 256, 21 * (256 + 1)
+    weights = 9 * 256 * (2048 + 256)
+    norms = 2 * 2 * 256
+    classifier = 21 * (256 + 1)
     total = sum(p.numel() for p in net.parameters())
     assert total == 23_508_032 + weights + norms + classifier == 28_822_869
     assert [name for name in net.state_dict() if name.startswith("encoder.")] == names
@@ -158,6 +160,7 @@ def test_the_size_of_the_prediction(encoder: str, positions: tuple[int, int]) ->
     assert inside == [(2, 1, *positions)]
 
 
+@pytest.mark.slow
 def test_predictions_are_aligned_with_the_pixels() -> None:
     """Check that predictions are aligned with the image: the first value covers the first two pixels, and so on."""
     net = DepthNetwork(ResNet("resnet18")).eval()

@@ -98,7 +98,8 @@ def test_the_numbers_of_parameters_are_those_of_the_paper(encoder: str, width: i
 
 def test_both_norms_have_the_same_parameters_and_cost() -> None:
     with torch.device("meta"):
-        batch, group = ResNet("resnet18", 2), ResNet("resnet18", 2, "group")
+        batch = ResNet("resnet18", 2)
+        group = ResNet("resnet18", 2, "group")
     shapes = [{name: p.shape for name, p in net.named_parameters()} for net in (batch, group)]
     assert shapes[0] == shapes[1]
     assert count_multiply_adds(batch, (1, 3, 96, 96)) == count_multiply_adds(group, (1, 3, 96, 96))
@@ -133,7 +134,8 @@ def test_the_maps_average_to_the_representation(encoder: str) -> None:
     net = ResNet(encoder).eval()
     x = torch.randn(1, 3, 2 * net.stride, 3 * net.stride)
     with torch.no_grad():
-        last, before = net.maps(x, net.stages), net.maps(x, net.stages[:-1])
+        last = net.maps(x, net.stages)
+        before = net.maps(x, net.stages[:-1])
         torch.testing.assert_close(last.mean((2, 3)), net(x))
         torch.testing.assert_close(net.get_submodule(net.stages[-1])(before), last)
     assert last.shape == (1, net.features, 2, 3)
@@ -164,7 +166,8 @@ def test_a_convolution_as_a_matrix_product(height: int, width: int, stride: int)
     """Check that the faster way to train wide convolutions on small maps gives torch's outputs and gradients."""
     layer = build_convolution(5, 512, 3, stride, norm="batch").double()
     x = torch.randn(3, 5, height, width, dtype=torch.float64, requires_grad=True)
-    ours, theirs = layer(x), nn.functional.conv2d(x, layer.weight, None, stride, 1)
+    ours = layer(x)
+    theirs = nn.functional.conv2d(x, layer.weight, None, stride, 1)
     assert type(ours.grad_fn) is not type(theirs.grad_fn)
     assert ours.is_contiguous(memory_format=torch.channels_last)
     found, expected = ((y, *torch.autograd.grad(y.square().sum(), (x, layer.weight))) for y in (ours, theirs))

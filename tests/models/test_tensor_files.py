@@ -14,7 +14,8 @@ from harness.models.tensor_files import load_tensors, save_tensors, tensors_sha2
 
 
 def test_a_file_with_a_changed_bit_is_refused(tmp_path: Path) -> None:
-    tensors, path = {"weight": torch.arange(64.0), "count": torch.tensor(3)}, tmp_path / "encoder.safetensors"
+    tensors = {"weight": torch.arange(64.0), "count": torch.tensor(3)}
+    path = tmp_path / "encoder.safetensors"
     save_tensors(path, tensors)
     whole, refused = path.read_bytes(), 0
     for place in range(len(whole)):
@@ -32,7 +33,8 @@ def test_a_file_with_a_changed_bit_is_refused(tmp_path: Path) -> None:
 
 def test_files_without_a_hash(tmp_path: Path) -> None:
     """Check that a file of an earlier version, which contains no hash, is compared only with a hash from the caller."""
-    tensors, path = {"weight": torch.arange(8.0)}, tmp_path / "encoder.safetensors"
+    tensors = {"weight": torch.arange(8.0)}
+    path = tmp_path / "encoder.safetensors"
     save_file(tensors, path)
     assert torch.equal(load_tensors(path, "")["weight"], tensors["weight"])
     assert torch.equal(load_tensors(path, "", tensors_sha256(tensors))["weight"], tensors["weight"])

@@ -64,6 +64,7 @@ def test_unreadable_checkpoints_do_not_displace_new_ones(tmp_path: Path) -> None
     assert names(tmp_path) == ["checkpoint-000000001.pt", "checkpoint-000000002.pt"]
 
 
+@pytest.mark.slow
 def test_a_checkpoint_with_a_changed_bit_is_skipped(tmp_path: Path) -> None:
     """Check that a checkpoint in which one bit was changed is either read correctly or skipped."""
     checkpoints = Checkpoints(tmp_path, lambda _: None)

@@ -33,11 +33,13 @@ from tests.support.compilers import use_compiler
 from tests.support.runs.small_pretrainings import BYOL, SUPERVISED, initial_state, noise_views, pretrain_spec
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("make", [Classifier, FCN, lambda encoder, _: DepthNetwork(encoder, (16, 8))])
 def test_a_compiled_network_gets_the_same_gradients(make: Callable[[ResNet, int], nn.Module]) -> None:
     torch.manual_seed(0)
     network = make(ResNet("resnet_tiny"), 3).train()
-    before, view = copy.deepcopy(network), torch.randn(4, 3, 32, 32)
+    before = copy.deepcopy(network)
+    view = torch.randn(4, 3, 32, 32)
     compile_blocks(network, "eager")
     for one in (network, before):
         one(view).square().mean().backward()

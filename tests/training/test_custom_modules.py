@@ -121,6 +121,7 @@ def test_collect_holds_all_groups_in_order(tmp_path: Path) -> None:
     torch.testing.assert_close(state.method.collect("z")[:, 0], pixels)
 
 
+@pytest.mark.slow
 @examples
 def test_whole_updates_on_the_accelerator(name: str, accelerator: ModuleType, digits: Dataset) -> None:
     """Check that an example gives the CPU's loss from the loader on, and that the host does not wait for the device."""
@@ -129,7 +130,8 @@ def test_whole_updates_on_the_accelerator(name: str, accelerator: ModuleType, di
         spec = example_spec(name, precision="float64")
         task = Pretraining(spec, digits, Ranks.join(8, 8, device), method_file=EXAMPLE_METHODS[name])
         batches = task.feed(0)
-        first, second = next(batches), next(batches)
+        first = next(batches)
+        second = next(batches)
         with accelerator.allow_generators():
             task.update(0, first)  # the first update also copies constants to the device
             with accelerator.count_host_waits() as waits:
@@ -140,6 +142,7 @@ def test_whole_updates_on_the_accelerator(name: str, accelerator: ModuleType, di
     assert losses[1] == pytest.approx(losses[0], rel=1e-8)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["moco", "dino"])
 def test_an_overflow_leaves_queue_and_centre_alone(name: str, accelerator: ModuleType) -> None:
     """Check that outputs that have overflowed in float16 reach no buffer, and that those of good updates do."""
@@ -152,6 +155,7 @@ def test_an_overflow_leaves_queue_and_centre_alone(name: str, accelerator: Modul
         assert bitwise_equal({key: buffer.cpu() for key, buffer in state.own_buffers().items()}, before) == is_undone
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["moco", "dino"])
 def test_the_comparison_of_compiled_updates(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a module passes the comparison when its views are joined, and fails if only its buffers go wrong."""

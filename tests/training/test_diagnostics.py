@@ -111,7 +111,8 @@ def test_a_run_collapses_if_either_number_is_too_low(spread_of: float, rank_of: 
 
 
 def test_only_the_last_reports_of_a_run_count() -> None:
-    recovered, died = [0.0] * 20 + [1.0] * LAST_REPORTS, [1.0] * 20 + [0.0] * LAST_REPORTS
+    recovered = [0.0] * 20 + [1.0] * LAST_REPORTS
+    died = [1.0] * 20 + [0.0] * LAST_REPORTS
     assert not is_collapsed(recovered, [10.0] * len(recovered))
     assert is_collapsed(died, [10.0] * len(died))
 
@@ -129,13 +130,15 @@ def test_the_counts_equal_those_of_scikit_learn_s_components() -> None:
 
 def test_each_moment_counts_the_updates_before_it() -> None:
     """Check the RAFT paper's five epochs, with one update an epoch, and a resumption after every update."""
-    ranks, batches = Ranks.split(512, CPU, 1), torch.randn(301, 512, 3, generator=torch.Generator().manual_seed(0))
+    ranks = Ranks.split(512, CPU, 1)
+    batches = torch.randn(301, 512, 3, generator=torch.Generator().manual_seed(0))
     log = DirectionLog(300, ranks)
     for done in range(1, 301):
         log.keep(done, batches[done])
         if done % 6 == 0:
             log.count(done)
-        saved, log = log.state_dict(), DirectionLog(300, ranks)
+        saved = log.state_dict()
+        log = DirectionLog(300, ranks)
         log.load_state_dict(saved)
     assert {moment.update: list(moment.counts) for moment in log.results()} == {
         done: count_directions(batches[max(1, done - 1) : done + 1].flatten(0, 1)) for done in (1, 50, 100, 200, 300)
@@ -185,6 +188,7 @@ def trained(spec: PretrainSpec, digits: Dataset, probe: bool, updates: int = UPD
     return task
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "spec", [pretrain_spec(BYOL, update=64, statistics=64, epochs=10), mechanism_spec("raft", epochs=1)]
 )
@@ -204,9 +208,11 @@ def test_the_classifier_learns(digits: Dataset) -> None:
     assert trained(spec, digits, True, 2 * UPDATES).last_metrics()["online_top1"] > 30
 
 
+@pytest.mark.slow
 def test_the_classifier_resumes_from_a_checkpoint(digits: Dataset) -> None:
     spec = pretrain_spec(BYOL, update=64, statistics=64, epochs=10)
-    first, plain = trained(spec, digits, True, 6), trained(spec, digits, False, 6)
+    first = trained(spec, digits, True, 6)
+    plain = trained(spec, digits, False, 6)
     for before in (first, plain):
         task = Pretraining(spec, digits, Ranks.join(64, 64), True)
         task.load_state_dict(before.state_dict())

@@ -119,6 +119,7 @@ def two(tmp_path_factory: pytest.TempPathFactory) -> list[dict[str, Any]]:
     return run_on_two_ranks(rank_main, tmp_path_factory.mktemp("ranks"))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("float64")
 @pytest.mark.parametrize("case", [*CASES, *LABELLED])
 def test_two_ranks_make_the_same_updates_as_one(case: str, two: list[dict[str, Any]]) -> None:
@@ -131,16 +132,19 @@ def test_two_ranks_make_the_same_updates_as_one(case: str, two: list[dict[str, A
             assert torch.allclose(found[case][name], value, rtol=1e-8, atol=1e-10), f"{name} differs by {worst}"
 
 
+@pytest.mark.slow
 def test_rank_0_writes_before_others_read(two: list[dict[str, Any]]) -> None:
     assert [found["file there"] for found in two] == [None, True]
 
 
+@pytest.mark.slow
 def test_ranks_that_read_different_checkpoints_stop(two: list[dict[str, Any]]) -> None:
     for found in two:
         assert found["same"] == "agreed"
         assert "[5, 6]" in found["other"]
 
 
+@pytest.mark.slow
 def test_a_batch_that_the_ranks_cannot_share_is_refused(two: list[dict[str, Any]]) -> None:
     for found in two:
         assert found["microbatch"] == 4
@@ -180,6 +184,7 @@ def found() -> list[dict[str, Any]]:
     return run_on_two_ranks(_work)
 
 
+@pytest.mark.slow
 def test_gradients_are_the_mean_over_ranks(found: list[dict[str, Any]]) -> None:
     """Check that gradients are summed over passes and averaged over ranks; unused parameters have no gradient."""
     expected: dict[str, Any] = {}
@@ -196,6 +201,7 @@ def test_gradients_are_the_mean_over_ranks(found: list[dict[str, Any]]) -> None:
             torch.testing.assert_close(one["gradients"][name], gradient, rtol=1e-12, atol=1e-12)
 
 
+@pytest.mark.slow
 def test_gradients_keep_the_memory_layout(found: list[dict[str, Any]]) -> None:
     assert all(one["strides"] for one in found)
 

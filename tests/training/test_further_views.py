@@ -49,6 +49,7 @@ class MultiCrop(Method):
         return torch.stack([(number * output).sin() for number, output in enumerate(outputs, 1)]).mean(), {}
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("float64")
 @pytest.mark.parametrize("way", ["joined", "recomputed", "traced"])
 def test_joined_views_keep_their_own_statistics(way: str) -> None:

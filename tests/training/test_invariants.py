@@ -130,7 +130,8 @@ def test_statistics_over_the_wrong_batch_are_detected() -> None:
 
 
 def test_images_that_are_read_twice_are_detected() -> None:
-    wanted, ranks = np.array([5, 9, 2, 7]), Ranks.join(8, 8)
+    wanted = np.array([5, 9, 2, 7])
+    ranks = Ranks.join(8, 8)
 
     def read(*images: int, wanted: np.ndarray = wanted) -> None:
         first = FirstUpdatesCheck(lambda _step: wanted, ranks, Method())
@@ -170,7 +171,8 @@ def test_the_loss_range_of_a_custom_method() -> None:
 
 def _update_with_and_without_exchange(rank: int) -> None:
     spec = pretrain_spec(BYOL, update=64, statistics=64)
-    shared, unshared = initial_state(spec), initial_state(spec)
+    shared = initial_state(spec)
+    unshared = initial_state(spec)
     set_process_group(unshared.method, None)
     for state in (shared, unshared):
         train_step(state, [noise_views(32, rank)])
@@ -179,5 +181,6 @@ def _update_with_and_without_exchange(rank: int) -> None:
         check_state(unshared, spec)
 
 
+@pytest.mark.slow
 def test_processes_that_exchange_no_batch_statistics_are_found() -> None:
     run_on_two_ranks(_update_with_and_without_exchange)

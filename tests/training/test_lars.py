@@ -49,7 +49,8 @@ def test_five_updates_equal_the_release() -> None:
 
 def test_the_rate_is_adapted_without_weight_decay() -> None:
     """Check that LARS also adapts the rate at a weight decay of 0, as in Table 15b."""
-    w, g = torch.randn(7, 5), torch.randn(7, 5)
+    w = torch.randn(7, 5)
+    g = torch.randn(7, 5)
     torch.testing.assert_close(one_step(w, g), w - 1e-3 * w.norm() / g.norm() * g)
 
 
@@ -63,7 +64,8 @@ def test_the_denominator_is_the_norm_of_the_sum() -> None:
 
 @pytest.mark.parametrize(("weight", "gradient"), [(0.0, 1.0), (1.0, 0.0), (0.0, 0.0)])
 def test_zero_norms_leave_the_update_unscaled(weight: float, gradient: float) -> None:
-    w, g = torch.full((3, 2), weight), torch.full((3, 2), gradient)
+    w = torch.full((3, 2), weight)
+    g = torch.full((3, 2), gradient)
     torch.testing.assert_close(one_step(w, g), w - g)
 
 

@@ -137,7 +137,8 @@ def test_the_speed_leaves_out_the_time_of_reports(tmp_path: Path, monkeypatch: p
             self.now += 60
             return {}
 
-    task, log = Timed(6), Log()
+    task = Timed(6)
+    log = Log()
     monkeypatch.setattr(loop, "time", SimpleNamespace(monotonic=lambda: task.now))
     run(task, tmp_path, log, reports=2)
     assert log.reports == {3: {"count.images_per_s": 4.0}, 6: {"count.images_per_s": 4.0}}
@@ -158,7 +159,8 @@ def test_a_resumed_run_reports_each_step_once(tmp_path: Path, every_seconds: flo
 
 def test_a_finished_run_makes_no_further_update(tmp_path: Path) -> None:
     run(Counting(3), tmp_path, Log())
-    log, again = Log(), Counting(3, stop_before=0)
+    log = Log()
+    again = Counting(3, stop_before=0)
     run(again, tmp_path, log)
     assert (again.sum, log.resumptions, log.reports) == (3, [3], {})
 
@@ -195,7 +197,8 @@ def test_a_stop_requested_while_a_checkpoint_is_written(tmp_path: Path) -> None:
 
 def test_only_rank_0_acts_on_a_stop_request(tmp_path: Path) -> None:
     """Check that only rank 0 acts on a stop request, because ranks could otherwise stop at different updates."""
-    task, second = Counting(3), Ranks(BatchPlan(update_batch=2, statistics_batch=1, world=2, rank=1))
+    task = Counting(3)
+    second = Ranks(BatchPlan(update_batch=2, statistics_batch=1, world=2, rank=1))
     loop.train_to_end(
         loop.Training(
             task,
@@ -230,7 +233,8 @@ def test_trainings_that_share_batches_equal_separate_ones(tmp_path: Path) -> Non
             time.sleep(0.002)
             super().update(step, batch)
 
-    tasks, logs = [Unhurried(60), Counting(60, stop_before=40)], [Log(), Log()]
+    tasks = [Unhurried(60), Counting(60, stop_before=40)]
+    logs = [Log(), Log()]
     folders = [Slow(tmp_path / "slow"), Checkpoints(tmp_path / "fast")]
 
     def both() -> list[loop.Training]:
@@ -263,7 +267,8 @@ def test_a_diverged_training_does_not_stop_the_others(tmp_path: Path) -> None:
                 raise loop.Diverged(5, {})
             return super().last_metrics()
 
-    tasks, logs = [Diverging(20), Counting(20)], [Log(), Log()]
+    tasks = [Diverging(20), Counting(20)]
+    logs = [Log(), Log()]
     pair = [training(task, Checkpoints(tmp_path / str(i)), logs[i]) for i, task in enumerate(tasks)]
     ((which, end),) = loop.train_on_shared_batches(pair)
     assert (which, end.step) == (pair[0], 5)
@@ -277,7 +282,8 @@ def test_trainings_that_share_batches_stop_together(tmp_path: Path) -> None:
         def last_metrics(self) -> dict[str, float]:
             raise loop.Diverged(1, {})
 
-    tasks, logs = [Counting(20), Diverging(20), Counting(20)], [Log(stop_at=7), Log(), Log()]
+    tasks = [Counting(20), Diverging(20), Counting(20)]
+    logs = [Log(stop_at=7), Log(), Log()]
     going = [training(task, Checkpoints(tmp_path / str(i)), logs[i], 1e9) for i, task in enumerate(tasks)]
     told = loop.train_on_shared_batches(going)
     assert next(told)[0] == going[1]
@@ -322,6 +328,7 @@ def undisturbed(digits: Dataset, tmp_path_factory: pytest.TempPathFactory) -> Ca
     return functools.cache(lambda spec: train(spec, digits, tmp_path_factory.mktemp("undisturbed")))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("spec", "stops"),
     [(PLAIN, range(UPDATES)), (pretrain_spec(SIMCLR, **SHAPE), [3]), (supervised_spec(**SHAPE), [1, 4])],
@@ -343,6 +350,7 @@ def test_an_interrupted_pretraining_gives_the_same_results(
         assert resumed.results() == whole.results()
 
 
+@pytest.mark.slow
 def test_resumption_from_the_previous_checkpoint(
     undisturbed: Callable[[PretrainSpec], Pretraining], digits: Dataset, tmp_path: Path
 ) -> None:
@@ -373,6 +381,7 @@ def test_a_nan_loss_ends_the_run(digits: Dataset, tmp_path: Path) -> None:
     assert list(log.reports) == [1, 2]
 
 
+@pytest.mark.slow
 def test_logging_between_reports_changes_no_result(digits: Dataset, tmp_path: Path) -> None:
     ended = []
     for log_every in (100, 1):

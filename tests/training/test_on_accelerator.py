@@ -46,9 +46,7 @@ SPECS = {
     "simclr": pretrain_spec(SIMCLR),
     **{name: mechanism_spec(name) for name in MECHANISMS},
 }
-mechanisms = pytest.mark.parametrize(
-    "name", [pytest.param(name, marks=[pytest.mark.slow] * (name in MECHANISMS)) for name in SPECS]
-)
+mechanisms = pytest.mark.parametrize("name", SPECS)
 
 
 def test_several_arrays_are_copied_in_one_transfer(accelerator: ModuleType) -> None:
@@ -77,6 +75,7 @@ def trained(spec: PretrainSpec, device: torch.device, updates: int = 2) -> tuple
     return state, losses
 
 
+@pytest.mark.slow
 @mechanisms
 def test_updates_equal_those_on_the_cpu(accelerator: ModuleType, name: str) -> None:
     """Check that every kind of pretraining gives the same numbers on the simulated accelerator as on the CPU."""
@@ -95,6 +94,7 @@ def as_compiled(state: TrainingState) -> Iterator[None]:
         yield
 
 
+@pytest.mark.slow
 @mechanisms
 def test_the_host_does_not_wait_for_an_update(accelerator: ModuleType, name: str, tmp_path: Path) -> None:
     """Check that the CPU never waits for the accelerator, not even after resuming from a checkpoint."""

@@ -102,7 +102,8 @@ def test_adam_equals_its_paper() -> None:
         for k, p in enumerate(head.parameters()):
             w, m, v = expected[k]
             g = p.grad.double() + 0.1 * w
-            m, v = 0.9 * m + 0.1 * g, 0.999 * v + 0.001 * g**2
+            m = 0.9 * m + 0.1 * g
+            v = 0.999 * v + 0.001 * g**2
             w = w - RATE * (m / (1 - 0.9**t)) / ((v / (1 - 0.999**t)) ** 0.5 + 1e-8)
             expected[k] = (w, m, v)
         for group in optimizer.param_groups:
@@ -142,7 +143,9 @@ class Transformer(nn.Module):
     def __init__(self) -> None:
         super().__init__()
         self.cls_token, self.pos_embed, self.position_embeddings = (nn.Parameter(torch.ones(1, 2, 3)) for _ in range(3))
-        self.norm, self.mix, self.table = nn.LayerNorm(3), nn.Linear(3, 3), nn.Embedding(2, 3)
+        self.norm = nn.LayerNorm(3)
+        self.mix = nn.Linear(3, 3)
+        self.table = nn.Embedding(2, 3)
 
     def no_weight_decay(self) -> set[str]:
         return {"table", "absent"}
@@ -160,13 +163,15 @@ def flat_gradient(state: TrainingState) -> Tensor:
 def test_adamw_equals_its_paper() -> None:
     """Check three updates against Loshchilov and Hutter's Algorithm 2, in which the decay bypasses the moments."""
     torch.manual_seed(0)
-    layer, rate = nn.Linear(3, 2).double(), peak_learning_rate(0.3, 1024, "adamw")
+    layer = nn.Linear(3, 2).double()
+    rate = peak_learning_rate(0.3, 1024, "adamw")
     optimizer = build_optimizer(spec_with(**ADAMW).optimizer, layer)
     expected = {p: (p.detach().clone(), 0.0, 0.0) for p in layer.parameters()}
     for t in (1, 2, 3):
         for p, (w, m, v) in expected.items():
             p.grad = torch.randn_like(p)
-            first, second = 0.9 * m + 0.1 * p.grad, 0.999 * v + 0.001 * p.grad**2
+            first = 0.9 * m + 0.1 * p.grad
+            second = 0.999 * v + 0.001 * p.grad**2
             step = first / (1 - 0.9**t) / ((second / (1 - 0.999**t)).sqrt() + 1e-8)
             expected[p] = (w - 0.3 * (step + 0.1 * w * (p is layer.weight)), first, second)
         for group in optimizer.param_groups:
@@ -235,7 +240,8 @@ def test_clipped_adamw_neither_waits_nor_keeps_an_overflow(accelerator: ModuleTy
 
 def test_plans_count_the_second_moment() -> None:
     """Check the memory that a plan adds for AdamW against the tensors that the optimizer really holds."""
-    costs, spec = read_network_costs(), spec_with(**ADAMW)
+    costs = read_network_costs()
+    spec = spec_with(**ADAMW)
     state = initial_state(spec)
     train_step(state, [noise_views(8)])
     held = sum(moments["exp_avg_sq"].nbytes for moments in state.optimizer.state.values())

@@ -157,8 +157,10 @@ def learned(state: TrainingState) -> list[Tensor]:
 
 def test_float16_follows_float32(device: torch.device) -> None:
     """Check that three updates in float16 give nearly the losses and the weights of float32."""
-    half, single = initial_state(LARS, device), initial_state(replace(LARS, precision="float32"))
-    start, seen = flat_weights(single), set()
+    half = initial_state(LARS, device)
+    single = initial_state(replace(LARS, precision="float32"))
+    start = flat_weights(single)
+    seen = set()
     half.method.encoder.conv1.register_forward_hook(lambda _module, _given, output: seen.add(output.dtype))
     for _ in range(3):
         assert float(update(half)) == pytest.approx(float(update(single)), rel=LOSS)
@@ -170,9 +172,11 @@ def test_float16_follows_float32(device: torch.device) -> None:
 def test_compiled_updates_in_float16(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that traced updates in float16 undo an overflow, and then follow uncompiled updates in float32."""
     monkeypatch.setattr(compilation, "COMPILED_BLOCKS", (Stem, MLP))  # the residual blocks have no other layers
-    half, single = initial_state(LARS), initial_state(replace(LARS, precision="float32"))
+    half = initial_state(LARS)
+    single = initial_state(replace(LARS, precision="float32"))
     compilation.compile_networks(half, "aot_eager")
-    start, before = flat_weights(single), learned(half)
+    start = flat_weights(single)
+    before = learned(half)
     update(half, brightness=1e6)
     assert bitwise_equal(learned(half)[: len(before)], before)
     half.step = 0
@@ -193,6 +197,7 @@ def test_small_gradients_are_not_rounded_to_zero(monkeypatch: pytest.MonkeyPatch
     assert (gradients[0] - gradients[1]).norm() < CHANGE * gradients[1].norm()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SPECS)
 def test_an_overflow_changes_nothing_but_the_scale(device: torch.device, name: str) -> None:
     """Check that overflows are undone: in the first backward pass, which creates the moments, and in a forward pass."""
@@ -246,10 +251,12 @@ def test_a_short_training_whose_forward_passes_all_overflow_has_diverged() -> No
         state.last_update_metrics(update(state, brightness=1e6))
 
 
+@pytest.mark.slow
 def test_float16_resumes_exactly(device: torch.device, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a checkpoint between an overflow and the next growth of the scale continues bit for bit."""
     monkeypatch.setattr("harness.training.precision.GROWTH_INTERVAL", 2)
-    whole, resumed = initial_state(LARS, device), initial_state(LARS, device)
+    whole = initial_state(LARS, device)
+    resumed = initial_state(LARS, device)
     whole.loss_scaler.scale.fill_(64)
     update(whole, brightness=1e6)
     update(whole)
@@ -293,7 +300,8 @@ def test_all_ranks_skip_the_same_update() -> None:
 def test_evaluations_in_float16(digits: Dataset) -> None:
     """Check that frozen features follow those of float32, and that fine-tuning scales its loss and saves the scale."""
     torch.manual_seed(5)
-    encoder, (view, _) = ResNet("resnet_tiny", 1, "batch"), noise_views(8)
+    encoder = ResNet("resnet_tiny", 1, "batch")
+    (view, _) = noise_views(8)
     half, single = (
         prepare_for_inference(copy.deepcopy(encoder), view.device, name)(view) for name in ("float16", "float32")
     )

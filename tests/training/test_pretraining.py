@@ -61,7 +61,8 @@ def test_supervised_updates_equal_plain_torch(task: Pretraining, digits: Dataset
 
 def test_only_the_encoder_is_saved(task: Pretraining, tmp_path: Path) -> None:
     task.save_encoder(tmp_path / "encoder.safetensors")
-    saved, encoder = load_file(tmp_path / "encoder.safetensors"), task.state.method.network.encoder.state_dict()
+    saved = load_file(tmp_path / "encoder.safetensors")
+    encoder = task.state.method.network.encoder.state_dict()
     assert saved.keys() == encoder.keys()
     assert all(torch.equal(saved[name], encoder[name]) for name in saved)
 
@@ -100,7 +101,8 @@ def calibrate_copy(theirs: nn.Module, views: Tensor) -> nn.Module:
     for tensor in theirs.state_dict().values():
         if tensor.ndim == 1:
             tensor.add_(torch.rand_like(tensor))
-    ours, calibrated = copy.deepcopy(theirs), copy.deepcopy(theirs)
+    ours = copy.deepcopy(theirs)
+    calibrated = copy.deepcopy(theirs)
     adopt_batch_norms(ours)
     calibrate_norms(ours, views)
     assert ours.training
@@ -114,8 +116,10 @@ def calibrate_copy(theirs: nn.Module, views: Tensor) -> nn.Module:
 def test_training_mode_gives_the_features_of_the_given_weights(name: str) -> None:
     """Check with the batch norms of torch and timm, of which the latter include their activation."""
     torch.manual_seed(0)
-    given, (views, others) = timm.create_model(name, num_classes=0), torch.randn(2, 4, 3, 32, 32)
-    calibrated, features = calibrate_copy(given, views), given.eval()(views)
+    given = timm.create_model(name, num_classes=0)
+    (views, others) = torch.randn(2, 4, 3, 32, 32)
+    calibrated = calibrate_copy(given, views)
+    features = given.eval()(views)
     torch.testing.assert_close(calibrated.eval()(others), given(others))
     torch.testing.assert_close(calibrated.train()(views), features)
     assert not torch.allclose(given.train()(views), features, rtol=0.1)
@@ -123,7 +127,8 @@ def test_training_mode_gives_the_features_of_the_given_weights(name: str) -> Non
 
 @pytest.mark.usefixtures("float64")
 def test_a_constant_channel_and_a_norm_without_parameters_keep_their_output() -> None:
-    given, (views, others) = nn.Sequential(nn.BatchNorm1d(3), nn.BatchNorm1d(3, affine=False)), torch.randn(2, 8, 3)
+    given = nn.Sequential(nn.BatchNorm1d(3), nn.BatchNorm1d(3, affine=False))
+    (views, others) = torch.randn(2, 8, 3)
     views[:, 0] = 0
     torch.testing.assert_close(calibrate_copy(given, views).eval()(others), given.eval()(others))
 
@@ -131,7 +136,8 @@ def test_a_constant_channel_and_a_norm_without_parameters_keep_their_output() ->
 def calibrate_on_rank(rank: int, data: Path) -> dict[str, Tensor]:
     torch.manual_seed(0)
     torch.set_default_dtype(torch.float64)
-    encoder, spec = ResNet("resnet_tiny"), pretrain_spec(BYOL)
+    encoder = ResNet("resnet_tiny")
+    spec = pretrain_spec(BYOL)
     views = load_calibration_views(spec, open_dataset("digits", data), Ranks.join(8, 8))
     calibrate_norms(encoder, views + 1e-6 * rank)  # as if the second device rounded differently
     return dict(encoder.state_dict())

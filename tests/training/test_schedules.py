@@ -17,7 +17,8 @@ BATCH = 4096
 
 @pytest.mark.parametrize(("epochs", "base", "tau_base"), [(300, 0.3, 0.99), (1000, 0.2, 0.996)])
 def test_rates_and_taus_equal_the_release(epochs: int, base: float, tau_base: float) -> None:
-    total, warmup = total_updates(epochs, IMAGES, BATCH), total_updates(10, IMAGES, BATCH)
+    total = total_updates(epochs, IMAGES, BATCH)
+    warmup = total_updates(10, IMAGES, BATCH)
     assert [total, warmup] == GOLDEN[f"sched{epochs}_total_warmup"].tolist()
     peak = peak_learning_rate(base, BATCH)
     steps = GOLDEN[f"sched{epochs}_steps"].tolist()

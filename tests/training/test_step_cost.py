@@ -103,6 +103,7 @@ def test_the_benchmark_measures_every_phase(tmp_path: Path) -> None:
     assert min(found["images_per_s"]["harness"], found["memory_gb"], *found["with_feed"].values()) > 0
 
 
+@pytest.mark.slow
 def test_the_benchmark_imports_no_package_that_a_machine_with_only_torch_lacks() -> None:
     others = {"ray", "mlflow", "yaml", "ffcv", "rich", "pandas", "sklearn", "pydantic", "timm", "huggingface_hub"}
     command = [sys.executable, "-c", "import sys, bench.step; print(*sys.modules)"]
@@ -112,7 +113,8 @@ def test_the_benchmark_imports_no_package_that_a_machine_with_only_torch_lacks()
 
 def test_running_statistics_look_up_each_buffer_once() -> None:
     """Check the number of look-ups, each of which goes through Python code of torch's modules."""
-    layer, names = BatchNorm(3), Counter[str]()
+    layer = BatchNorm(3)
+    names = Counter[str]()
 
     def look_up(module: nn.Module, name: str) -> object:
         names[name] += 1
@@ -157,7 +159,8 @@ def test_lars_on_a_gpu_makes_two_views_per_weight() -> None:
         kernels = ("aten::_foreach", "aten::cat", "aten::stack")
         return event is not None and (event.name.startswith(kernels) or is_inside_kernel(event.cpu_parent))
 
-    (on_gpu, views), (on_cpu, _) = update(5, on_gpu=True), update(5, on_gpu=False)
+    (on_gpu, views) = update(5, on_gpu=True)
+    (on_cpu, _) = update(5, on_gpu=False)
     assert all(torch.equal(first, second) for first, second in zip(on_gpu, on_cpu, strict=True))
     assert views == 2 * 5
 

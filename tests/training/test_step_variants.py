@@ -58,7 +58,8 @@ class PlainNorm(nn.Module):
     def __init__(self, ours: BatchNorm) -> None:
         super().__init__()
         self.weight, self.bias, self.eps = ours.weight, ours.bias, ours.eps
-        self.running_mean, self.running_var = ours.running_mean.clone(), ours.running_var.clone()
+        self.running_mean = ours.running_mean.clone()
+        self.running_var = ours.running_var.clone()
         self.seen: list[tuple[Tensor, Tensor]] = []
 
     def forward(self, given: Tensor) -> Tensor:
@@ -160,8 +161,10 @@ class Reference:
     def _distance(self, one: Tensor, other: Tensor) -> Tensor:
         """Return the distance between the prediction for one view and the other view's target projection."""
         with autocast_networks(self.spec.precision, CPU):
-            prediction, goal = self.predictor(self.online(one)[1]), self.target(other).detach()
-        prediction, goal = prediction.to(one.dtype), goal.to(one.dtype)
+            prediction = self.predictor(self.online(one)[1])
+            goal = self.target(other).detach()
+        prediction = prediction.to(one.dtype)
+        goal = goal.to(one.dtype)
         return (F.normalize(prediction) - F.normalize(goal)).square().sum(1).mean()
 
 
@@ -204,7 +207,8 @@ class Ours:
     """The harness's updates on this rank in one variant: compiled or not, with both views in one batch or separate."""
 
     def __init__(self, way: str, statistics: int, precision: Precision = "float64", batch: int = BATCH) -> None:
-        spec, self.ranks = declared(statistics, precision, batch), Ranks.join(batch, statistics)
+        spec = declared(statistics, precision, batch)
+        self.ranks = Ranks.join(batch, statistics)
         state = self._state = initial_state(spec)
         if "recomputed" in way:
             enable_activation_checkpointing(state.networks)

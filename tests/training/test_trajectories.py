@@ -49,7 +49,8 @@ def cells() -> dict[tuple[str, str], PretrainSpec]:
 
 def _halved(spec: PretrainSpec) -> PretrainSpec:
     """Return the spec in double precision, with half as many images in each update and each batch-norm batch."""
-    update, statistics = spec.schedule.update_batch // 2, spec.schedule.statistics_batch // 2
+    update = spec.schedule.update_batch // 2
+    statistics = spec.schedule.statistics_batch // 2
     schedule = replace(spec.schedule, update_batch=update, statistics_batch=statistics)
     model = replace(spec.model, predictor_norm=True)  # as when the updates of RAFT's cells were recorded
     return replace(spec, model=model, schedule=schedule, precision="float64")

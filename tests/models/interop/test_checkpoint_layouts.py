@@ -41,7 +41,8 @@ def check(here: Site, imported: Callable[..., tuple[str, list[str]]]) -> Check:
         key, said = imported(path, "_".join(["theirs", path.stem, *options]), **options)
         frozen = prepare_for_inference(load_encoder(here.runs, key), IMAGES.device)  # as evaluations use it
         with torch.no_grad():
-            ours, theirs = frozen(IMAGES), network.eval()(IMAGES).flatten(1)
+            ours = frozen(IMAGES)
+            theirs = network.eval()(IMAGES).flatten(1)
         torch.testing.assert_close(ours, theirs, rtol=0, atol=1e-4)
         return "\n".join(said)
 
@@ -50,7 +51,8 @@ def check(here: Site, imported: Callable[..., tuple[str, list[str]]]) -> Check:
 
 def shaken(network: nn.Module, seed: int) -> nn.Module:
     """Return a copy in which all weights and statistics differ from their initial values, and from other copies."""
-    network, generator = copy.deepcopy(network), torch.Generator().manual_seed(seed)
+    network = copy.deepcopy(network)
+    generator = torch.Generator().manual_seed(seed)
     for tensor in network.state_dict().values():
         if tensor.is_floating_point():
             scale = 0.1 if tensor.ndim == 1 else tensor[0].numel() ** -0.5
@@ -147,6 +149,7 @@ LAYOUTS: dict[str, tuple[str, Callable[[nn.Module, nn.Module], Any], str]] = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("project", list(LAYOUTS))
 def test_the_resnet_of_each_project(project: str, check: Check, tmp_path: Path) -> None:
     """Check checkpoints built to each project's layout; MoCo's has the format before torch 1.6, like its release."""
@@ -160,7 +163,9 @@ def test_the_resnet_of_each_project(project: str, check: Check, tmp_path: Path) 
 def test_the_stem_for_cifar(block: Any, check: Check, tmp_path: Path) -> None:
     """Check solo-learn's stem with padding 2 and the usual one with padding 1, whose shapes are the same (built)."""
     network = ResNet(block, [2, 2, 2, 2] if block is BasicBlock else [1, 1, 1, 1])
-    network.conv1, network.maxpool, network.fc = nn.Conv2d(3, 64, 3, 1, 2, bias=False), nn.Identity(), nn.Identity()
+    network.conv1 = nn.Conv2d(3, 64, 3, 1, 2, bias=False)
+    network.maxpool = nn.Identity()
+    network.fc = nn.Identity()
     network = shaken(network, 0)
     solo = {"state_dict": under("backbone.", network) | under("classifier.", nn.Linear(2, 2))}
     assert "padding 2, as in solo-learn" in check(saved(tmp_path / "solo.ckpt", solo), network)
@@ -172,7 +177,8 @@ def test_the_stem_for_cifar(block: Any, check: Check, tmp_path: Path) -> None:
 
 def test_the_vit_of_dino_and_its_parts(check: Check, tmp_path: Path) -> None:
     """Check that the teacher is taken, that this is said, and that --part takes the student (built)."""
-    teacher, student = vit(0), vit(1)
+    teacher = vit(0)
+    student = vit(1)
     path = saved(tmp_path / "checkpoint.pth", dino(teacher, student))
     said = check(path, teacher)
     assert "checkpoint.pth: vit with 128 features for 32 px" in said
@@ -258,20 +264,22 @@ def test_what_cannot_be_an_encoder_is_explained() -> None:
             find_encoder(checkpoint, architecture=architecture)
 
 
-@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore")
 def test_checkpoints_of_the_real_lightly_and_lightning(
     check: Check, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("LIGHTLY_DID_VERSION_CHECK", "True")  # or else lightly looks for updates online
-    lightning, omegaconf = pytest.importorskip("pytorch_lightning"), pytest.importorskip("omegaconf")
-    losses, modules = pytest.importorskip("lightly.loss"), pytest.importorskip("lightly.models.modules")
+    lightning = pytest.importorskip("pytorch_lightning")
+    omegaconf = pytest.importorskip("omegaconf")
+    losses = pytest.importorskip("lightly.loss")
+    modules = pytest.importorskip("lightly.models.modules")
 
     class Byol(lightning.LightningModule):
         def __init__(self, backbone: nn.Module, features: int, settings: Any, arguments: Namespace) -> None:
             super().__init__()
             self.save_hyperparameters("settings", "arguments")
-            self.backbone_momentum, self.backbone = copy.deepcopy(backbone), copy.deepcopy(backbone)
+            self.backbone_momentum = copy.deepcopy(backbone)
+            self.backbone = copy.deepcopy(backbone)
             self.projection_head = modules.BYOLProjectionHead(features, 8, 4)
 
         def training_step(self, images: Tensor) -> Tensor:

@@ -53,7 +53,8 @@ def test_an_import_is_recorded_as_a_finished_run(
 ) -> None:
     file = GOLDEN / "byol_small_checkpoint.pkl"
     key, said = imported(file)
-    record, spec = runs.read(key), read_spec(runs, key)
+    record = runs.read(key)
+    spec = read_spec(runs, key)
     assert isinstance(spec, ImportedEncoderSpec)
     assert run_key(spec) == key
     assert (spec.encoder, spec.padding) == ("bottleneck-64-2x4-2x8-2x16-2x32", "same")
@@ -75,6 +76,7 @@ def test_an_import_without_a_checkout(here: Site, tmp_path: Path, monkeypatch: p
     assert read_experiment_file("imported", "theirs").path == tmp_path / "experiments" / "imported" / "theirs.yaml"
 
 
+@pytest.mark.slow
 def test_the_key_depends_on_the_tensors_only(imported: Callable[..., tuple[str, list[str]]], tmp_path: Path) -> None:
     """Check that equal weights from different files give the same run, and that one changed weight gives another."""
     state = torchvision.models.resnet18().state_dict()

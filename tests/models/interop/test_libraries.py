@@ -85,7 +85,6 @@ def test_features_are_timms(family: str, here: Site, imported: Import) -> None:
     assert isinstance(load_encoder(here.runs, key), ResNet) == (family == "resnet")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("family", "theirs"),
     [

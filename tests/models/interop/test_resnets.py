@@ -92,7 +92,8 @@ def test_same_padding_by_brute_force(side: int, kernel: int) -> None:
     x = torch.randn(1, 1, side, side + 1)
     weight = conv.weight.detach().clone()
     use_same_padding(conv)
-    rows, columns = -(-side // 2), -(-(side + 1) // 2)
+    rows = -(-side // 2)
+    columns = -(-(side + 1) // 2)
     before = [max((n - 1) * 2 + kernel - s, 0) // 2 for n, s in ((rows, side), (columns, side + 1))]
     canvas = torch.zeros(side + 2 * kernel, side + 1 + 2 * kernel)
     canvas[before[0] : before[0] + side, before[1] : before[1] + side + 1] = x[0, 0]

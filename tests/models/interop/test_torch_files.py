@@ -158,7 +158,8 @@ def test_a_file_that_is_cut_anywhere_is_refused(zipped: bool, tmp_path: Path) ->
 
 
 def test_a_changed_weight_is_noticed(tmp_path: Path) -> None:
-    path, weights = tmp_path / "changed.pth", torch.full([9], 7.0)
+    path = tmp_path / "changed.pth"
+    weights = torch.full([9], 7.0)
     torch.save({"w": weights}, path)
     path.write_bytes(path.read_bytes().replace(weights.numpy().tobytes(), bytes(weights.nbytes)))
     with pytest.raises(ConfigError, match=r"changed\.pth .*fetch it again"):
@@ -181,7 +182,8 @@ def test_stand_ins_do_not_outlive_the_reading(tmp_path: Path) -> None:
 
 
 def test_damaged_torch_and_safetensors_files(tmp_path: Path) -> None:
-    whole, path = tmp_path / "whole.pth", tmp_path / "broken.pth"
+    whole = tmp_path / "whole.pth"
+    path = tmp_path / "broken.pth"
     torch.save(OrderedDict(w=torch.zeros(1000)), whole)
     for size in (0, 10, 2000):
         path.write_bytes(whole.read_bytes()[:size])
