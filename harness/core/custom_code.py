@@ -12,7 +12,6 @@ import importlib
 import json
 import re
 import sys
-import traceback
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import cache
@@ -22,7 +21,6 @@ from importlib.machinery import EXTENSION_SUFFIXES, ModuleSpec
 from importlib.util import decode_source
 from pathlib import Path
 from types import ModuleType
-from unittest.mock import patch
 
 from harness.core.errors import ConfigError, CustomCodeError
 from harness.core.files import read_file
@@ -241,21 +239,6 @@ def _uncopied_error(path: Path, name: str) -> CustomCodeError:
     return CustomCodeError(
         f"{path} uses source of {name} that was not copied with it, so a change there would go unnoticed",
         f"install {name} without --editable, or reach it by import statements alone and name your own file again",
-    )
-
-
-@contextmanager
-def refuse_breakpoints() -> Iterator[None]:
-    """Let `breakpoint()` and `pdb.set_trace()` raise CustomCodeError, instead of waiting for input for ever."""
-    with patch("sys.breakpointhook", _refuse_breakpoint), patch("pdb.set_trace", _refuse_breakpoint):
-        yield
-
-
-def _refuse_breakpoint(*_arguments: object, **_options: object) -> None:
-    caller = traceback.extract_stack(limit=2)[0]
-    raise CustomCodeError(
-        f"{caller.filename}: line {caller.lineno} has a breakpoint, but the workers of Ray have no terminal",
-        "add --debug to run without Ray, or remove the breakpoint",
     )
 
 

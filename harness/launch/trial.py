@@ -21,7 +21,7 @@ import ray
 import torch
 from ray import tune
 
-from harness.core.custom_code import refuse_breakpoints
+from harness.core.breakpoints import refuse_breakpoints
 from harness.core.devices import require_gpu
 from harness.core.errors import ConfigError, CustomCodeError, describe_error
 from harness.core.files import is_listed

@@ -26,7 +26,7 @@ from harness.config.saving import (
     save_experiment,
 )
 from harness.config.site_settings import data_folder, experiments_folder
-from harness.core.custom_code import refuse_breakpoints
+from harness.core.breakpoints import refuse_breakpoints
 from harness.core.errors import ConfigError
 from harness.core.lease import hold_packages
 from harness.core.paths import display_path, hide_working_folder
