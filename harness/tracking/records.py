@@ -32,7 +32,7 @@ from harness.core.files import (
     path_exists,
     read_file,
     shared_path_exists,
-    write_atomically,
+    write_durably,
     write_json,
 )
 from harness.core.from_dict import from_dict
@@ -307,7 +307,8 @@ def write_spec(runs: RunsFolder, spec: Spec) -> str:
         _read_verified(path, key)
     except (FileNotFoundError, RecordError):
         if isinstance(spec, PretrainSpec) and spec.objective.method is not None:
-            write_atomically(path.with_name(METHOD_COPY_NAME), METHOD_SOURCES[spec.objective.method.sha256])
+            source = METHOD_SOURCES[spec.objective.method.sha256]
+            write_durably(path.with_name(METHOD_COPY_NAME), lambda file: file.write(source))
         write_json(path, to_json_value(spec))
     return key
 
