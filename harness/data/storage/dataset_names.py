@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import difflib
 import re
 from collections.abc import Iterable
 
 from harness.core.errors import DataError
-from harness.core.from_dict import unknown_name_message
 from harness.specs.datasets import DATASETS, STAND_IN_SUFFIX, DatasetFacts
 
 CUSTOM_NAME_PATTERN = re.compile(r"[A-Za-z0-9][A-Za-z0-9_.-]{0,99}")
@@ -38,8 +38,12 @@ def full_dataset_name(name: str, stand_in: bool = False, longest_side: int | Non
 def dataset_facts(name: str) -> DatasetFacts:
     """Return a dataset's properties, such as its number of classes; raise DataError if the dataset does not exist."""
     if name not in DATASETS:
-        remedy = "`harness prepare` lists them, and --imagefolder or --parquet adds your own"
-        raise DataError(f"{unknown_name_message(name, DATASETS, 'dataset')} ({remedy})")
+        problem = f"unknown dataset '{name}'"
+        near = difflib.get_close_matches(name, DATASETS, n=1)
+        if near:
+            problem += f"; did you mean '{near[0]}'?"
+        remedy = "`harness prepare` lists the datasets, and --imagefolder or --parquet adds your own"
+        raise DataError(f"{problem} ({remedy})")
     return DATASETS[name]
 
 
