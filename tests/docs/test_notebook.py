@@ -129,7 +129,7 @@ def test_the_notebook_at_laptop_scale(notebook: dict[str, Any]) -> None:
     ours = numbers[numbers["metric"] == "linear_imagenet.top1"].set_index("cell")["ours"].dropna()
     assert set(ours.index) - {"untrained"} == {"byol", "simclr", "nopred_ema_beta0"}
     assert re.search(rf"BYOL .*{ours['byol']:.1f}.*72\.5", table)
-    assert "10 epochs on cifar10" in published_table
+    assert "10 epochs on CIFAR-10" in published_table
     assert "<svg" in curves
     assert "<svg" in published_curves
     assert curves != published_curves

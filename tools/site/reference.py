@@ -60,7 +60,10 @@ def describe_commands() -> Iterator[str]:
 
 def _describe_arguments(parser: argparse.ArgumentParser, prefix: str = "") -> Iterator[str]:
     # argparse has no public list of a parser's arguments
-    for action in (action for group in parser._action_groups for action in group._group_actions):
+    actions: list[argparse.Action] = []
+    for group in parser._action_groups:
+        actions += group._group_actions
+    for action in actions:
         if isinstance(action, argparse._SubParsersAction):
             for choice in action._choices_actions:
                 yield _define(f"`{choice.dest}`", str(choice.help))
