@@ -67,12 +67,6 @@ settings.load_profile("repeatable")
 providers.is_local_module_file = lambda _: False
 
 
-def pytest_itemcollected(item: pytest.Function) -> None:
-    """Leave all but the first case of a test with the marker `variants` to `make test-all`."""
-    if item.get_closest_marker("variants") and any(item.callspec.indices.values()):
-        item.add_marker(pytest.mark.slow)
-
-
 @pytest.hookimpl(trylast=True)  # after `-m` has selected the tests
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     """Skip tests whose requirement (FFCV or a GPU) is missing, and start with the files that take longest.
@@ -80,18 +74,17 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
     A slow file that started last would run alone. The tests of `make soak` and `make calibrate` get a longer time
     limit, because they take several times their usual minutes on a busy machine.
     """
+    is_present = {"ffcv": importlib.util.find_spec("ffcv") is not None, "gpu": torch.cuda.is_available()}
     markers = defaultdict[Path, set[str]](set)
     for item in items:
         names = {marker.name for marker in item.iter_markers()}
         markers[item.path] |= names
         if names & {"soak", "calibrate"} and "timeout" not in names:
             item.add_marker(pytest.mark.timeout(1200))
-    items.sort(key=lambda item: [name not in markers[item.path] for name in ("ray", "server", "browser", "slow")])
-    missing = {"ffcv": importlib.util.find_spec("ffcv") is None, "gpu": not torch.cuda.is_available()}
-    for name in (name for name, lacking in missing.items() if lacking):
-        for item in items:
-            if item.get_closest_marker(name):
+        for name in names & is_present.keys():
+            if not is_present[name]:
                 item.add_marker(pytest.mark.skip(reason=f"no {name} here"))
+    items.sort(key=lambda item: [name not in markers[item.path] for name in ("ray", "server", "browser", "slow")])
 
 
 @pytest.fixture
