@@ -33,7 +33,7 @@ LEAST_TAU = 0.001  # a run needs a τ above 0, also after rounding
 # A cell's values are compared with those of the paper's ablations if its recipe has none.
 USUAL_TRUST = 0.001
 USUAL_TAU = 0.99
-GAINS = {"sgd": 4000, "adam": 1000, "adamw": 1000}  # chosen on validation images (docs/methods.md#the-example-methods)
+GAIN = 1000  # chosen on validation images (docs/methods.md#the-example-methods)
 
 
 def follow_training_length(
@@ -78,7 +78,7 @@ def _find_trust(spec: PretrainSpec, travel: float, usual_trust: float, base_lr: 
 
 def _find_base_rate(spec: PretrainSpec, travel: float) -> float:
     optimizer = spec.optimizer
-    peak = GAINS[optimizer.name] * optimizer.base_lr * travel / math.sqrt(spec.updates)
+    peak = GAIN * optimizer.base_lr * travel / math.sqrt(spec.updates)
     peak_of_one = peak_learning_rate(1.0, spec.schedule.update_batch, optimizer.name)
     return float(round_to_three_digits(peak / peak_of_one))
 
