@@ -24,12 +24,12 @@ from harness.config.experiment import (
     find_recipe,
     is_method_file,
 )
-from harness.config.method_file import MethodFile, read_method
 from harness.config.names import is_file_name, short_name
 from harness.config.search import NUMBER_PATTERN, round_to_three_digits
 from harness.core.errors import ConfigError
 from harness.core.from_dict import unknown_name_message
 from harness.specs.custom_method import METHOD_SETTINGS_KEY
+from harness.specs.method_file import MethodFile, read_method
 
 # the id of the cell that evaluates the untrained encoder; a table must not declare a cell with this id
 UNTRAINED_CELL = "untrained"

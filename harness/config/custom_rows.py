@@ -16,11 +16,11 @@ from harness.config.cells import DeclaredCell, Stated
 from harness.config.encoders import read_description
 from harness.config.experiment import BUILT_IN_METHODS, EVALUATION_PREFIX, Experiment, find_recipe, is_method_file
 from harness.config.labels import FILE_TITLES, METHOD_TITLES
-from harness.config.method_file import MethodFile, read_method
 from harness.config.names import short_name
 from harness.config.views import read_views
 from harness.core.errors import ConfigError
 from harness.core.text import escape_controls
+from harness.specs.method_file import MethodFile, read_method
 from harness.specs.run_key import flatten_settings
 
 CUSTOM_PREFIX = "custom."  # stands before a row's name in the id of a cell, because the name may be `byol` or `simclr`

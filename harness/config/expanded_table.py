@@ -11,11 +11,11 @@ from harness.config.cells import DeclaredCell, is_before_training
 from harness.config.custom_rows import CustomCell
 from harness.config.experiment import EVALUATION_PREFIX, Experiment
 from harness.config.labels import SettingLabel, name_cells, read_row_values, title_dataset, title_row, value_to_label
-from harness.config.method_file import MethodFile
 from harness.core.text import escape_controls, join_words, pluralize
 from harness.specs.base import EncoderSpec, EvaluationConfig, RunSpec, Spec
 from harness.specs.datasets import DATASETS, describe_copy_difference
 from harness.specs.encoders import UntrainedEncoderSpec
+from harness.specs.method_file import MethodFile
 from harness.specs.metrics import find_metric, validation_name
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import flatten_settings, to_json_value

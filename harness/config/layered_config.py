@@ -17,7 +17,7 @@ from harness.core.from_dict import StructureError, UnknownKeyError, from_dict, u
 from harness.specs.custom_method import METHOD_SETTINGS_KEY
 from harness.specs.datasets import DATASETS, ORIGINALS, read_prepared_split, register_custom_datasets, register_split
 from harness.specs.meanings import list_settings
-from harness.specs.run_key import flatten_settings
+from harness.specs.run_key import flatten_settings, is_within
 
 T = TypeVar("T")
 _ASSUMED_SPLITS = ContextVar[Mapping[str, str]]("assumed_splits")
@@ -149,11 +149,6 @@ class LayeredConfig:
             cause = changed[-1] if changed else error.key
             raise ConfigError(f"{self.where(cause)}: {error.key}: {problem}") from None
         return built
-
-
-def is_within(key: str, section: str) -> bool:
-    """Return whether a dotted key is that of a section, or of a setting inside it."""
-    return key == section or key.startswith(f"{section}.")
 
 
 def _replace_nested(data: Mapping[str, Any], names: Sequence[str], value: Any) -> dict[str, Any]:

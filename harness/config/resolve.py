@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 from harness.config.cells import DeclaredCell, Layer, Stated
 from harness.config.encoders import calibrate_by_default, resolve_backbone
 from harness.config.experiment import EVALUATION_PREFIX
-from harness.config.layered_config import LayeredConfig, is_within, with_defaults, with_derived_settings
+from harness.config.layered_config import LayeredConfig, with_defaults, with_derived_settings
 from harness.config.names import FileKind, read_with_bases
 from harness.config.profile import (
     Profile,
@@ -32,7 +32,7 @@ from harness.specs.base import EvaluationConfig
 from harness.specs.kinds import EVALUATION_CONFIGS
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.pretraining_checks import check_pretrain
-from harness.specs.run_key import flatten_settings
+from harness.specs.run_key import flatten_settings, is_within
 
 LONGEST_WARMUP = 10 / 40  # as a part of the training; that of the shortest recipe in the released code
 ENCODER_IMAGE_SIZE = "encoder"  # an evaluation with this `data.image_size` uses the size of its encoder's pretraining

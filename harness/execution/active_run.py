@@ -14,7 +14,6 @@ from pathlib import Path
 
 import torch
 
-from harness.config.method_file import METHOD_COPY_NAME, read_method_copy
 from harness.core.custom_code import find_versions, list_packages
 from harness.core.devices import device_name, is_accelerator, peak_memory_bytes, reset_peak_memory
 from harness.core.errors import UserError
@@ -32,6 +31,7 @@ from harness.execution.run_observer import RehearsalObserver, RunObserver, skip_
 from harness.models.interop.backbones import define_backbone
 from harness.specs.base import EncoderSpec, RunSpec, Spec, find_encoder_key
 from harness.specs.encoders import find_backbone
+from harness.specs.method_file import METHOD_COPY_NAME, read_method_copy
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
 from harness.tracking.attempts import Attempt, begin_attempt

@@ -17,7 +17,6 @@ from pathlib import Path
 import torch
 from torch import Tensor, nn
 
-from harness.config.method_file import METHOD_COPY_NAME
 from harness.core.devices import can_compile_kernels, compiler_warning, device_name, is_accelerator
 from harness.core.errors import ConfigError, UserError, describe_error
 from harness.core.files import shared_path_exists, write_json
@@ -41,6 +40,7 @@ from harness.models.resnet import ResNet
 from harness.specs.base import EncoderSpec, EvaluationSpec, RunSpec
 from harness.specs.datasets import register_custom_datasets
 from harness.specs.encoders import find_backbone
+from harness.specs.method_file import METHOD_COPY_NAME
 from harness.specs.pretraining import ObjectiveSpec, OptimizerSpec, PretrainSpec
 from harness.tracking.records import COMPILE_CHECKS_FOLDER, RunsFolder, read_spec, read_training_spec
 from harness.training import compilation

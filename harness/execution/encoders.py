@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import torch
 
-from harness.config.method_file import METHOD_COPY_NAME
 from harness.core.errors import DataError
 from harness.methods.base import Method
 from harness.methods.catalogue import build_method
@@ -16,6 +15,7 @@ from harness.models.resnet import ResNet
 from harness.models.tensor_files import load_tensors
 from harness.specs.base import ENCODER_FILE, EncoderSpec
 from harness.specs.encoders import ImportedEncoderSpec, find_backbone
+from harness.specs.method_file import METHOD_COPY_NAME
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import STATE_FILE, RunsFolder, read_spec
 from harness.training.checkpoint import load_last_state

@@ -7,7 +7,6 @@ from pathlib import Path
 
 from torch import Tensor
 
-from harness.config.method_file import METHOD_COPY_NAME
 from harness.core.errors import DataError, first_line
 from harness.core.files import write_atomically
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
@@ -22,6 +21,7 @@ from harness.models.encoder import Encoder
 from harness.models.resnet import enable_activation_checkpointing
 from harness.models.tensor_files import tensors_sha256
 from harness.specs.base import ENCODER_FILE
+from harness.specs.method_file import METHOD_COPY_NAME
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import PICTURE_FILE, STATE_FILE, Record
 from harness.training.checkpoint import LastState, save_last_state

@@ -11,13 +11,13 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from harness.config.method_file import check_required_packages, read_method_copy
 from harness.core.custom_code import execute_code, refuse_uncopied_imports
 from harness.core.errors import CustomCodeError, UserError, classify_custom_error, first_line
 from harness.methods.ablations import Ablation
 from harness.methods.base import Method, Outputs
 from harness.models.encoder import Encoder
 from harness.specs.custom_method import TERM_PREFIX, range_limits
+from harness.specs.method_file import check_required_packages, read_method_copy
 from harness.specs.pretraining import PretrainSpec
 
 _SET_BY_THE_TRAINING = ("step", "total", "offset", "outputs")  # attributes of every `Method`

@@ -56,6 +56,11 @@ def _neutral_values(cls: type) -> dict[str, Any]:
     return {field.name: field.metadata.get("neutral", MISSING) for field in fields(cls)}
 
 
+def is_within(key: str, section: str) -> bool:
+    """Return whether a dotted key is that of a section, or of a setting inside it."""
+    return key == section or key.startswith(f"{section}.")
+
+
 def flatten_settings(spec: Mapping[str, Any], prefix: str = "") -> Iterator[tuple[str, Any]]:
     """Yield every value of a nested mapping with its dotted name."""
     for name, value in spec.items():

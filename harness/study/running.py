@@ -7,7 +7,6 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from pathlib import Path
 
-from harness.config.method_file import METHOD_PATHS, METHOD_SOURCES, check_required_packages
 from harness.core.custom_code import has_packages
 from harness.core.errors import ConfigError
 from harness.core.files import CACHE_POLL_S, CLIENT_CACHE_S
@@ -31,6 +30,7 @@ from harness.launch.site import Site
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.markdown import render_markdown
 from harness.reporting.table_files import write_table
+from harness.specs.method_file import METHOD_PATHS, METHOD_SOURCES, check_required_packages
 from harness.specs.pretraining import PretrainSpec
 from harness.study.datasets import ensure_datasets, table10_datasets
 from harness.study.report import build_tables, find_folders

@@ -27,7 +27,6 @@ from harness.config.experiment import (
     read_saved_datasets,
     saved_names,
 )
-from harness.config.method_file import DESCRIPTION_SUFFIX, read_method
 from harness.config.names import (
     EXPERIMENT_FILE,
     FILE_KEYS,
@@ -45,6 +44,7 @@ from harness.core.text import escape_controls, mask_secrets, print_notice
 from harness.data.storage.dataset_names import CUSTOM_NAME_PATTERN
 from harness.launch.site import read_site
 from harness.specs.datasets import DATASETS, DatasetFacts
+from harness.specs.method_file import DESCRIPTION_SUFFIX, read_method
 from harness.specs.pretraining_checks import ENCODER_NAMES
 from harness.tracking.code_version import current_commit
 from harness.tracking.inputs import find_usual_splits

@@ -25,7 +25,6 @@ from dataclasses import asdict, dataclass, field, replace
 from pathlib import Path
 from typing import Any, Literal, TypeVar
 
-from harness.config.method_file import METHOD_COPY_NAME, METHOD_SOURCES
 from harness.core.errors import ConfigError, UserError, first_line
 from harness.core.files import (
     list_folder,
@@ -38,6 +37,7 @@ from harness.core.files import (
 from harness.core.from_dict import from_dict
 from harness.specs.base import RunSpec, Spec
 from harness.specs.kinds import parse_spec
+from harness.specs.method_file import METHOD_COPY_NAME, METHOD_SOURCES
 from harness.specs.metrics import DirectionCounts
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value

@@ -14,7 +14,6 @@ from types import SimpleNamespace
 import pytest
 
 from harness.config.expanded_table import ExpandedTable
-from harness.config.method_file import METHOD_SOURCES
 from harness.core.driver_shutdown import StoppedBySignal
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
@@ -25,6 +24,7 @@ from harness.launch.driver import write_specs
 from harness.launch.plan import Plan
 from harness.launch.site import Site
 from harness.specs.linear import LinearSpec
+from harness.specs.method_file import METHOD_SOURCES
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.attempts import Attempt
@@ -33,7 +33,7 @@ from tests.support.runs.custom_methods import custom_method_spec, write_module_m
 
 Planning = Callable[..., Plan]
 DEBUGGED = """import pickle, sys
-from harness.config.method_file import METHOD_SOURCES
+from harness.specs.method_file import METHOD_SOURCES
 from harness.launch.debug import execute_in_process
 plan, site, sources = pickle.load(open(sys.argv[1], "rb"))
 METHOD_SOURCES.update(sources)

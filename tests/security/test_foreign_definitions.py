@@ -13,9 +13,9 @@ from unittest.mock import patch
 import pytest
 
 from harness.config.experiment import EXPERIMENT_FILE, CellEntry, Experiment, format_yaml, saved_names
-from harness.config.method_file import read_method
 from harness.core.errors import ConfigError
 from harness.specs.datasets import DATASETS
+from harness.specs.method_file import read_method
 from harness.study.sharing import Source
 from harness.study.study import Study
 from harness.tracking.results_file import FORMAT_VERSION, _export_definition

@@ -12,7 +12,6 @@ import pytest
 import torch
 
 from harness.config.expand import expand_table
-from harness.config.method_file import METHOD_COPY_NAME
 from harness.core.custom_code import hash_code
 from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
@@ -23,6 +22,7 @@ from harness.launch.site import read_site
 from harness.methods.catalogue import build_method
 from harness.specs.datasets import DATASETS
 from harness.specs.logistic import RegularisationRange
+from harness.specs.method_file import METHOD_COPY_NAME
 from harness.study.references import resolve_encoder
 from harness.study.sharing import pack_definitions
 from harness.study.study import Study

@@ -12,7 +12,6 @@ from harness.config.expand import declared_cell_ids
 from harness.config.expanded_table import CellReplicate, ExpandedTable
 from harness.config.experiment import Experiment, find_base
 from harness.config.labels import describe_values, title_settings, value_to_label
-from harness.config.method_file import MethodFile
 from harness.core.text import escape_controls, join_words
 from harness.reporting.layouts.table_layout import (
     COLLAPSE_METRIC,
@@ -23,6 +22,7 @@ from harness.reporting.layouts.table_layout import (
     cells_by_group,
     read_table_layout,
 )
+from harness.specs.method_file import MethodFile
 
 _HASH_DIGITS = 16  # as in the name of the folder that holds the copy of a method's file
 

@@ -6,8 +6,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from harness.config.method_file import read_method
 from harness.specs.custom_method import MethodSource
+from harness.specs.method_file import read_method
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.views import FurtherViews
 from tests.support import CHECKOUT

@@ -12,13 +12,13 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any, Literal, TypeGuard
 
-from harness.config.layered_config import is_within
 from harness.core.custom_code import hash_code, is_saved_copy, read_code
 from harness.core.errors import ConfigError
 from harness.core.files import read_file
 from harness.core.from_dict import StructureError, from_dict, unknown_name_message
 from harness.core.paths import display_path
 from harness.specs.custom_method import METHOD_SETTINGS_KEY, Range, range_limits
+from harness.specs.run_key import is_within
 
 # This number is part of the key of every run with a custom method. If methods get other arguments, or if the same
 # arguments have another meaning, increase it here and in harness.specs.custom_method.MethodSource.

@@ -10,11 +10,11 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.config.method_file import read_method, read_method_copy
 from harness.config.names import experiment_file_names
 from harness.core.custom_code import hash_code
 from harness.core.errors import ConfigError
 from harness.specs.custom_method import MethodSource
+from harness.specs.method_file import read_method, read_method_copy
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
 from harness.study.study import Study
