@@ -97,7 +97,7 @@ class Asks:
 
 
 @pytest.mark.parametrize("protocol", [0, 2, 4])
-@pytest.mark.parametrize("function", [os.system, eval, getattr, print, np.load])
+@pytest.mark.parametrize("function", [os.system, eval, getattr, exec, np.load])
 def test_a_pickle_that_calls_a_function_is_refused(function: Any, protocol: int, tmp_path: Path) -> None:
     path = tmp_path / "evil.pkl"
     path.write_bytes(pickle.dumps({"experiment_state": Asks(function, f"touch {tmp_path}/ran")}, protocol))
