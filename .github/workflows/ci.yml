@@ -22,7 +22,7 @@ jobs:
     env:
       HARNESS_CHROMIUM: google-chrome # on this image, AppArmor keeps Chromium from starting its sandbox
     steps:
-      # A runner promises 14 GB of disk. .venv takes 7, and OpenCV, LaTeX and the files of the tests come on top.
+      # A runner promises 14 GB of disk. .venv takes 9, and OpenCV, LaTeX and the files of the tests come on top.
       - name: Free disk space
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet
       - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
