@@ -1,4 +1,4 @@
-"""Test how LARS's trust and τ follow the number of updates, against published recipes."""
+"""Test how the steps and τ follow the number of updates, against published recipes."""
 
 from __future__ import annotations
 
