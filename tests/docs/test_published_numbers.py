@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+import harness
 from harness.cli import main
 from harness.tracking.results_file import ResultsFile
 from tests.support import CHECKOUT
@@ -87,6 +88,21 @@ def test_the_findings_on_photographs(own_checkout: Path) -> None:
     assert "\n".join(f"| {' | '.join(map(str, trial))} |" for trial in trials) in page
     ((*_, byol, simclr),) = list_trials("evening-search-best")
     assert f"gave {byol} for BYOL and {simclr} for SimCLR" in page
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("own_checkout")
+def test_every_seed_on_photographs_is_published() -> None:
+    top1: dict[str, dict[int, float]] = {}
+    for name in ("cpu-evening", "cpu-evening-seeds"):
+        results = harness.results("17", "21", profile="cpu-evening", seeds=3, source=RESULTS / f"{name}.json.gz")
+        for row in results.query("metric == 'linear_imagenet.top1'").dropna(subset="value").itertuples():
+            top1.setdefault(row.cell, {})[row.seed] = row.value
+    del top1["untrained"], top1["byol"]  # Table 21's name for Table 17's baseline
+    assert len(top1) == 6
+    page = (RESULTS / "README.md").read_text()
+    for seeds in top1.values():
+        assert "| " + " | ".join(f"{value:.1f}" for _, value in sorted(seeds.items())) + " |\n" in page
 
 
 def test_the_published_encoders() -> None:
