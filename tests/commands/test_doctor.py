@@ -1,4 +1,4 @@
-"""Test what `harness doctor` finds without asking a node; tests/chain/test_doctor.py has real nodes."""
+"""Test what `harness doctor` finds without asking a node; tests/end_to_end/test_doctor.py has real nodes."""
 
 from __future__ import annotations
 

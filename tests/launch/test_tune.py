@@ -1,6 +1,6 @@
 """Check what Ray Tune is given and what it does with it: order, retries, and early stopping.
 
-tests/chain/test_nodes.py kills whole nodes.
+tests/end_to_end/test_nodes.py kills whole nodes.
 """
 
 from __future__ import annotations

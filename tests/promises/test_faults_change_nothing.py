@@ -1,7 +1,7 @@
 """After a fault, the result of each run is equal to the bit. Nothing finished is deleted unless it is named.
 
-Lost nodes need a cluster: chain/test_nodes.py and cluster/test_real_slurm.py have them, and chain/test_chaos.py has a
-sweep with a fault of every kind.
+Lost nodes need a cluster: end_to_end/test_nodes.py and cluster/test_real_slurm.py have them, and
+end_to_end/test_chaos.py has a sweep with a fault of every kind.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 The recorded keys of all tables are held in specs/test_run_key.py, the recorded trajectories in
 training/test_trajectories.py, whole updates in methods/test_released_updates.py, and the results folder of an earlier
-version in chain/test_golden_home.py.
+version in end_to_end/test_golden_home.py.
 """
 
 from __future__ import annotations

@@ -53,7 +53,7 @@ def test_the_labels_of_a_row_match_its_objective() -> None:
         assert objective.temperature == (0.1 if objective.beta else None)
 
 
-# The number of the paper's values in each table, and their sum; test_tables.py checks the other tables.
+# The number of the paper's values in each table, and their sum; experiments/test_tables.py checks the others.
 SUMS = {
     "1a": (13, 985.5),
     "1b": (15, 1244.6),
