@@ -111,7 +111,7 @@ class Loader:
             try:
                 from harness.data.loading.ffcv_reader import shared_reader  # noqa: PLC0415 - imports FFCV
             except ImportError:
-                return TorchReader(beton, threads)
+                return PillowReader(beton, threads)
             return shared_reader(beton, threads).share()
 
 
@@ -162,7 +162,7 @@ class MemoryReader:
         return torch.cat([crop_and_resize(images, params, size).flatten(1) for params, size in views], dim=1)
 
 
-class TorchReader:
+class PillowReader:
     """Reads batches with Pillow. Crops and augmentations match those of FFCV, but pixel values may differ by 1."""
 
     def __init__(self, beton: Beton, threads: int) -> None:

@@ -25,7 +25,7 @@ from hypothesis import strategies as st
 from harness.core.errors import DataError
 from harness.data.augmentation.random_params import ViewParams, centre_crop_params, draw_view_params
 from harness.data.loading.batch import Batch, DrawViewParams, classifier_labels
-from harness.data.loading.loader import Loader, MemoryReader, TorchReader
+from harness.data.loading.loader import Loader, MemoryReader, PillowReader
 from harness.data.loading.sampler import ShuffledEpochs
 from harness.data.preparation.prepare import prepare_dataset
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, stand_in_samples
@@ -94,7 +94,7 @@ def test_which_back_end_is_used(loader: Loader, photos: Path, digits: Dataset, m
     assert isinstance(Loader(digits.beton_path("test"), BATCH, SIZE)._reader, MemoryReader)
     monkeypatch.setitem(sys.modules, "ffcv", None)
     monkeypatch.delitem(sys.modules, "harness.data.loading.ffcv_reader", raising=False)
-    assert isinstance(Loader(photos, BATCH, SIZE)._reader, TorchReader)
+    assert isinstance(Loader(photos, BATCH, SIZE)._reader, PillowReader)
 
 
 @settings(max_examples=20, deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
@@ -106,7 +106,7 @@ def test_ffcv_and_plain_torch_give_the_same_batches(
 
     FFCV and our own reader use different builds of libjpeg-turbo, so pixel values may differ by 1.
     """
-    plain = TorchReader(Beton(photos), 2)
+    plain = PillowReader(Beton(photos), 2)
     ours = list(plain.batches(np.array(order, dtype=np.int64), BATCH, SIZE, draw_params))
     theirs = list(loader.batches(np.array(order), draw_params))
     plain.close()
@@ -125,9 +125,9 @@ def test_without_numba_the_crops_are_the_same(
     photos: Path, draw_params: DrawViewParams, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     order = np.arange(BATCH)
-    compiled = next(TorchReader(Beton(photos), 1).batches(order, BATCH, SIZE, draw_params))
+    compiled = next(PillowReader(Beton(photos), 1).batches(order, BATCH, SIZE, draw_params))
     monkeypatch.setattr("harness.data.augmentation.crop._numba_crop_batch", lambda: None)
-    bare = next(TorchReader(Beton(photos), 1).batches(order, BATCH, SIZE, draw_params))
+    bare = next(PillowReader(Beton(photos), 1).batches(order, BATCH, SIZE, draw_params))
     assert (compiled.pixels.int() - bare.pixels.int()).abs().max() <= 1
 
 
@@ -142,7 +142,7 @@ def test_raw_images_give_the_same_crops_through_ffcv_and_from_memory(
     assert torch.equal(joined(list(resident)), joined(list(streamed)))
 
 
-@pytest.mark.parametrize("reader", ["ffcv", "ffcv of raw pixels", "torch", "memory"])
+@pytest.mark.parametrize("reader", ["ffcv", "ffcv of raw pixels", "pillow", "memory"])
 def test_each_view_of_a_mixed_batch_is_as_from_a_loader_of_its_size(
     reader: str, photos: Path, digits: Dataset, draw_params: DrawViewParams
 ) -> None:
@@ -151,7 +151,7 @@ def test_each_view_of_a_mixed_batch_is_as_from_a_loader_of_its_size(
     readers = {
         "ffcv": lambda: FfcvReader(Beton(photos), 1),
         "ffcv of raw pixels": lambda: FfcvReader(Beton(digits.beton_path("test")), 1),
-        "torch": lambda: TorchReader(Beton(photos), 1),
+        "pillow": lambda: PillowReader(Beton(photos), 1),
         "memory": lambda: MemoryReader(Beton(digits.beton_path("test")), torch.device("cpu")),
     }
     chosen, order, sizes = readers[reader](), np.arange(11), (SIZE, 7, 7, 12)
@@ -164,7 +164,7 @@ def test_each_view_of_a_mixed_batch_is_as_from_a_loader_of_its_size(
 
 def test_plain_torch_begins_two_more_batches_before_it_returns_one(photos: Path, draw_params: DrawViewParams) -> None:
     draw = Mock(side_effect=draw_params)
-    with closing(TorchReader(Beton(photos), 2)) as reader:
+    with closing(PillowReader(Beton(photos), 2)) as reader:
         first = next(reader.batches(np.arange(IMAGES), BATCH, SIZE, draw))
     assert first.offset == range(BATCH)
     assert draw.call_count == 3
@@ -188,7 +188,7 @@ def test_a_cold_disk_is_asked_only_for_the_wanted_images(
     if back_end == "ffcv":
         read = Loader(path, BATCH, SIZE).batches
     else:
-        read = partial(TorchReader(Beton(path), 1).batches, batch=BATCH, size=SIZE)
+        read = partial(PillowReader(Beton(path), 1).batches, batch=BATCH, size=SIZE)
     list(read(np.arange(1), draw_params=draw_params))  # code is loaded from the disk too
     with path.open("rb") as file:
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
@@ -210,7 +210,7 @@ def test_an_image_that_has_changed_on_the_disk_is_not_used(
     if back_end == "ffcv":
         batches = Loader(path, BATCH, SIZE).batches(np.arange(IMAGES), draw_params)
     else:
-        batches = TorchReader(Beton(path), 1).batches(np.arange(IMAGES), BATCH, SIZE, draw_params)
+        batches = PillowReader(Beton(path), 1).batches(np.arange(IMAGES), BATCH, SIZE, draw_params)
     with pytest.raises(DamagedDatasetError, match="1040"):
         list(batches)
 
@@ -250,7 +250,7 @@ def test_memory_is_pinned_on_the_gpu_of_the_caller(
 
 def test_a_batch_that_is_kept_does_not_change(loader: Loader, photos: Path, draw_params: DrawViewParams) -> None:
     order = np.random.default_rng(0).integers(0, IMAGES, 20 * BATCH)
-    kept, alone = list(loader.batches(order, draw_params)), TorchReader(Beton(photos), 2)
+    kept, alone = list(loader.batches(order, draw_params)), PillowReader(Beton(photos), 2)
     expected = torch.cat([batch.pixels.clone() for batch in alone.batches(order, BATCH, SIZE, draw_params)])
     assert (joined(kept).int() - expected.int()).abs().max() <= 1
 
@@ -336,7 +336,7 @@ def test_a_broken_jpeg_is_named(tmp_path: Path, draw_params: DrawViewParams, bac
     """Check that a truncated JPEG is an error that names the image; FFCV would return a black image."""
     path = tmp_path / "train.beton"
     write_beton(path, "jpeg", samples(20, break_at=7), 20)
-    plain, ffcv = TorchReader(Beton(path), 1), Loader(path, BATCH, SIZE)
+    plain, ffcv = PillowReader(Beton(path), 1), Loader(path, BATCH, SIZE)
     order = np.arange(20)
     batches = ffcv.batches(order, draw_params) if back_end == "ffcv" else plain.batches(order, BATCH, SIZE, draw_params)
     with pytest.raises(DataError, match=r"train\.beton: image 1007 cannot be decoded.*--check"):
