@@ -23,7 +23,7 @@ from harness.launch.cost import (
     find_gpu,
     measured_speeds,
 )
-from harness.launch.gpus import Resources, describe_widths, find_fewest_gpus
+from harness.launch.gpus import Resources, describe_gpus_per_run, find_fewest_gpus
 from harness.launch.machines import Machine, find_local_machine, find_machine, has_bfloat16_cpu
 from harness.launch.plan import Plan, PlannedRun, make_plan, total_device_hours
 from harness.launch.progress import name_runs
@@ -95,7 +95,7 @@ class Estimate:
             lines.append(line)
         if memory_gb := plan.speeds.machine.memory_gb:
             if self.gpus:
-                lines.append(describe_widths(self.resources.values()))
+                lines.append(describe_gpus_per_run(self.resources.values()))
             else:
                 lines.append(_describe_fewest(plan, memory_gb))
         lines.append(_describe_disk(self.schedule))
@@ -210,7 +210,7 @@ def _describe_fewest(plan: Plan, memory_gb: float) -> str:
     for run in plan.missing:
         workers, _ = find_fewest_gpus(plan, run, memory_gb)
         fewest.append(Resources(workers=workers, cpus=1, gpu=1.0))
-    return f"{describe_widths(fewest)} (the fewest that hold them)"
+    return f"{describe_gpus_per_run(fewest)} (the fewest that hold them)"
 
 
 def _describe_disk(schedule: Schedule) -> str:

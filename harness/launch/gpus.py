@@ -93,7 +93,7 @@ def predict_resources(plan: Plan, site: Site, gpus: ClusterGpus) -> dict[str, Re
     return resources
 
 
-def describe_widths(resources: Collection[Resources]) -> str:
+def describe_gpus_per_run(resources: Collection[Resources]) -> str:
     """Return a line such as `GPUs a run: 8 for 24 runs, 1 for 3 runs`; an empty text if no run gets a GPU."""
     runs_by_count = Counter((one.workers * one.gpu, one.recomputes) for one in resources if one.gpu)
     parts = []

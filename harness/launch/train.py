@@ -31,7 +31,7 @@ def train_with_workers(
 ) -> Report:
     """Call `execute` with its device on every worker; return what the first returns, or raise the cause of a failure.
 
-    Ray Train tries nothing again, because Tune does, for runs of any width.
+    Ray Train tries nothing again, because Tune does, for runs on any number of workers.
     """
     resources = Resources(**config["resources"])
     per_worker: dict[str, float] = {"CPU": resources.cpus}

@@ -51,8 +51,8 @@ from harness.launch.gpus import (
     ClusterGpus,
     Resources,
     choose_resources,
+    describe_gpus_per_run,
     describe_resources,
-    describe_widths,
     summarize_gpus,
 )
 from harness.launch.plan import Plan, PlannedRun
@@ -129,7 +129,7 @@ def _choose_resources(
         raise
     if idle := describe_idle_gpus(nodes, site.threads):
         say("; ".join(idle))
-    if summary := describe_widths(resources.values()):
+    if summary := describe_gpus_per_run(resources.values()):
         say(summary)
     if rehearsed and gpus.count:
         say(describe_duration(plan.missing, resources, gpus.count))
