@@ -88,7 +88,7 @@ class RunSnapshot:
 
     @property
     def fraction_done(self) -> float:
-        if self.status in ENDED_STATUSES:
+        if self.status == "done":
             return 1.0
         if self.status in ("missing", "outdated"):  # the run starts again, so its old progress does not count
             return 0.0
@@ -323,9 +323,6 @@ class Progress:
         done = left = 0.0
         for snapshot in self._snapshots.values():
             hours = snapshot.run.cost.device_hours
-            if snapshot.status == "stopped":
-                done += hours * snapshot.progress.fraction_done if snapshot.progress else 0.0
-                continue
             done += hours * snapshot.fraction_done
             if snapshot.run.key in self._queue.left:
                 left += hours * (1 - snapshot.fraction_done)

@@ -53,8 +53,9 @@ def test_fraction_and_remaining_time_of_a_run(planned: Planning, two_cells: Expa
     run = planned(two_cells).runs[0]
     interrupted = RunSnapshot(run, "interrupted", seen(300, 400, 2.0))
     assert (interrupted.fraction_done, interrupted.eta_s) == (0.75, 50.0)
-    assert RunSnapshot(run, "diverged", seen(3, 400, 1.0)).fraction_done == 1.0
-    assert RunSnapshot(run, "missing", seen(400, 400, 1.0)).fraction_done == 0.0, "a retired run starts again at 0"
+    assert RunSnapshot(run, "diverged", seen(100, 400, 1.0)).fraction_done == 0.25
+    assert RunSnapshot(run, "done", None).fraction_done == 1.0
+    assert RunSnapshot(run, "missing", seen(400, 400, 1.0)).fraction_done == 0.0, "such a run starts again at 0"
     assert RunSnapshot(run, "interrupted", seen(0, 400, 0.0)).eta_s is None
 
 
