@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import ClassVar, Literal
 
 from harness.specs import checks
-from harness.specs.base import CentreCropData, Crop, EvaluationConfig, EvaluationSpec, Precision, Spec, neutral
+from harness.specs.base import CentreCropData, Crop, EvaluationConfig, EvaluationSpec, Spec, neutral
 from harness.specs.costs import PARAMETER_BYTES, CostTable, Workload
 from harness.specs.datasets import DATASETS
 
@@ -32,7 +32,7 @@ class KnnSpec(EvaluationSpec, EvaluationConfig):
     data: CentreCropData
     neighbours: tuple[int, ...]
     temperature: float
-    precision: Precision
+    precision: Literal["float32", "tf32", "bfloat16", "float16"]
     crop: Crop = neutral("224/256")
 
     has_untrained_baseline: ClassVar[bool] = True

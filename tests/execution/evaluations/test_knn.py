@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from harness.config.expand import expand_table
+from harness.core.errors import ConfigError
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.cost import MachineSpeeds, estimate_cost, peak_gpu_bytes
@@ -33,6 +34,13 @@ cells:
 @pytest.fixture(autouse=True)
 def _table(own_checkout: Path) -> None:
     (own_checkout / "experiments" / "tables" / "tableneighbours.yaml").write_text(TABLE)
+
+
+def test_double_precision_is_refused_because_the_votes_would_ignore_it(own_checkout: Path) -> None:
+    file = own_checkout / "experiments" / "evaluations" / "knn_imagenet.yaml"
+    file.write_text(file.read_text().replace("precision: bfloat16", "precision: float64"))
+    with pytest.raises(ConfigError, match=r"knn_imagenet\.yaml:\d+: precision"):
+        expand_table("neighbours", "imagenet", cell="byol")
 
 
 def test_it_costs_a_hundredth_of_a_pretraining_and_fits_into_16_gb() -> None:
