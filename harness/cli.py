@@ -133,8 +133,10 @@ def main(arguments: list[str] | None = None) -> int:
     try:
         words = sys.argv[1:] if arguments is None else arguments
         options = vars(parse_arguments(words))
-        command, submission = options.pop("command"), options.pop("submission", None)
-        return submission.submit(words, options) if submission else command(**options)
+        command = options.pop("command")
+        if submission := options.pop("submission", None):
+            return submission.submit(words, options)
+        return command(**options)
     except UserError as error:
         print(f"harness: {escape_controls(error)}", file=sys.stderr)
         return 2
