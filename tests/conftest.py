@@ -120,7 +120,8 @@ def _copied_databases(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None
 
     Commands that a test starts as processes are not affected, so they still create their own databases.
     """
-    empty, own = tmp_path_factory.mktemp("mlflow") / "empty.db", sync.open_mlflow
+    empty = tmp_path_factory.mktemp("mlflow") / "empty.db"
+    own = sync.open_mlflow
 
     def copied(site: Site) -> Any:
         file = find_sqlite_file(site.tracking_uri)
@@ -291,7 +292,8 @@ def tiny() -> tuple[PretrainSpec, LinearSpec]:
     assert isinstance(replicate.encoder, PretrainSpec)
     shape = {"epochs": 1, "warmup_epochs": 0, "update_batch": 64, "statistics_batch": 64}
     # the paper's trust and learning rates, because the larger ones of the profile amplify rounding errors
-    optimizer, rates = replace(replicate.encoder.optimizer, trust=1e-3), (0.4, 0.3, 0.2, 0.1, 0.05)
+    optimizer = replace(replicate.encoder.optimizer, trust=1e-3)
+    rates = (0.4, 0.3, 0.2, 0.1, 0.05)
     subject = replace(replicate.encoder, optimizer=optimizer, schedule=replace(replicate.encoder.schedule, **shape))
     return subject, replace(replicate.evaluation, subject=run_key(subject), epochs=1, batch=64, learning_rates=rates)
 

@@ -127,7 +127,8 @@ def test_an_evaluation_stands_for_its_encoder_which_is_an_ordinary_module(home: 
 
 
 def test_an_encoder_has_batch_norms_that_torch_can_freeze_and_convert(home: Path) -> None:
-    encoder, images = harness.load_encoder(ENCODER), torch.randn(4, 3, 16, 16)
+    encoder = harness.load_encoder(ENCODER)
+    images = torch.randn(4, 3, 16, 16)
     expected = encoders.load_encoder(RunsFolder(home / "runs"), ENCODER).eval()(images)
     assert torch.equal(encoder(images), expected)
     encoder.train()

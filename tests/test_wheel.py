@@ -99,7 +99,8 @@ def package_checksums(wheel: Path) -> dict[str, int]:
 def installed_with(extras: set[str]) -> set[str]:
     """Return the names of all packages that pip installs for the project with these extras."""
     project = tomllib.loads((CHECKOUT / "pyproject.toml").read_text())["project"]
-    waiting, visited = [(project["name"], extra) for extra in ("", *extras)], set[tuple[str, str]]()
+    waiting = [(project["name"], extra) for extra in ("", *extras)]
+    visited = set[tuple[str, str]]()
     while waiting:
         name, extra = waiting.pop()
         visited.add((name, extra))
@@ -122,7 +123,8 @@ def test_the_extra_all_installs_what_the_package_imports() -> None:
                 modules |= {alias.name.partition(".")[0] for alias in node.names}
             elif isinstance(node, ast.ImportFrom) and node.module:
                 modules.add(node.module.partition(".")[0])
-    available, providers = installed_with({"all"}), packages_distributions()
+    available = installed_with({"all"})
+    providers = packages_distributions()
     missing = {
         module
         for module in modules - sys.stdlib_module_names - {"harness"}
@@ -168,7 +170,8 @@ def test_a_sweep_in_an_empty_environment(installed: Path, tmp_path: Path) -> Non
 
     versions = re.findall(r"^\w[^\\\n]+", (CHECKOUT / "requirements.lock").read_text(), re.MULTILINE)
     (tmp_path / "versions.txt").write_text("\n".join(versions))
-    (wheel,), uv = installed.glob("*.whl"), Path(sys.executable).with_name("uv")
+    (wheel,) = installed.glob("*.whl")
+    uv = Path(sys.executable).with_name("uv")
     execute(uv, "venv", "--python", sys.executable, "venv")
     execute(uv, "pip", "install", "--python", "venv/bin/python", "--constraint", "versions.txt", f"{wheel}[all]")
     short = ["--set", "schedule.epochs=3", "--set", "evaluate.epochs=2"]

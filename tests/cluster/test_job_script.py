@@ -51,7 +51,8 @@ class Submitter:
     """A folder with the fake programs in its .venv, and a simulated SLURM."""
 
     def __init__(self, folder: Path) -> None:
-        self.root, self.slurm = folder, FakeSlurm(folder / "slurm")
+        self.root = folder
+        self.slurm = FakeSlurm(folder / "slurm")
         (folder / ".venv" / "bin").mkdir(parents=True)
         for name, program in {"harness": HARNESS, "ray": RAY, "python3": WAIT_FOR_NODES}.items():
             write_program(folder / ".venv" / "bin" / name, RECORD + program)

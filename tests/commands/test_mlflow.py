@@ -60,7 +60,8 @@ def test_the_web_interface(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> N
     """
     from mlflow.tracking import MlflowClient  # noqa: PLC0415  # slow to import
 
-    address, folder = f"http://127.0.0.1:{(port := free_port())}", tmp_path / "working folder"
+    address = f"http://127.0.0.1:{(port := free_port())}"
+    folder = tmp_path / "working folder"
     folder.mkdir()
     write_sweep()
     assert main(["report", "rates"]) == 0

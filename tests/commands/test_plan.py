@@ -94,7 +94,8 @@ def test_the_plan_gives_runs_as_many_gpus_as_a_sweep(
 ) -> None:
     """Check that a plan assigns the same number of GPUs to each run as a sweep, and refuses the same runs."""
     request = ("5b", *IMAGENET, "--gpu", "h100", "--gpus", "64", "--runs")
-    data, lines = told(capsys, *request), printed(capsys, *request)
+    data = told(capsys, *request)
+    lines = printed(capsys, *request)
     pretrainings = [run for run in data["runs"] if run["kind"] == "pretrain"]
     assert {run["fits_on_gpus"] for run in pretrainings} == {8}
     assert all(40 < run["gpu_memory_gb"] < 80 for run in pretrainings)

@@ -34,7 +34,9 @@ def of_table_17(dataset: str, image_size: int) -> dict[str, PretrainSpec]:
 
 def views_of(spec: PretrainSpec, pixels: torch.Tensor) -> torch.Tensor:
     """Return both augmented views of each image, as a run sees them in its first epoch."""
-    size, index, (height, width) = spec.data.image_size, np.arange(len(pixels)), pixels.shape[1:3]
+    size = spec.data.image_size
+    index = np.arange(len(pixels))
+    (height, width) = pixels.shape[1:3]
     made = []
     for number, view in enumerate((spec.data.views.first, spec.data.views.second)):
         draws = draw_view_params(

@@ -55,7 +55,8 @@ def test_profiles_for_a_gpu_lie_among_published_recipes(profile: str, table: str
         root = math.sqrt(images * epochs / batch)
         assert (rate * 0.001 * root, -1 / math.log(tau) / root) == pytest.approx((travel, horizon), abs=0.005)
     spec = pretrainings_by_cell(expand_table(table, profile, 1, "byol"))["byol"]
-    travels, horizons = [one[5] for one in PUBLISHED], [one[6] for one in PUBLISHED]
+    travels = [one[5] for one in PUBLISHED]
+    horizons = [one[6] for one in PUBLISHED]
     assert spec.objective.tau_base is not None
     assert min(travels) <= measure_step(spec) * math.sqrt(spec.updates) <= max(travels)
     assert min(horizons) <= -1 / math.log(spec.objective.tau_base) / math.sqrt(spec.updates) <= max(horizons)
@@ -151,7 +152,8 @@ def test_cells_differ_in_a_setting_that_their_recipe_lacks(table: Write) -> None
 
 def test_a_training_that_cannot_move_keeps_its_values() -> None:
     """Check that a recipe with a learning rate of 0, or a training without updates, causes no division by zero."""
-    spec, recipe = expand_sweep("imagenet"), LayeredConfig(read_experiment_file("recipes", "byol_r50_300ep"))
+    spec = expand_sweep("imagenet")
+    recipe = LayeredConfig(read_experiment_file("recipes", "byol_r50_300ep"))
     rules = {"optimizer.trust": SettingConversion(travel=0.5)}
     assert follow_training_length(spec, rules, recipe, base_lr=0.0) == spec
     empty = replace(spec, schedule=replace(spec.schedule, epochs=0))

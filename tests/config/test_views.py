@@ -25,7 +25,8 @@ def chain(edit: Edit) -> None:
 @pytest.mark.usefixtures("chain")
 def test_the_nearest_file_sets_each_value() -> None:
     """Check that a file's own values come before those of its bases, and that reading it does not change a base."""
-    top, byol = read_views("top").data, read_views("byol").data
+    top = read_views("top").data
+    byol = read_views("byol").data
     assert top == {"first": byol["first"], "second": byol["second"] | {"flip": 0.25, "hue": 0.3}}
     assert (byol["second"]["flip"], byol["second"]["hue"]) == (0.5, 0.1)
 

@@ -65,7 +65,8 @@ def splits_by_content(dataset: Dataset) -> dict[str, set[tuple[bytes, str]]]:
     """Return for each split the bytes and the class of all images."""
     found = {}
     for split in SPLITS:
-        beton, indices = Beton(dataset.beton_path(split)), dataset.positions(split)
+        beton = Beton(dataset.beton_path(split))
+        indices = dataset.positions(split)
         classes = [dataset.manifest.classes[label] for label in beton.labels[indices]]
         found[split] = {(beton.image_bytes(at).tobytes(), name) for at, name in zip(indices, classes, strict=True)}
     return found
@@ -437,7 +438,8 @@ def write_flat(folder: Path) -> Path:
 def test_unlabelled_images_are_one_dataset_in_every_layout(tmp_path: Path) -> None:
     for number, (name, content) in enumerate(FILES.items()):
         write_file(tmp_path / "nested" / ("test/2020/" * (number % 2) + name), content)
-    images, data = list(FILES.values()), tmp_path / "data"
+    images = list(FILES.values())
+    data = tmp_path / "data"
     pq.write_table(pa.table({"image": images}), tmp_path / "test.parquet", row_group_size=7)
     pq.write_table(pa.table({"image": [{"bytes": one, "path": "a"} for one in images]}), tmp_path / "paths.parquet")
     forms: dict[str, tuple[Path | list[str], bool]] = {
@@ -468,7 +470,8 @@ def test_a_folder_without_a_readable_image_is_refused(tmp_path: Path) -> None:
 
 
 def test_changed_images_get_another_name(tmp_path: Path) -> None:
-    folder, data = write_flat(tmp_path / "photos"), tmp_path / "data"
+    folder = write_flat(tmp_path / "photos")
+    data = tmp_path / "data"
     assert prepare_custom_dataset("photos", data, silent, folder, RENAMING).dataset == "photos"
     (folder / "rose-3.jpg").unlink()
     first, again = (prepare_custom_dataset("photos", data, silent, folder, RENAMING).dataset for _ in range(2))

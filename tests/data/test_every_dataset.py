@@ -46,7 +46,8 @@ def decoded(image: Stored) -> torch.Tensor:
 @pytest.mark.slow
 @pytest.mark.parametrize("name", NAMES)
 def test_an_epoch_has_the_images_labels_and_targets_of_the_original_files(name: str, tmp_path: Path) -> None:
-    reader, facts = find_reader(name), dataset_facts(name)
+    reader = find_reader(name)
+    facts = dataset_facts(name)
     official = tmp_path / "official"
     official.mkdir()
     reader.write_stand_in(official, facts)

@@ -155,7 +155,8 @@ def test_the_last_updates_hardly_change_the_score(nyu: Dataset, spec: DepthSpec)
     """
     validation = replace(spec.data, train="train", test="valid")
     small = replace(declared("laptop"), data=validation, frame=spec.frame, crop=spec.crop, batch=4, seed=10)
-    task, scores = begun(small, nyu), []
+    task = begun(small, nyu)
+    scores = []
     for step, batch in enumerate(task.feed(0)):
         task.update(step, batch)
         if step >= task.total - 10:

@@ -141,7 +141,8 @@ def test_the_laptop_profile_survives_large_activations(scenes: Dataset, seed: in
     encoder = ResNet("resnet_tiny")
     scale_weights(encoder, 2.5)
     small = replace(declared, batch=1, edges=(32, 48), seed=seed)
-    task, losses = DetectionTraining(small, encoder, scenes, Ranks.join(1, 1)), []
+    task = DetectionTraining(small, encoder, scenes, Ranks.join(1, 1))
+    losses = []
     for step, batch in zip(range(20), task.feed(0), strict=False):
         task.update(step, batch)
         losses.append(task.last_metrics()["loss"])
@@ -256,9 +257,11 @@ def constant(scenes: Dataset, tally: DetectionTally) -> float:
 
     This box is the mean of all training boxes, relative to the size of the image.
     """
-    file, share = Beton(scenes.beton_path("train")), []
+    file = Beton(scenes.beton_path("train"))
+    share = []
     for at in range(len(file)):
-        objects, (height, width) = decode_boxes(file.target(at))[:, :4], (file.heights[at], file.widths[at])
+        objects = decode_boxes(file.target(at))[:, :4]
+        (height, width) = (file.heights[at], file.widths[at])
         share.append(objects / np.array([width, height, width, height]))
     mean = torch.from_numpy(np.concatenate(share).mean(0))
     for row, ((_, height, width), objects) in enumerate(truths(scenes)):

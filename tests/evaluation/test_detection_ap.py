@@ -316,7 +316,8 @@ def test_difficult_objects_equal_ignored_ones(images: list[Image]) -> None:
     """
     once: list[Image] = []
     for found, objects in images:
-        kept, seen = [], set()
+        kept = []
+        seen = set()
         for box, score, label in found:
             hits = {(o, label) for o, c, hard in objects if hard and c == label and finds(box, o)}
             if not hits & seen:

@@ -47,7 +47,8 @@ class Counted:
     """An encoder that counts the images it has processed."""
 
     def __init__(self, seed: int = 0) -> None:
-        self.images, self.modes = 0, set[bool]()
+        self.images = 0
+        self.modes = set[bool]()
         self.net = encoder(seed)
 
         def count(module: torch.nn.Module, _given: Any, out: Tensor) -> None:
@@ -134,7 +135,10 @@ def test_changed_input_gives_new_features(
 ) -> None:
     store(tmp_path, Counted(), digits).prepare("valid")
     (before,) = tmp_path.iterdir()
-    counted, dataset, size, split = Counted(seed=1 if what == "encoder" else 0), digits, 16, "valid"
+    counted = Counted(seed=1 if what == "encoder" else 0)
+    dataset = digits
+    size = 16
+    split = "valid"
     if what == "statistics":
         counted.net.state_dict()["bn1.running_var"][3] += 1e-6
     elif what == "images":

@@ -246,7 +246,8 @@ def test_a_candidate_near_chance_level_ends_early(spec: FinetuneSpec, digits: Da
 
 
 def test_the_chance_level_on_voc_2007(voc: Dataset) -> None:
-    file, counted = Beton(voc.beton_path("valid")), []
+    file = Beton(voc.beton_path("valid"))
+    counted = []
     for position in voc.positions("valid").tolist():
         counted += [flag for flag in decode_labels(file.target(position)).tolist() if flag != 0]
     assert chance_score(voc, "valid") == pytest.approx(100 * counted.count(1) / len(counted))

@@ -136,7 +136,8 @@ def test_two_ranks_make_the_same_updates_as_one(digits: Dataset, spec: FinetuneS
 
 def trained_with_own_layers(_rank: int, spec: FinetuneSpec, digits: Dataset) -> tuple[dict[str, Tensor], list[Tensor]]:
     """Return the weights and the masks of two updates, in which only rank 0 uses the extra layer."""
-    encoder, masks = Foreign(dropout=0.5), []
+    encoder = Foreign(dropout=0.5)
+    masks = []
     encoder.uses_extra = world_and_rank()[1] == 0
     encoder.blocks[0].drop.register_forward_hook(lambda _layer, _inputs, output: masks.append(output == 0))
     weights = results_after_two_updates(begun(spec, digits, encoder), lambda _task: {})

@@ -129,7 +129,8 @@ def test_two_ranks_give_the_same_result_as_one(digits: Dataset, tmp_path: Path) 
     assert first.selection["scores"] == pytest.approx(alone.selection["scores"])
 
 
-SPEC, ONE = pretrain_spec(BYOL, epochs=1), Ranks.join(8, 8)
+SPEC = pretrain_spec(BYOL, epochs=1)
+ONE = Ranks.join(8, 8)
 
 
 @pytest.mark.slow
@@ -184,7 +185,8 @@ def test_measurements_cost_less_than_one_percent(profile: str) -> None:
     known = read_network_costs()
     # a learning rate of 0 trains nothing: such a run only measures RAFT's losses of the initial weights, in ten epochs
     for spec in (one for one in specs if one and one.objective.name != "supervised" and one.optimizer.base_lr):
-        work, facts = spec.workload(known, {}), DATASETS[spec.data.dataset]
+        work = spec.workload(known, {})
+        facts = DATASETS[spec.data.dataset]
         encoder, forward = known.encoder_cost(work.shape)
         bank = min(facts.images("train"), max_online_images(spec))
         scored = facts.images("valid")
@@ -197,7 +199,8 @@ def test_the_images_of_a_measurement(
 ) -> None:
     if most:
         monkeypatch.setattr("harness.evaluation.knn.max_online_images", lambda _spec: most)
-    encoder, seen = ResNet("resnet_tiny"), []
+    encoder = ResNet("resnet_tiny")
+    seen = []
     encoder.register_forward_hook(lambda _module, _images, features: seen.append(len(features)))
     build_online_knn(SPEC, digits, ONE, pytest.fail)(encoder)
     assert sum(seen) == bank + len(digits.positions("valid"))

@@ -296,7 +296,8 @@ def killed_at(place: str, monkeypatch: pytest.MonkeyPatch) -> None:
         "test features": (LogisticEvaluation, "_score_test_split"),
         "test": (LogisticEvaluation, "_score_fits"),
     }[place]
-    made, calls = getattr(owner, name), 0
+    made = getattr(owner, name)
+    calls = 0
     deadly = {"third fit": 3, "recorded": 2, "test": 5}.get(place, 1)
 
     def act(*given: Any) -> Any:

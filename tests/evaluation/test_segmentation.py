@@ -118,7 +118,9 @@ def test_the_validation_score(task: SegmentationTraining, voc2012: Dataset, tmp_
     results = task.results()
     assert task.network.training
     assert all(torch.equal(value, before[name]) for name, value in task.network.state_dict().items())
-    file, said, true = Beton(voc2012.beton_path("valid")), [], []
+    file = Beton(voc2012.beton_path("valid"))
+    said = []
+    true = []
     task.network.eval()
     for position in voc2012.positions("valid").tolist():
         pixels = decode_image(file, position)

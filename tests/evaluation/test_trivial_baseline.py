@@ -69,7 +69,8 @@ def test_all_background(data: Path) -> None:
 def test_the_mean_depth_and_errors_where_lower_is_better(data: Path) -> None:
     spec = expand_table("4b", "laptop", 1, "byol").replicates[0].evaluation
     assert isinstance(spec, DepthSpec)
-    dataset, depths = open_for(spec, data), {}
+    dataset = open_for(spec, data)
+    depths = {}
     for split in (spec.data.train, "test"):
         scenes = DenseLoader(dataset, split, 1)
         (frames,) = scenes.batches(np.arange(len(scenes)), len(scenes), DepthTestTransform(spec.frame, spec.crop))

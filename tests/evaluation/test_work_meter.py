@@ -9,7 +9,8 @@ from harness.evaluation.work_meter import Phase, WorkMeter
 
 def test_the_time_left_of_a_transfer_evaluation() -> None:
     """Follow features, fits and test features, whose true end is known; the last fit is less than half of the way."""
-    now, predicted = [0.0], list[tuple[float, float | None, float]]()
+    now = [0.0]
+    predicted = list[tuple[float, float | None, float]]()
     meter = WorkMeter(clock=lambda: now[0])
     meter.expect("images", 3200 + 6400)
     meter.expect("updates", 46, weight=19.2)

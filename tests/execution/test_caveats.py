@@ -52,7 +52,9 @@ def pretrain(options: str) -> None:
 
 def find_notes(experiment: str, words: str) -> list[str]:
     """Return the notes with these words, which must be the same from the home, a results file and MLflow."""
-    found, site, selection = [], read_site(), Study(experiment).selection
+    found = []
+    site = read_site()
+    selection = Study(experiment).selection
     home = Results(site.runs)
     write_results_file(file := Path("results.json"), home, site.runs.keys(), "")
     for results in (home, ResultsFile(file), Source(site.tracking_uri, "laptop").results):

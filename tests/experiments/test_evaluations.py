@@ -86,7 +86,8 @@ def test_the_candidates_of_transfer() -> None:
     """
     replicate = expand_table("3", "imagenet", cell="finetune_byol_dtd").replicates[0]
     tried = [(one.learning_rate, one.weight_decay) for one in replicate.candidates]
-    rates, decays = np.logspace(-4, -1, 7), (0.0, *np.logspace(-6, -3, 7))
+    rates = np.logspace(-4, -1, 7)
+    decays = (0.0, *np.logspace(-6, -3, 7))
     expected = [(rate, decay / rate) for rate, decay in itertools.product(rates, decays)]
     assert len(tried) == 56
     np.testing.assert_allclose(tried, expected, rtol=2e-5)

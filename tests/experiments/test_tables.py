@@ -255,7 +255,8 @@ def test_a_row_prints_the_setting_of_its_run(paper_scale: dict[str, ExpandedTabl
 
 
 def test_a_row_of_table_7_prints_the_changes_of_its_evaluation(paper_scale: dict[str, ExpandedTable]) -> None:
-    views, logits = _labels("7", "augmentations"), _labels("7", "regularization")
+    views = _labels("7", "augmentations")
+    logits = _labels("7", "regularization")
     for replicate in paper_scale["7"].replicates:
         evaluation, subject = replicate.evaluation, replicate.encoder
         assert isinstance(evaluation, LinearSpec)
@@ -312,7 +313,8 @@ def _difference(one: PretrainSpec, other: PretrainSpec) -> set[str]:
             return {k: v for name, item in value.items() for k, v in flat(item, f"{key}.{name}").items()}
         return {key: value}
 
-    a, b = flat(asdict(one), ""), flat(asdict(other), "")
+    a = flat(asdict(one), "")
+    b = flat(asdict(other), "")
     return {key.lstrip(".") for key in a if a[key] != b[key]}
 
 
@@ -365,7 +367,8 @@ def test_the_values_of_a_sweep_keep_their_order(profile: str) -> None:
 
 def test_the_tables_of_raft_share_runs(paper_scale: dict[str, ExpandedTable]) -> None:
     """Check that Tables 1 and 3 of the RAFT paper share the runs of four rows, and the untrained networks."""
-    one, three = _keys(paper_scale["raft1"]), _keys(paper_scale["raft3"])
+    one = _keys(paper_scale["raft1"])
+    three = _keys(paper_scale["raft3"])
     for cell, other in (
         ("rand_baseline", "rand_baseline"),
         ("raft", "raft_-1.0"),
@@ -408,7 +411,8 @@ def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> N
 def test_the_rows_name_the_protocol_and_the_method() -> None:
     rows = {cell: row for row in _layout("3").rows for cell in cells_by_group(row).values()}
     for replicate in expand_table("3", "imagenet").replicates:
-        logistic, subject = isinstance(replicate.evaluation, LogisticSpec), replicate.encoder
+        logistic = isinstance(replicate.evaluation, LogisticSpec)
+        subject = replicate.encoder
         assert rows[replicate.cell]["protocol"] == ("Linear evaluation" if logistic else "Fine-tuned")
         if isinstance(subject, UntrainedEncoderSpec):
             assert (rows[replicate.cell]["method"], subject.encoder) == ("Random init", "resnet50")
@@ -472,7 +476,8 @@ def test_a_quoted_row_uses_an_encoder_that_is_trained_anyway(
 @pytest.mark.parametrize("part", ["1pct", "10pct"])
 def test_the_supervised_row_of_table_2a_sees_no_other_labels(part: str) -> None:
     """Check that this row starts from random weights: the supervised encoder of Table 9 has seen all labels."""
-    supervised, byol = _replicate(f"2a:supervised_{part}"), _replicate(f"2a:byol_{part}")
+    supervised = _replicate(f"2a:supervised_{part}")
+    byol = _replicate(f"2a:byol_{part}")
     assert isinstance(supervised.encoder, UntrainedEncoderSpec)
     assert {run.data for run in supervised.candidates} == {run.data for run in byol.candidates}
 
@@ -480,14 +485,16 @@ def test_the_supervised_row_of_table_2a_sees_no_other_labels(part: str) -> None:
 @pytest.mark.parametrize("percent", [1, 10])
 def test_the_supervised_baseline_of_figure_4_is_that_of_table_2a(percent: int) -> None:
     """Check that they differ only in their images: the short protocol of fine-tuning would leave it untrained."""
-    figure, table = _replicate(f"fractions:supervised_{percent}"), _replicate(f"2a:supervised_{percent}pct")
+    figure = _replicate(f"fractions:supervised_{percent}")
+    table = _replicate(f"2a:supervised_{percent}pct")
     differing = {name for name, value in figure.settings.items() if table.settings[name] != value}
     assert differing == {"evaluate.evaluation", "evaluate.data.train"}
 
 
 def test_the_numbers_in_the_paper_s_text_have_cells() -> None:
     """Check the settings and numbers of Appendix H, of Section 5's optimal predictor, and of group norm."""
-    small, group = _pretraining("extras:batch_512"), _pretraining("extras:group_norm_1000ep")
+    small = _pretraining("extras:batch_512")
+    group = _pretraining("extras:group_norm_1000ep")
     assert (small.schedule.epochs, small.schedule.update_batch) == (1000, 512)
     assert (small.optimizer.base_lr, small.objective.tau_base) == (0.4, 0.9995)
     assert (group.schedule.epochs, group.model.norm) == (1000, "group")

@@ -165,10 +165,8 @@ def test_gpus_share_the_images_but_not_the_networks() -> None:
 @pytest.mark.calibrate
 @pytest.mark.parametrize(("encoder", "width"), [("resnet18", 1), ("resnet50", 1), ("resnet50", 2), ("resnet200", 1)])
 def test_a_compiled_update_keeps_the_bytes_that_the_costs_file_lists(encoder: str, width: int) -> None:
-    images, size = (
-        4,
-        min(read_network_costs().encoders[f"{encoder}_x{width}"].kept_bytes, key=lambda size: abs(size - 96)),
-    )
+    images = 4
+    size = min(read_network_costs().encoders[f"{encoder}_x{width}"].kept_bytes, key=lambda size: abs(size - 96))
     spec = declared(encoder, width, size, images, precision="float32")
     state = initial_state(spec, images=1_281_167)
     compile_networks(state, "aot_eager_decomp_partition")  # this compiler back end generates no kernels

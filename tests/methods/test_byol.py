@@ -128,7 +128,8 @@ def test_tau_can_be_constant() -> None:
 @pytest.mark.parametrize("objective", [BYOL, {**SIMCLR, "target": "ema", "tau_base": 0.9}], ids=["byol", "simclr"])
 def test_a_target_can_start_with_weights_of_its_own(objective: dict[str, Any]) -> None:
     """Check that, as in the released code, the target gets other random weights, and nothing else changes."""
-    spec, weights = pretrain_spec(objective), []
+    spec = pretrain_spec(objective)
+    weights = []
     for start in ("copy", "random"):
         torch.manual_seed(0)
         method = build_method(replace(spec, model=replace(spec.model, target_start=start)), classes=10)

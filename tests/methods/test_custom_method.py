@@ -227,7 +227,8 @@ def test_a_parameter_group_changes_only_its_part(group: str, rate: float, decay:
     path = write(tmp_path, f"self.parameter_groups = {{'head': ParameterGroup({group})}}")
     state = start(path, name="sgd", trust=None, weight_decay=0.1)
     parts = [(state.method.head.weight, rate, decay), (next(state.method.encoder.parameters()), 0.5, 0.1)]
-    before, state.step = [weight.detach().clone() for weight, _, _ in parts], 8
+    before = [weight.detach().clone() for weight, _, _ in parts]
+    state.step = 8
     train_step(state, [noise_views(8)])
     for old, (weight, factor, weight_decay) in zip(before, parts, strict=True):
         expected = old - factor / 32 * 1.9 * (weight.grad + weight_decay * old)  # Nesterov's first step
@@ -379,7 +380,8 @@ def test_the_examples_equal_the_losses_of_lightly(monkeypatch: pytest.MonkeyPatc
     views = noise_views(8)
     ours = {name: method.loss(*views)[0].item() for name, method in methods.items()}
     z = {name: [methods[name].online(view)[1] for view in views] for name in ("simsiam", "barlow_twins", "vicreg")}
-    similarity, moco = losses.NegativeCosineSimilarity(), methods["moco"]
+    similarity = losses.NegativeCosineSimilarity()
+    moco = methods["moco"]
     p1, p2 = map(methods["simsiam"].predictor, z["simsiam"])
     contrast = losses.NTXentLoss(temperature=0.2, memory_bank_size=tuple(moco.queue.shape))
     contrast.memory_bank.bank = moco.queue.clone()

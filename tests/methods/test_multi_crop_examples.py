@@ -46,7 +46,8 @@ def test_dino_is_its_algorithm_1() -> None:
     dino.teacher_temperature = 0.07  # the default needs no warm-up
     assert dino.encoder is dino.teacher.network.encoder
     for step, temperature in ((0, 0.04), (state.total // 2, 0.07)):
-        state.step, before = step, copy.deepcopy(dino.state_dict())
+        state.step = step
+        before = copy.deepcopy(dino.state_dict())
         student, teacher = (np.stack(x) for x in (scores(dino.student, views), scores(dino.teacher.network, views[:2])))
         targets = softmax((teacher - before["centre"].numpy()) / temperature, -1)
         pairs = [(t, s) for t in range(2) for s in range(5) if s != t]

@@ -157,7 +157,8 @@ def test_byol_follows_the_released_code() -> None:
 def test_a_moving_average_before_the_step_is_noticed(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that the comparison can fail: the target follows the online network as it was before the step."""
     state = start_training()
-    follow, stale = state.method.target.follow, start_training().method.online
+    follow = state.method.target.follow
+    stale = start_training().method.online
     state.optimizer.register_step_pre_hook(lambda *_: stale.load_state_dict(state.method.online.state_dict()) and None)
     monkeypatch.setattr(state.method.target, "follow", lambda _online, tau: follow(stale, tau))
     errors = largest_differences(state)

@@ -72,7 +72,8 @@ def test_a_classifier_starts_with_the_encoder_of_byol() -> None:
     for (name, a), b in zip(network.encoder.state_dict().items(), online.encoder.state_dict().values(), strict=True):
         assert torch.equal(a, b), name
     x = torch.randn(4, 3, 16, 16)
-    y, layer = network.encoder(x), network.classifier
+    y = network.encoder(x)
+    layer = network.classifier
     torch.testing.assert_close(network(x), y @ layer.weight.T + layer.bias)
     assert layer.weight.shape == (7, 64)
 

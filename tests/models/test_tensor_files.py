@@ -17,7 +17,8 @@ def test_a_file_with_a_changed_bit_is_refused(tmp_path: Path) -> None:
     tensors = {"weight": torch.arange(64.0), "count": torch.tensor(3)}
     path = tmp_path / "encoder.safetensors"
     save_tensors(path, tensors)
-    whole, refused = path.read_bytes(), 0
+    whole = path.read_bytes()
+    refused = 0
     for place in range(len(whole)):
         path.write_bytes(whole[:place] + bytes([whole[place] ^ 1 << place % 8]) + whole[place + 1 :])
         found = None

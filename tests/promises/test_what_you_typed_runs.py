@@ -138,7 +138,8 @@ def test_a_mended_method_replaces_the_old_one_under_the_same_name(capsys: Captur
     command = ["--method", "mine.py", "--method", "simclr", *SHORT, "--name", "study"]
     write_method(weight=-1.0)
     run_here(*command)
-    faulty, simclr = read_weights("study:mine"), read_weights("study:simclr")
+    faulty = read_weights("study:mine")
+    simclr = read_weights("study:simclr")
     write_method()
     capsys.readouterr()
     run_here(*command)
@@ -236,7 +237,8 @@ def test_the_name_of_a_cell_depends_on_no_other_row(grid: dict[str, list[float]]
 def test_best_and_the_name_of_a_method_stand_for_winners(capsys: Capture) -> None:
     grid = ["--grid", "optimizer.base_lr=0.5,4", "--test", "all"]
     run_here("--method", "byol", "--method", "simclr", *SHORT, *grid, "--name", "study")
-    said, scores = capsys.readouterr().out, read_scores("study")
+    said = capsys.readouterr().out
+    scores = read_scores("study")
     validation = {cell: value for (cell, _, metric), value in scores.items() if metric == VALIDATION_SCORE}
     del validation["untrained"]
     macros = read_macros("study")

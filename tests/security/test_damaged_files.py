@@ -254,7 +254,8 @@ def damage(path: Path, draw: random.Random) -> bytes:
 
 def read_corpus(kinds: list[str], root: Path) -> tuple[Counter[str], set[bytes]]:
     """Read the fixed corpus; return the number of refused files of each kind, and the known damage that was refused."""
-    refused, known = Counter[str](), set[bytes]()
+    refused = Counter[str]()
+    known = set[bytes]()
     for kind in kinds:
         (root / kind).mkdir()
         for read, folder, files, examples in originals(kind, root / kind):

@@ -89,7 +89,8 @@ def run_python(code: str, folder: Path) -> str:
     variables = {
         name: value for name, value in os.environ.items() if name not in ("NUMBA_CACHE_DIR", "LD_LIBRARY_PATH")
     }
-    command, variables = [sys.executable, "-P", "-c", code], {**variables, **python_path(CHECKOUT)}
+    command = [sys.executable, "-P", "-c", code]
+    variables = {**variables, **python_path(CHECKOUT)}
     return subprocess.run(command, cwd=folder, env=variables, stdout=subprocess.PIPE, text=True, check=True).stdout
 
 
@@ -158,7 +159,8 @@ def test_the_functions_for_notebooks_import_nothing_from_the_working_folder(
     monkeypatch.chdir(tmp_path / "download")
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     monkeypatch.delenv("PYTHONSAFEPATH", raising=False)
-    evidence, child = plant_modules(Path.cwd()), [sys.executable, "-c", "import multiprocessing"]
+    evidence = plant_modules(Path.cwd())
+    child = [sys.executable, "-c", "import multiprocessing"]
 
     def start_child(*_: object, **__: object) -> None:
         raise ConfigError(f"exit code {subprocess.call(child)}")

@@ -198,7 +198,8 @@ def test_a_trained_vit_is_evaluated_exported_and_continued(data: Path, digits: D
 @pytest.mark.slow
 def test_the_masks_of_an_update_do_not_depend_on_the_generator_before(digits: Dataset) -> None:
     """Check what makes a resume exact on a GPU and in further processes, whose generators no checkpoint holds."""
-    spec, ends = pretraining(*TINY_VIT), []
+    spec = pretraining(*TINY_VIT)
+    ends = []
     for disturbance in (1, 2):
         with closing(begin(spec, digits)) as task:
             torch.manual_seed(disturbance)
@@ -211,7 +212,8 @@ def test_each_view_has_its_own_statistics_in_a_foreign_batch_norm(digits: Datase
     """Check that a view's features do not depend on the view that it is joined with, as with torch's batch norm."""
     write_python_encoder(Path("net.py"))
     with closing(begin(pretraining("model.encoder=net.py"), digits)) as task:
-        method, (first, second) = task.state.method, torch.randn(2, 8, 3, 16, 16)
+        method = task.state.method
+        (first, second) = torch.randn(2, 8, 3, 16, 16)
         assert method.joins_views
         torch.testing.assert_close(*(method.loss(first, other)[1]["representations"] for other in (second, second + 3)))
 
@@ -261,9 +263,11 @@ def test_dino_continues_a_foreign_model_on_the_accelerator(
     settings += ("data.views.further.local.size=0.75",)
     spec = expand(*settings, options=("--method", str(EXAMPLE_METHODS["dino"]))).replicates[0].pretraining
     assert spec is not None
-    views, losses = draw_noise_views([48, 48, 36], 4, 0, CPU, torch.float32), []
+    views = draw_noise_views([48, 48, 36], 4, 0, CPU, torch.float32)
+    losses = []
     for device, precision in ((CPU, "float32"), (accelerator.DEVICE, "float16")):
-        rounded, ranks = replace(spec, precision=precision), Ranks.join(4, 4, device)
+        rounded = replace(spec, precision=precision)
+        ranks = Ranks.join(4, 4, device)
         state = build_pretraining_state(rounded, spec.images, 10, ranks, EXAMPLE_METHODS["dino"], read_site().runs)
         groups = [tuple(view.to(device) for view in views)]
         losses.append(float(train_step(state, groups)[0]))  # the first update also copies constants to the device

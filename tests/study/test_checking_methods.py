@@ -75,7 +75,8 @@ def test_a_backbone_gets_small_images_if_it_can(layer: str, sizes: set[int], mon
     source = PYTHON_ENCODER.replace("Sequential(", f"Sequential({layer}, ").replace("= 32", "= 96")
     write_python_encoder(Path("net.py"), source)
     write_module_method(Path())
-    seen, draw = set(), method_check.draw_noise_views
+    seen = set()
+    draw = method_check.draw_noise_views
     monkeypatch.setattr(method_check, "draw_noise_views", lambda sides, *rest: seen.update(sides) or draw(sides, *rest))
     assert main([*SWEEP.split(), "--set", "model.encoder=net.py", "--set", "data.image_size=96"]) == 0
     assert seen == sizes

@@ -68,7 +68,8 @@ def test_released_encoders_stand_beside_their_published_results(
         for name, size in names.items()
     ]
     declare(["evaluate", *files, "--name", "released"])
-    runs, replicate = read_site().runs, expand_table("released", "laptop").replicates[0]
+    runs = read_site().runs
+    replicate = expand_table("released", "laptop").replicates[0]
     context = RunContext(runs=str(runs.path), data=str(data), commit="test")
     ours = execute_run(write_spec(runs, replicate.evaluation), context).results["linear_imagenet.top1"]
     capfd.readouterr()
@@ -144,7 +145,8 @@ def test_classification_takes_a_foreign_encoder(
 ) -> None:
     """Check the way from a library's folder to test results, in the home of a rehearsal and at the encoder's size."""
     write_folder(own_checkout / "theirs", family)
-    name, real = references.resolve_encoder(str(own_checkout / "theirs"), "laptop").name, read_site()
+    name = references.resolve_encoder(str(own_checkout / "theirs"), "laptop").name
+    real = read_site()
     context = RunContext(runs=str(real.rehearsal.runs.path), data=str(data), commit="test")
     for evaluation in evaluations:
         study = Study(encoder=name, evaluate=evaluation, set={"evaluate.data.dataset": "digits"})

@@ -43,7 +43,8 @@ def test_an_edited_method_makes_new_runs(runs: RunsFolder) -> None:
     before = subjects(name)
     assert [one.objective.settings["weight"] for one in before] == [0.005, 1.0]
     assert all(one.model.predictor is None and one.objective.target == "online" for one in before)
-    key, original = write_spec(runs, before[0]), Path("mine.py").read_bytes()
+    key = write_spec(runs, before[0])
+    original = Path("mine.py").read_bytes()
     with Path("mine.py").open("a") as file:
         file.write("\nEDITED = True\n")
     assert subjects(name) == before

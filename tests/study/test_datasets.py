@@ -108,7 +108,8 @@ def test_table_10_counts_the_prepared_datasets(tmp_path: Path, capsys: pytest.Ca
         assert main(["prepare", name]) == 0
     capsys.readouterr()
     assert main(["report", "table10"]) == 0
-    told, rows = capsys.readouterr().out, counted("laptop")
+    told = capsys.readouterr().out
+    rows = counted("laptop")
     for name, owners in (("flowers", ("train",)), ("pets", ("train", "valid"))):
         lists = tmp_path / "data" / f"{name}-stand-in" / "lists"
         there = {split: len(np.load(lists / f"{split}.npy")) for split in ("train", "valid", "test")}
@@ -212,7 +213,8 @@ def test_one_missing_dataset_holds_back_only_its_cells(
             keys = [key for key in replicate.keys if key in runs]
             expected |= set(keys) if all(runs[key].data.dataset != absent for key in keys) else set()
     assert started == expected
-    told, command = capsys.readouterr(), f"`harness prepare {absent} --download`"
+    told = capsys.readouterr()
+    command = f"`harness prepare {absent} --download`"
     assert (told.err.count("harness prepare"), command in told.err, command in told.out) == (1, True, True)
     assert Path("tables/built/imagenet/table3.md").exists()
 

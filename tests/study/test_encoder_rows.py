@@ -140,7 +140,8 @@ def test_with_one_dataset_its_cells_run_cheapest_first(
     finish: Finish, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """Check the way from only Caltech-101 to a number beside the paper's 94.2, at the price of this machine."""
-    find, executed = inventory.find_missing_datasets, list[str]()
+    find = inventory.find_missing_datasets
+    executed = list[str]()
     monkeypatch.setattr(inventory, "find_missing_datasets", lambda names, at: find({*names} - {"caltech101"}, at))
     monkeypatch.setattr(inventory, "require_image_lists", lambda *_: None)
 

@@ -92,7 +92,9 @@ def test_given_weights_are_evaluated_before_and_after() -> None:
 @pytest.mark.slow
 def test_knn_follows_a_training_without_labels(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check kNN on the images of `--evaluate-on`: from update 0, once despite a resume, and without any effect."""
-    planned, splits, positions = list[tuple[Plan, Site]](), set[tuple[str, str]](), Dataset.positions
+    planned = list[tuple[Plan, Site]]()
+    splits = set[tuple[str, str]]()
+    positions = Dataset.positions
 
     def interrupt(plan: Plan, site: Site, *_: object) -> Outcome:
         planned.append((plan, site))
@@ -109,7 +111,8 @@ def test_knn_follows_a_training_without_labels(tmp_path: Path, monkeypatch: pyte
     ((key, labelled),) = find_labelled_datasets(plan).items()
     assert labelled == "garden"
     monkeypatch.setattr(Dataset, "positions", note_split)
-    watched, lacking = RunsFolder(tmp_path / "watched"), RunsFolder(tmp_path / "lacking")
+    watched = RunsFolder(tmp_path / "watched")
+    lacking = RunsFolder(tmp_path / "lacking")
     for runs in (watched, lacking):
         write_spec(runs, plan.specs[key])
     context = RunContext(runs=str(watched.path), data=str(site.data), commit="test", evaluated_on={key: labelled})
@@ -191,7 +194,8 @@ def test_a_sweep_on_images_without_labels() -> None:
     sweep = f"sweep byol_r50_300ep --data dataset:photos {batch}"
     declare([*sweep.split(), "--evaluate-on", "digits", "--name", "other"])
     declare([*sweep.split(), "--evaluate", "none", "--name", "alone"])
-    other, (alone,) = expand_table("other", "laptop").replicates[0], expand_table("alone", "laptop").replicates
+    other = expand_table("other", "laptop").replicates[0]
+    (alone,) = expand_table("alone", "laptop").replicates
     assert (other.evaluation.data.dataset, alone.evaluation.data.dataset) == ("digits", "photos")
     assert alone.keys == (other.encoder_key,)
 

@@ -34,7 +34,9 @@ from tests.support.runs.custom_methods import GLOBAL_QUEUE, custom_method_spec
 from tests.support.runs.logistic_evaluations import logistic_spec
 from tests.support.sweeps import declare
 
-MINE, NET, VALUES = Path("own/mine.py"), Path("own/net.py"), Path("editable/mylab/deep/values.py")
+MINE = Path("own/mine.py")
+NET = Path("own/net.py")
+VALUES = Path("editable/mylab/deep/values.py")
 METHOD = """from harness.methods import method
 @method(predictor=False, target="online")
 def mine(first, second):
@@ -73,7 +75,8 @@ def delete_sources() -> None:
 
 
 def test_one_process_executes_two_versions_of_a_method() -> None:
-    runs, specs = read_site().runs, [custom_method_spec(MINE)]
+    runs = read_site().runs
+    specs = [custom_method_spec(MINE)]
     VALUES.write_text("FACTOR = 3\n")
     specs.append(custom_method_spec(MINE))
     delete_sources()
@@ -177,7 +180,9 @@ def test_a_run_records_every_version_of_its_packages(
 
 @pytest.mark.slow
 def test_features_of_other_versions_are_computed_again(place: RunContext, monkeypatch: pytest.MonkeyPatch) -> None:
-    runs, encoder, files = read_site().runs, resolve_encoder(str(NET), "laptop").key, set()
+    runs = read_site().runs
+    encoder = resolve_encoder(str(NET), "laptop").key
+    files = set()
     for count, expected in ((2, version("torch")), (3, "99")):
         spec = logistic_spec("digits", DATASETS["digits"], encoder, RegularisationRange(count=count, low=1.0, high=9.0))
         record = execute_run(write_spec(runs, spec), replace(place, runs=str(runs.path)))

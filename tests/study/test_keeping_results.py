@@ -161,7 +161,8 @@ def test_retiring_can_be_undone_after_the_repetition_has_begun(
     (key,) = (key for key, record in pulled.items() if record.kind == "pretrain")
     (runs.attempt_folder(key) / ENCODER_FILE).write_text("weights")
     assert main(["clean", "--retire", key, "--reason", "by mistake"]) == 0
-    repetition, restore = hold(key), ["clean", "--restore", name, "--profile", "imagenet"]
+    repetition = hold(key)
+    restore = ["clean", "--restore", name, "--profile", "imagenet"]
     assert main(restore) == 2
     repetition.release()
     assert main(restore) == 0
@@ -181,7 +182,8 @@ def test_an_export_fails_if_the_storage_hides_a_run(pulled: dict[str, Record], m
 def test_an_untrained_row_alone_does_not_replace_a_table() -> None:
     """Check a table in which one row is unaffected by the change of its recipe."""
     assert main(["run", "byol_r50_300ep", "--name", "mine"]) == 0
-    table, recipe = Path("experiments/mine/laptop/mine.md"), Path("experiments/recipes/byol_r50_300ep.yaml")
+    table = Path("experiments/mine/laptop/mine.md")
+    recipe = Path("experiments/recipes/byol_r50_300ep.yaml")
     before = table.read_text()
     recipe.write_text(recipe.read_text().replace("momentum: 0.9", "momentum: 0.8"))
     assert main(["report", "mine"]) == 0

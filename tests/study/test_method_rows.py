@@ -145,7 +145,8 @@ def test_a_recipe_puts_no_marks_on_the_papers_rows(table: str) -> None:
 def test_note_and_probe_stand_under_the_table(target: str, profile: str, has_probe: bool) -> None:
     """Check that the note is always shown, and the probe only where it differs from BYOL's."""
     selection = _select(target, str(EXAMPLES / "moco.py"), profile=profile)
-    (expansion,), (layout,) = selection.expansions, selection.layouts.values()
+    (expansion,) = selection.expansions
+    (layout,) = selection.layouts.values()
     text = render_markdown(build_table(layout, expansion, Results()))
     assert text.count("shuffled batch norm") == 1
     assert ("learning rates 10 to 100" in text) == has_probe

@@ -232,7 +232,8 @@ def test_the_file_of_a_sweep_and_export_take_words() -> None:
 def test_a_cell_and_a_sweep_of_ours_are_references(norm: str) -> None:
     """Check that the copy has the weights and the image size of the pretraining."""
     declare(["sweep", "byol_r50_300ep", "--set", f"model.norm={norm}", "--set", "data.image_size=24", "--name", "own"])
-    replicate, runs = expand_table("own", "laptop").replicates[0], read_site().runs
+    replicate = expand_table("own", "laptop").replicates[0]
+    runs = read_site().runs
     trained = ResNet(*replicate.encoder.architecture).eval()
     save_encoder(runs.attempt_folder(write_spec(runs, replicate.encoder)) / "encoder.safetensors", trained)
     named = resolve_encoder("own", "laptop")

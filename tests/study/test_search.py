@@ -65,7 +65,8 @@ def scorers(
     }
 
     def run(plan: Plan, *_: object, **_options: bool) -> list[str]:
-        latest, missing = plan.expansions[-1], {run.key for run in plan.missing}
+        latest = plan.expansions[-1]
+        missing = {run.key for run in plan.missing}
         for replicate in latest.replicates:
             if (spec := replicate.pretraining) and replicate.encoder_key in missing:
                 score = found[latest.declared[replicate.cell].row](spec.optimizer.base_lr)
@@ -192,7 +193,8 @@ def test_the_best_combination_keeps_the_label_of_its_method() -> None:
 def test_a_search_trains_no_row_that_its_table_lacks() -> None:
     """Check a method on which the searched setting has no effect."""
     study = Study("byol_r50_300ep", over={"objective.tau_base": [0.9, 0.99]}, method="simclr")
-    (layout,), (expansion,) = study.selection.layouts.values(), study.selection.requested
+    (layout,) = study.selection.layouts.values()
+    (expansion,) = study.selection.requested
     assert tuple(row["cell"] for row in layout.rows) == expansion.cells
     assert sum(run.spec.is_pretraining for run in study.plan().todo) == 3
 

@@ -143,7 +143,8 @@ def test_plan_and_notes_tell_what_the_profile_has_replaced() -> None:
 def test_a_plan_leaves_the_details_of_a_packaged_recipe_to_the_notes() -> None:
     Path("slow.yaml").write_text("extends: byol_r50_300ep\noptimizer: {base_lr: 0.05}")
     study = Study("slow.yaml", name="slow")
-    planned, noted = study.plan().notes[0], " ".join(study.report().tables["slow"].layout.notes)
+    planned = study.plan().notes[0]
+    noted = " ".join(study.report().tables["slow"].layout.notes)
     assert all(words in planned for words in ("base_lr 0.05 by", "imagenet by digits"))
     assert ("crop_area" in planned, "crop_area" in noted) == (False, True)
 

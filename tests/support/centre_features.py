@@ -16,7 +16,8 @@ from harness.models.resnet import ResNet
 
 def reference_features(split: str, digits: Dataset, network: ResNet, size: int) -> tuple[Tensor, np.ndarray]:
     """Return features and labels for the centre crops of a split, read without the data loader."""
-    beton, indices = Beton(digits.beton_path(split)), digits.positions(split)
+    beton = Beton(digits.beton_path(split))
+    indices = digits.positions(split)
     pixels = torch.from_numpy(beton.pixels(indices))
     height, width = (np.full(len(indices), side) for side in pixels.shape[1:3])
     draws = centre_crop_params(height, width)

@@ -40,7 +40,8 @@ def compile_latex(main_tex: Path, passes: int = 1, bibtex: bool = False, check: 
         subprocess.run(command, cwd=main_tex.parent, env=environment, capture_output=True, timeout=300, check=False)
         if bibtex and number == 0:
             subprocess.run(["bibtex", main_tex.stem], cwd=main_tex.parent, capture_output=True, timeout=60, check=True)
-    log, pdf = main_tex.with_suffix(".log").read_text(errors="replace"), main_tex.with_suffix(".pdf")
+    log = main_tex.with_suffix(".log").read_text(errors="replace")
+    pdf = main_tex.with_suffix(".pdf")
     assert not check or "\n! " not in log, log[log.find("\n! ") :][:2000]
     pages = re.search(r"Output written on .*\((\d+) pages?", log)
     return CompiledDocument(

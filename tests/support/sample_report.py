@@ -53,12 +53,15 @@ class InMemoryResults(Results):
 
 def sample_report(profile: str = "imagenet", tables: Iterable[str] | None = None, **changes: Any) -> Page:
     """Build a report of these tables, or of all tables that have a layout."""
-    results, built, expansions = InMemoryResults(), [], []
+    results = InMemoryResults()
+    built = []
+    expansions = []
     for name in tables or table_layout_ids():
         if name not in table_ids():
             built.append(build_table(read_table_layout(name, ()), None, Results(), profile))
             continue
-        layout, expansion = read_table_layout(name, declared_cell_ids(name)), expand_table(name, profile)
+        layout = read_table_layout(name, declared_cell_ids(name))
+        expansion = expand_table(name, profile)
         for replicate in expansion.replicates:
             _add_cell_records(results, replicate, layout, expansion.cells.index(replicate.cell))
         built.append(build_table(layout, expansion, results))

@@ -39,7 +39,8 @@ def _fit_one(
     features: Tensor, labels: Tensor, classes: int, strength: float, tolerance: float, iterations: int
 ) -> LogisticFit:
     loss = cross_entropy_loss(labels, classes)
-    inputs, targets = features.double().cpu().numpy(), labels.cpu().numpy()
+    inputs = features.double().cpu().numpy()
+    targets = labels.cpu().numpy()
     model = LogisticRegression(C=1 / strength, tol=tolerance, max_iter=iterations)
     if labels.ndim == 2:
         rows = _of_flags(model, inputs, targets[:, loss.has_minimum.cpu().numpy()])
@@ -74,7 +75,9 @@ def _of_flags(model: LogisticRegression, inputs: NDArray[np.float64], flags: NDA
 
     The classifier of each class is fitted without the images on which this class is marked DIFFICULT.
     """
-    weights, biases, iterations = np.zeros((flags.shape[1], inputs.shape[1])), np.zeros(flags.shape[1]), 0
+    weights = np.zeros((flags.shape[1], inputs.shape[1]))
+    biases = np.zeros(flags.shape[1])
+    iterations = 0
     for number, column in enumerate(flags.T):
         counted = column != DIFFICULT
         _fit(model, inputs[counted], column[counted] == PRESENT)

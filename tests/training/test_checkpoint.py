@@ -71,7 +71,8 @@ def test_a_checkpoint_with_a_changed_bit_is_skipped(tmp_path: Path) -> None:
     state = {"weight": torch.arange(64.0), "count": 3, "order": [2, 0, 1]}
     checkpoints.save(1, {"value": 1})
     newest = checkpoints.save(2, state)
-    whole, skipped = newest.read_bytes(), 0
+    whole = newest.read_bytes()
+    skipped = 0
     for place in range(0, len(whole), 5):
         newest.write_bytes(whole[:place] + bytes([whole[place] ^ 1 << place % 8]) + whole[place + 1 :])
         step, found = checkpoints.latest() or (0, {})

@@ -43,7 +43,8 @@ OWN_NORM = {
 
 def update(state: TrainingState, spec: PretrainSpec, brightness: float = 1.0) -> Tensor:
     """Execute the next update on this process's part of noise that is the same for any number of processes."""
-    plan, sizes = state.ranks.plan, [size for _, size in spec.sized_views()]
+    plan = state.ranks.plan
+    sizes = [size for _, size in spec.sized_views()]
     dtype = torch.float64 if spec.precision == "float64" else torch.float32
     views = draw_noise_views(sizes, plan.update_batch, state.step, CPU, dtype)
     parts = torch.from_numpy(plan.positions(0, 1)).split(plan.microbatch)
@@ -53,7 +54,8 @@ def update(state: TrainingState, spec: PretrainSpec, brightness: float = 1.0) ->
 
 def train(spec: PretrainSpec, path: Path, device: torch.device = CPU) -> dict[str, Tensor]:
     """Return the losses of three updates, and the method's parameters and buffers after them."""
-    state, losses = initial_state(spec, device, method_file=path), []
+    state = initial_state(spec, device, method_file=path)
+    losses = []
     for _ in range(3):
         losses.append(state.ranks.average(update(state, spec)))
         invariants.check_state(state, spec)
@@ -199,7 +201,8 @@ def test_a_network_in_evaluation_mode_gets_its_batch_unchanged(tmp_path: Path, m
 
 def test_random_numbers_of_a_method_follow_from_the_update(tmp_path: Path, digits: Dataset) -> None:
     """Check that a method's draws need no saved generator, because a checkpoint does not hold that of a GPU."""
-    path, losses = write_module_method(tmp_path, loss="z = z + torch.randn_like(z)"), []
+    path = write_module_method(tmp_path, loss="z = z + torch.randn_like(z)")
+    losses = []
     for seed in (1, 2):
         task = Pretraining(custom_method_spec(path), digits, Ranks.join(8, 8), method_file=path)
         torch.manual_seed(seed)

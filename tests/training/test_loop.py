@@ -173,7 +173,8 @@ def test_a_requested_stop_saves_the_latest_update(tmp_path: Path, stop_at: int) 
         run(Counting(10), tmp_path, log, every_seconds=1e9)
     assert end.value.step == stop_at
     assert [path.name for path in tmp_path.iterdir()] == [f"checkpoint-{stop_at:09d}.pt"]
-    log.stop_at, again = None, Counting(10)
+    log.stop_at = None
+    again = Counting(10)
     run(again, tmp_path, log, every_seconds=1e9)
     assert again.sum == sum(range(10))
     assert log.resumptions == [0, stop_at]
@@ -181,7 +182,8 @@ def test_a_requested_stop_saves_the_latest_update(tmp_path: Path, stop_at: int) 
 
 
 def test_a_stop_requested_while_a_checkpoint_is_written(tmp_path: Path) -> None:
-    saved, log = [], Log()
+    saved = []
+    log = Log()
 
     class Interrupting(Checkpoints):
         def save(self, step: int, state: dict[str, Any]) -> Path:

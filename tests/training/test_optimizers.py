@@ -96,7 +96,9 @@ def test_adam_equals_its_paper() -> None:
     optimizer = optimizer_for(adam(), *parts)
     expected = []
     for p in head.parameters():
-        w, m, v = p.detach().double().clone(), 0.0, 0.0
+        w = p.detach().double().clone()
+        m = 0.0
+        v = 0.0
         expected.append((w, m, v))
     for t, _ in enumerate(gradients(parts, 2), start=1):
         for k, p in enumerate(head.parameters()):

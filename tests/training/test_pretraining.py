@@ -72,7 +72,8 @@ def test_scores_use_running_statistics(task: Pretraining, digits: Dataset) -> No
     feed = task.feed(0)
     for step in range(2):
         task.update(step, next(feed))
-    network, scorer = task.state.method.network, Scorer(digits, task.spec.data.image_size, task.ranks)
+    network = task.state.method.network
+    scorer = Scorer(digits, task.spec.data.image_size, task.ranks)
     scores = scorer.score_network(network, "test")
     assert not any(norm.seen_count.any() for norm in find_batch_norms(network))
     network.eval()

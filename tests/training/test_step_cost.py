@@ -85,7 +85,8 @@ def test_the_benchmark_knows_the_traffic_of_resnet18() -> None:
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("gpus", ONCE_EAGER)
 def test_cost_of_an_uncompiled_update(gpus: int) -> None:
-    found, (kernels, gigabytes) = reckoned("--eager", "--gpus", str(gpus)), ONCE_EAGER[gpus]
+    found = reckoned("--eager", "--gpus", str(gpus))
+    (kernels, gigabytes) = ONCE_EAGER[gpus]
     assert found["kernels"] <= kernels
     assert found["gigabytes"] <= gigabytes
     assert found["collectives"] <= COLLECTIVES[gpus]

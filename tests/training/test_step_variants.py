@@ -125,7 +125,9 @@ class Reference:
     """
 
     def __init__(self, statistics: int, precision: Precision = "float64", batch: int = BATCH) -> None:
-        self.spec, self.statistics, self.batch = declared(statistics, precision, batch), statistics, batch
+        self.spec = declared(statistics, precision, batch)
+        self.statistics = statistics
+        self.batch = batch
         state = initial_state(self.spec)
         self.learning_rate, self.total = state.learning_rate, state.total
         self.networks = self.online, self.predictor, self.target = [plainly(network) for network in state.networks]
@@ -140,7 +142,8 @@ class Reference:
 
     def update(self, step: int) -> Result:
         """Make an update."""
-        gradients, losses = [torch.zeros_like(w) for w in self.trained], []
+        gradients = [torch.zeros_like(w) for w in self.trained]
+        losses = []
         for start in range(step * self.batch, (step + 1) * self.batch, self.statistics):
             first, second = (view[start : start + self.statistics] for view in self.views)
             loss = self._distance(first, second) + self._distance(second, first)
@@ -183,7 +186,9 @@ def _lars(
 @cache
 def reference(statistics: int, batch: int = BATCH) -> tuple[Tensor, Tensor, list[Result]]:
     """Return the final state in float64, and for each update listed in SINGLE the state before it and its result."""
-    made, starts, results = Reference(statistics, batch=batch), [], []
+    made = Reference(statistics, batch=batch)
+    starts = []
+    results = []
     for step in range(UPDATES):
         before = flat(made.state) if step in SINGLE else None
         result = made.update(step)
@@ -196,7 +201,8 @@ def reference(statistics: int, batch: int = BATCH) -> tuple[Tensor, Tensor, list
 @cache
 def rounded(statistics: int) -> list[Result]:
     """Return the bfloat16 results of the reference implementation for the updates listed in SINGLE."""
-    made, results = Reference(statistics, "bfloat16"), []
+    made = Reference(statistics, "bfloat16")
+    results = []
     for step, start in zip(SINGLE, reference(statistics)[1], strict=True):
         fill(made.state, start)
         results.append(made.update(step))
@@ -225,7 +231,8 @@ class Ours:
     @property
     def state(self) -> list[Tensor]:
         """All tensors that an update changes, in the same order as in `Reference`."""
-        networks, weights = self._state.networks, self._state.trained_parameters()
+        networks = self._state.networks
+        weights = self._state.trained_parameters()
         momenta = [self._state.optimizer.state[weight]["momentum"] for weight in weights]
         return [*parameters_of(networks), *statistics_of(networks), *momenta]
 
@@ -249,7 +256,8 @@ def after_all(way: str, statistics: int, updates: int = UPDATES, batch: int = BA
 
 def single(way: str, statistics: int, precision: Precision, starts: Tensor) -> list[Result]:
     """Make each update listed in SINGLE from the reference's state before it; return the harness's results."""
-    ours, results = Ours(way, statistics, precision), []
+    ours = Ours(way, statistics, precision)
+    results = []
     for step, start in zip(SINGLE, starts, strict=True):
         fill(ours.state, start)
         results.append(ours.update(step))

@@ -117,10 +117,8 @@ def test_views_are_the_same_on_a_gpu(noise: np.ndarray, second_view: ViewSpec) -
     pixels = torch.from_numpy(noise)
     crops = crop_and_resize(pixels, d, 40)
     assert (crop_and_resize(pixels.cuda(), d, 40).cpu().int() - crops.int()).abs().max() <= 1
-    found, truth = (
-        augment.make_views(crops.cuda(), d, ZERO, ONE).cpu(),
-        augment.make_views_torch(crops, d, ZERO, ONE, torch.float64),
-    )
+    found = augment.make_views(crops.cuda(), d, ZERO, ONE).cpu()
+    truth = augment.make_views_torch(crops, d, ZERO, ONE, torch.float64)
     agree(found, truth)
 
 

@@ -25,7 +25,8 @@ Box = tuple[int, int, int, int, bool]
 
 def in_torch(pixels: np.ndarray, box: Box, size: int) -> np.ndarray:
     """Return a crop computed by crop.py, with values in [0, 1]."""
-    one, shape = np.zeros(1, np.int64), {"height": pixels.shape[0], "width": pixels.shape[1]}
+    one = np.zeros(1, np.int64)
+    shape = {"height": pixels.shape[0], "width": pixels.shape[1]}
     drawn = draw_view_params(crop_flip_view((1.0, 1.0), 0.0), seed=0, epoch=one, index=one, view_number=0, **shape)
     names = ("top", "left", "height", "width", "flip")
     drawn = replace(drawn, **{name: np.array([value]) for name, value in zip(names, box, strict=True)})
@@ -48,8 +49,10 @@ def padded(pixels: np.ndarray) -> np.ndarray:
 @st.composite
 def crops(draw: st.DrawFn) -> tuple[np.ndarray, Box, int]:
     """Generate a random image, a crop box inside the image, and an output size; all can be as small as one pixel."""
-    height, width = draw(st.integers(1, 40)), draw(st.integers(1, 40))
-    top, left = draw(st.integers(0, height - 1)), draw(st.integers(0, width - 1))
+    height = draw(st.integers(1, 40))
+    width = draw(st.integers(1, 40))
+    top = draw(st.integers(0, height - 1))
+    left = draw(st.integers(0, width - 1))
     box = (top, left, draw(st.integers(1, height - top)), draw(st.integers(1, width - left)), draw(st.booleans()))
     seed = draw(st.integers(0, 99))
     pixels = np.random.default_rng(seed).integers(0, 256, (height, width, 3), dtype=np.uint8)
@@ -114,7 +117,8 @@ def test_several_views_are_cropped_from_one_decoded_image(mode: str) -> None:
     Image.fromarray(pixels).convert(mode).save(file, "JPEG")
     data = np.frombuffer(file.getvalue(), np.uint8)
     boxes = np.array([(0, 0, 50, 70, 0), (10, 20, 30, 25, 1), (49, 69, 1, 1, 0)])
-    out, scratch = np.empty((3, 32, 32, 3), np.uint8), np.empty(4 * 50 * 70 + 999, np.uint8)
+    out = np.empty((3, 32, 32, 3), np.uint8)
+    scratch = np.empty(4 * 50 * 70 + 999, np.uint8)
     handle = turbojpeg.create_decoder()
     sizes = np.full(len(boxes), out.shape[1])
     assert bicubic.decode_and_crop(data, 50, 70, boxes, sizes, out.ravel(), scratch, handle) == 0

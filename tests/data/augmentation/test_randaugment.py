@@ -78,7 +78,8 @@ def test_table_9_has_the_operations_of_googles_code(name: str) -> None:
 
     Rotation and shear may take the neighbour of Pillow's pixel where a coordinate lies almost between two pixels.
     """
-    crops, params = pictures(4, 224), only(name, 4)
+    crops = pictures(4, 224)
+    params = only(name, 4)
     signs = np.array([1, -1, -1, 1])
     found = randaugment(crops, replace(params, levels=abs(params.levels) * signs[:, None]))
     for image, given, sign in zip(found.numpy(), crops.numpy(), signs.tolist(), strict=True):
@@ -93,7 +94,8 @@ def test_cutout_greys_a_square_anywhere(side: int, square: int) -> None:
     """Check that cutout greys a square of 72 of 224 px, whose centre may be anywhere, so that borders can cut it."""
     found = randaugment(torch.zeros(60, side, side, 3, dtype=torch.uint8), only("Cutout", 60))
     assert found.unique().tolist() == [0, 128]
-    rows, columns = (found[..., 0] > 0).any(2), (found[..., 0] > 0).any(1)
+    rows = (found[..., 0] > 0).any(2)
+    columns = (found[..., 0] > 0).any(1)
     assert torch.equal(found > 0, (rows[:, :, None] & columns[:, None, :])[..., None].expand_as(found))
     for lines in (rows, columns):
         assert square // 2 <= lines.sum(1).min() < lines.sum(1).max() == square
@@ -102,7 +104,8 @@ def test_cutout_greys_a_square_anywhere(side: int, square: int) -> None:
 
 
 def test_two_operations_are_applied_in_order() -> None:
-    crops, params = pictures(40, 33), table_9_params(40)
+    crops = pictures(40, 33)
+    params = table_9_params(40)
     before = crops.clone()
     found = randaugment(crops, params)
     assert torch.equal(crops, before)
@@ -115,7 +118,8 @@ def test_two_operations_are_applied_in_order() -> None:
 
 
 def test_views_apply_randaugment_first() -> None:
-    crops, draws = pictures(16, 33), table_9_params(16)
+    crops = pictures(16, 33)
+    draws = table_9_params(16)
     plain = replace(draws, operations=draws.operations[:, :0], levels=draws.levels[:, :0])
     for views in (augment.make_views, augment.make_views_torch):
         expected = views(randaugment(crops, draws), plain, IMAGENET_MEAN, IMAGENET_STD)

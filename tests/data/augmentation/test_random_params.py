@@ -81,7 +81,8 @@ def test_changing_one_parameter_changes_no_other_draw(second_view: ViewSpec, cha
     Ablations such as Figure 3b need runs with the same seed that differ only in the removed augmentation.
     """
     index = np.arange(500)
-    base, other = drawn(second_view, index), drawn(replace(second_view, **{changed: 0.0}), index)
+    base = drawn(second_view, index)
+    other = drawn(replace(second_view, **{changed: 0.0}), index)
     for field in fields(ViewParams):
         same = np.array_equal(getattr(base, field.name), getattr(other, field.name))
         assert same == (field.name != changed), field.name
@@ -261,7 +262,8 @@ word = st.integers(0, 2**64 - 1)
 
 @given(counter=st.tuples(st.integers(0, 2**63), word, word, word), key=st.tuples(word, word))
 def test_bits_equal_numpys_philox(counter: tuple[int, ...], key: tuple[int, int]) -> None:
-    key_words, counter_words = np.array(key, dtype=np.uint64), np.array(counter, dtype=np.uint64)
+    key_words = np.array(key, dtype=np.uint64)
+    counter_words = np.array(counter, dtype=np.uint64)
     theirs = np.random.Philox(key=key_words, counter=counter_words).random_raw(8).reshape(2, 4)
     first = np.uint64(counter[0] + 1) + np.arange(2, dtype=np.uint64)  # numpy increments the counter before it draws
     ours = philox.random_words((first, *(np.uint64(each) for each in counter[1:])), key)

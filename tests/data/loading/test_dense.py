@@ -107,7 +107,8 @@ def test_an_error_in_a_thread_is_raised_in_the_caller(scenes: DenseLoader) -> No
 
 def test_only_a_few_batches_are_read_ahead(scenes: DenseLoader) -> None:
     """Check that at most a few batches are read ahead, so that memory use stays low."""
-    made, lock = 0, threading.Lock()
+    made = 0
+    lock = threading.Lock()
 
     def make(*_all: object) -> None:
         nonlocal made
@@ -365,7 +366,8 @@ def test_pixels_and_depths_are_mirrored_together() -> None:
 
 def drawn_frames(frame: DepthTrainTransform, epochs: range, numbers: range) -> np.ndarray:
     """Return one row for each image and epoch: whether the image was mirrored, and its colour changes."""
-    pixels, depth = torch.zeros(4, 8, 3, dtype=torch.uint8), np.tile(np.arange(1, 9, dtype=np.float32), (4, 1))
+    pixels = torch.zeros(4, 8, 3, dtype=torch.uint8)
+    depth = np.tile(np.arange(1, 9, dtype=np.float32), (4, 1))
     rows = []
     for epoch in epochs:
         for number in numbers:

@@ -136,7 +136,8 @@ def test_raw_images_give_the_same_crops_through_ffcv_and_from_memory(
 ) -> None:
     from harness.data.loading.ffcv_reader import FfcvReader  # noqa: PLC0415 - imports FFCV
 
-    beton, order = Beton(digits.beton_path("test")), np.random.default_rng(0).integers(0, 500, 3 * BATCH)
+    beton = Beton(digits.beton_path("test"))
+    order = np.random.default_rng(0).integers(0, 500, 3 * BATCH)
     resident = MemoryReader(beton, torch.device("cpu")).batches(order, BATCH, SIZE, draw_params)
     streamed = FfcvReader(beton, 1).batches(order, BATCH, SIZE, draw_params)
     assert torch.equal(joined(list(resident)), joined(list(streamed)))
@@ -154,7 +155,9 @@ def test_each_view_of_a_mixed_batch_is_as_from_a_loader_of_its_size(
         "pillow": lambda: PillowReader(Beton(photos), 1),
         "memory": lambda: MemoryReader(Beton(digits.beton_path("test")), torch.device("cpu")),
     }
-    chosen, order, sizes = readers[reader](), np.arange(11), (SIZE, 7, 7, 12)
+    chosen = readers[reader]()
+    order = np.arange(11)
+    sizes = (SIZE, 7, 7, 12)
     (mixed,) = chosen.batches(order, BATCH, sizes, lambda *images: 2 * draw_params(*images))
     for number, size in enumerate(sizes):
         (alone,) = chosen.batches(order, BATCH, size, draw_params)
@@ -183,7 +186,8 @@ def test_a_cold_disk_is_asked_only_for_the_wanted_images(
     monkeypatch.setattr("harness.data.loading.batch.READ_AHEAD_IMAGES", 5)
     (sample,) = samples(1)
     padded = replace(sample, image=sample.image.ljust(40_000, b"\0"))
-    path, order = tmp_path / "train.beton", np.random.default_rng(0).permutation(np.arange(100, 500, 10))
+    path = tmp_path / "train.beton"
+    order = np.random.default_rng(0).permutation(np.arange(100, 500, 10))
     write_beton(path, "jpeg", (replace(padded, index=number) for number in range(600)), 600)
     if back_end == "ffcv":
         read = Loader(path, BATCH, SIZE).batches
@@ -204,7 +208,8 @@ def test_a_cold_disk_is_asked_only_for_the_wanted_images(
 def test_an_image_that_has_changed_on_the_disk_is_not_used(
     back_end: str, photos: Path, tmp_path: Path, draw_params: DrawViewParams
 ) -> None:
-    path, content = tmp_path / "train.beton", bytearray(photos.read_bytes())
+    path = tmp_path / "train.beton"
+    content = bytearray(photos.read_bytes())
     content[Beton(photos).starts[40] + 700] ^= 1
     path.write_bytes(content)
     if back_end == "ffcv":
@@ -231,7 +236,8 @@ def test_a_loader_keeps_few_bytes_for_each_image(photos: Path, tmp_path: Path) -
 def test_memory_is_pinned_on_the_gpu_of_the_caller(
     loader: Loader, draw_params: DrawViewParams, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    gpu_of_thread, pinned_on = {threading.get_ident(): 3}, set()
+    gpu_of_thread = {threading.get_ident(): 3}
+    pinned_on = set()
 
     def current_device() -> int:
         return gpu_of_thread.get(threading.get_ident(), 0)
@@ -250,7 +256,8 @@ def test_memory_is_pinned_on_the_gpu_of_the_caller(
 
 def test_a_batch_that_is_kept_does_not_change(loader: Loader, photos: Path, draw_params: DrawViewParams) -> None:
     order = np.random.default_rng(0).integers(0, IMAGES, 20 * BATCH)
-    kept, alone = list(loader.batches(order, draw_params)), PillowReader(Beton(photos), 2)
+    kept = list(loader.batches(order, draw_params))
+    alone = PillowReader(Beton(photos), 2)
     expected = torch.cat([batch.pixels.clone() for batch in alone.batches(order, BATCH, SIZE, draw_params)])
     assert (joined(kept).int() - expected.int()).abs().max() <= 1
 
@@ -284,7 +291,8 @@ def test_views_do_not_depend_on_ranks_and_resumption(photos: Path, second_view: 
 
 
 def test_a_loader_reads_several_orders(loader: Loader, draw_params: DrawViewParams) -> None:
-    first, second = loader.batches(np.arange(0, 50), draw_params), loader.batches(np.arange(50, 100), draw_params)
+    first = loader.batches(np.arange(0, 50), draw_params)
+    second = loader.batches(np.arange(50, 100), draw_params)
     pairs = list(zip(first, second, strict=True))
     assert [int(i) for a, _ in pairs for i in a.index] == list(range(1000, 1050))
     assert [int(i) for _, b in pairs for i in b.index] == list(range(1050, 1100))
@@ -336,7 +344,8 @@ def test_a_broken_jpeg_is_named(tmp_path: Path, draw_params: DrawViewParams, bac
     """Check that a truncated JPEG is an error that names the image; FFCV would return a black image."""
     path = tmp_path / "train.beton"
     write_beton(path, "jpeg", samples(20, break_at=7), 20)
-    plain, ffcv = PillowReader(Beton(path), 1), Loader(path, BATCH, SIZE)
+    plain = PillowReader(Beton(path), 1)
+    ffcv = Loader(path, BATCH, SIZE)
     order = np.arange(20)
     batches = ffcv.batches(order, draw_params) if back_end == "ffcv" else plain.batches(order, BATCH, SIZE, draw_params)
     with pytest.raises(DataError, match=r"train\.beton: image 1007 cannot be decoded.*--check"):

@@ -54,7 +54,8 @@ def test_a_grey_file_has_three_equal_channels() -> None:
 def test_both_decoders_of_the_loader_give_equal_pixels_and_turn_no_image(tmp_path: Path) -> None:
     sideways = Image.Exif()
     sideways[ExifTags.Base.Orientation] = 6
-    colour, grey = photo(61, 83), photo(61, 83, 1)
+    colour = photo(61, 83)
+    grey = photo(61, 83, 1)
     files = [WHOLE, jpeg(grey), jpeg(colour, progressive=True), jpeg(colour, exif=sideways), WHOLE + b"appended"]
     samples = [Sample(file, b"", 0, number, 61, 83) for number, file in enumerate(files)]
     write_beton(tmp_path / "train.beton", "jpeg", samples, len(samples))
@@ -108,7 +109,9 @@ def test_harmless_warnings_are_ignored() -> None:
 
 def test_a_file_of_another_size_is_refused() -> None:
     """Check that an image of unexpected height or width is refused; libjpeg-turbo would scale the image down."""
-    handle, data, out = turbojpeg.create_decoder(), np.frombuffer(WHOLE, np.uint8), np.empty(4 * 61 * 83, np.uint8)
+    handle = turbojpeg.create_decoder()
+    data = np.frombuffer(WHOLE, np.uint8)
+    out = np.empty(4 * 61 * 83, np.uint8)
     assert turbojpeg.read_size(handle, data) == (61, 83)
     assert turbojpeg.decode(handle, data, 61, 83, out) == 0
     for height, width in ((61, 82), (60, 83), (31, 42)):
@@ -120,7 +123,8 @@ def test_a_file_of_another_size_is_refused() -> None:
 
 
 def test_a_decoder_can_be_used_after_a_damaged_file() -> None:
-    handle, out = turbojpeg.create_decoder(), np.empty(4 * 61 * 83, np.uint8)
+    handle = turbojpeg.create_decoder()
+    out = np.empty(4 * 61 * 83, np.uint8)
     broken, whole = (np.frombuffer(data, np.uint8) for data in (WHOLE[: len(WHOLE) // 2], WHOLE))
     assert turbojpeg.decode(handle, broken, 61, 83, out) == turbojpeg.STATUS_BROKEN
     assert turbojpeg.decode(handle, whole, 61, 83, out) == 0

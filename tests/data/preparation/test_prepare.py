@@ -108,7 +108,8 @@ def test_images_arrive_unchanged_in_their_splits(owner: Owner, folder: Path, mad
     dataset = open_dataset("made-up", made)
     for split in ("train", "valid", "test", "train+valid"):
         numbers = sorted(number for part in split.split("+") for number in SPLITS[part])
-        beton, indices = Beton(dataset.beton_path(split)), dataset.positions(split)
+        beton = Beton(dataset.beton_path(split))
+        indices = dataset.positions(split)
         assert dataset.image_numbers(split).tolist() == numbers
         assert [beton.image_bytes(position).tobytes() for position in indices] == [
             owner.images[number] for number in numbers
@@ -286,7 +287,8 @@ def test_a_killed_preparation_is_resumed(
     with pytest.raises(DataError, match="has not been prepared"):
         open_dataset("digits", tmp_path)
 
-    source, asked = prepare.read_digits(), []
+    source = prepare.read_digits()
+    asked = []
     monkeypatch.setattr(
         prepare,
         "read_digits",
@@ -309,7 +311,8 @@ def test_a_preparation_is_not_resumed_with_other_images(
     with pytest.raises(DataError, match=r"images/9\.jpg"):
         prepare_dataset("made-up", made, silent, source=folder)
     assert leftovers(made) == {".made-up.partial", ".made-up.journal.partial"}
-    owner.images[9], owner.labels[0] = encode_jpeg(generate_picture(1, 9)), 1
+    owner.images[9] = encode_jpeg(generate_picture(1, 9))
+    owner.labels[0] = 1
     said: list[str] = []
     prepare_dataset("made-up", made, said.append, source=folder)
     assert not any("resuming" in line for line in said)
@@ -318,7 +321,9 @@ def test_a_preparation_is_not_resumed_with_other_images(
 
 
 def test_a_second_preparation_waits_for_the_first(owner: Owner, folder: Path, made: Path) -> None:
-    started, waiting, said = threading.Event(), threading.Event(), []
+    started = threading.Event()
+    waiting = threading.Event()
+    said = []
 
     def asked(_number: int) -> None:
         started.set()

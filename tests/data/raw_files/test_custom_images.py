@@ -35,7 +35,8 @@ STORED = {
 
 
 def save(pixels: Any, form: str = "PNG", orientation: int = 1) -> bytes:
-    file, exif = io.BytesIO(), Image.Exif()
+    file = io.BytesIO()
+    exif = Image.Exif()
     exif[ExifTags.Base.Orientation] = orientation
     Image.fromarray(np.ascontiguousarray(pixels)).save(
         file, form, exif=exif, **({"quality": 100} if form == "JPEG" else {})

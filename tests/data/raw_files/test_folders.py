@@ -262,7 +262,8 @@ def test_archives_and_folders_give_the_same_samples(pristine: tuple[str, Path], 
     first.write_bytes(whole[: len(whole) // 2])
     _refused(name, tmp_path, rf"{first.name} is damaged or incomplete .*; fetch it again")
     first.write_bytes(whole)
-    reader, facts = READERS[name], _facts(name)
+    reader = READERS[name]
+    facts = _facts(name)
     _same(reader.read(tmp_path, facts), reader.read(root, facts))
 
 
@@ -278,7 +279,8 @@ def nested(made: Callable[[str], Path], tmp_path: Path) -> Path:
 
 
 def test_the_nested_archive_of_caltech101_can_be_read_twice(nested: Path, made: Callable[[str], Path]) -> None:
-    reader, facts = READERS["caltech101"], _facts("caltech101")
+    reader = READERS["caltech101"]
+    facts = _facts("caltech101")
     whole = reader.read(made("caltech101"), facts)
     _same(reader.read(nested, facts), whole)
     _same(reader.read(nested, facts), whole)
@@ -292,7 +294,8 @@ def test_names_do_not_depend_on_the_layout_of_folders(made: Callable[[str], Path
     root = _copy(made("birdsnap"), tmp_path)
     (root / "birdsnap/download").mkdir()
     (root / "birdsnap/images").rename(root / "birdsnap/download/images")
-    reader, facts = READERS["birdsnap"], _facts("birdsnap")
+    reader = READERS["birdsnap"]
+    facts = _facts("birdsnap")
     _same(reader.read(root / "birdsnap", facts), reader.read(made("birdsnap"), facts))
     root = _copy(made("sun397"), tmp_path / "sun")
     for path in (root / "Partitions").iterdir():

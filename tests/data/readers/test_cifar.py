@@ -75,7 +75,8 @@ def test_images_and_labels_equal_torchvisions(
 
 
 def test_validation_images_are_balanced_or_random(made: Path) -> None:
-    ten, hundred = cifar10.read(made, TEN), cifar100.read(made, HUNDRED)
+    ten = cifar10.read(made, TEN)
+    hundred = cifar100.read(made, HUNDRED)
     np.testing.assert_array_equal(np.bincount(ten.labels[ten.splits["valid"]]), [6] * 5)
     order = sorted(range(150), key=lambda number: hashlib.sha256(f"cifar100/train/{number}".encode()).digest())
     assert hundred.splits["valid"].tolist() == sorted(order[:30])

@@ -95,7 +95,8 @@ def test_parquet_files_and_folders_give_the_same_samples(tree: Path, shards: Pat
 
 
 def test_threads_read_parquet_files_in_any_order(tree: Path, shards: Path) -> None:
-    source, expected = read(shards, FACTS), read(tree, FACTS)
+    source = read(shards, FACTS)
+    expected = read(tree, FACTS)
     numbers = np.random.default_rng(0).permutation(200).tolist() * 2
     with ThreadPoolExecutor(8) as threads:
         assert list(threads.map(source.image, numbers)) == [expected.image(number) for number in numbers]
@@ -200,7 +201,8 @@ def test_some_classes_of_any_layout_equal_a_folder_with_only_these(
 ) -> None:
     others = set(STAND_IN_WNIDS) - set(TWO_CLASSES)
     only = shutil.copytree(tree, tmp_path / "only", ignore=shutil.ignore_patterns(*others))
-    source, expected = request.getfixturevalue(layout), read(only, FACTS_OF_TWO)
+    source = request.getfixturevalue(layout)
+    expected = read(only, FACTS_OF_TWO)
     same(read(source, FACTS_OF_TWO, TWO_CLASSES), expected)
     same(read(only, FACTS_OF_TWO, TWO_CLASSES), expected)
     with pytest.raises(DataError, match="n09999999"):

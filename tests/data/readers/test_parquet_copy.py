@@ -120,10 +120,12 @@ def test_the_table_tells_of_a_copy(own_checkout: Path, monkeypatch: pytest.Monke
     encoder = str(GOLDEN_FOLDER / "checkpoints" / "byol_tiny_checkpoint.pkl")
     declare(["evaluate", encoder, "--evaluate", "knn_imagenet", "--evaluate-on", "cars", "--name", "mine"])
     expansion = expand_table("mine", "laptop")
-    runs, spec = read_site().runs, expansion.replicates[0].evaluation
+    runs = read_site().runs
+    spec = expansion.replicates[0].evaluation
     DATASETS["cars"] = ORIGINALS["cars"]  # as in a worker
     execute_run(write_spec(runs, spec), RunContext(runs=str(runs.path), data=str(data), commit="test"))
-    file, results = own_checkout / "results.json", read_results(runs, (), warn=print)
+    file = own_checkout / "results.json"
+    results = read_results(runs, (), warn=print)
     write_results_file(file, results, expansion.replicates[0].keys, "test", pack_definitions([expansion.name]))
     shutil.rmtree(data)
     Study("mine", source=file).report()

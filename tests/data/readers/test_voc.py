@@ -93,7 +93,8 @@ def test_labels_agree_with_the_boxes(made: Path) -> None:
 @pytest.fixture
 def archives(made: Path, tmp_path: Path) -> Path:
     """Return a folder with the two archives of VOC 2007, which have to be unpacked into the same folder."""
-    tests, target = {*images(voc2007_boxes.read(made, BOXES), "test")}, tmp_path / "archives"
+    tests = {*images(voc2007_boxes.read(made, BOXES), "test")}
+    target = tmp_path / "archives"
     target.mkdir()
     for archive, is_test in (("VOCtrainval_06-Nov-2007.tar", False), ("VOCtest_06-Nov-2007.tar", True)):
         with tarfile.open(target / archive, "w") as tar:
@@ -104,7 +105,8 @@ def archives(made: Path, tmp_path: Path) -> Path:
 
 
 def test_the_archives_are_unpacked_into_one_folder(made: Path, archives: Path) -> None:
-    expected, source = voc2007_boxes.read(made, BOXES), voc2007_boxes.read(archives, BOXES)
+    expected = voc2007_boxes.read(made, BOXES)
+    source = voc2007_boxes.read(archives, BOXES)
     assert source.names == expected.names
     assert [source.target(number) for number in range(200)] == [expected.target(number) for number in range(200)]
     assert voc2007.read(archives / "VOCdevkit/VOC2007", LABELS).names == expected.names
@@ -112,7 +114,8 @@ def test_the_archives_are_unpacked_into_one_folder(made: Path, archives: Path) -
 
 
 def test_an_interrupted_move_is_completed(made: Path, archives: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    replace, left = Path.replace, iter(range(20))
+    replace = Path.replace
+    left = iter(range(20))
 
     def full(path: Path, target: Path) -> Path:
         if next(left, None) is None:
@@ -123,7 +126,8 @@ def test_an_interrupted_move_is_completed(made: Path, archives: Path, monkeypatc
     with pytest.raises(DataError, match=r"cannot be moved into .*no space left"):
         voc2007_boxes.read(archives, BOXES)
     monkeypatch.undo()
-    expected, source = voc2007_boxes.read(made, BOXES), voc2007_boxes.read(archives, BOXES)
+    expected = voc2007_boxes.read(made, BOXES)
+    source = voc2007_boxes.read(archives, BOXES)
     assert [source.target(number) for number in range(200)] == [expected.target(number) for number in range(200)]
 
 

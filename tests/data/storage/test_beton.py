@@ -47,7 +47,8 @@ def samples(count: int, largest: int, targets: bool = True, seed: int = 0) -> li
 def test_samples_are_read_back(
     tmp_path_factory: pytest.TempPathFactory, seed: int, count: int, largest: int, targets: bool
 ) -> None:
-    path, wanted = tmp_path_factory.mktemp("beton") / "a.beton", samples(count, largest, targets, seed)
+    path = tmp_path_factory.mktemp("beton") / "a.beton"
+    wanted = samples(count, largest, targets, seed)
     write_beton(path, "jpeg", wanted, count)
     beton = Beton(path)
     assert (len(beton), beton.encoding, beton.has_targets) == (count, "jpeg", any(one.target for one in wanted))
@@ -60,14 +61,17 @@ def test_samples_are_read_back(
 
 def test_changed_images_are_named(tmp_path: Path) -> None:
     """Check that reading damaged images always raises an error, which names exactly these images."""
-    path, wanted = tmp_path / "a.beton", samples(30, 500, targets=True)
+    path = tmp_path / "a.beton"
+    wanted = samples(30, 500, targets=True)
     write_beton(path, "jpeg", wanted, 30)
-    whole, beton = bytearray(path.read_bytes()), Beton(path)
+    whole = bytearray(path.read_bytes())
+    beton = Beton(path)
     beton.verify(np.arange(30))
     for position in (3, 17):
         whole[beton.starts[position] + len(wanted[position].image) - 1] ^= 4
     path.write_bytes(whole)
-    damaged, named = Beton(path), ", ".join(str(wanted[position].index) for position in (3, 17))
+    damaged = Beton(path)
+    named = ", ".join(str(wanted[position].index) for position in (3, 17))
     damaged.verify(np.array([0, 1, 2, 4]))
     for _ in range(2):
         with pytest.raises(DataError, match=rf"a\.beton: these images have changed .*: {named}; if this is a copy"):
@@ -126,7 +130,8 @@ def test_ffcv_reads_our_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     FFCV runs in a separate process, because its loader changes numba's types for all code that its process compiles.
     """
     monkeypatch.setattr("harness.data.storage.beton.PAGE_BYTES", 1 << 21)
-    path, wanted = tmp_path / "a.beton", list(samples(60, 200_000))
+    path = tmp_path / "a.beton"
+    wanted = list(samples(60, 200_000))
     write_beton(path, "jpeg", wanted, 60)
     assert path.stat().st_size > 2 << 21
     sizes = [(len(one.image), len(one.target)) for one in wanted]

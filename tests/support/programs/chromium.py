@@ -128,7 +128,8 @@ class Chromium:
 
     def _note(self, event: dict[str, Any]) -> None:
         """Note whether the page has loaded, and record events that a correct page never causes."""
-        method, said = event.get("method", ""), event.get("params", {})
+        method = event.get("method", "")
+        said = event.get("params", {})
         self._loaded |= method == "Page.loadEventFired"
         wrong = (
             method == "Runtime.exceptionThrown"

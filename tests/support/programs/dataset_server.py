@@ -40,7 +40,8 @@ class _Reply(BaseHTTPRequestHandler):
         path = urlsplit(self.path).path
         name = path.rpartition("/")[2]
         self.server.asked[name] += 1
-        content, fault = self.server.files.get(path), self.server.faults.get(name)
+        content = self.server.files.get(path)
+        fault = self.server.faults.get(name)
         if content is None or fault == "gone":
             self.send_error(404)
             return

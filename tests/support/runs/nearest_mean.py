@@ -37,13 +37,15 @@ class NearestMean(EvaluationSpec, EvaluationConfig):
 
 
 def run_nearest_mean(run: ActiveRun, spec: NearestMean) -> Record:
-    encoder, size = load_encoder(run.runs, spec.subject), spec.data.image_size
+    encoder = load_encoder(run.runs, spec.subject)
+    size = spec.data.image_size
     store = FeatureCache(run.folder / "features", encoder, run.dataset, size, run.ranks, run.observer.note)
 
     def score_test_split() -> dict[str, float]:
         for split in (spec.data.train, spec.data.test):
             store.prepare(split)
-        train, test = store.read(spec.data.train), store.read(spec.data.test)
+        train = store.read(spec.data.train)
+        test = store.read(spec.data.test)
         means = [train.values[train.labels == label].mean(0) for label in range(run.dataset.classes)]
         predicted = torch.cdist(test.values, torch.stack(means)).argmin(1)
         return {"top1": 100 * float((predicted == test.labels).double().mean())}

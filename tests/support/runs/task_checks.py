@@ -23,12 +23,14 @@ def assert_resumes_exactly(
     """
     whole = begin()
     told = run_and_record(whole, folder / "whole").reports
-    score, network = end(whole, folder / "whole"), whole.network.state_dict()
+    score = end(whole, folder / "whole")
+    network = whole.network.state_dict()
     assert list(told) == list(range(1, whole.total + 1))
     whole.close()
     for stop in stops:
         assert 0 < stop < whole.total
-        here, cut = folder / f"cut{stop}", begin()
+        here = folder / f"cut{stop}"
+        cut = begin()
         _stop(cut, stop)
         with pytest.raises(InterruptedError):
             run_and_record(cut, here)
