@@ -76,14 +76,20 @@ def by_hash(name: str) -> str:
     """Return the split to which the documented rule assigns an image."""
     of_class = [one for one in FILES if Path(one).parent == Path(name).parent]
     place = sorted(of_class, key=lambda one: hashlib.sha256(FILES[one]).digest()).index(name)
-    return "test" if place < 2 else "valid" if place >= 18 else "train"
+    if place < 2:
+        return "test"
+    if place >= 18:
+        return "valid"
+    return "train"
 
 
 def test_images_keep_their_bytes_and_classes_and_are_split_by_their_hashes(folder: Path, tmp_path: Path) -> None:
     prepare_custom_dataset("mine", tmp_path, silent, folder)
     assert verify_dataset("mine", tmp_path, lambda _done, _total: None) == []
     dataset = open_dataset("mine", tmp_path)
-    expected = {split: {(FILES[one], one.split("/")[0]) for one in FILES if by_hash(one) == split} for split in SPLITS}
+    expected = {}
+    for split in SPLITS:
+        expected[split] = {(FILES[one], one.split("/")[0]) for one in FILES if by_hash(one) == split}
     assert splits_by_content(dataset) == expected
     indices = dataset.positions("train")
     with Loader(dataset.beton_path("train"), 8, 32) as loader:
@@ -114,10 +120,10 @@ def test_parquet_files_of_hugging_face_keep_their_splits_and_class_names(form: s
         shard(tmp_path / f"data/{part}-00000-of-00001.parquet", images, labels, () if form == "text" else CLASSES)
     prepare_custom_dataset("beans", tmp_path, silent, [str(tmp_path / "data/*.parquet")])
     dataset = open_dataset("beans", tmp_path)
-    assert splits_by_content(dataset) == {
-        split: {(FILES[name], name.split("/")[0]) for name in names}
-        for split, names in zip(SPLITS, parts.values(), strict=True)
-    }
+    expected = {}
+    for split, names in zip(SPLITS, parts.values(), strict=True):
+        expected[split] = {(FILES[name], name.split("/")[0]) for name in names}
+    assert splits_by_content(dataset) == expected
 
 
 def test_the_identity_depends_only_on_the_content(folder: Path, tmp_path: Path) -> None:
@@ -260,7 +266,8 @@ def test_wrong_counts_in_a_parquet_file_never_shift_labels(claimed: int, tmp_pat
     file, refused = tmp_path / "train.parquet", 0
     shard(file, [{"bytes": bytes([row])} for row in range(7)], list(range(7)))
     whole = file.read_bytes()
-    for place in (place for place, byte in enumerate(whole) if byte == 2 * 7):  # parquet stores a count n as 2n
+    places = [place for place, byte in enumerate(whole) if byte == 2 * 7]  # parquet stores a count n as 2n
+    for place in places:
         file.write_bytes(whole[:place] + bytes([2 * claimed]) + whole[place + 1 :])
         try:
             rows = ParquetImages([file, file], DataError)
@@ -300,8 +307,9 @@ def test_tables_can_name_custom_datasets(
     del DATASETS["mine"]  # like a new process
     replicates = [one for one in expand_table("mine", "laptop").replicates if one.cell != "untrained"]
     facts = DATASETS["mine"]
-    for spec in (spec for replicate in replicates for spec in replicate.specs.values()):
-        assert (spec.data.dataset, spec.data.split_id) == ("mine", facts.split_id)  # type: ignore[attr-defined]
+    for replicate in replicates:
+        for spec in replicate.specs.values():
+            assert (spec.data.dataset, spec.data.split_id) == ("mine", facts.split_id)  # type: ignore[attr-defined]
     assert [replicate.evaluation.kind for replicate in replicates] == ["linear", "logistic", "choice"]
     machine = find_machine("cpu", "here")
     write(replicates[0].encoder, "done", environment={"device": "cpu"}, cost={"worker_s": 1.0})
@@ -437,7 +445,8 @@ def write_flat(folder: Path) -> Path:
 @pytest.mark.slow
 def test_unlabelled_images_are_one_dataset_in_every_layout(tmp_path: Path) -> None:
     for number, (name, content) in enumerate(FILES.items()):
-        write_file(tmp_path / "nested" / ("test/2020/" * (number % 2) + name), content)
+        subfolder = "test/2020/" if number % 2 else ""
+        write_file(tmp_path / "nested" / (subfolder + name), content)
     images = list(FILES.values())
     data = tmp_path / "data"
     pq.write_table(pa.table({"image": images}), tmp_path / "test.parquet", row_group_size=7)

@@ -224,7 +224,10 @@ def written_out(scores: list[float], flags: list[int]) -> Fraction | None:
         found = sum(flags[image] == PRESENT for image in order[:depth])
         points.append((Fraction(found, len(positives)), Fraction(found, depth)))
     levels = [Fraction(tenth, 10) for tenth in range(11)]
-    best = [max((precision for recall, precision in points if recall >= t), default=Fraction(0)) for t in levels]
+    best = []
+    for level in levels:
+        reached = [precision for recall, precision in points if recall >= level]
+        best.append(max(reached, default=Fraction(0)))
     return sum(best, Fraction(0)) / 11
 
 

@@ -105,7 +105,8 @@ def test_first_updates_equal_plain_torch(nyu: Dataset, spec: DepthSpec) -> None:
     """
     task = begun(replace(spec, weight_decay=1e-2), nyu)
     network = copy.deepcopy(task.network)
-    weights, others = ([p for p in network.parameters() if (p.ndim > 1) is more] for more in (True, False))
+    weights = [p for p in network.parameters() if p.ndim > 1]
+    others = [p for p in network.parameters() if p.ndim <= 1]
     groups = [{"params": weights, "weight_decay": 1e-2}, {"params": others, "weight_decay": 0.0}]
     optimizer = torch.optim.SGD(groups, lr=spec.learning_rate, momentum=0.9, nesterov=True)
     for step, batch in zip(range(3), task.feed(0), strict=False):
@@ -168,7 +169,8 @@ def test_the_last_updates_hardly_change_the_score(nyu: Dataset, spec: DepthSpec)
 
 def errors(said: list[np.ndarray], truth: list[np.ndarray]) -> dict[str, float]:
     """Return the paper's five metrics of depth estimation, computed over all pixels."""
-    p, d = (np.concatenate([one.ravel() for one in each]).astype(np.float64) for each in (said, truth))
+    p = np.concatenate([one.ravel() for one in said]).astype(np.float64)
+    d = np.concatenate([one.ravel() for one in truth]).astype(np.float64)
     ratio = np.maximum(d / p, p / d)
     within = {
         name: 100 * (ratio < 1.25**n).mean() for n, name in enumerate(("pct_1.25", "pct_1.25_2", "pct_1.25_3"), 1)

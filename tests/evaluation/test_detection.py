@@ -99,7 +99,8 @@ def test_updates_equal_plain_torch(spec: DetectionSpec, scenes: Dataset, limit: 
     """
     task = begun(replace(spec, max_gradient_norm=limit), scenes)
     network = copy.deepcopy(task.network)
-    weights, others = ([p for p in network.parameters() if (p.ndim > 1) is more] for more in (True, False))
+    weights = [p for p in network.parameters() if p.ndim > 1]
+    others = [p for p in network.parameters() if p.ndim <= 1]
     groups = [{"params": weights, "weight_decay": 1e-2}, {"params": others, "weight_decay": 0.0}]
     optimizer = torch.optim.SGD(groups, lr=0.0, momentum=0.9, nesterov=True)
     for step, (batch, rate) in enumerate(zip(task.feed(0), (0.0, 0.005, 0.01, 0.001), strict=True)):
@@ -182,15 +183,18 @@ def test_images_are_only_resized(spec: DetectionSpec, scenes: Dataset) -> None:
     edges = np.array([example.edge for example in examples])
     assert set(edges.tolist()) == set(range(24, 41))
     assert edges.mean() == pytest.approx(32, abs=1)
-    first, second = ({e.number: (e.edge, e.seed) for e in part} for part in (examples[:150], examples[150:]))
+    first = {e.number: (e.edge, e.seed) for e in examples[:150]}
+    second = {e.number: (e.edge, e.seed) for e in examples[150:]}
     assert len({*first.values(), *second.values()}) == 300, "two examples have the same random draws"
 
 
 def test_the_draws_do_not_depend_on_the_batch_size(spec: DetectionSpec, scenes: Dataset) -> None:
-    drawn, other, reseeded = (
-        {e.number: (e.edge, e.seed) for e in seen(one, scenes)}
-        for one in (spec, replace(spec, batch=8, steps=1), replace(spec, seed=4, steps=75))
-    )
+    def draws_of(one: DetectionSpec) -> dict[int, tuple[int, int]]:
+        return {e.number: (e.edge, e.seed) for e in seen(one, scenes)}
+
+    drawn = draws_of(spec)
+    other = draws_of(replace(spec, batch=8, steps=1))
+    reseeded = draws_of(replace(spec, seed=4, steps=75))
     assert drawn == other
     assert all(reseeded[number][1] != pair[1] for number, pair in drawn.items())
 

@@ -63,7 +63,9 @@ def development_kit(images: list[Image], classes: int) -> Fraction | None:
     """Compute AP50 like VOC's script VOCevaldet.m (2007); pixels count from 1, and boxes include their last pixel."""
     precisions = []
     for label in range(classes):
-        truths = [[(inside(box), hard) for box, c, hard in objects if c == label] for _, objects in images]
+        truths = []
+        for _, objects in images:
+            truths.append([(inside(box), hard) for box, c, hard in objects if c == label])
         positives = sum(not hard for image in truths for _, hard in image)
         if not positives:
             continue
@@ -85,7 +87,10 @@ def development_kit(images: list[Image], classes: int) -> Fraction | None:
                 wrong += 1
             points.append((Fraction(right, positives), Fraction(right, right + wrong)))
         levels = [Fraction(tenth, 10) for tenth in range(11)]
-        best_at = [max((p for recall, p in points if recall >= t), default=Fraction(0)) for t in levels]
+        best_at = []
+        for level in levels:
+            reached = [precision for recall, precision in points if recall >= level]
+            best_at.append(max(reached, default=Fraction(0)))
         precisions.append(sum(best_at, Fraction(0)) / 11)
     return sum(precisions, Fraction(0)) / len(precisions) if precisions else None
 
@@ -297,14 +302,15 @@ def test_difficult_objects_equal_crowds(images: list[Image]) -> None:
 
     Detections are left out if VOC and COCO disagree on whether they match a difficult object.
     """
-    images = [
-        (
-            [(b, s, c) for b, s, c in found if all(finds(b, o) == crowded(b, o) for o, _, hard in objects if hard)],
-            objects,
-        )
-        for found, objects in images
-    ]
-    assert coco(images, crowds=True) == pytest.approx(scored(images, CLASSES), rel=1e-9, abs=1e-9)
+    undisputed: list[Image] = []
+    for found, objects in images:
+        difficult = [box for box, _, hard in objects if hard]
+        kept = []
+        for box, score, label in found:
+            if all(finds(box, other) == crowded(box, other) for other in difficult):
+                kept.append((box, score, label))
+        undisputed.append((kept, objects))
+    assert coco(undisputed, crowds=True) == pytest.approx(scored(undisputed, CLASSES), rel=1e-9, abs=1e-9)
 
 
 @settings(max_examples=100, deadline=None)

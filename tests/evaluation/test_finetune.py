@@ -69,7 +69,8 @@ def test_first_updates_equal_plain_torch(digits: Dataset, spec: FinetuneSpec) ->
     classifier = torch.nn.Linear(encoder.features, 10).double()
     classifier.load_state_dict(task.network.classifier.state_dict())
     network = torch.nn.Sequential(encoder, classifier)
-    weights, others = ([p for p in network.parameters() if (p.ndim > 1) is more] for more in (True, False))
+    weights = [p for p in network.parameters() if p.ndim > 1]
+    others = [p for p in network.parameters() if p.ndim <= 1]
     groups = [{"params": weights, "weight_decay": 1e-2}, {"params": others, "weight_decay": 0.0}]
     optimizer = torch.optim.SGD(groups, lr=0.0, momentum=0.9, nesterov=True)
     peak = spec.learning_rate * spec.batch / 256
@@ -288,7 +289,9 @@ def test_a_class_with_only_difficult_images_is_missing(voc: Dataset, monkeypatch
 
     def decode(content: bytes) -> Any:
         flags = made(content)
-        flags[1], flags[3] = ABSENT, DIFFICULT if flags[3] == PRESENT else flags[3]
+        flags[1] = ABSENT
+        if flags[3] == PRESENT:
+            flags[3] = DIFFICULT
         return flags
 
     monkeypatch.setattr("harness.evaluation.classification.decode_labels", decode)

@@ -89,7 +89,8 @@ def test_the_best_number_of_neighbours_is_tested(digits: Dataset, tmp_path: Path
     """Check all validation scores, the choice and the test accuracy against scikit-learn's, for the same features."""
     seen = {split: reference_features(split, digits, encoder(), 16) for split in ("train", "valid", "test")}
     trained = [reference(min(k, len(seen["train"][1]))).fit(*seen["train"]) for k in NEIGHBOURS]
-    valid, test = ([100 * one.score(*seen[split]) for one in trained] for split in ("valid", "test"))
+    valid = [100 * one.score(*seen["valid"]) for one in trained]
+    test = [100 * one.score(*seen["test"]) for one in trained]
     best = int(np.argmax(valid))
     found = scored(digits, tmp_path)
     assert found.selection["metric"] == "knn_imagenet.valid.top1"
@@ -184,7 +185,9 @@ def test_measurements_cost_less_than_one_percent(profile: str) -> None:
     specs = {m.pretraining for table in table_ids() for m in expand_table(table, profile, seeds=1).replicates}
     known = read_network_costs()
     # a learning rate of 0 trains nothing: such a run only measures RAFT's losses of the initial weights, in ten epochs
-    for spec in (one for one in specs if one and one.objective.name != "supervised" and one.optimizer.base_lr):
+    for spec in specs:
+        if not spec or spec.objective.name == "supervised" or not spec.optimizer.base_lr:
+            continue
         work = spec.workload(known, {})
         facts = DATASETS[spec.data.dataset]
         encoder, forward = known.encoder_cost(work.shape)

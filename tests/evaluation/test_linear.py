@@ -259,10 +259,11 @@ def test_the_validation_split_chooses_and_the_test_split_scores(
     for split in ("valid", "test"):
         features, labels = reference_features(split, digits, encoder(), trained.spec.data.image_size)
         logits = [head(features).detach().numpy() for head in trained.heads]
-        accuracy[split] = [
-            tuple(100 * float(top_k_accuracy_score(labels, one, k=k, labels=range(10))) for k in (1, 5))
-            for one in logits
-        ]
+        accuracy[split] = []
+        for one in logits:
+            top1 = 100 * float(top_k_accuracy_score(labels, one, k=1, labels=range(10)))
+            top5 = 100 * float(top_k_accuracy_score(labels, one, k=5, labels=range(10)))
+            accuracy[split].append((top1, top5))
     scores = trained.score(Seal(tmp_path))
     best = max(range(5), key=lambda i: (accuracy["valid"][i][0], -i))
     assert scores.selection["scores"] == pytest.approx([top1 for top1, _ in accuracy["valid"]])

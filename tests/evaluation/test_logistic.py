@@ -58,7 +58,8 @@ def test_the_protocol_of_table_3(digits: Dataset, tmp_path: Path) -> None:
     arrays = {split: (each.values.double().numpy(), each.labels.numpy()) for split, each in seen.items()}
 
     def fitted(strength: float, *splits: str) -> LogisticRegression:
-        values, labels = (np.concatenate([arrays[split][i] for split in splits]) for i in (0, 1))
+        values = np.concatenate([arrays[split][0] for split in splits])
+        labels = np.concatenate([arrays[split][1] for split in splits])
         return LogisticRegression(C=1 / strength, tol=1e-5, max_iter=1000).fit(values, labels)
 
     strengths = [1e-2, 1e0, 1e2, 1e4]
@@ -175,7 +176,7 @@ def test_constant_features_give_the_accuracy_of_the_most_frequent_class(digits: 
     collapsed = untrained_encoder()
     for parameter in collapsed.parameters():
         parameter.data.zero_()
-    labels = torch.cat([each.labels for each in (features_of(digits, tmp_path / "x")[s] for s in ("train", "valid"))])
+    labels = torch.cat([features_of(digits, tmp_path / "x")[split].labels for split in ("train", "valid")])
     frequent = int(labels.bincount().argmax())
     test = features_of(digits, tmp_path / "x")["test"].labels
     found = scored(collapsed, digits, tmp_path, fit_regularisation_path)

@@ -85,7 +85,8 @@ def test_first_updates_equal_plain_torch(voc2012: Dataset) -> None:
     """
     task = begun(voc2012, weight_decay=1e-2, drops=(0.25, 0.5))
     network = copy.deepcopy(task.network)
-    weights, others = ([p for p in network.parameters() if (p.ndim > 1) is more] for more in (True, False))
+    weights = [p for p in network.parameters() if p.ndim > 1]
+    others = [p for p in network.parameters() if p.ndim <= 1]
     groups = [{"params": weights, "weight_decay": 1e-2}, {"params": others, "weight_decay": 0.0}]
     optimizer = torch.optim.SGD(groups, lr=0.0, momentum=0.9, nesterov=True)
     for (step, batch), rate in zip(enumerate(task.feed(0)), (0.1, 0.1, 0.01, 0.01, 0.001), strict=False):

@@ -33,7 +33,11 @@ def loss_of(path: Path, first: Tensor, second: Tensor) -> Tensor:
 
 def columns(view: Tensor) -> list[list[float]]:
     """Return the values of each feature, minus their mean."""
-    return [[value - sum(column) / len(column) for value in column] for column in view.T.tolist()]
+    centred = []
+    for column in view.T.tolist():
+        mean = sum(column) / len(column)
+        centred.append([value - mean for value in column])
+    return centred
 
 
 def inner(a: list[float], b: list[float]) -> float:
@@ -379,7 +383,9 @@ def test_the_examples_equal_the_losses_of_lightly(monkeypatch: pytest.MonkeyPatc
     methods = {name: start(EXAMPLE_METHODS[name]).method for name in ("simsiam", "moco", "barlow_twins", "vicreg")}
     views = noise_views(8)
     ours = {name: method.loss(*views)[0].item() for name, method in methods.items()}
-    z = {name: [methods[name].online(view)[1] for view in views] for name in ("simsiam", "barlow_twins", "vicreg")}
+    z = {}
+    for name in ("simsiam", "barlow_twins", "vicreg"):
+        z[name] = [methods[name].online(view)[1] for view in views]
     similarity = losses.NegativeCosineSimilarity()
     moco = methods["moco"]
     p1, p2 = map(methods["simsiam"].predictor, z["simsiam"])

@@ -83,7 +83,10 @@ def test_initial_networks_never_change() -> None:
     torch.manual_seed(3)
     online = EncoderWithProjector(MODEL, build_resnet(MODEL))
     head = build_predictor(MODEL)
-    sums = [sum(p.detach().double().abs().sum().item() for p in module.parameters()) for module in (online, head)]
+    sums = []
+    for module in (online, head):
+        magnitudes = [p.detach().double().abs().sum().item() for p in module.parameters()]
+        sums.append(sum(magnitudes))
     assert sums == pytest.approx([3718.569261554512, 72.23600482055917], rel=1e-6)
 
 

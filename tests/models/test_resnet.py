@@ -100,8 +100,9 @@ def test_both_norms_have_the_same_parameters_and_cost() -> None:
     with torch.device("meta"):
         batch = ResNet("resnet18", 2)
         group = ResNet("resnet18", 2, "group")
-    shapes = [{name: p.shape for name, p in net.named_parameters()} for net in (batch, group)]
-    assert shapes[0] == shapes[1]
+    batch_shapes = {name: p.shape for name, p in batch.named_parameters()}
+    group_shapes = {name: p.shape for name, p in group.named_parameters()}
+    assert batch_shapes == group_shapes
     assert count_multiply_adds(batch, (1, 3, 96, 96)) == count_multiply_adds(group, (1, 3, 96, 96))
 
 

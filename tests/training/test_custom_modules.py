@@ -48,7 +48,10 @@ def update(state: TrainingState, spec: PretrainSpec, brightness: float = 1.0) ->
     dtype = torch.float64 if spec.precision == "float64" else torch.float32
     views = draw_noise_views(sizes, plan.update_batch, state.step, CPU, dtype)
     parts = torch.from_numpy(plan.positions(0, 1)).split(plan.microbatch)
-    groups = [tuple((brightness * view[own]).to(state.ranks.device) for view in views) for own in parts]
+    groups = []
+    for own in parts:
+        group = tuple((brightness * view[own]).to(state.ranks.device) for view in views)
+        groups.append(group)
     return train_step(state, groups)[0]
 
 
@@ -167,8 +170,9 @@ def test_the_comparison_of_compiled_updates(name: str, monkeypatch: pytest.Monke
 
     def spoil_buffers(trial: TrainingState, _number: int) -> Tensor:
         loss = update(trial, spec)
-        for buffer in trial.own_buffers().values() if trial.method.joins_views else ():
-            buffer.neg_()
+        if trial.method.joins_views:
+            for buffer in trial.own_buffers().values():
+                buffer.neg_()
         return loss
 
     right = compare_training(state, lambda trial, _: update(trial, spec), "float64")

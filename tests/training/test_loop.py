@@ -244,9 +244,10 @@ def test_trainings_that_share_batches_equal_separate_ones(tmp_path: Path) -> Non
 
     with pytest.raises(Interrupted):
         list(loop.train_on_shared_batches(both()))
-    steps = [sorted(path.name for path in folder.folder.iterdir()) for folder in folders]
-    assert steps[0] == steps[1]
-    assert len(steps[0]) == 2
+    slow_steps = sorted(path.name for path in folders[0].folder.iterdir())
+    fast_steps = sorted(path.name for path in folders[1].folder.iterdir())
+    assert slow_steps == fast_steps
+    assert len(slow_steps) == 2
     tasks = [Unhurried(60), Counting(60)]
     assert list(loop.train_on_shared_batches(both())) == []
     for task, log in zip(tasks, logs, strict=True):

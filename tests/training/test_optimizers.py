@@ -74,7 +74,11 @@ def train(optimizer: TorchOptimizer, modules: tuple[nn.Module, ...]) -> list[lis
         for group in optimizer.param_groups:
             group["lr"] = RATE * group["multiplier"]
         optimizer.step()
-    return [[p.detach() for p in module.parameters()] for module in modules]
+    trained = []
+    for module in modules:
+        parameters = [p.detach() for p in module.parameters()]
+        trained.append(parameters)
+    return trained
 
 
 @pytest.mark.parametrize("declare", [lars, sgd, adam])

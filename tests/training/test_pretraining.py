@@ -91,9 +91,11 @@ def test_train_top1_is_the_accuracy_of_the_update_and_results_average_five_repor
         reports.append(task.last_metrics())
         rightly = (torch.cat(before) == batch.labels).double().mean()
         assert reports[-1]["train_top1"] == pytest.approx(100 * float(rightly))
-    assert task.results() == {
-        f"pretrain.{name}": pytest.approx(sum(one[name] for one in reports[-5:]) / 5) for name in ("loss", "train_top1")
-    }
+    expected = {}
+    for name in ("loss", "train_top1"):
+        mean = sum(one[name] for one in reports[-5:]) / 5
+        expected[f"pretrain.{name}"] = pytest.approx(mean)
+    assert task.results() == expected
     assert task.collapse_flags() == {}
 
 

@@ -133,12 +133,14 @@ def test_learning_rate_multipliers_affect_only_their_head() -> None:
         state = initial_state(spec)
         assert state.method.predictor is not None
         parts = (state.method.online.encoder, state.method.online.projector, state.method.predictor)
-        before = [[parameter.clone() for parameter in part.parameters()] for part in parts]
+        before = []
+        for part in parts:
+            olds = [parameter.clone() for parameter in part.parameters()]
+            before.append(olds)
         train_step(state, groups(8, 8))
-        moves[name] = [
-            [new - old for old, new in zip(olds, part.parameters(), strict=True)]
-            for olds, part in zip(before, parts, strict=True)
-        ]
+        moves[name] = []
+        for olds, part in zip(before, parts, strict=True):
+            moves[name].append([new - old for old, new in zip(olds, part.parameters(), strict=True)])
     for factor, plain, scaled in zip((1.0, 2.0, 10.0), moves["plain"], moves["multipliers"], strict=True):
         for a, b in zip(plain, scaled, strict=True):
             torch.testing.assert_close(b, factor * a, rtol=1e-9, atol=1e-12)

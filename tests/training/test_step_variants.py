@@ -156,9 +156,10 @@ class Reference:
         with torch.no_grad():
             for xi, theta in zip(self.target.parameters(), self.online.parameters(), strict=True):
                 xi.mul_(tau).add_((1 - tau) * theta)
-        for layer in (layer for network in self.networks for layer in network.modules()):
-            if isinstance(layer, PlainNorm):
-                layer.move()
+        for network in self.networks:
+            for layer in network.modules():
+                if isinstance(layer, PlainNorm):
+                    layer.move()
         return Result(torch.stack(losses).mean(), gradient, flat(statistics_of(self.networks)))
 
     def _distance(self, one: Tensor, other: Tensor) -> Tensor:
@@ -280,7 +281,8 @@ def assert_near(found: list[Result], statistics: int, precision: Precision) -> N
     for one, other in zip(found, expected, strict=True):
         assert error(one.loss, other.loss) < LOSS
         assert error(one.statistics, other.statistics) < STATISTICS
-    ours, theirs = (torch.cat([one.gradient for one in each]) for each in (found, expected))
+    ours = torch.cat([one.gradient for one in found])
+    theirs = torch.cat([one.gradient for one in expected])
     assert error(ours, theirs) < GRADIENT
     assert float(ours @ theirs / theirs.square().sum()) == pytest.approx(1, abs=ALONG)
 

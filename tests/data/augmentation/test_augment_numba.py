@@ -38,9 +38,10 @@ def truth(crops: np.ndarray, draws: ViewParams) -> np.ndarray:
     taps = blur_kernel_width(crops.shape[1])
     for i in range(len(x)):
         one = x[i : i + 1]
-        for number in draws.order[i] if draws.jitter[i] else ():
-            strength = torch.from_numpy(getattr(draws, NAMES[number])[i : i + 1])
-            one = getattr(augment, f"adjust_{NAMES[number]}")(one, strength)
+        if draws.jitter[i]:
+            for number in draws.order[i]:
+                strength = torch.from_numpy(getattr(draws, NAMES[number])[i : i + 1])
+                one = getattr(augment, f"adjust_{NAMES[number]}")(one, strength)
         one = augment.to_grayscale(one) if draws.grayscale[i] else one
         one = (
             augment.gaussian_blur(one, torch.from_numpy(draws.sigma[i : i + 1]), taps)

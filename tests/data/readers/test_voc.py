@@ -68,7 +68,10 @@ def test_boxes_equal_torchvisions(made: Path) -> None:
             assert source.image(number) == Path(path).read_bytes()
             assert [CLASSES[row[4]] for row in boxes] == [each["name"] for each in found]
             assert [str(row[5]) for row in boxes] == [each["difficult"] for each in found]
-            corners = [[int(each["bndbox"][side]) for side in ("xmin", "ymin", "xmax", "ymax")] for each in found]
+            corners = []
+            for each in found:
+                box = each["bndbox"]
+                corners.append([int(box[side]) for side in ("xmin", "ymin", "xmax", "ymax")])
             np.testing.assert_array_equal(boxes[:, :4] + [1, 1, 0, 0], corners)
             difficult += boxes[:, 5].sum()
     assert difficult > 10
@@ -85,7 +88,12 @@ def test_labels_agree_with_the_boxes(made: Path) -> None:
         for number, (_, _, found) in zip(source.splits[split].tolist(), expected, strict=True):
             for name, flag in zip(CLASSES, decode_labels(source.target(number)).tolist(), strict=False):
                 marks = [each["difficult"] for each in found if each["name"] == name]
-                assert flag == (-1 if not marks else 1 if "0" in marks else 0)
+                if not marks:
+                    assert flag == -1
+                elif "0" in marks:
+                    assert flag == 1
+                else:
+                    assert flag == 0
                 seen.add(flag)
     assert seen == {-1, 0, 1}
 

@@ -93,7 +93,10 @@ def test_larger_subsets_contain_the_smaller_ones(
 def test_draws_never_change() -> None:
     """Check that images are selected in the order of their SHA-256 hashes, since run keys depend on the selection."""
     by_sha = sorted(NAMES, key=lambda name: hashlib.sha256(f"food101/{name}".encode()).hexdigest())
-    by_class = [[name for name in by_sha if name.startswith(f"n{label:02d}")] for label in range(4)]
+    by_class = []
+    for label in range(4):
+        of_class = [name for name in by_sha if name.startswith(f"n{label:02d}")]
+        by_class.append(of_class)
     assert _named(NAMES, hold_out_random(NAMES, EVERYTHING, 7, "food101")[1]) == sorted(by_sha[:7])
     _, chosen = hold_out_balanced(NAMES, LABELS, EVERYTHING, 2, "food101")
     assert _named(NAMES, chosen) == sorted(name for each in by_class for name in each[:2])

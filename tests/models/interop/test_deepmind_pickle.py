@@ -79,10 +79,15 @@ def head(name: str, size: str, inputs: int) -> MLP:
 
 def test_every_tensor_of_the_released_resnet_50_is_mapped() -> None:
     tree = json.loads((CHECKPOINTS / "resnet50_checkpoint_tree.json").read_text())
-    parameters, state = (
-        {module: {name: np.zeros(shape, "f4") for name, shape in leaves.items()} for module, leaves in half.items()}
-        for half in (tree["params"], tree["state"])
-    )
+
+    def zeros_of(modules: dict[str, dict[str, list[int]]]) -> dict[str, dict[str, np.ndarray]]:
+        arrays = {}
+        for module, shapes in modules.items():
+            arrays[module] = {name: np.zeros(shape, "f4") for name, shape in shapes.items()}
+        return arrays
+
+    parameters = zeros_of(tree["params"])
+    state = zeros_of(tree["state"])
     assert match_resnet(rename_to_torchvision(parameters, state))[:2] == ("resnet50", 1)
 
 
