@@ -185,10 +185,13 @@ def finishing(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert known is not None
 
     def finish_runs(plan: Plan, *_: object, **__: object) -> list[str]:
-        for replicate in (one for expansion in plan.expansions for one in expansion.replicates):
+        replicates = [one for expansion in plan.expansions for one in expansion.replicates]
+        for replicate in replicates:
             tau = replicate.pretraining.objective.tau_base if replicate.pretraining else 0.0
             selection = {**known.selection, "scores": [tau] * len(known.selection["scores"])}
-            for run in (run for run in plan.missing if run.key in replicate.keys):
+            for run in plan.missing:
+                if run.key not in replicate.keys:
+                    continue
                 runs.write(
                     replace(known, key=run.key, kind=run.kind, spec=to_json_value(run.spec), selection=selection)
                 )

@@ -21,7 +21,10 @@ def list_values(capsys: pytest.CaptureFixture[str], *arguments: str) -> dict[str
     lines = [*capsys.readouterr().out.splitlines()[1:], ""]
     rows = {number: line.split("  ") for number, line in enumerate(lines) if line[:1].strip()}
     assert [row[0] for number, row in rows.items() if not lines[number + 1].startswith("    ")] == []
-    return {name: [value.strip() for value in values if value] for name, *values in rows.values()}
+    printed = {}
+    for name, *values in rows.values():
+        printed[name] = [value.strip() for value in values if value]
+    return printed
 
 
 @pytest.mark.parametrize("evaluation", experiment_file_names("evaluations"))

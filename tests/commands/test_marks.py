@@ -76,7 +76,11 @@ def test_each_mark_reaches_the_terminal_and_all_files_of_a_report(
 @pytest.mark.usefixtures("marked_home")
 def test_each_seed_has_its_own_mark_in_python() -> None:
     rows = harness.results("table5b").query("cell == 'byol' and metric == @TOP1").set_index("seed")
-    assert [[name for name in CAUSES if row[name]] for _, row in rows.iterrows()] == [*([name] for name in CAUSES), []]
+    marks = []
+    for _, row in rows.iterrows():
+        marks.append([name for name in CAUSES if row[name]])
+    one_mark_each = [[name] for name in CAUSES]
+    assert marks == [*one_mark_each, []]
 
 
 @pytest.mark.parametrize(("classes", "trivial"), [(5, False), (6, True)])

@@ -41,9 +41,12 @@ DIAGNOSTICS = {"pretrain.loss": 0.5, "pretrain.spread": 0.9, "pretrain.effective
 
 def invent_results(plan: Plan, site: Site, *_: object, **__: object) -> Outcome:
     """Stand in for Ray's driver, because trained numbers differ among machines; later cells get lower scores."""
-    for place, replicate in enumerate(one for expansion in plan.expansions for one in expansion.replicates):
+    replicates = [one for expansion in plan.expansions for one in expansion.replicates]
+    for place, replicate in enumerate(replicates):
         choice = {"metric": replicate.validation_metric, "candidates": ["a"], "chosen": "a", "scores": [91.0 - place]}
-        for run in (run for run in plan.missing if run.key in replicate.keys):
+        for run in plan.missing:
+            if run.key not in replicate.keys:
+                continue
             record = Record(
                 key=run.key,
                 kind=run.kind,

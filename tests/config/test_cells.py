@@ -287,7 +287,11 @@ def list_cells(experiment: Experiment) -> list[DeclaredCell]:
 
 def combinations(**told: Any) -> list[dict[str, Any]]:
     """Return the values of each cell of a sweep."""
-    return [{name: change.value for name, change in cell.typed.items()} for cell in list_cells(read(**told))]
+    values = []
+    for cell in list_cells(read(**told)):
+        of_cell = {name: change.value for name, change in cell.typed.items()}
+        values.append(of_cell)
+    return values
 
 
 def test_a_grid_gives_all_combinations_and_paired_values_stay_together() -> None:

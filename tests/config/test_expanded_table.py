@@ -75,8 +75,8 @@ def test_blur_begins_at_the_first_size_whose_kernel_exceeds_a_pixel() -> None:
 @pytest.mark.slow
 def test_conditions_ignore_the_keys_of_subjects_and_candidates() -> None:
     for table, cells in (("17", ("byol_baseline", "byol_remove_blur")), ("7", ("r50x1_plain", "r50x1_aug"))):
-        first, second = (
-            next(m for m in expand_table(table, "laptop", 1).replicates if m.cell == cell) for cell in cells
-        )
+        replicates = expand_table(table, "laptop", 1).replicates
+        first = next(one for one in replicates if one.cell == cells[0])
+        second = next(one for one in replicates if one.cell == cells[1])
         assert first.evaluation_key != second.evaluation_key
         assert (first.condition == second.condition) == (table == "17")

@@ -46,7 +46,8 @@ def size_notes(capsys: pytest.CaptureFixture[str]) -> list[str]:
     planned = capsys.readouterr().out
     assert main(["report", "mine"]) == 0
     lines = (planned + (saved_file("mine").parent / "laptop" / "mine.notes.md").read_text()).splitlines()
-    return [found[0] for line in lines if (found := re.search(r"\w+ \w+ \d+ px, but evaluated .*\.", line))]
+    matches = [re.search(r"\w+ \w+ \d+ px, but evaluated .*\.", line) for line in lines]
+    return [found[0] for found in matches if found]
 
 
 @pytest.mark.parametrize("profile", ["laptop", "gpu-day", "imagenet"])

@@ -36,7 +36,9 @@ def test_values_have_the_ends_and_the_median_of_their_range() -> None:
         "name": ["x", "y"],
     }
     trials = list_trials(SearchConfig(over=over, trials=400))
-    columns = {name: [trial[name] for trial in trials] for name in over}
+    columns = {}
+    for name in over:
+        columns[name] = [trial[name] for trial in trials]
     for name, low, high, median in (
         ("rate", 0.01, 10, math.sqrt(0.1)),
         ("shift", -1, 3, 1),

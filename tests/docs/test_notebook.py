@@ -40,8 +40,9 @@ def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     execute_cells(variables, "settings")
     for part in ("experiments", "tables", "docs/results"):
         shutil.copytree(CHECKOUT / part, tmp_path / variables["FOLDER"] / part, ignore=shutil.ignore_patterns("built"))
-    for name in [name for name in os.environ if name.startswith(("HARNESS_", "RAY_", "MLFLOW_"))]:
-        monkeypatch.delenv(name)
+    for name in list(os.environ):
+        if name.startswith(("HARNESS_", "RAY_", "MLFLOW_")):
+            monkeypatch.delenv(name)
     for name, value in RAY_TEST_ENVIRONMENT.items():
         monkeypatch.setenv(name, value)
     monkeypatch.chdir(tmp_path)

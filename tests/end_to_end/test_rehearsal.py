@@ -54,7 +54,7 @@ def test_a_sound_table_is_trained_killed_resumed_and_timed(tmp_path: Path) -> No
     assert ended.returncode == 0, ended.stdout + ended.stderr
     assert "0 problems in 4 forms of run" in ended.stdout
     runs = RunsFolder(checkout.home / "rehearsal" / "runs")
-    records = [record for key in runs.keys() if (record := runs.read(key))]  # noqa: SIM118  # Runs is not a mapping
+    records = [record for record in map(runs.read, runs.keys()) if record]
     pretrainings = [record for record in records if record.kind == "pretrain"]
     assert {record.environment["world"] for record in pretrainings} == {2}
     assert all(record.cost["update_s"] > 0 for record in pretrainings)

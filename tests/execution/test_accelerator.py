@@ -131,8 +131,9 @@ def rank_main(rank: int, folder: Path, data: Path, specs: list[Spec], stop_at: i
 
     context = RunContext(runs=str(folder), data=str(data), commit="test", device=str(DEVICE))
     looks = itertools.count(1)
+    stop_error = Stopped if rank == 0 else RuntimeError
     for spec in specs:
-        with suppress(Stopped if rank == 0 else RuntimeError) if stop_at else nullcontext():
+        with suppress(stop_error) if stop_at else nullcontext():
             execute_run(run_key(spec), context, stop_requested=lambda: next(looks) == stop_at)
 
 
@@ -141,7 +142,7 @@ def carried_out_by_two(folder: Path, data: Path, specs: list[Spec], stop_at: int
     runs = RunsFolder(folder)
     keys = [write_spec(runs, spec) for spec in specs]
     run_on_two_ranks(rank_main, folder, data, specs, stop_at, accelerator=True)
-    return [record for key in keys if (record := runs.read(key))]
+    return [record for record in map(runs.read, keys) if record]
 
 
 @pytest.mark.soak

@@ -132,7 +132,9 @@ def test_random_init_follows_simclrs_protocol() -> None:
 def test_a_dataset_without_class_labels_is_refused(
     edit: Callable[[str, str, str], None], cell: str, dataset: str
 ) -> None:
-    rest = f'  - id: "{cell}_{{dataset}}"\n' + "    evaluation: transfer_finetune\n" * (cell == "finetune_byol")
+    rest = f'  - id: "{cell}_{{dataset}}"\n'
+    if cell == "finetune_byol":
+        rest += "    evaluation: transfer_finetune\n"
     rest += "    grid:\n      evaluate.data.dataset:\n        ["
     edit("tables/table3.yaml", rest, f"{rest}{dataset}, ")
     wanted = rf"table3\.yaml:\d+: data\.dataset: {dataset} has no class labels; its record type is "

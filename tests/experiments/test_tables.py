@@ -72,7 +72,7 @@ FEW_ENCODERS = {
         *(tuple(f"byol_{size}" for size in sizes) for sizes in SIZES),
         *(tuple(f"supervised_{size}" for size in sizes if size != "50x1") for sizes in SIZES),
     },
-    "2b": {tuple(f"byol_{size}_{part}" for size in ("50x2", "50x4", "200x2")) for part in ("1pct", "10pct")},
+    "2b": {(f"byol_50x2_{part}", f"byol_50x4_{part}", f"byol_200x2_{part}") for part in ("1pct", "10pct")},
     "fractions_encoders": {
         tuple(f"byol_{size}_{part}" for size in sizes) for sizes in SIZES for part in (2, 5, 10, 20, 50, 100)
     },
@@ -104,7 +104,8 @@ SAME_AT = {
     ("imagenet-short", "extras"): {("byol", "byol_1000ep")},  # the release has one preset for 40 epochs
     ("laptop", "16"): {("byol_128", "byol_64"), ("simclr_128", "simclr_64")},
     ("imagenet-node", "16"): {  # `imagenet-node` computes batch statistics over at most 512 images
-        tuple(f"{method}_{size}" for size in (4096, 2048, 1024, 512)) for method in ("byol", "simclr")
+        ("byol_4096", "byol_2048", "byol_1024", "byol_512"),
+        ("simclr_4096", "simclr_2048", "simclr_1024", "simclr_512"),
     },
     ("laptop", "17"): {
         (f"{method}_{one}", f"{method}_{other}")
@@ -404,7 +405,8 @@ def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> N
     ]
     assert len(transfers) == {"3": 84, "13": 33}[table]
     for cell, dataset in transfers:
-        assert dataset == groups[cell] + "-stand-in" * (profile == "laptop")
+        suffix = "-stand-in" if profile == "laptop" else ""
+        assert dataset == groups[cell] + suffix
         assert layout.group_metrics(groups[cell]) == (f"transfer.{DATASETS[dataset].metric}",)
 
 
@@ -426,9 +428,8 @@ def test_the_rows_name_the_protocol_and_the_method() -> None:
 
 def test_the_two_tables_share_runs() -> None:
     """Check that Table 13 reuses the runs of Table 3's linear BYOL row, except for VOC 2007, which it leaves out."""
-    three, thirteen = (
-        {m.cell: m.evaluation_key for m in expand_table(table, "imagenet").replicates} for table in ("3", "13")
-    )
+    three = {m.cell: m.evaluation_key for m in expand_table("3", "imagenet").replicates}
+    thirteen = {m.cell: m.evaluation_key for m in expand_table("13", "imagenet").replicates}
     pairs = {cell: cell.replace("linear_byol", "byol_imagenet") for cell in three if cell.startswith("linear_byol")}
     assert {cell for cell, other in pairs.items() if thirteen.get(other) != three[cell]} == {"linear_byol_voc2007"}
     assert len(pairs) == 12

@@ -96,7 +96,8 @@ def test_probes_of_the_same_features_are_taken_together(
     groups = [queue.take(run) for run in queue.list_ready()]
     assert max(map(len, groups)) > 1
     assert sum(map(len, groups)) == len(queue.left)
-    assert all(len({run.spec.shared_features for run in group}) == 1 for group in groups)
+    for group in groups:
+        assert len({run.spec.shared_features for run in group}) == 1
 
 
 def test_the_run_of_another_command_is_waited_for(queue: RunQueue, hold: Holding) -> None:

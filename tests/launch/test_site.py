@@ -55,7 +55,9 @@ def both(draw: st.DrawFn) -> tuple[dict[str, Any], dict[str, Any]]:
     """Generate some settings that are given by environment variables, and some that are given by a site file."""
     optional = {key: st.none() | value for key, value in VALUES.items()}
     first, second = (draw(st.fixed_dictionaries(optional)) for _ in range(2))
-    return tuple({key: value for key, value in one.items() if value is not None} for one in (first, second))
+    from_environment = {key: value for key, value in first.items() if value is not None}
+    from_file = {key: value for key, value in second.items() if value is not None}
+    return from_environment, from_file
 
 
 @pytest.mark.slow

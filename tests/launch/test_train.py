@@ -68,7 +68,8 @@ def test_two_workers_make_the_same_updates_as_one(
     alone = RunsFolder(tmp_path / "alone")
     write_spec(alone, photos)
     execute_run(key, RunContext(runs=str(alone.path), data=str(data), commit="test"))
-    worlds = [record.environment["world"] for one in (runs, alone) if (record := one.read(key))]
+    records = [runs.read(key), alone.read(key)]
+    worlds = [record.environment["world"] for record in records if record]
     assert worlds == [2, 1]
     assert len(losses(alone, key)) >= 10
     assert losses(runs, key) == pytest.approx(losses(alone, key), rel=WITHIN)
@@ -93,6 +94,7 @@ def check_states(together: RunsFolder, alone: RunsFolder, key: str) -> None:
     assert two.keys() == one.keys()
     for ending in (("weight", "bias"), "running_mean", "running_var"):
         names = [name for name in one if name.endswith(ending)]
-        vectors = [torch.cat([state[name].reshape(-1) for name in names]) for state in (two, one)]
-        distance = float((vectors[0] - vectors[1]).norm() / vectors[1].norm())
+        of_two = torch.cat([two[name].reshape(-1) for name in names])
+        of_one = torch.cat([one[name].reshape(-1) for name in names])
+        distance = float((of_two - of_one).norm() / of_one.norm())
         assert distance <= WITHIN, f"{ending}: {distance}"

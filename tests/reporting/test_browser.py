@@ -123,10 +123,11 @@ def read_plot(page: Opened, logarithmic: bool = False) -> dict[str, list[float]]
     lines = page.browser.run(
         "[...document.querySelectorAll('polyline')].map(line => [line.textContent, [...line.points].map(at => at.y)])"
     )
-    return {
-        name.split()[0]: [low + (high - low) * ((bottom - height) / (bottom - top)) for height in heights[:-1]]
-        for name, heights in lines
-    }
+    values = {}
+    for name, heights in lines:
+        fractions = [(bottom - height) / (bottom - top) for height in heights[:-1]]
+        values[name.split()[0]] = [low + (high - low) * fraction for fraction in fractions]
+    return values
 
 
 def test_chosen_cells_are_overlaid_in_one_plot(page: Opened, tmp_path: Path) -> None:
@@ -182,9 +183,14 @@ def test_filters_show_the_numbers_in_the_chosen_states(page: Opened) -> None:
         "[...document.querySelectorAll('td[data-status]')]"
         ".filter(td => td.checkVisibility() && !td.classList.contains('dim')).map(td => td.dataset.status)"
     )
-    count = {status: sum(number.status == status for number in numbers) for status in ("failed", "pending")}
+    statuses = [number.status for number in numbers]
+    count = {status: statuses.count(status) for status in ("failed", "pending")}
     assert all(count.values())
-    begun = [table for table in page.report.tables if any(n.ours is not None for n in table.numbers.values())]
+    begun = []
+    for table in page.report.tables:
+        has_ours = any(number.ours is not None for number in table.numbers.values())
+        if has_ours:
+            begun.append(table)
     assert len(page.browser.run(shown)) == sum(len(table.numbers) for table in begun), (
         "tables without any number of ours must be folded"
     )

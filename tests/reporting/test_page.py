@@ -136,7 +136,8 @@ def test_the_loss_of_every_pretraining_is_stored(small: Page) -> None:
     for cell in expansion.cells:
         keys = {replicate.encoder_key for replicate in expansion.replicates if replicate.cell == cell}
         assert set(curves["cells"][f"5b:{cell}"]["keys"].values()) == set(filter(small.results.record, keys))
-    (epochs,) = ([float(epoch) for epoch in text.split()] for text in curves["epochs"])
+    (epochs_text,) = curves["epochs"]
+    epochs = [float(epoch) for epoch in epochs_text.split()]
     assert len(epochs) <= 61
     assert epochs[-1] == pytest.approx(100 * epochs[0], rel=1e-3)
     for lines in curves["lines"].values():
@@ -335,11 +336,11 @@ def report_of(results: ResultsFile | InMemoryResults) -> Page:
     """Return a report of a table that shares one run with Table 5b, one of settings, Table 5b, and an unrelated one."""
     sample = sample_report("laptop", tables=("15a", "6", "5b", "raft1"))
     expanded = {expansion.table: expansion for expansion in sample.expansions}
-    tables = tuple(
-        build_table(table.layout, expansion, results) if (expansion := expanded.get(table.layout.table)) else table
-        for table in sample.tables
-    )
-    return replace(sample, tables=tables, results=results, run_progress={})
+    tables = []
+    for table in sample.tables:
+        expansion = expanded.get(table.layout.table)
+        tables.append(build_table(table.layout, expansion, results) if expansion else table)
+    return replace(sample, tables=tuple(tables), results=results, run_progress={})
 
 
 def tables_in(page: Element, section: str) -> list[str | None]:
@@ -405,7 +406,10 @@ def test_custom_pretrainings_get_a_diagnosis_and_a_picture(tmp_path: Path, monke
     sweep = replace(papers, expansions=(replace(expansion, custom_cells=custom),))
     monkeypatch.setattr("harness.reporting.page.collect_curves", lambda *_: {"tables": {}})
     section = read(sweep).one("section", id="learning")
-    rows = [[cell.text for cell in row.all("td")] for row in section.one("tbody").all("tr")]
+    rows = []
+    for row in section.one("tbody").all("tr"):
+        texts = [cell.text for cell in row.all("td")]
+        rows.append(texts)
     numbers = ["2 → 0.2", "0.50 → 0.05", "9.0 → 9.0"]
     # seed 0 of the four cells is done without the flag of a collapse, failed, diverged and running
     assert [row[1:] for row in rows if row[0] == "0"] == [

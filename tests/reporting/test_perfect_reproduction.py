@@ -52,7 +52,11 @@ def list_percentages(published: list[CellNumber]) -> list[CellNumber]:
 def test_at_most_5_percent_of_numbers_are_marked(published: list[CellNumber]) -> None:
     draw = Random(0)
     numbers = list_percentages(published)
-    marked = max(sum(is_marked(reproduce(number, draw)) for number in numbers) for _ in range(10))
+    counts = []
+    for _ in range(10):
+        marks = [is_marked(reproduce(number, draw)) for number in numbers]
+        counts.append(sum(marks))
+    marked = max(counts)
     print(f"marked: at most {marked} of {len(numbers)}")
     assert len(numbers) > 500
     assert marked <= 0.05 * len(numbers)

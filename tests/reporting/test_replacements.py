@@ -41,11 +41,11 @@ def test_a_setting_that_is_changed_in_all_rows_is_said_once(example: Build) -> N
 def test_rows_of_one_condition_are_listed_together(example: Build) -> None:
     """Check that rows that differ only in augmentations without effect on greyscale images are listed together."""
     table = example("17", "none", "laptop")
-    byol = [
-        tuple(cell.removeprefix("byol_") for cell in cells)
-        for cells in table.same_condition_cells
-        if "byol" in cells[0]
-    ]
+    byol = []
+    for cells in table.same_condition_cells:
+        if "byol" in cells[0]:
+            names = tuple(cell.removeprefix("byol_") for cell in cells)
+            byol.append(names)
     assert byol == [
         ("baseline", "remove_flip", "remove_blur", "remove_grayscale", "remove_blur_in_t_prime"),
         ("remove_color", "remove_color_jitter"),
@@ -85,8 +85,10 @@ def test_settings_that_are_tuned_for_most_rows_are_noted_too(tuned_profile: str)
     replaced = notable_replacements(
         replicate for replicate in expand_table("raft3", tuned_profile).replicates if replicate.cell in shown
     )
-    of = {cell: [one.here for one in told if one.setting == "objective.tau_base"] for cell, told in replaced.items()}
-    assert of == {cell: [0.5] if "_np_" in cell else [] for cell in shown}
+    taus = {}
+    for cell, told in replaced.items():
+        taus[cell] = [one.here for one in told if one.setting == "objective.tau_base"]
+    assert taus == {cell: [0.5] if "_np_" in cell else [] for cell in shown}
 
 
 def test_evaluation_settings_that_became_equal_are_noted(example: Build) -> None:

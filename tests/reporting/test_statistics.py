@@ -211,12 +211,14 @@ def test_the_interval_covers_the_true_difference(spread: float, most: float, see
     """Check for 95 %, less two standard errors of the simulation; a hidden half-range makes the interval wider."""
     runs = np.random.default_rng(0).normal(70, spread, (DRAWS, 3 + seeds))
     pairs = [(one[3:], print_like_paper(one[:3])) for one in runs]
-    right, wrong = ([judge_number((ours + error).tolist(), paper) for ours, paper in pairs] for error in (0, 2))
+    right = [judge_number(ours.tolist(), paper) for ours, paper in pairs]
+    wrong = [judge_number((ours + 2).tolist(), paper) for ours, paper in pairs]
     covered = np.mean([verdict.low <= 2 <= verdict.high for verdict in wrong])
-    marked = [np.mean([verdict.name == "different" for verdict in verdicts]) for verdicts in (right, wrong)]
-    print(f"| {spread} | {seeds} | {covered:.1%} | {marked[0]:.1%} | {marked[1]:.1%} |")
+    right_marked = np.mean([verdict.name == "different" for verdict in right])
+    wrong_marked = np.mean([verdict.name == "different" for verdict in wrong])
+    print(f"| {spread} | {seeds} | {covered:.1%} | {right_marked:.1%} | {wrong_marked:.1%} |")
     assert 0.94 <= covered <= most
-    assert marked[0] <= 0.06
+    assert right_marked <= 0.06
 
 
 @pytest.mark.parametrize(

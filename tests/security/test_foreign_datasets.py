@@ -143,7 +143,10 @@ LAUGHS = "".join(f'<!ENTITY l{i} "{f"&l{i - 1};" * 10}">' for i in range(1, 12))
 def test_annotations_with_a_document_type_are_refused(declared: str, encoding: str, folder: DatasetFolder) -> None:
     """Check that annotations with a document type are refused, because XML entities can read files or grow huge."""
     (folder.root / "Annotations").mkdir()
-    body = f"<annotation>{declared and '&l0;' * 1000}{'&l11;' if 'l11' in declared else ''}</annotation>"
+    references = "&l0;" * 1000 if declared else ""
+    if "l11" in declared:
+        references += "&l11;"
+    body = f"<annotation>{references}</annotation>"
     content = f'<?xml version="1.0" encoding="{encoding}"?>{declared}{body}'
     (folder.root / "Annotations" / "1.xml").write_bytes(content.encode(encoding))
     with pytest.raises(DataError, match=r"1\.xml cannot be read \(it declares a document type 'a'"):

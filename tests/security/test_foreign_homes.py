@@ -95,7 +95,8 @@ def test_a_home_of_an_earlier_version_is_left_alone(
 @pytest.mark.slow
 def test_a_new_home_is_trusted_and_can_be_moved(folder: Path) -> None:
     with ProcessPoolExecutor(4, get_context("spawn")) as commands:
-        assert {home.result() for home in [commands.submit(home_folder) for _ in range(4)]} == {folder / ".harness"}
+        homes = [commands.submit(home_folder) for _ in range(4)]
+        assert {home.result() for home in homes} == {folder / ".harness"}
     (folder / ".harness" / "runs").mkdir()
     assert folder.rename(folder.with_name("moved")) / ".harness" == home_folder()
 

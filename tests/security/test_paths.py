@@ -74,8 +74,9 @@ def test_names_of_declarations_cannot_contain_a_path(name: str) -> None:
 
 @pytest.fixture
 def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    for name in [name for name in os.environ if name.startswith(("HARNESS_", "MLFLOW_TRACKING", "RAY_"))]:
-        monkeypatch.delenv(name)
+    for name in list(os.environ):
+        if name.startswith(("HARNESS_", "MLFLOW_TRACKING", "RAY_")):
+            monkeypatch.delenv(name)
     monkeypatch.setenv("HARNESS_ROOT", str(CHECKOUT))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home" / "in"))
     (tmp_path / "home" / "in" / "runs").mkdir(parents=True)

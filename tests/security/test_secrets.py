@@ -82,8 +82,9 @@ def closed_port() -> Iterator[int]:
 def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """Return a checkout; its HARNESS_HOME contains a finished sweep and one more run."""
     copy_declarations(tmp_path)
-    for name in [name for name in os.environ if name.startswith(("HARNESS_", "MLFLOW_TRACKING", "RAY_"))]:
-        monkeypatch.delenv(name)
+    for name in list(os.environ):
+        if name.startswith(("HARNESS_", "MLFLOW_TRACKING", "RAY_")):
+            monkeypatch.delenv(name)
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     monkeypatch.chdir(tmp_path)
@@ -112,7 +113,8 @@ def test_failed_commands_print_no_password(
 ) -> None:
     monkeypatch.setenv("MLFLOW_TRACKING_URI", f"{scheme}://user:{secret}@127.0.0.1:{closed_port}/db")
     monkeypatch.setattr("mlflow.store.db.utils.MAX_RETRY_COUNT", 1)  # by default, MLflow retries for minutes
-    codes = [main(list(words)) for words in (COMMANDS if scheme == "http" else COMMANDS[SYNC : SYNC + 1])]
+    commands = COMMANDS if scheme == "http" else COMMANDS[SYNC : SYNC + 1]
+    codes = [main(list(words)) for words in commands]
     said = capfd.readouterr()
     assert 2 in codes
     assert 1 not in codes

@@ -121,7 +121,9 @@ def test_every_field_affects_the_key(cell: str) -> None:
     spec = expand_table("5b", "imagenet", 1, cell).replicates[0].encoder
     raw = to_json_value(spec)
     seen = {run_key(spec)}
-    for *parents, last in (leaf for leaf in _leaves(raw) if leaf[-1] not in ("kind", "name", "norm", "temperature")):
+    for *parents, last in _leaves(raw):
+        if last in ("kind", "name", "norm", "temperature"):
+            continue
         changed = json.loads(json.dumps(raw))
         inner = changed
         for name in parents:

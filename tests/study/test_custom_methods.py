@@ -108,11 +108,13 @@ def test_methods_beside_each_other(tmp_path: Path) -> None:
     declare([*SWEEP, *common, *weight, "--name", "a"])
     declare([*SWEEP[:3], "byol", *common, "--name", "b"])
     declare([*SWEEP[:3], "vicreg.py", *common, "--name", "c"])
-    together, *apart = (
-        {m.cell: m.evaluation_key for m in expand_table(name, "laptop").replicates if m.cell != UNTRAINED_CELL}
-        for name in ("all", "a", "b", "c")
-    )
-    assert together == {name: key for one in apart for name, key in one.items()}
+
+    def evaluation_keys(name: str) -> dict[str, str]:
+        replicates = expand_table(name, "laptop").replicates
+        return {one.cell: one.evaluation_key for one in replicates if one.cell != UNTRAINED_CELL}
+
+    together = evaluation_keys("all")
+    assert together == evaluation_keys("a") | evaluation_keys("b") | evaluation_keys("c")
     assert list(together) == ["mine", "byol", "vicreg"]
     assert main(["report", "all"]) == 0
     lines = (tmp_path / "home" / "experiments" / "all" / "laptop" / "all.md").read_text().splitlines()

@@ -76,7 +76,12 @@ def test_results_of_changed_code_are_named_and_repeated_on_request(
     assert main(["run", *asked, "--redo-changed", "--yes"]) == 0
     assert "to be repeated: linear table5b:byol seed 0" in capsys.readouterr().out
     runs = RunsFolder(tmp_path / "runs")
-    states = {key: record.state for key in runs.keys() if (record := runs.read(key))}  # noqa: SIM118  # not a mapping
+    keys = runs.keys()
+    states = {}
+    for key in keys:
+        record = runs.read(key)
+        if record:
+            states[key] = record.state
     assert states == {replicate.encoder_key: "done", evaluation.key: "retired"}
 
 

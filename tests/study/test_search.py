@@ -94,7 +94,12 @@ def list_trainings(name: str, row: str) -> list[tuple[float, int]]:
 
 
 def split_rows(printed: str) -> list[list[str]]:
-    return [[cell.strip() for cell in line.split("|")[1:-1]] for line in printed.splitlines() if line[:1] == "|"][2:]
+    rows = []
+    for line in printed.splitlines():
+        if line.startswith("|"):
+            cells = [cell.strip() for cell in line.split("|")[1:-1]]
+            rows.append(cells)
+    return rows[2:]
 
 
 @pytest.mark.slow

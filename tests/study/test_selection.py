@@ -78,4 +78,5 @@ def test_cells_selected_by_names_and_patterns(patterns: list[str], left: dict[st
     """Check that --cell accepts several names and patterns for several tables, and drops tables without a match."""
     found = Study(["2a", "8"], seeds=1, cell=patterns).selection.requested
     assert {one.table: list(one.cells) for one in found} == left
-    assert all({replicate.cell for replicate in one.replicates} == set(one.cells) for one in found)
+    for one in found:
+        assert {replicate.cell for replicate in one.replicates} == set(one.cells)

@@ -111,8 +111,9 @@ def test_every_target_takes_every_modifier(target: str, modifiers: dict[str, Any
 
 def test_a_changed_table_stands_beside_the_original_without_verdicts(write: Callable[..., Record]) -> None:
     studies = [Study("1a", profile="imagenet", set=changes) for changes in ({}, {"schedule.epochs": 100})]
-    for run in (run for study in studies for run in study.plan().todo):
-        write(run.spec, "done", results={} if run.spec.is_pretraining else {TOP1: 74.3})
+    for study in studies:
+        for run in study.plan().todo:
+            write(run.spec, "done", results={} if run.spec.is_pretraining else {TOP1: 74.3})
     original, changed = (table for study in studies for table in study.report().tables.values())
     assert (bool(original.numbers["byol", TOP1].verdict), changed.numbers["byol", TOP1].verdict) == (True, None)
     assert "epochs 100" in Path("tables/built/imagenet/table1a-epochs100.md").read_text()

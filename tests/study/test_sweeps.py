@@ -31,12 +31,15 @@ def table(tmp_path: Path, sweep: str) -> list[tuple[str, str, float]]:
 def test_typed_values_are_literal_and_those_of_cells_are_converted(tmp_path: Path) -> None:
     cells = "cells: [{id: 'tau{tau_base}', grid: {objective.tau_base: [0.9, 0.99]}}]"
     (tmp_path / "cells.yaml").write_text(f"recipe: byol_r50_300ep\n{cells}")
-    typed, papers = (
-        [run.spec.objective.tau_base for run in study.plan().todo if run.spec.is_pretraining]
-        for study in (Study("byol_r50_300ep", grid={"objective.tau_base": [0.9, 0.99]}), Study(tmp_path / "cells.yaml"))
-    )
-    assert typed == [0.9, 0.99]
-    assert papers == [0.594, 0.9515]  # at laptop, the target network averages over about a fifth as many updates
+
+    def planned_taus(study: Study) -> list[float]:
+        return [run.spec.objective.tau_base for run in study.plan().todo if run.spec.is_pretraining]
+
+    typed = Study("byol_r50_300ep", grid={"objective.tau_base": [0.9, 0.99]})
+    papers = Study(tmp_path / "cells.yaml")
+    assert planned_taus(typed) == [0.9, 0.99]
+    # at laptop, the target network averages over about a fifth as many updates
+    assert planned_taus(papers) == [0.594, 0.9515]
 
 
 def test_a_sweep_shares_runs_with_tables() -> None:

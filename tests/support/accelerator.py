@@ -204,7 +204,9 @@ def _check(name: str, tensors: list[Tensor], kwargs: dict[str, Any]) -> None:
     """Raise CUDA's error for a CPU generator or CPU tensor; copies and tensors with a single number are allowed."""
     if (generator := kwargs.get("generator")) is not None and generator._cdata not in _generators:
         raise RuntimeError(f"Expected a '{NAME}' device type for generator but found 'cpu'")
-    for each in tensors if name not in _MIXING else ():
+    if name in _MIXING:
+        return
+    for each in tensors:
         if not isinstance(each, RemoteTensor) and each.ndim:
             found = f"found at least two devices, {DEVICE} and {each.device}! ({name})"
             raise RuntimeError(f"Expected all tensors to be on the same device, but {found}")
@@ -281,7 +283,12 @@ def _communicate(name: str, args: Any, tensors: list[Tensor]) -> Any:
     elif name == "_allgather_base_":
         work = gloo._allgather_base(*local)
     elif name == "allgather_":
-        work = gloo.allgather([[each.local for each in parts] for parts in args[0]], [each.local for each in args[1]])
+        outputs = []
+        for parts in args[0]:
+            local_parts = [each.local for each in parts]
+            outputs.append(local_parts)
+        inputs = [each.local for each in args[1]]
+        work = gloo.allgather(outputs, inputs)
     elif name == "barrier":
         return gloo.barrier().boxed()
     else:

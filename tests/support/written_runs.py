@@ -37,7 +37,9 @@ def write_sweep(rates: Sequence[float] = (0.1, 0.2), finished: bool = True, seed
     save_experiment(expansion.experiment, expansion)
     add_to_index(study.site.home, expansion)
     trained = expansion.with_cells([replicate.cell for replicate in expansion.replicates if replicate.pretraining])
-    for replicate in trained.replicates if finished else ():
+    if not finished:
+        return trained
+    for replicate in trained.replicates:
         score = 100 * replicate.settings["optimizer.base_lr"] + replicate.seed
         write_run(study.site.runs, replicate.encoder, results={"pretrain.loss": 0.25}, flags={"collapsed": False})
         write_run(study.site.runs, replicate.evaluation, results={VALID_TOP1: score, TOP1: score - 1})

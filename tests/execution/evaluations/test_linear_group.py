@@ -410,7 +410,10 @@ def test_the_time_of_a_shared_pass_is_divided(
     monkeypatch.setattr(run_observer, "time", clock)
     keys = [put(runs, spec) for spec in (plain, clipped)]
     execute_run(keys[0], place, keys[1:])
-    first, second = (record for key in keys if (record := runs.read(key)) is not None)
+    first = runs.read(keys[0])
+    second = runs.read(keys[1])
+    assert first is not None
+    assert second is not None
     passed_s = next(looks)
     assert passed_s > 50
     assert first.cost["worker_s"] + second.cost["worker_s"] == pytest.approx(passed_s, rel=0.2)
@@ -427,7 +430,10 @@ def test_table_7_forms_pairs() -> None:
     for key, spec in specs.items():
         if spec.shared_features is not None:
             groups[spec.shared_features].append(key)
-    pairs = {key: tuple(other for other in group if other != key) for group in groups.values() for key in group}
+    pairs = {}
+    for group in groups.values():
+        for key in group:
+            pairs[key] = tuple(other for other in group if other != key)
     assert len(evaluations) == 12
     assert pairs.keys() == evaluations.keys()
     for key, (other,) in pairs.items():

@@ -91,7 +91,8 @@ def test_nearest_neighbours_share_the_features(knn_first: bool, runs: RunsFolder
         kind="knn", evaluation="transfer_knn", neighbours=(5,), temperature=0.07, precision="float32", **shared
     )
     written = []
-    for spec in (votes, fits) if knn_first else (fits, votes):
+    in_order = (votes, fits) if knn_first else (fits, votes)
+    for spec in in_order:
         assert ended(runs, place, spec).state == "done"
         files = (runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER).iterdir()
         written.append({file: file.stat().st_mtime_ns for file in files})

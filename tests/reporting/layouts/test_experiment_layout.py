@@ -26,7 +26,11 @@ def report_rows() -> tuple[str, list[list[str]]]:
     """Write the report of the sweep `mine`, and return the caption and the rows of its Markdown table."""
     Study("mine").report()
     caption, *lines = Path("experiments/mine/laptop/mine.md").read_text().splitlines()
-    rows = [[text.strip(" *") for text in line[2:-2].split(" | ")] for line in lines if line.startswith("| ")]
+    rows = []
+    for line in lines:
+        if line.startswith("| "):
+            texts = [text.strip(" *") for text in line[2:-2].split(" | ")]
+            rows.append(texts)
     return caption, [rows[0], *rows[2:]]
 
 

@@ -31,7 +31,13 @@ KEY_CODES = {"Enter": (13, "\r"), "Escape": (27, ""), "Tab": (9, ""), "Space": (
 def find_chromium() -> str | None:
     """Return HARNESS_CHROMIUM if it is set, and otherwise the path of the first browser in NAMES that is installed."""
     named = os.environ.get("HARNESS_CHROMIUM")
-    return named or next((path for name in BROWSER_NAMES if (path := shutil.which(name))), None)
+    if named:
+        return named
+    for name in BROWSER_NAMES:
+        path = shutil.which(name)
+        if path:
+            return path
+    return None
 
 
 class Chromium:
