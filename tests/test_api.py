@@ -56,6 +56,7 @@ print(sorted(sys.modules.keys() & {"torch", "ray", "mlflow"}))
 """
 
 
+@pytest.mark.slow
 def test_imports_are_lazy() -> None:
     """Check that `import harness` loads no library, and that torch is loaded only for encoders."""
     done = subprocess.run([sys.executable, "-c", LAZY], capture_output=True, text=True, check=True, cwd=CHECKOUT)

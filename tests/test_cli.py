@@ -116,6 +116,7 @@ def test_a_mistake_in_a_file_is_located_before_any_run(
     assert re.search(rf"{file}:\d+: ", fails(verb, "table5b"))
 
 
+@pytest.mark.slow
 def test_a_damaged_record_is_named_and_stops_no_command(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     key = expand_table("5b", "laptop").replicates[0].encoder_key
     path = tmp_path / "home" / "runs" / key / "record.json"
@@ -129,6 +130,7 @@ def test_a_damaged_record_is_named_and_stops_no_command(tmp_path: Path, capsys: 
         assert "Table 5b" in told or "unreadable" in told
 
 
+@pytest.mark.slow
 def test_a_run_folder_that_only_another_user_may_read(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], fails: Fails, forbid: Callable[[Path], None]
 ) -> None:
@@ -213,6 +215,7 @@ print("heavy:", sorted(sys.modules.keys() & {"torch", "ray", "mlflow", "ffcv", "
 """
 
 
+@pytest.mark.slow
 def test_planning_does_not_import_torch(tmp_path: Path) -> None:
     """Check that planning does not import torch, Ray or MLflow, which would take seconds on a login node."""
     done = _python(PLANS)

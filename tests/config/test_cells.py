@@ -310,6 +310,7 @@ def test_ranges_equal_numpys() -> None:
     assert all(float(f"{value:.3g}") == value for value in log)
 
 
+@pytest.mark.slow
 @given(grid=st.dictionaries(st.sampled_from(["a.x", "b.x", "c"]), VALUES), seeds=st.integers(1, 9))
 def test_a_written_sweep_is_read_as_the_same(
     grid: dict[str, Any], seeds: int, tmp_path_factory: pytest.TempPathFactory

@@ -96,6 +96,7 @@ def test_features_are_in_the_order_of_the_images(digits: Dataset, tmp_path: Path
     assert all(torch.equal(value, before[name]) for name, value in counted.net.state_dict().items())
 
 
+@pytest.mark.slow
 def test_features_have_the_flags_of_their_images(voc: Dataset, tmp_path: Path) -> None:
     found = kept(store(tmp_path, Counted(), voc), "test")
     beton = Beton(voc.beton_path("test"))

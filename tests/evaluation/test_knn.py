@@ -85,6 +85,7 @@ def test_votes_equal_scikit_learns(chunk: int, monkeypatch: pytest.MonkeyPatch) 
         np.testing.assert_allclose(votes / votes.sum(1, keepdim=True), expected, rtol=1e-9, atol=1e-12)
 
 
+@pytest.mark.slow
 def test_the_best_number_of_neighbours_is_tested(digits: Dataset, tmp_path: Path) -> None:
     """Check all validation scores, the choice and the test accuracy against scikit-learn's, for the same features."""
     seen = {split: reference_features(split, digits, encoder(), 16) for split in ("train", "valid", "test")}

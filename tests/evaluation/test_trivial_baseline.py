@@ -53,6 +53,7 @@ def test_several_classes_in_an_image(voc: Dataset, spec: LinearSpec) -> None:
     assert score_trivial_baseline(spec, voc, "test", 1) == pytest.approx(constant)
 
 
+@pytest.mark.slow
 def test_all_background(data: Path) -> None:
     """Check the mean intersection over union of a mask that is all background against scikit-learn."""
     spec = expand_table("4a", "laptop", 1, "byol_segmentation").replicates[0].candidates[0]

@@ -237,6 +237,7 @@ def test_an_outdated_encoder_is_not_handed_out_silently(
     assert count_warnings() == 2
 
 
+@pytest.mark.slow
 def test_a_dataset_that_is_replaced_during_a_run_fails_it(
     runs: RunsFolder, short: Tiny, execute: Execute, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -120,6 +120,7 @@ def test_schedules_are_as_long_as_those_of_the_run(tmp_path: Path) -> None:
     check(path, replace(spec, data=replace(spec.data, dataset="imagenet", split="train+valid"), schedule=schedule))
 
 
+@pytest.mark.slow
 def test_a_run_refuses_a_queue_in_a_global(runs: RunsFolder, place: RunContext, tmp_path: Path) -> None:
     path = tmp_path / "moco.py"
     path.write_text(GLOBAL_QUEUE)

@@ -121,6 +121,7 @@ def _top1(spec: PretrainSpec, state: dict[str, torch.Tensor], data: Path) -> flo
     return 100 * float(accuracy_score(batch.label, named))
 
 
+@pytest.mark.slow
 def test_the_better_fine_tuning_is_chosen_on_validation_and_tested(runs: RunsFolder, place: RunContext) -> None:
     replicate = expand_table("fractions", "laptop", seeds=1, cell="supervised_10").replicates[0]
     encoder = replace(replicate.encoder, seed=3)
@@ -210,6 +211,7 @@ def test_an_error_is_recorded_and_raised(runs: RunsFolder, place: RunContext, ti
     assert "in open_dataset" in runs.log_file(key).read_text(), "the traceback must name the place of the error"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("broken", "is_mistake"), [(5, True), (11, False)])
 def test_a_diverged_run_is_recorded(
     runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch, broken: int, is_mistake: bool

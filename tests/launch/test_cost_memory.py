@@ -71,6 +71,7 @@ def counted(spec: PretrainSpec, recomputes: bool = False) -> float:
     return float(tracker.get_tracker_snapshot("peak")[torch.device("cpu")]["Total"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("encoder", "width", "size", "images", "precision"),
     [
@@ -123,6 +124,7 @@ def test_the_memory_of_a_frozen_encoder_is_what_torch_counts(encoder: str, width
     assert needed <= found * 2, (found, needed)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dataset", ["food101", "birdsnap"])
 def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check the predicted memory of a transfer evaluation against torch's count for smaller logistic regressions.

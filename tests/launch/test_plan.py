@@ -110,6 +110,7 @@ def test_a_run_in_two_tables_is_planned_once(planned: Planning, two_cells: Expan
     assert both.runs[0].cells == ("table5b:byol", "table21:byol")
 
 
+@pytest.mark.slow
 def test_leaving_out_a_dataset_removes_only_its_unfinished_runs(planned: Planning, write: Writing) -> None:
     table = expand_table("3", "laptop", 1)
     cell = next(replicate for replicate in table.replicates if replicate.cell == "linear_byol_dtd")

@@ -98,6 +98,7 @@ def test_the_output_norm_applies_to_projections_only() -> None:
     assert isinstance(head.layers[-1], nn.Linear)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encoder", ["resnet18", "resnet50"])
 def test_residuals_can_start_at_zero(encoder: str) -> None:
     """Check that `residual_scale: 0` zeroes the same scales as torchvision's `zero_init_residual`, and no others."""

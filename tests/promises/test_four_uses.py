@@ -102,6 +102,7 @@ def compare_with_simclr(*options: str) -> pd.DataFrame:
     return table[table["metric"] == TEST_SCORE].set_index("cell")
 
 
+@pytest.mark.slow
 def test_a_comparison_gives_the_paired_difference_from_simclr_to_the_table_and_its_macros() -> None:
     winners = compare_with_simclr()
     barlow, simclr = sorted(winners.index)

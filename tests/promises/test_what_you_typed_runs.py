@@ -222,6 +222,7 @@ def test_neither_a_plan_nor_an_unnamed_debug_run_saves_an_experiment() -> None:
     assert read_plan(RECIPE, *SHORT)["to_run"] == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("grid", [{}, {"optimizer.base_lr": [0.5, 2]}])
 def test_the_name_of_a_cell_depends_on_no_other_row(grid: dict[str, list[float]]) -> None:
     write_method()
@@ -371,6 +372,7 @@ def test_rows_of_a_papers_table_that_are_one_run_are_said_below_it(capsys: Captu
     assert re.search(r"128 = .*64", capsys.readouterr().out.rpartition("|")[2])
 
 
+@pytest.mark.slow
 def test_a_word_for_both_a_folder_and_a_dataset_is_refused_with_both_spellings(capsys: Capture) -> None:
     write_jpeg_digits(Path("old"), most_per_split=130)
     write_jpeg_digits(Path("birds"), most_per_split=150)
@@ -391,6 +393,7 @@ def test_a_word_for_both_a_folder_and_a_dataset_is_refused_with_both_spellings(c
     assert images["dataset:birds"] < images["./birds"]
 
 
+@pytest.mark.slow
 def test_the_copy_of_a_folder_does_not_make_its_name_ambiguous() -> None:
     write_jpeg_digits(Path("birds"), most_per_split=150)
     assert list_pretrainings(RECIPE, data="birds") == list_pretrainings(RECIPE, data="birds")

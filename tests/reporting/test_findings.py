@@ -79,6 +79,7 @@ def test_a_difference_of_differences_has_the_interval_of_the_paired_t_test(selec
     assert (judgement.low, judgement.high) == pytest.approx(stats.ttest_rel(*losses).confidence_interval())
 
 
+@pytest.mark.slow
 def test_one_recorded_seed_shows_its_difference_and_decides_only_collapse(
     own_checkout: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

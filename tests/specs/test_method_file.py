@@ -159,6 +159,7 @@ def test_a_persons_values_win_and_stay_out_of_other_rows() -> None:
     assert byol.optimizer.name == "lars"
 
 
+@pytest.mark.slow
 def test_the_untrained_row_follows_the_recipe() -> None:
     """Check that it has the method's encoder, and that BYOL's predictor does not forbid another projector."""
     source = EXAMPLE_METHODS["dino"].read_text().replace("recipe={", 'recipe={"model.width": 2,')

@@ -129,6 +129,7 @@ def test_given_weights_show_their_test_result_beside_the_best_row(
     assert Study("mine").report().tables["mine"].layout.winners["best"] == best
 
 
+@pytest.mark.slow
 def test_weights_are_identified_by_their_content() -> None:
     """Check that a copy of a file gives the same run, and that new content under the old name gives another."""
     save_resnet("start.pth")

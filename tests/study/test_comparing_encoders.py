@@ -89,6 +89,7 @@ def test_released_encoders_stand_beside_their_published_results(
         assert "74.3" not in capfd.readouterr().out
 
 
+@pytest.mark.slow
 def test_the_example_puts_the_released_ablations_beside_the_paper(
     own_checkout: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

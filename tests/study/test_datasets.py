@@ -103,6 +103,7 @@ def counted(profile: str) -> dict[tuple[str, str], dict[str, str]]:
         return {(row["cell"], row["metric"].removeprefix("split.")): row for row in csv.DictReader(file)}
 
 
+@pytest.mark.slow
 def test_table_10_counts_the_prepared_datasets(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     for name in ("flowers-stand-in", "pets-stand-in"):
         assert main(["prepare", name]) == 0

@@ -195,6 +195,7 @@ def test_other_data_than_the_papers_is_named(finish: Finish, capfd: pytest.Captu
     assert advice.endswith("add --profile imagenet")
 
 
+@pytest.mark.slow
 def test_unsuited_tables_are_left_out_with_one_sentence(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:
     assert main(["import", str(write_python_encoder(tmp_path / "flat.py")), "--as", "flat"]) == 0
     capfd.readouterr()

@@ -56,6 +56,7 @@ def difference(request: pytest.FixtureRequest) -> str:
     return request.param
 
 
+@pytest.mark.slow
 def test_a_report_keeps_the_table_and_points_to_its_results(
     difference: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -64,6 +65,7 @@ def test_a_report_keeps_the_table_and_points_to_its_results(
     assert difference in capsys.readouterr().err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("verb", ["plan", "run"])
 def test_results_with_other_settings_are_named_before_any_cost(
     verb: str, difference: str, capsys: pytest.CaptureFixture[str]
@@ -99,6 +101,7 @@ def test_a_damaged_index_is_named_and_costs_no_result(capsys: pytest.CaptureFixt
     assert "61.5" in TABLE.read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("difference")
 def test_results_are_deleted_only_when_named(runs: RunsFolder) -> None:
     assert main(["clean", "--yes"]) == 0
@@ -109,6 +112,7 @@ def test_results_are_deleted_only_when_named(runs: RunsFolder) -> None:
     assert not runs.keys()
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("difference")
 def test_an_export_holds_all_results(runs: RunsFolder) -> None:
     assert main(["export", "results"]) == 0
@@ -138,6 +142,7 @@ def test_command_and_notes_name_the_changed_file_and_the_runs(capsys: pytest.Cap
     assert "byol" in note
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("pulled")
 def test_a_change_outside_the_arithmetic_names_no_run(capsys: pytest.CaptureFixture[str]) -> None:
     write_json(Path("code", f"{'0' * 16}.json"), hash_files(PACKAGE_FOLDER) | {"data/readers/places365.py": "other"})
@@ -145,6 +150,7 @@ def test_a_change_outside_the_arithmetic_names_no_run(capsys: pytest.CaptureFixt
     assert capsys.readouterr().err == ""
 
 
+@pytest.mark.slow
 def test_redoing_says_its_cost_and_asks(
     pulled: dict[str, Record], runs: RunsFolder, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -170,6 +176,7 @@ def test_retiring_can_be_undone_after_the_repetition_has_begun(
     assert (runs.attempt_folder(key) / ENCODER_FILE).read_text() == "weights"
 
 
+@pytest.mark.slow
 def test_an_export_fails_if_the_storage_hides_a_run(pulled: dict[str, Record], monkeypatch: pytest.MonkeyPatch) -> None:
     read = RunsFolder.read
     failing = Mock(side_effect=OSError(errno.EIO, "Input/output error"))

@@ -182,6 +182,7 @@ def test_two_files_with_one_name_get_a_row_each() -> None:
     assert resolve_encoder(files[0], "laptop").image_size == 32, "the configuration beside the file was not read"
 
 
+@pytest.mark.slow
 def test_a_changed_file_never_silently_means_the_old_weights(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that a path means what is there now, and that a name of `--as` keeps its weights with a warning."""
     write_timm_folder(Path("model"), "resnet")

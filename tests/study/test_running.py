@@ -40,6 +40,7 @@ def sweeping(monkeypatch: pytest.MonkeyPatch) -> Callable[[Callable[[], None]], 
     return replace_by
 
 
+@pytest.mark.slow
 def test_selected_cells_do_not_limit_the_report(
     write: Callable[..., Record], tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -56,6 +57,7 @@ def test_selected_cells_do_not_limit_the_report(
     assert set(ours) >= set(declared_cell_ids("5b"))
 
 
+@pytest.mark.slow
 def test_results_of_changed_code_are_named_and_repeated_on_request(
     write: Callable[..., Record],
     tmp_path: Path,
@@ -116,6 +118,7 @@ def test_a_storage_error_after_the_sweep_does_not_prevent_the_report(
         assert {row["cell"]: row["ours"] for row in csv.DictReader(file) if "top1" in row["metric"]}["simclr"] == "80.0"
 
 
+@pytest.mark.slow
 def test_a_note_of_many_runs_is_printed_once(
     sweeping: Callable[[Callable[[], None]], None], write: Callable[..., object], capsys: pytest.CaptureFixture[str]
 ) -> None:

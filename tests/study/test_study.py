@@ -109,6 +109,7 @@ def test_every_target_takes_every_modifier(target: str, modifiers: dict[str, Any
     assert set(table.cells) >= pretrainings(study).keys()
 
 
+@pytest.mark.slow
 def test_a_changed_table_stands_beside_the_original_without_verdicts(write: Callable[..., Record]) -> None:
     studies = [Study("1a", profile="imagenet", set=changes) for changes in ({}, {"schedule.epochs": 100})]
     for study in studies:

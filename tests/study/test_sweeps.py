@@ -51,6 +51,7 @@ def test_a_sweep_shares_runs_with_tables() -> None:
     assert len(keys[0] & keys[1]) == 3
 
 
+@pytest.mark.slow
 def test_all_test_results_on_request(
     write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

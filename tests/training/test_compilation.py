@@ -123,6 +123,7 @@ def test_results_that_are_off_by_one_percent_are_found(monkeypatch: pytest.Monke
         assert find_faults(compare_byol("float64"), "float64")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_only_joined_views")
 def test_lost_statistics_and_a_wrong_target_are_found_in_bfloat16() -> None:
     def spoil(state: TrainingState) -> None:

@@ -399,6 +399,7 @@ def test_logging_between_reports_changes_no_result(digits: Dataset, tmp_path: Pa
     assert log.logged[3].keys() == {f"pretrain.{name}" for name in names}
 
 
+@pytest.mark.slow
 def test_a_divergence_is_noticed_between_reports_and_dated_across_a_resumption(digits: Dataset, tmp_path: Path) -> None:
     with closing(Pretraining(PLAIN, digits, Ranks.join(32, 16))) as task:
         for step, batch in zip(range(4), task.feed(0), strict=False):

@@ -231,6 +231,7 @@ def test_the_gradient_of_the_whole_update_is_clipped(precision: str) -> None:
     assert torch.equal(gradients[1e4], gradients[None])
 
 
+@pytest.mark.slow
 def test_clipped_adamw_neither_waits_nor_keeps_an_overflow(accelerator: ModuleType) -> None:
     """Check that the host waits for no update in float16, and that one that overflows leaves the weights unchanged."""
     state = initial_state(spec_with("float16", **ADAMW, clip_norm=0.1), accelerator.DEVICE)
@@ -255,6 +256,7 @@ def test_plans_count_the_second_moment() -> None:
     assert spec.gpu_bytes(costs, {}, 1) - spec_with().gpu_bytes(costs, {}, 1) == pytest.approx(held, rel=0.01)
 
 
+@pytest.mark.slow
 def test_the_comparison_of_compiled_updates_does_not_magnify_rounding(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that gradients that agree give targets that agree, although AdamW's first step is the gradient's sign."""
     spec = pretrain_spec(BYOL)

@@ -155,6 +155,7 @@ def learned(state: TrainingState) -> list[Tensor]:
     return [flat_weights(state), *(each.cpu().clone() for each in (*state.method.buffers(), *moments))]
 
 
+@pytest.mark.slow
 def test_float16_follows_float32(device: torch.device) -> None:
     """Check that three updates in float16 give nearly the losses and the weights of float32."""
     half = initial_state(LARS, device)
@@ -269,6 +270,7 @@ def test_float16_resumes_exactly(device: torch.device, tmp_path: Path, monkeypat
     assert bitwise_equal(learned(resumed), learned(whole))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", SPECS)
 def test_the_host_does_not_wait_for_the_decision(accelerator: Any, name: str) -> None:
     """Check that the CPU does not wait for the device to learn whether an update has overflowed."""

@@ -301,6 +301,7 @@ def for_each_way(ways: Sequence[str], quick: str) -> pytest.MarkDecorator:
     )
 
 
+@pytest.mark.slow
 @for_each_way(WAYS, quick="recomputed")
 def test_every_variant_on_one_process(way: str, statistics: int) -> None:
     expected = reference(statistics)[0]

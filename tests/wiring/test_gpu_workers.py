@@ -134,6 +134,7 @@ def describe_node(gpus: int, memory_gb: float) -> dict[str, float]:
     return {"CPU": 6 * gpus, "GPU": gpus, "gpu_memory_gb": memory_gb}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("nodes", "recomputes"),
     [
@@ -171,6 +172,7 @@ def test_a_run_on_four_gpus(nodes: list[dict[str, float]], recomputes: bool, mon
         assert not worker.online_knn
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("memory_gb", "recomputes"), [(SMALL_GPU_GB, True), (LARGE_GPU_GB, False)])
 def test_runs_on_one_gpu(memory_gb: float, recomputes: bool, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HARNESS_THREADS", "5")
@@ -193,6 +195,7 @@ def test_runs_on_one_gpu(memory_gb: float, recomputes: bool, monkeypatch: pytest
         assert not worker.online_classifier
 
 
+@pytest.mark.slow
 def test_runs_on_half_a_gpu_get_half_of_its_cores(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("HARNESS_GPU_SHARE", "0.5")
     cluster = DeclaredCluster([describe_node(1, LARGE_GPU_GB)], monkeypatch)
@@ -240,6 +243,7 @@ def test_debugging_on_a_gpu(memory_gb: float, recomputes: bool, monkeypatch: pyt
     assert worker.recomputes is recomputes
 
 
+@pytest.mark.slow
 def test_a_worker_recomputes_activations_if_told_and_gets_the_same_weights(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -263,6 +267,7 @@ def test_a_worker_recomputes_activations_if_told_and_gets_the_same_weights(
     torch.testing.assert_close(weights[True], weights[False], rtol=1e-7, atol=1e-9)
 
 
+@pytest.mark.slow
 def test_a_worker_trains_with_its_threads_in_the_precision_of_its_run(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

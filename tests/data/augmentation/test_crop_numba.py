@@ -68,6 +68,7 @@ def test_the_crop_equals_tensorflows_bicubic(number: int, size: int) -> None:
         np.testing.assert_allclose(found, CROPS[f"resized{number}_{size}"], atol=1e-6)
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(crops())
 def test_any_crop_equals_the_crop_in_torch(case: tuple[np.ndarray, Box, int]) -> None:

@@ -25,6 +25,7 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
     return read_site()
 
 
+@pytest.mark.slow
 def test_one_command_prepares_smaller_images_and_adds_a_list(
     here: Site, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

@@ -130,6 +130,7 @@ def cell(ready: dict[str, Cell], tmp_path: Path) -> Callable[[str], Cell]:
     return copy
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("dataset", [*CLASSES, FLAGS])
 def test_the_best_candidate_is_retrained_and_tested(cell: Callable[[str], Cell], several: Path, dataset: str) -> None:
     """Check that the best candidate is trained again, on train and validation data together, and then tested.
@@ -226,6 +227,7 @@ def test_a_killed_choice_gives_the_same_results(
     assert [step for step, _ in cut.curve()] == list(range(1, STEPS + 1))
 
 
+@pytest.mark.slow
 def test_a_retraining_that_diverges_reads_no_test_images(
     cell: Callable[[], Cell], several: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

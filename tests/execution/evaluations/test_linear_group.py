@@ -327,6 +327,7 @@ def test_an_error_in_scoring_fails_one_evaluation_only(
     assert execute_run(keys[0], place, keys[1:]) == records[0], "a retry must find the other evaluation done"
 
 
+@pytest.mark.slow
 def test_an_error_in_the_shared_pass_is_recorded_for_all(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -402,6 +403,7 @@ def test_a_retired_companion_starts_from_scratch(
         check(runs, spec, alone)
 
 
+@pytest.mark.slow
 def test_the_time_of_a_shared_pass_is_divided(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -100,6 +100,7 @@ def test_nearest_neighbours_share_the_features(knn_first: bool, runs: RunsFolder
     assert written[0] == written[1]
 
 
+@pytest.mark.slow
 def test_features_of_other_code_are_computed_again(
     runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -112,6 +113,7 @@ def test_features_of_other_code_are_computed_again(
     assert [b"mended" in content for content in (*before, *map(Path.read_bytes, files))] == [False] * 3 + [True] * 3
 
 
+@pytest.mark.slow
 def test_damaged_features_are_computed_again(runs: RunsFolder, place: RunContext) -> None:
     first = ended(runs, place, logistic())
     (train,) = (runs.attempt_folder(run_key(SUBJECT)) / FEATURES_FOLDER).glob("digits-train-*")
