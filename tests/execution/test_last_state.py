@@ -64,9 +64,8 @@ def with_model(spec: PretrainSpec, **changes: Any) -> PretrainSpec:
     return replace(spec, model=replace(spec.model, **changes))
 
 
-@pytest.mark.parametrize(
-    "name", ["byol", "simclr", "supervised", "custom", pytest.param("timm", marks=pytest.mark.slow)]
-)
+@pytest.mark.slow
+@pytest.mark.parametrize("name", ["byol", "simclr", "supervised", "custom", "timm"])
 def test_a_loaded_method_has_the_loss_of_the_trained_one(
     name: str, train: Train, trained: list[Method], tmp_path: Path
 ) -> None:

@@ -287,22 +287,21 @@ def assert_near(found: list[Result], statistics: int, precision: Precision) -> N
     assert float(ours @ theirs / theirs.square().sum()) == pytest.approx(1, abs=ALONG)
 
 
-def for_each_way(ways: Sequence[str], quick: str) -> pytest.MarkDecorator:
+def for_each_way(ways: Sequence[str]) -> pytest.MarkDecorator:
     """Let a test use every variant of an update with one group of images per update and with two.
 
-    Only the variant `quick` with one group is not slow. Of the compiled variants, CI tests only the most
-    complicated one with one group, because each compilation takes about 10 s.
+    Of the compiled variants, CI tests only the most complicated one with one group, because each compilation takes
+    about 10 s.
     """
-    each = list(itertools.product(ways, (BATCH, BATCH // 2)))
-    marks = {one: pytest.mark.soak for one in each if "compiled" in one[0] and one != (ENDS[1], BATCH)}
-    marks |= {(quick, BATCH): ()}
-    return pytest.mark.parametrize(
-        ("way", "statistics"), [pytest.param(*one, marks=marks.get(one, pytest.mark.slow)) for one in each]
-    )
+    cases = []
+    for way, statistics in itertools.product(ways, (BATCH, BATCH // 2)):
+        is_left_to_soak = "compiled" in way and (way, statistics) != (ENDS[1], BATCH)
+        cases.append(pytest.param(way, statistics, marks=[pytest.mark.soak] if is_left_to_soak else []))
+    return pytest.mark.parametrize(("way", "statistics"), cases)
 
 
 @pytest.mark.slow
-@for_each_way(WAYS, quick="recomputed")
+@for_each_way(WAYS)
 def test_every_variant_on_one_process(way: str, statistics: int) -> None:
     expected = reference(statistics)[0]
     torch.testing.assert_close(after_all(way, statistics), expected, rtol=TOLERANCE, atol=TOLERANCE)
@@ -316,7 +315,7 @@ def test_generated_kernels() -> None:
 
 
 @pytest.mark.slow
-@for_each_way(["together", *ENDS], quick="together")
+@for_each_way(["together", *ENDS])
 @pytest.mark.parametrize("precision", ["float32", "bfloat16"])
 def test_variants_in_lower_precision(way: str, precision: Precision, statistics: int) -> None:
     """Check single updates in float32 and bfloat16, each started from a float64 state of the reference."""
