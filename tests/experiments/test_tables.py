@@ -160,7 +160,7 @@ def test_the_numbers_of_the_paper_add_up(table: str) -> None:
     rows, count, total, spread = PAPER[table]
     numbers = [number for cell in _layout(table).paper.values() for number in cell.values()]
     assert len(_layout(table).paper) == rows
-    assert len(declared_cell_ids(table)) == rows + (table == "raft1")
+    assert _layout(table).paper.keys() <= set(declared_cell_ids(table))
     assert len(numbers) == count
     assert sum(number.mean for number in numbers) == pytest.approx(total, rel=1e-9)
     assert sum(number.half_range or 0 for number in numbers) == pytest.approx(spread, abs=1e-9)

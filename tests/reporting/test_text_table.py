@@ -139,7 +139,9 @@ def test_values_that_a_profile_replaces_get_a_column_beside_the_papers(example: 
     assert batches["Batch size"][::3] == ["4096", "512", "64"]
     assert batches["Batch size, ours"][::3] == ["128", "16", "4"]
     assert list(read_labels(example("16", "none"))) == ["Batch size"]
-    assert read_labels(example("5a", "none", "laptop"))["τ, ours"] == ["1", "0.9951", "0.9515", "0.594", "0"]
+    rates = read_labels(example("5a", "none", "laptop"))
+    ours = dict(zip(rates["τ"], rates["τ, ours"], strict=True))
+    assert [ours[rate] for rate in ("1", "0.999", "0.99", "0.9", "0")] == ["1", "0.9951", "0.9515", "0.594", "0"]
     assert "cifar100" in read_labels(example("13", "none", "cifar10"))["Pretraining, ours"]
 
 
