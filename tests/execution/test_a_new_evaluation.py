@@ -1,4 +1,4 @@
-"""Check that a spec, a runner, their lines in four tables and a YAML file are enough to add an evaluation."""
+"""Add an evaluation by the steps of CONTRIBUTING.md, and follow it from its cell to its number."""
 
 from __future__ import annotations
 
@@ -17,12 +17,13 @@ from harness.specs.metrics import METRICS, Metric
 from harness.tracking.records import RunsFolder, write_spec
 from tests.support import copy_declarations
 from tests.support.runs.nearest_mean import NearestMean, run_nearest_mean
+from tests.support.yaml_files import edit_yaml
 
 EVALUATION = """
 kind: nearest_mean
 evaluation: toy
 evaluation_version: 1
-data: {dataset: digits, train: train, select: valid, test: test, image_size: 16}
+data: {dataset: imagenet, train: train, select: valid, test: test, image_size: 16}
 """
 TABLE = """
 table: toy
@@ -67,6 +68,8 @@ def test_a_toy_evaluation_from_its_cell_to_its_number(
         ("tables/tabletoy.yaml", LAYOUT),
     ):
         (root / file).write_text(text)
+    with edit_yaml(root / "experiments/profiles/laptop.yaml") as profile:
+        profile["nearest_mean"] = {"data.dataset": {"value": "digits"}}
     monkeypatch.chdir(root)
     for name, value in (("ROOT", root), ("HOME", home), ("DATA", data)):
         monkeypatch.setenv(f"HARNESS_{name}", str(value))
