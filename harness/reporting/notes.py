@@ -20,7 +20,7 @@ MEANINGS = {
     "diverged": "Diverged; such a seed counts as chance level in an accuracy, and is left out of other means",
     "not_finite": "NaN or infinite; such a seed counts as failed",
     "trivial": "No better than an answer that ignores the image",
-    "grid_edge": "The evaluation chose the smallest or largest value of its grid, so a wider grid may score higher",
+    "grid_edge": "The evaluation has a grid of its own, such as learning rates for the probe, and chose its edge",
 }
 PUBLISHED_COLLAPSE_BELOW = 6  # percent; the paper prints no spread, so its accuracy has to tell of a collapse
 MOST_WARNED_ROWS = 3
