@@ -215,7 +215,7 @@ def _describe_fewest(plan: Plan, memory_gb: float) -> str:
 
 def _describe_disk(schedule: Schedule) -> str:
     kept = kept_disk_bytes(schedule.runs)
-    return f"disk: {format_bytes(schedule.peak_disk_bytes)}, of which {format_bytes(kept)} are kept"
+    return f"disk for runs: {format_bytes(schedule.peak_disk_bytes)}, of which {format_bytes(kept)} are kept"
 
 
 def _speed_basis(plan: Plan) -> str:
