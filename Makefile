@@ -13,6 +13,7 @@ OPTIONS = $(SCALE) $(if $(CELL),--cell '$(CELL)')
 PLANNING = $(if $(GPU),--gpu $(GPU)) $(if $(GPUS),--gpus $(GPUS))
 # Only the command line counts for a job, because a name such as TIME means something else in the environment.
 typed = $(if $(filter command,$(origin $(1))),$($(1)))
+$(if $(call typed,SEED),$(error there is no variable SEED; SEEDS=3 runs three seeds))
 job_option = $(if $(call typed,$(1)),--$(2)='$($(1))')
 JOB = $(if $(filter-out 0,$(call typed,SUBMIT)),--submit) $(call job_option,ACCOUNT,account) $(call job_option,PARTITION,partition) \
   $(call job_option,NODES,nodes) $(call job_option,GPUS_PER_NODE,gpus-per-node) $(call job_option,GPUS,gpus) \
@@ -125,9 +126,9 @@ test: .venv/dev .venv/ffcv ## run the quick tests, those against outside truths,
 test-all: .venv/dev .venv/ffcv .venv/test_tools ## run what CI runs: also the slow tests, with faults, clusters, servers, browsers
 	@$(PYTEST) -n $$(($(CORES) + 2)) $(BY_FILE) -m "not (soak or calibrate or cluster)"
 
-soak: .venv/dev .venv/ffcv .venv/test_tools ## run the exhaustive and random tests, then a sweep under random faults [SEED="0 1"]
+soak: .venv/dev .venv/ffcv .venv/test_tools ## run the exhaustive and random tests, then a sweep under random faults [FAULT_SEEDS="0 1"]
 	@$(PYTEST) -n $$(($(CORES) + 2)) --dist worksteal -m soak
-	@.venv/bin/python -m tests.support.stress.chaos $(if $(SEED),--seed $(SEED))
+	@.venv/bin/python -m tests.support.stress.chaos $(if $(FAULT_SEEDS),--seed $(FAULT_SEEDS))
 
 test-cluster: .venv/dev ## run the commands of docs/cluster.md on a real SLURM on this machine; needs root [CLUSTER_FOLDER=keep]
 	@$(PYTEST) --verbose --durations=0 -m cluster tests/cluster/test_real_slurm.py

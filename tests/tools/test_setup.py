@@ -155,6 +155,12 @@ def test_only_tables_and_figures_on_the_digits_go_without_ffcv(tmp_path: Path) -
         assert installs_ffcv(tmp_path, target) == (datasets != {"digits"}), target
 
 
+def test_a_table_is_not_made_with_one_seed_when_seeds_was_misspelt(tmp_path: Path) -> None:
+    ended = run_make(tmp_path, "--dry-run", "table5b", "SEED=3")
+    assert ended.returncode == 2
+    assert "SEEDS" in ended.stderr
+
+
 def test_a_run_that_reads_jpeg_files_without_ffcv_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("harness.launch.estimate.find_spec", lambda _name: None)
     for target, is_said in (("table5b", False), ("table4a", True)):
