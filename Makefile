@@ -47,6 +47,7 @@ help: ## list these commands
 setup: ## create .venv with all that tables need, also FFCV; run it again to add what was missing
 	@bash tools/setup.sh
 	@bash tools/ffcv.sh
+	@echo 'setup: `source .venv/bin/activate` puts `harness` on your PATH'
 
 ##@ Make tables and figures
 table%: $$(call needs,$$*) ## execute the missing runs of table5b (or another table) at PROFILE, then print the table
