@@ -57,6 +57,16 @@ def test_a_figure_without_results_is_named_and_not_written(
     assert not list(own_checkout.rglob("figure7.svg"))
 
 
+@pytest.mark.slow
+@pytest.mark.usefixtures("own_checkout")
+@pytest.mark.parametrize(("profile", "has_results"), [("laptop", True), ("imagenet", False)])
+def test_a_results_file_of_another_profile_is_not_reported_in_silence(
+    profile: str, has_results: bool, capfd: pytest.CaptureFixture[str]
+) -> None:
+    assert main(["report", "5b", "--profile", profile, "--from", str(RESULTS)]) == 0
+    assert ("--profile" in capfd.readouterr().err) != has_results
+
+
 @pytest.mark.usefixtures("without_mlflow")
 def test_the_notes_name_cells_made_by_changed_code_also_from_a_file(
     runs: RunsFolder, write: Callable[..., Record], tmp_path: Path, monkeypatch: pytest.MonkeyPatch

@@ -107,6 +107,13 @@ def test_more_values_extend_a_sweep(options: list[str]) -> None:
     assert run_keys("mine-tau_base") > before
 
 
+def test_a_search_does_not_take_the_name_of_a_sweep_over_the_same_setting() -> None:
+    declare(["sweep", "byol_r50_300ep", "--grid", "optimizer.base_lr=0.1,1"])
+    declare(["search", "byol_r50_300ep", "--over", "optimizer.base_lr=log:0.1:1", "--trials", "2"])
+    sweep, search = saved_names()
+    assert search == f"{sweep}-search"
+
+
 def test_fewer_seeds_of_a_name_take_none_away() -> None:
     declare([*SWEEP, "--seeds", "3"])
     for options in ([], ["--seeds", "1"]):

@@ -285,3 +285,12 @@ def test_runs_share_a_check_only_if_they_compile_the_same_operations(tiny: Tiny)
     ]
     specs: dict[str, Spec] = {run_key(spec): spec for spec in (byol, linear, *same, *other)}
     assert list_runs_to_check(specs, specs) == [run_key(spec) for spec in (byol, linear, *other)]
+
+
+def test_fine_tuning_does_not_share_the_check_of_a_segmentation_with_the_same_images() -> None:
+    specs = expand_table("2a", "laptop", seeds=1).runs() | expand_table("4a", "laptop", seeds=1).runs()
+    by_kind = {spec.kind: spec for spec in specs.values()}
+    tuning = by_kind["finetune"]
+    segmentation = replace(by_kind["segmentation"], subject=tuning.subject, crop=tuning.data.image_size)
+    runs = {run_key(spec): spec for spec in (tuning, segmentation)}
+    assert list_runs_to_check(runs, specs | runs) == list(runs)

@@ -319,6 +319,20 @@ def test_the_plan_counts_the_memory_of_a_queue() -> None:
     assert spec.workload(costs, {}).temporary_bytes - bare.workload(costs, {}).temporary_bytes == 2 * 4 * 65536 * 128
 
 
+def test_the_plan_counts_three_tensors_for_each_view_in_a_wide_projector() -> None:
+    spec = custom_method_spec(EXAMPLE_METHODS["vicreg"])
+    costs = read_network_costs()
+
+    def count_bytes(width: int, images: int) -> float:
+        model = replace(spec.model, projector=(width, 128))
+        schedule = replace(spec.schedule, update_batch=images, statistics_batch=images)
+        return replace(spec, model=model, schedule=schedule).gpu_bytes(costs, {}, 1)
+
+    # Neither the parameters, which ignore the batch, nor the encoder, which ignores the width, remain in this sum.
+    extra = count_bytes(2048, 16) - count_bytes(2048, 8) - count_bytes(1024, 16) + count_bytes(1024, 8)
+    assert extra == pytest.approx(3 * 4 * 2 * 1024 * 8)
+
+
 @pytest.mark.usefixtures("float64")
 def test_moco_with_joined_views() -> None:
     """Check that networks which get a single view keep their results and running statistics when views are joined."""

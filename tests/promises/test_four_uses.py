@@ -43,7 +43,9 @@ PAPER = r"""\documentclass{article}
 
 
 @pytest.mark.slow
-def test_a_submitted_table_is_made_by_its_job(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_submitted_table_is_made_by_its_job(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
+) -> None:
     """The job script itself is tested in cluster/test_job_script.py and cluster/test_real_slurm.py."""
     checkout = Checkout(tmp_path / "checkout", epochs=1)
     slurm = FakeSlurm(tmp_path / "slurm")
@@ -70,8 +72,10 @@ def test_a_submitted_table_is_made_by_its_job(tmp_path: Path, monkeypatch: pytes
     assert table["paper"].to_dict() == {"byol": 72.5, "simclr": 69.4}
 
     queued.unlink()
+    capfd.readouterr()
     assert submit() == 0
     assert not queued.exists(), "a finished table needs no job"
+    assert "72.5" in capfd.readouterr().out, "the table must be printed at once"
 
 
 @pytest.mark.slow

@@ -247,6 +247,20 @@ def test_targets_must_fit_their_images(owner: Owner, folder: Path, made: Path, m
         prepare_dataset("made-up", made, silent, source=folder)
 
 
+def test_a_damaged_dataset_behind_a_link_is_replaced_and_its_files_stay(
+    owner: Owner, folder: Path, made: Path, tmp_path: Path
+) -> None:
+    linked = tmp_path / "other-disk"
+    linked.mkdir()
+    (linked / "manifest.json").write_text("damaged")
+    made.mkdir()
+    (made / "made-up").symlink_to(linked)
+    prepare_dataset("made-up", made, silent, source=folder)
+    assert len(open_dataset("made-up", made).positions("test")) == len(owner.splits["test"])
+    assert (linked / "manifest.json").read_text() == "damaged"
+    assert not leftovers(made)
+
+
 def test_preparing_again_does_nothing(data: Path) -> None:
     written = (data / "digits" / "train.beton").stat().st_mtime_ns
     said: list[str] = []
