@@ -12,6 +12,7 @@ from typing import Any
 
 import pytest
 
+from harness.config.expand import declared_cell_ids
 from tests.support import CHECKOUT
 from tests.support.programs.real_slurm import USER, RealSlurm
 
@@ -106,7 +107,7 @@ def check_whole_table(log: str) -> None:
     """Check that a log ends with a table that lacks no number, and not with complaints of Ray or SLURM."""
     assert "| BYOL" in log, log
     assert not [word for word in ("| -- ", "outdated", "Traceback", "locked") if word in log], log
-    assert log.splitlines()[-1].startswith("BYOL minus SimCLR"), log
+    assert log.splitlines()[-1].startswith("Collapsed in the paper:"), log
 
 
 def pause_workers(slurm: RealSlurm, job: str, home: str) -> None:
@@ -210,7 +211,7 @@ def test_two_jobs_at_once_continue_a_stopped_one(slurm: RealSlurm, undisturbed: 
     count = (
         "import sqlite3; print(*sqlite3.connect('/mnt/two/mlflow.db').execute('select count(*) from runs').fetchone())"
     )
-    assert int(slurm.run(f'python -c "{count}"')) == len(undisturbed)
+    assert int(slurm.run(f'python -c "{count}"')) == len(declared_cell_ids("5b")), "MLflow must have each cell once"
 
 
 def test_a_lost_node_that_a_run_needs(slurm: RealSlurm) -> None:
