@@ -41,7 +41,8 @@ SelectType=select/cons_tres
 SelectTypeParameters=CR_Core_Memory
 DefMemPerCPU=1000
 GresTypes=gpu
-MinJobAge=0
+# the tests ask for the state of finished jobs; SLURM 22.05 takes 0 for two seconds, and not for ever
+MinJobAge=86400
 MessageTimeout=30
 SlurmdTimeout=60
 ReturnToService=2
