@@ -211,7 +211,8 @@ def test_two_jobs_at_once_continue_a_stopped_one(slurm: RealSlurm, undisturbed: 
     count = (
         "import sqlite3; print(*sqlite3.connect('/mnt/two/mlflow.db').execute('select count(*) from runs').fetchone())"
     )
-    assert int(slurm.run(f'python -c "{count}"')) == len(declared_cell_ids("5b")), "MLflow must have each cell once"
+    rows = int(slurm.run(f'python -c "{count}"'))
+    assert rows == len(declared_cell_ids("5b")) + 1, "MLflow must have one row for each cell, and one for the tables"
 
 
 def test_a_lost_node_that_a_run_needs(slurm: RealSlurm) -> None:
