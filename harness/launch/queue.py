@@ -98,12 +98,13 @@ class RunQueue:
         self.errors[run.key] = error
         self.end(run, "failed")
 
-    def count_failure(self, run: PlannedRun) -> int:
-        """Note that an attempt has failed, and return how many have since the run has last saved a checkpoint."""
-        try:
-            names = [path.name for path in self.runs.attempt_folder(run.key).glob("checkpoints/checkpoint-*.pt")]
-        except OSError:
-            names = []
+    def count_failure(self, run: PlannedRun, *, since_checkpoint: bool = True) -> int:
+        """Note that an attempt has failed, and return how many have: since the run's last checkpoint, or in all."""
+        names = []
+        if since_checkpoint:
+            with suppress(OSError):  # shared storage fails now and then
+                folder = self.runs.attempt_folder(run.key)
+                names = [path.name for path in folder.glob("checkpoints/checkpoint-*.pt")]
         place = run.key, max(names, default="")
         self._failures[place] += 1
         return self._failures[place]

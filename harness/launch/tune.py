@@ -65,7 +65,7 @@ from harness.launch.watchdog import Watchdog
 from harness.tracking.records import FINISHED_STATES
 
 RETRIES = 2  # of a run that raises an error or loses a process; each new checkpoint earns as many again
-REHEARSAL_RETRIES = 1  # a rehearsal kills one of its runs on purpose
+REHEARSAL_RETRIES = 1  # in all, because a rehearsal kills one of its runs on purpose
 NODE_POLL_INTERVAL_S = 5.0
 # ASHA compares trainings by this accuracy after so many tenths of their updates, and continues the best third.
 # It drops at first in the trainings that end best, so an earlier comparison misleads (docs/sweeps.md).
@@ -344,7 +344,9 @@ class PlanSearcher(Searcher):
     def _note_failure(self, trial_id: str) -> None:
         trial = self._trials[trial_id]
         self._release_workers(trial_id)
-        if self._queue.count_failure(trial.run) > self.retries:
+        # In a rehearsal, every attempt saves its first update, so a checkpoint does not show that a run advances.
+        failures = self._queue.count_failure(trial.run, since_checkpoint=not self._setup.context.rehearsal)
+        if failures > self.retries:
             trial.last_failure = trial.error
         else:
             trial.last_failure = ""

@@ -40,6 +40,7 @@ def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
     found = problems_by_row(ended)
     assert "its process died" in found["dying"]
     assert "Timed out" in found["hanging"]
+    assert not list(checkout.home.glob("rehearsal/runs/*/attempt-3")), "a rehearsal tries a run again only once"
 
 
 @pytest.mark.soak
