@@ -50,12 +50,12 @@ def on_gpus(count: int) -> Resources:
 class Handout:
     """Asks a searcher for trials as Tune does, on nodes that only report their resources."""
 
-    def __init__(self, plan: Plan, widths: list[int], folder: Path, runs: RunsFolder) -> None:
+    def __init__(self, plan: Plan, widths: list[int], folder: Path, runs: RunsFolder, rehearsal: bool = False) -> None:
         self.queue = RunQueue(plan, runs)
         self.said = list[str]()
         self.keys = [run.key for run in plan.missing]
         resources = dict.fromkeys(self.keys, on_gpus(1)) | dict(zip(self.keys, map(on_gpus, widths), strict=False))
-        self.setup = TrialSetup(RunContext(runs=str(runs.path), data="", commit=""), folder, {})
+        self.setup = TrialSetup(RunContext(runs=str(runs.path), data="", commit="", rehearsal=rehearsal), folder, {})
         self.searcher = tune.PlanSearcher(self.queue, resources, self.setup, self.said.append)
         self.configs: dict[str, dict[str, Any]] = {}
         self._trial_ids: dict[int, str] = {}
@@ -160,6 +160,21 @@ def test_a_run_that_advances_survives_any_number_of_failed_trials(
         assert trials.start() == [0]
         trials.end(0, "running", error=True)
     assert trials.queue.ended == {trials.keys[0]: "failed"}
+
+
+@pytest.mark.usefixtures("nodes")
+def test_a_rehearsed_run_earns_no_retry_by_a_checkpoint(
+    planned: Planning, two_cells: ExpandedTable, tmp_path: Path, runs: RunsFolder, hold: Callable[[str], Attempt]
+) -> None:
+    trials = Handout(planned(two_cells), [16], tmp_path, runs, rehearsal=True)
+    for update in range(tune.REHEARSAL_RETRIES + 1):
+        assert trials.start() == [0]
+        attempt = hold(trials.keys[0])
+        (attempt.folder / "checkpoints").mkdir(exist_ok=True)
+        (attempt.folder / "checkpoints" / f"checkpoint-{update:09d}.pt").touch()
+        attempt.release()
+        trials.end(0, "running", error=True)
+    assert trials.queue.ended[trials.keys[0]] == "failed"
 
 
 def test_waiting_for_a_lease_does_not_wipe_out_earlier_failures(hand_out: Callable[..., Handout]) -> None:
