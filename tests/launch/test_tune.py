@@ -92,10 +92,10 @@ def nodes(monkeypatch: pytest.MonkeyPatch) -> dict[str, dict[str, float]]:
 def hand_out(planned: Planning, runs: RunsFolder, tmp_path: Path, nodes: object) -> Callable[..., Handout]:
     """Return a function that queues pretrainings of Table 5b, one for each width."""
 
-    def make(*widths: int) -> Handout:
+    def make(*widths: int, rehearsal: bool = False) -> Handout:
         plan = planned(expand_table("5b", "laptop", seeds=3))
         pretrainings = tuple(run for run in plan.runs if run.spec.is_pretraining)[: len(widths)]
-        return Handout(replace(plan, runs=pretrainings), list(widths), tmp_path, runs)
+        return Handout(replace(plan, runs=pretrainings), list(widths), tmp_path, runs, rehearsal)
 
     return make
 
@@ -145,16 +145,20 @@ def test_a_slurm_job_is_requeued_only_for_a_node_that_it_needs(
     assert (tmp_path / "requeue").exists() == is_requeued
 
 
+def leave_checkpoint(attempt: Attempt, update: int) -> None:
+    """End an attempt that has saved this update."""
+    (attempt.folder / "checkpoints").mkdir(exist_ok=True)
+    (attempt.folder / "checkpoints" / f"checkpoint-{update:09d}.pt").touch()
+    attempt.release()
+
+
 def test_a_run_that_advances_survives_any_number_of_failed_trials(
     hand_out: Callable[..., Handout], hold: Callable[[str], Attempt]
 ) -> None:
     trials = hand_out(1)
     for update in range(30):
         assert trials.start() == [0]
-        attempt = hold(trials.keys[0])
-        (attempt.folder / "checkpoints").mkdir(exist_ok=True)
-        (attempt.folder / "checkpoints" / f"checkpoint-{update:09d}.pt").touch()
-        attempt.release()
+        leave_checkpoint(hold(trials.keys[0]), update)
         trials.end(0, "running", error=True)
     for _ in range(tune.RETRIES):
         assert trials.start() == [0]
@@ -162,19 +166,15 @@ def test_a_run_that_advances_survives_any_number_of_failed_trials(
     assert trials.queue.ended == {trials.keys[0]: "failed"}
 
 
-@pytest.mark.usefixtures("nodes")
 def test_a_rehearsed_run_earns_no_retry_by_a_checkpoint(
-    planned: Planning, two_cells: ExpandedTable, tmp_path: Path, runs: RunsFolder, hold: Callable[[str], Attempt]
+    hand_out: Callable[..., Handout], hold: Callable[[str], Attempt]
 ) -> None:
-    trials = Handout(planned(two_cells), [16], tmp_path, runs, rehearsal=True)
+    trials = hand_out(1, rehearsal=True)
     for update in range(tune.REHEARSAL_RETRIES + 1):
         assert trials.start() == [0]
-        attempt = hold(trials.keys[0])
-        (attempt.folder / "checkpoints").mkdir(exist_ok=True)
-        (attempt.folder / "checkpoints" / f"checkpoint-{update:09d}.pt").touch()
-        attempt.release()
+        leave_checkpoint(hold(trials.keys[0]), update)
         trials.end(0, "running", error=True)
-    assert trials.queue.ended[trials.keys[0]] == "failed"
+    assert trials.queue.ended == {trials.keys[0]: "failed"}
 
 
 def test_waiting_for_a_lease_does_not_wipe_out_earlier_failures(hand_out: Callable[..., Handout]) -> None:
