@@ -12,7 +12,7 @@ import pytest
 
 from harness.cli import main
 from harness.launch.slurm import choose_options, count_gpus, find_gpu_type
-from tests.support import CHECKOUT
+from tests.support import CHECKOUT, MAKE_DRY_RUN
 from tests.support.programs.slurm import FakeSlurm
 
 SITE = {"nodes": "4", "gpus-per-node": "8", "cpus-per-gpu": "12", "mem-per-gpu": "48G"}
@@ -132,15 +132,6 @@ def test_options_never_contradict_each_other(
 
 
 def test_make_takes_a_job_only_from_its_command_line() -> None:
-    command = [
-        "make",
-        "--silent",
-        "--dry-run",
-        "--old-file=.venv/ready",
-        "--old-file=.venv/ffcv",
-        "table5b",
-        "SUBMIT=1",
-        "NODES=2",
-    ]
+    command = [*MAKE_DRY_RUN, "table5b", "SUBMIT=1", "NODES=2"]
     printed = subprocess.check_output(command, cwd=CHECKOUT, text=True, env={"PATH": os.defpath, "TIME": "%E"})
     assert shlex.split(printed)[-2:] == ["--submit", "--nodes=2"]

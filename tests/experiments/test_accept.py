@@ -12,7 +12,7 @@ import pytest
 from harness import Study
 from harness.config.expand import expand_table
 from harness.tracking.records import Record, RunsFolder
-from tests.support import CHECKOUT
+from tests.support import CHECKOUT, MAKE_DRY_RUN
 
 
 @pytest.mark.parametrize(("top1", "verdict"), [(61.0, "close"), (55.0, "different")])
@@ -52,14 +52,6 @@ def test_make_passes_on_what_is_typed_and_no_exported_profile(
     monkeypatch.setenv("PROFILE", "cifar10")
     for inherited in ("MAKEFLAGS", "SEEDS"):
         monkeypatch.delenv(inherited, raising=False)
-    command = [
-        "make",
-        "--silent",
-        "--dry-run",
-        "--old-file=.venv/ready",
-        "--old-file=.venv/ffcv",
-        "accept",
-        *words.split(),
-    ]
+    command = [*MAKE_DRY_RUN, "accept", *words.split()]
     printed = subprocess.check_output(command, cwd=CHECKOUT, text=True)
     assert printed.split() == f"exec .venv/bin/harness run experiments/accept.yaml {options}".split()

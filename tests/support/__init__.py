@@ -7,6 +7,8 @@ from pathlib import Path
 CHECKOUT = Path(__file__).parents[2]
 GOLDEN_FOLDER = CHECKOUT / "tests" / "golden"
 STARTUP_FOLDER = CHECKOUT / "tests" / "support" / "startup"
+# Prints the commands of a target in the checkout, without those that would install something first.
+MAKE_DRY_RUN = ("make", "--silent", "--dry-run", "--old-file=.venv/ready", "--old-file=.venv/ffcv")
 
 
 def python_path(*folders: str | Path) -> dict[str, str]:
