@@ -36,7 +36,7 @@ def views_of(spec: PretrainSpec, pixels: torch.Tensor) -> torch.Tensor:
     """Return both augmented views of each image, as a run sees them in its first epoch."""
     size = spec.data.image_size
     index = np.arange(len(pixels))
-    (height, width) = pixels.shape[1:3]
+    height, width = pixels.shape[1:3]
     made = []
     for number, view in enumerate((spec.data.views.first, spec.data.views.second)):
         draws = draw_view_params(

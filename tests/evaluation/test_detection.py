@@ -265,7 +265,8 @@ def constant(scenes: Dataset, tally: DetectionTally) -> float:
     share = []
     for at in range(len(file)):
         objects = decode_boxes(file.target(at))[:, :4]
-        (height, width) = (file.heights[at], file.widths[at])
+        height = file.heights[at]
+        width = file.widths[at]
         share.append(objects / np.array([width, height, width, height]))
     mean = torch.from_numpy(np.concatenate(share).mean(0))
     for row, ((_, height, width), objects) in enumerate(truths(scenes)):

@@ -51,7 +51,7 @@ def change_weights(network: nn.Module) -> None:
 
 def test_a_target_starts_as_a_separate_copy(online: EncoderWithProjector) -> None:
     target = TargetNetwork(online)
-    (view, _) = noise_views(4)
+    view, _ = noise_views(4)
     assert torch.equal(target(view), online(view)[1])
     pointers = {t.data_ptr() for t in online.state_dict().values()}
     assert pointers.isdisjoint(t.data_ptr() for t in target.state_dict().values())
@@ -97,7 +97,7 @@ def test_ema_moves_parameters_by_its_formula(online: EncoderWithProjector) -> No
 
 def test_the_target_has_its_own_running_statistics(online: EncoderWithProjector) -> None:
     target = TargetNetwork(online)
-    (view, _) = noise_views(4)
+    view, _ = noise_views(4)
     online(view)
     update_running_stats([online])
     before = copy.deepcopy(list(target.buffers()))

@@ -214,7 +214,7 @@ def test_each_view_has_its_own_statistics_in_a_foreign_batch_norm(digits: Datase
     write_python_encoder(Path("net.py"))
     with closing(begin(pretraining("model.encoder=net.py"), digits)) as task:
         method = task.state.method
-        (first, second) = torch.randn(2, 8, 3, 16, 16)
+        first, second = torch.randn(2, 8, 3, 16, 16)
         assert method.joins_views
         torch.testing.assert_close(*(method.loss(first, other)[1]["representations"] for other in (second, second + 3)))
 

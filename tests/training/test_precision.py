@@ -303,7 +303,7 @@ def test_evaluations_in_float16(digits: Dataset) -> None:
     """Check that frozen features follow those of float32, and that fine-tuning scales its loss and saves the scale."""
     torch.manual_seed(5)
     encoder = ResNet("resnet_tiny", 1, "batch")
-    (view, _) = noise_views(8)
+    view, _ = noise_views(8)
     half, single = (
         prepare_for_inference(copy.deepcopy(encoder), view.device, name)(view) for name in ("float16", "float32")
     )

@@ -120,7 +120,7 @@ def test_training_mode_gives_the_features_of_the_given_weights(name: str) -> Non
     """Check with the batch norms of torch and timm, of which the latter include their activation."""
     torch.manual_seed(0)
     given = timm.create_model(name, num_classes=0)
-    (views, others) = torch.randn(2, 4, 3, 32, 32)
+    views, others = torch.randn(2, 4, 3, 32, 32)
     calibrated = calibrate_copy(given, views)
     features = given.eval()(views)
     torch.testing.assert_close(calibrated.eval()(others), given(others))
@@ -131,7 +131,7 @@ def test_training_mode_gives_the_features_of_the_given_weights(name: str) -> Non
 @pytest.mark.usefixtures("float64")
 def test_a_constant_channel_and_a_norm_without_parameters_keep_their_output() -> None:
     given = nn.Sequential(nn.BatchNorm1d(3), nn.BatchNorm1d(3, affine=False))
-    (views, others) = torch.randn(2, 8, 3)
+    views, others = torch.randn(2, 8, 3)
     views[:, 0] = 0
     torch.testing.assert_close(calibrate_copy(given, views).eval()(others), given.eval()(others))
 

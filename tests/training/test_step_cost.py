@@ -86,7 +86,7 @@ def test_the_benchmark_knows_the_traffic_of_resnet18() -> None:
 @pytest.mark.parametrize("gpus", ONCE_EAGER)
 def test_cost_of_an_uncompiled_update(gpus: int) -> None:
     found = reckoned("--eager", "--gpus", str(gpus))
-    (kernels, gigabytes) = ONCE_EAGER[gpus]
+    kernels, gigabytes = ONCE_EAGER[gpus]
     assert found["kernels"] <= kernels
     assert found["gigabytes"] <= gigabytes
     assert found["collectives"] <= COLLECTIVES[gpus]
@@ -160,8 +160,8 @@ def test_lars_on_a_gpu_makes_two_views_per_weight() -> None:
         kernels = ("aten::_foreach", "aten::cat", "aten::stack")
         return event is not None and (event.name.startswith(kernels) or is_inside_kernel(event.cpu_parent))
 
-    (on_gpu, views) = update(5, on_gpu=True)
-    (on_cpu, _) = update(5, on_gpu=False)
+    on_gpu, views = update(5, on_gpu=True)
+    on_cpu, _ = update(5, on_gpu=False)
     assert all(torch.equal(first, second) for first, second in zip(on_gpu, on_cpu, strict=True))
     assert views == 2 * 5
 

@@ -75,7 +75,7 @@ def test_blur_equals_the_released_code(second_view: ViewSpec, taps: int) -> None
     sigma = VECTORS["param_sigma"].astype(np.float64)
     weights, radius = colour.blur_weights(replace(draws_of(second_view, len(sigma)), sigma=sigma, blur=sigma > 0), taps)
     work = colour.allocate_planes(size)
-    (column, line) = colour.allocate_blur_rows(size, weights.shape[1])
+    column, line = colour.allocate_blur_rows(size, weights.shape[1])
     for i, image in enumerate(VECTORS["images"]):
         for c in range(3):
             work[c, : size * size] = image[..., c].reshape(-1)

@@ -115,7 +115,7 @@ def test_features_are_those_of_transformers(family: str, theirs: Any, here: Site
 def test_a_network_that_only_has_the_tensors_of_a_resnet_stays_timms(here: Site, imported: Import) -> None:
     """Check a ResNet with another activation, which the shapes of its tensors do not show."""
     tensors = write_timm_folder(FOLDER, "resnet").state_dict()
-    (architecture, arguments, _) = TIMM_MODELS["resnet"]
+    architecture, arguments, _ = TIMM_MODELS["resnet"]
     change_config(model_args={**arguments, "act_layer": "silu"})
     model = importlib.import_module("timm").create_model(architecture, num_classes=5, act_layer="silu", **arguments)
     model.load_state_dict(tensors)
