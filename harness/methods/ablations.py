@@ -62,6 +62,9 @@ class Ablation(Method):
         if self.objective.predictor_fit == "least_squares":
             p1 = least_squares_prediction(z1, t2, gather=self.gather)
             p2 = least_squares_prediction(z2, t1, gather=self.gather)
+        elif self.objective.predictor_fit == "unit_least_squares":
+            p1 = least_squares_prediction(l2_normalize(z1), l2_normalize(t2), gather=self.gather)
+            p2 = least_squares_prediction(l2_normalize(z2), l2_normalize(t1), gather=self.gather)
         elif self.predictor is not None:
             p1, p2 = self.run_network(self.predictor, z1, z2)
         else:

@@ -144,7 +144,7 @@ class ObjectiveSpec:
         scaled: whether the InfoNCE terms are multiplied by 2 * temperature. If `scaled` is false, the loss for beta = 1
             is NT-Xent, the loss of SimCLR.
         predictor_fit: how the predictor gets its weights. `least_squares` computes the best linear predictor for every
-            batch instead of training one.
+            batch instead of training one, and `unit_least_squares` does so for projections of length 1.
         tangential: whether the part of the gradient that only changes the length of a projection is removed (RAFT).
         label_smoothing: the fraction of a label's weight that is spread over all classes. Only supervised training
             smooths labels.
@@ -168,7 +168,7 @@ class ObjectiveSpec:
     temperature: Positive | None
     normalization: Literal["l2", "layer", "batch", "none"] = neutral("l2")
     scaled: bool = neutral(True)
-    predictor_fit: Literal["learned", "least_squares"] = neutral("learned")
+    predictor_fit: Literal["learned", "least_squares", "unit_least_squares"] = neutral("learned")
     tau_schedule: Literal["cosine", "constant"] = neutral("cosine")
     cross_model: Finite | None = neutral(None)
     tangential: bool = neutral(False)

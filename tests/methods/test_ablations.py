@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from dataclasses import replace
 from functools import cache
 from typing import Any, Literal
 
 import numpy as np
 import pytest
 import torch
+from sklearn.preprocessing import normalize
 from torch import Tensor
 
 from harness.methods.ablations import (
@@ -194,6 +196,22 @@ def test_the_solution_equals_numpys(batch: int, width: int, rank: int | None) ->
     found = fit_optimal_predictor(z, target)
     assert found.dtype == torch.float32
     np.testing.assert_allclose(found.numpy(), expected, rtol=0, atol=1e-5)
+
+
+@pytest.mark.usefixtures("float64")
+@pytest.mark.parametrize("fit", ["least_squares", "unit_least_squares"])
+def test_the_loss_of_an_optimal_predictor_equals_numpys(fit: str) -> None:
+    spec = small_pretrainings.mechanism_spec("least squares")
+    method = build_method(replace(spec, objective=replace(spec.objective, predictor_fit=fit)), classes=10)
+    views = noise_views(16)
+    z1, z2 = (method.online(view)[1].detach().numpy() for view in views)
+    if fit == "unit_least_squares":
+        z1, z2 = normalize(z1), normalize(z2)
+    expected = 0.0
+    for z, target in ((z1, z2), (z2, z1)):
+        prediction = z @ np.linalg.lstsq(z, target)[0]
+        expected += np.square(normalize(prediction) - normalize(target)).sum(1).mean()
+    assert method.loss(*views)[0].item() == pytest.approx(expected, rel=1e-8)
 
 
 def test_the_solution_is_finite_after_a_collapse() -> None:
