@@ -6,6 +6,7 @@ import copy
 import json
 import math
 from collections.abc import Iterator
+from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -30,6 +31,7 @@ from harness.evaluation.frozen_encoder import prepare_for_inference
 from harness.evaluation.linear.compute import LinearProbe
 from harness.evaluation.linear.spec import LinearSpec
 from harness.evaluation.seal import Seal, SealError, Selection
+from harness.models.encoder import Encoder
 from harness.models.resnet import ResNet
 from harness.specs.pretraining import PretrainSpec
 from harness.training import loop
@@ -62,6 +64,19 @@ class Silent:
 
     def stopping(self) -> bool:
         return False
+
+
+class ShiftedPixels(Encoder):
+    """An encoder whose features are the pixels of the first channel, plus a constant."""
+
+    features = 256
+
+    def __init__(self, offset: float) -> None:
+        super().__init__()
+        self.offset = offset
+
+    def forward(self, x: Tensor) -> Tensor:
+        return x[:, 0].flatten(1) + self.offset
 
 
 def encoder() -> ResNet:
@@ -307,7 +322,25 @@ def test_another_recorded_choice_keeps_the_test_split_closed(
     assert opened == ["train.beton"]
 
 
-def test_a_resumed_evaluation_gives_the_same_results(spec: LinearSpec, digits: Dataset, tmp_path: Path) -> None:
+def test_a_batch_norm_reveals_features_that_differ_only_slightly(
+    spec: LinearSpec, digits: Dataset, tmp_path: Path
+) -> None:
+    """Check on pixels behind a large offset, as in a ViT, that the probe then learns as well as from the pixels."""
+    scores = {}
+    for offset, batch_norm in ((0.0, True), (100.0, True), (100.0, False)):
+        changed = replace(spec, epochs=15, batch_norm=batch_norm)
+        with closing(LinearProbe(changed, ShiftedPixels(offset), digits, Ranks.split(spec.batch))) as probe:
+            run(probe, tmp_path / f"{offset}-{batch_norm}")
+            scores[offset, batch_norm] = probe._score_heads("valid", probe.heads)[-1]["top1"]
+    assert scores[100.0, True] == pytest.approx(scores[0.0, True], abs=1)
+    assert scores[100.0, True] > scores[100.0, False] + 20
+
+
+@pytest.mark.parametrize("batch_norm", [False, True])
+def test_a_resumed_evaluation_gives_the_same_results(
+    spec: LinearSpec, digits: Dataset, tmp_path: Path, batch_norm: bool
+) -> None:
+    spec = replace(spec, batch_norm=batch_norm)
     first = begun(spec, digits)
     again = begun(spec, digits)
     run(first, tmp_path / "checkpoints")

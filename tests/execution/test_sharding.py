@@ -37,7 +37,7 @@ PROBE = replace(
     batch=BATCH,
     precision="float64",
 )
-SPECS = PRETRAININGS | {"probe": PROBE}
+SPECS = PRETRAININGS | {"probe": PROBE, "probe with batch norm": replace(PROBE, batch_norm=True)}
 Homes = tuple[RunsFolder, RunsFolder]
 
 
@@ -86,7 +86,7 @@ def read_losses(runs: RunsFolder, name: str) -> list[float]:
 @pytest.mark.parametrize("name", SPECS)
 def test_two_processes_have_the_losses_and_results_of_one(name: str, homes: Homes) -> None:
     two, one = homes
-    within = 1e-6 if name == "probe" else 1e-8  # the probe's classifiers are always in float32
+    within = 1e-8 if name in PRETRAININGS else 1e-6  # the probe's classifiers are always in float32
     assert len(read_losses(one, name)) > 2
     assert read_losses(two, name) == pytest.approx(read_losses(one, name), rel=within)
     shared, alone = (runs.read(run_key(SPECS[name])) for runs in homes)

@@ -69,6 +69,8 @@ class LinearProbe:
             self.optimizer = LARS(groups, 0.0, spec.weight_decay, spec.momentum)
         else:
             self.optimizer = torch.optim.Adam(groups, betas=(spec.momentum, 0.999))
+        self.norm = nn.BatchNorm1d(encoder.features, eps=1e-6, affine=False) if spec.batch_norm else nn.Identity()
+        self.norm.to(self.device)
         self._scorer = Scorer(dataset, spec.data.image_size, ranks, meter)
         self._last: tuple[int, Tensor] | None = None  # the number of the last update, and the loss of each head
 
@@ -94,6 +96,9 @@ class LinearProbe:
 
     def update(self, step: int, batch: tuple[Tensor, Tensor]) -> None:
         features, labels = batch
+        if self.spec.batch_norm:  # with the statistics of the whole batch, on any number of processes
+            normalised = self.norm(self.ranks.gather_all(features))
+            features = normalised.split(len(features))[self.ranks.plan.rank]
         self.optimizer.zero_grad(set_to_none=True)
         losses = classification_losses(self._compute_logits(features, self.heads), labels, self.spec)
         losses.sum().backward()  # the gradient of each head depends only on its own loss
@@ -128,15 +133,18 @@ class LinearProbe:
         return {"loss": float(finite.min())}
 
     def state_dict(self) -> dict[str, Any]:
-        return {"heads": [head.state_dict() for head in self.heads], "optimizer": self.optimizer.state_dict()}
+        heads = [head.state_dict() for head in self.heads]
+        return {"heads": heads, "optimizer": self.optimizer.state_dict(), **self.norm.state_dict()}
 
     def load_state_dict(self, state: dict[str, Any]) -> None:
         for head, saved in zip(self.heads, state["heads"], strict=True):
             head.load_state_dict(saved)
         self.optimizer.load_state_dict(state["optimizer"])
+        self.norm.load_state_dict({name: state[name] for name in self.norm.state_dict()})
 
     def score(self, seal: Seal) -> EvaluationResult:
         """Choose the best head by its score on the validation split, record the choice, and then test this head."""
+        self.norm.eval()
         names = [f"learning_rate={rate}" for rate in self.spec.learning_rates]
         tried = dict(zip(names, self.heads, strict=True))
         return choose_by_top1(self.spec.evaluation, self.spec.data, tried, self._score_heads, seal, self.ranks)
@@ -145,7 +153,7 @@ class LinearProbe:
         """Return the metrics of each head on a split."""
 
         def logits(view: Tensor) -> Tensor:
-            return self._compute_logits(self._encode(view), heads)
+            return self._compute_logits(self.norm(self._encode(view)), heads)
 
         return self._scorer.scores(split, len(heads), logits)
 

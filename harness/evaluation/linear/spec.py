@@ -46,6 +46,8 @@ class LinearSpec(EvaluationSpec, EvaluationConfig):
             to 0 along a cosine, without warm-up. With `adam`, they are constant, as in the RAFT paper.
         logit_clip: if it is set to a number a, training uses a * tanh(logits / a) in place of the logits (Table 7).
         logit_penalty: the weight of the mean squared logit (after clipping, if any) in the loss.
+        batch_norm: whether a batch norm without scale and offset precedes the classifiers, as is usual for a ViT (He et
+            al. 2022, arXiv 2111.06377), whose features may differ only slightly between images.
         precision: the precision of the frozen encoder; the linear classifiers always use float32.
         epochs: the number of passes over the training images.
         batch: the number of images in an update of the weights.
@@ -70,6 +72,7 @@ class LinearSpec(EvaluationSpec, EvaluationConfig):
     weight_decay: NonNegative = neutral(0.0)
     logit_clip: Positive | None = neutral(None)
     logit_penalty: NonNegative = neutral(0.0)
+    batch_norm: bool = neutral(False)
     precision: Precision = neutral("float32")
 
     title = "linear evaluation"
