@@ -47,6 +47,9 @@ def pretrain(run: ActiveRun, spec: PretrainSpec) -> Record:
             check_shared_batch(spec, method_file, run.runs, run.observer.note)
     task = Pretraining(spec, run.dataset, run.ranks, spec.has_online_classifier, online.knn, method_file, run.runs)
     method = task.state.method
+    if method.encoder.has_one_patch(spec.data.image_size):
+        remedy = "choose a smaller model.arguments.patch_size, or a larger data.image_size"
+        run.observer.note(f"an image of {spec.data.image_size} px is a single patch for this encoder; {remedy}")
     online.observe_start(method)
     if run.context.recomputes:
         enable_activation_checkpointing(task.state.networks)

@@ -199,6 +199,15 @@ def test_a_trained_vit_is_evaluated_exported_and_continued(data: Path, digits: D
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(("patch", "notes"), [(8, 0), (16, 1)])
+def test_a_run_says_if_an_image_is_a_single_patch(data: Path, patch: int, notes: int) -> None:
+    spec = pretraining(*(setting.replace("patch_size=4", f"patch_size={patch}") for setting in TINY_VIT))
+    runs = read_site().runs
+    record = execute_run(write_spec(runs, spec), RunContext(runs=str(runs.path), data=str(data), commit="test"))
+    assert sum("model.arguments.patch_size" in note for note in record.notes) == notes
+
+
+@pytest.mark.slow
 def test_the_masks_of_an_update_do_not_depend_on_the_generator_before(digits: Dataset) -> None:
     """Check what makes a resume exact on a GPU and in further processes, whose generators no checkpoint holds."""
     spec = pretraining(*TINY_VIT)
