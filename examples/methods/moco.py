@@ -4,7 +4,7 @@ import torch
 from torch import nn
 from torch.nn import functional as F
 
-from harness.methods import Method, MovingAverage, method
+from harness.methods import Method, MovingAverage, build_norm, method
 
 
 @method(
@@ -34,10 +34,11 @@ from harness.methods import Method, MovingAverage, method
 class MoCo(Method):
     """Tells the key of an image from the keys of earlier images, which wait in a queue."""
 
-    def __init__(self, spec, encoder, temperature: float = 0.2, queue: int = 65536):
+    def __init__(self, spec, encoder, temperature: float = 0.2, queue: int = 65536, head_norm: bool = False):
         super().__init__()
         hidden, width = spec.model.projector
-        projector = nn.Sequential(nn.Linear(encoder.features, hidden), nn.ReLU(), nn.Linear(hidden, width))
+        norm = build_norm(hidden, spec.model.norm) if head_norm else nn.Identity()
+        projector = nn.Sequential(nn.Linear(encoder.features, hidden), norm, nn.ReLU(), nn.Linear(hidden, width))
         self.online = nn.Sequential()
         self.online.encoder, self.online.projector = encoder, projector
         self.target = MovingAverage(self.online)

@@ -32,3 +32,8 @@ own:
   linear_raft:   # Adam, with the RAFT paper's rate and batch
     learning_rates: {factor: 1.0}
     batch: {factor: 1.0, floor: 1}
+methods:   # as at laptop; not measured at this profile
+  MoCo:
+    objective.settings.head_norm: {value: true}
+  DINO:
+    objective.settings.head_norm: {value: true}

@@ -111,3 +111,11 @@ own:
     over_learning_rate: {value: false}
     steps: {value: 40}
     batch: {value: 32}
+methods:   # with the heads of their releases and the narrow outputs above, these two examples collapse (docs/methods.md)
+  MoCo:
+    objective.settings.head_norm: {value: true}
+    model.projector: {table: {4096: 256, 2048: 128, 512: 512, 256: 256, 128: 128, 64: 64, 32: 32, 16: 16}}
+  DINO:
+    objective.settings.head_norm: {value: true}
+    model.projector: {table: {4096: 256, 2048: 128, 512: 512, 256: 256, 128: 128, 64: 64, 32: 32, 16: 16}}
+    objective.tau_base: {horizon: 0.4}   # gives BYOL's τ of 0.95

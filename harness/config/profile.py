@@ -32,6 +32,7 @@ _LENGTHS = ("schedule.epochs", "schedule.warmup_epochs")
 _OPTIMIZER = "optimizer.name"
 _DATASET = "data.dataset"
 _IMAGE_SIZE = "data.image_size"
+_METHOD = "objective.method.name"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -101,6 +102,7 @@ class ProfileFile:
         image_size: the side in pixels for pretraining, and the most for an evaluation that states a size of its own.
         precision: the precision of every run that has a choice.
         own: conversions for a single recipe or evaluation, by its name; they take precedence over general conversions.
+        methods: the same for a custom method, by the name of its class or function, if it has these settings.
         seeds: how many seeds the papers' tables get unless `--seeds` is given; None for as many as in the paper.
         tuned_on: the tables by whose results the settings were chosen; empty if they are untuned, None if they
             are those of the paper or were chosen on validation images.
@@ -117,6 +119,7 @@ class ProfileFile:
     image_size: int | None = None
     precision: str | None = None
     own: dict[str, dict[str, SettingConversion]] = field(default_factory=dict)
+    methods: dict[str, dict[str, SettingConversion]] = field(default_factory=dict)
     untrained: bool = False  # whether to evaluate the untrained encoder too, for the notes on each table
     seeds: int | None = None
     tuned_on: tuple[str, ...] | None = None
@@ -170,7 +173,11 @@ class Profile:
     def list_rules(self, kind: str, name: str, stated: LayeredConfig) -> Rules:
         """Return the rules for a recipe or an evaluation; in each file, the more special ones come first."""
         rules: Rules = defaultdict(list)
+        method = stated.get(_METHOD) if stated.has(_METHOD) else ""
         for file, document in self.files:
+            for key, conversion in file.methods.get(method, {}).items():
+                if stated.has(key):  # a person's method of the same name may have other settings
+                    rules[key].append(Rule(conversion, document.where(f"methods.{method}.{key}")))
             sections = {f"own.{name}": file.own.get(name, {}), kind: file.section(kind)}
             for section, conversions in sections.items():
                 for key, conversion in conversions.items():
@@ -202,6 +209,8 @@ def _parse_profile(document: YamlDocument) -> ProfileFile:
         if file_name not in known:
             raise document.error(f"own.{file_name}", unknown_name_message(file_name, known, "recipe or evaluation"))
         sections[f"own.{file_name}"] = conversions
+    for method, conversions in profile.methods.items():
+        sections[f"methods.{method}"] = conversions
     for section, conversions in sections.items():
         for key, conversion in conversions.items():
             if problem := _find_mistake(conversion, key):
@@ -228,13 +237,12 @@ def _profile_class(kinds: tuple[str, ...]) -> type[ProfileFile]:
     return make_dataclass("Profile", sections, bases=(ProfileFile,), frozen=True, kw_only=True)
 
 
-def choose_rules(rules: Rules, stated: LayeredConfig, base: LayeredConfig, noun: str) -> dict[str, Rule]:
+def choose_rules(rules: Rules, stated: LayeredConfig, noun: str) -> dict[str, Rule]:
     """Return the first rule that applies to each setting that is to be converted.
 
     Args:
         rules: those of the profile; a key may stand for several settings.
         stated: a recipe or an evaluation at the paper's scale, with the changes of a cell.
-        base: the same without these changes.
         noun: `recipe` or `evaluation`, for error messages.
 
     """
@@ -242,7 +250,9 @@ def choose_rules(rules: Rules, stated: LayeredConfig, base: LayeredConfig, noun:
     for pattern, candidates in rules.items():
         for conversion, where in candidates:
             needed = [*conversion.when] if EVERY_NAME in pattern else [pattern, *conversion.when]
-            _check_keys(needed, stated, base, where, noun)
+            for key in needed:
+                if not stated.has(key):
+                    raise ConfigError(f"{where}: {key}: the {noun} has no such key", stated.suggest(key) or None)
         applying = [rule for rule in candidates if rule.conversion.applies_to(stated)]
         keys = _keys_for_every_name(stated, pattern) if EVERY_NAME in pattern else [pattern]
         for key in keys:
@@ -268,12 +278,6 @@ def _is_of_user(key: str, value: Any) -> bool:
     if key == _DATASET:
         return isinstance(value, str) and not is_public(value)
     return key == "model.encoder" and value not in ENCODER_NAMES
-
-
-def _check_keys(keys: list[str], config: LayeredConfig, unchanged: LayeredConfig, where: str, kind: str) -> None:
-    for key in keys:
-        if not (config.has(key) and unchanged.has(key)):
-            raise ConfigError(f"{where}: {key}: the {kind} has no such key", unchanged.suggest(key) or None)
 
 
 def _keys_for_every_name(config: LayeredConfig, pattern: str) -> list[str]:

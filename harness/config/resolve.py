@@ -203,7 +203,7 @@ def _choose_rules(layers: Layers, stated: LayeredConfig, profile: Profile) -> di
     own = {key: one for key, one in layers.own.items() if key not in layers.probe and key not in layers.cell}
     rules = adapt_rules(rules, own, layers.own | layers.cell | layers.typed, stated, layers.base, layers.name)
     rules = adapt_probe_rules(rules, {key: one for key, one in layers.probe.items() if key not in layers.cell})
-    return choose_rules(rules, stated, layers.base, "recipe" if layers.kind == "pretrain" else "evaluation")
+    return choose_rules(rules, stated, "recipe" if layers.kind == "pretrain" else "evaluation")
 
 
 def _shorten_warmup(settings: LayeredConfig, layers: Layers, profile: Profile) -> None:

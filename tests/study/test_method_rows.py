@@ -258,3 +258,18 @@ def test_make_passes_methods_and_label() -> None:
     typed = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout
     parsed = parse_arguments(shlex.split(typed.removeprefix("exec "))[1:])
     assert (parsed.method, parsed.labels) == (["a.py", "b.py"], {"b.py": "B"})
+
+
+@pytest.mark.parametrize(("name", "outputs"), [("moco", 128), ("dino", 256)])
+def test_only_a_small_profile_gives_moco_and_dino_batch_norm_in_their_heads(name: str, outputs: int) -> None:
+    for profile, head_norm in (("laptop", True), ("imagenet", False)):
+        study = Study(harness.experiment(method=EXAMPLES / f"{name}.py"), profile=profile, seeds=1)
+        spec = study.selection.expansions[0].replicates[0].pretraining
+        assert (spec.objective.settings["head_norm"], spec.model.projector[-1]) == (head_norm, outputs)
+
+
+def test_a_method_of_the_same_name_need_not_have_the_settings_that_a_profile_converts(tmp_path: Path) -> None:
+    path = tmp_path / "mine.py"
+    path.write_text("@method()\nclass MoCo:\n    def __init__(self, spec, encoder): ...\n")
+    study = Study(harness.experiment(method=path), seeds=1)
+    assert study.selection.expansions[0].replicates[0].pretraining.objective.settings == {}
