@@ -14,8 +14,8 @@ rows:
   - {cell: initial_scale_10.0, label: Initial weights times 10}
   - {cell: group_norm, label: Group norm and weight standardization}
   - {cell: optimal_linear_predictor, label: "Optimal linear predictor, no moving average", dimensions: 16}
-  - {cell: optimal_unit_predictor, label: "The same, fitted to normalised projections", dimensions: 16}
   - {cell: optimal_linear_predictor_256, label: "Optimal linear predictor, no moving average", dimensions: 256}
+  - {cell: optimal_unit_predictor_256, label: "Optimal linear predictor of unit vectors, no moving average", dimensions: 256}
   - {cell: byol_no_weight_decay, label: BYOL without weight decay}
   - {cell: simclr_no_weight_decay, label: SimCLR without weight decay}
   - {cell: supervised, label: Trained on labels}
@@ -42,8 +42,8 @@ notes:
     base learning rate of 0.24, weight decay of 3e-8 and decay rate of 0.999. At 300 epochs, all settings are BYOL's.
   - "For training on labels, the paper prints only the accuracy of the network's own classifier (Table 9: 76.4 and
     92.9). Our run records this accuracy among the metrics of its pretraining."
-  - Appendix J.2 fits the optimal predictor to the projections as they are. The row with normalised projections is ours.
   - For the optimal predictor whose result in the paper is 52.5, we assume projections with BYOL's usual 256 dimensions.
+    Its formula is not stated either, so we show that of Appendix J.2, and the same for projections of length 1.
 doubts:
   - The result for the optimal predictor is 50.3 in Appendix J.2 (projections with 16 dimensions), but 52.5 in Section
     5, which gives no details.

@@ -17,13 +17,10 @@ cells:
       objective.predictor_fit: least_squares
       model.projector: [4096, 16]
       model.predictor: null
-  - id: optimal_unit_predictor
-    set:
-      objective.target: stop_gradient
-      objective.predictor_fit: unit_least_squares
-      model.projector: [4096, 16]
-      model.predictor: null
   - {id: optimal_linear_predictor_256, recipe: byol_r50_300ep_optimal_predictor}
+  - id: optimal_unit_predictor_256
+    recipe: byol_r50_300ep_optimal_predictor
+    set: {objective.predictor_fit: unit_least_squares}
   - {id: byol_no_weight_decay, set: {optimizer.weight_decay: 0.0}}
   - {id: simclr_no_weight_decay, recipe: simclr_r50_300ep, set: {optimizer.weight_decay: 0.0}}
   - {id: supervised, recipe: supervised_r50}
