@@ -98,14 +98,14 @@ MISTAKES: dict[str, tuple[str, ...]] = {
     "travel of another setting": (LAPTOP, "{relative: 1.0}", "{travel: 1.0}", "converts only optimizer.trust"),
     "map of a list by a ratio": (
         LAPTOP,
-        "model.projector: {table: {4096: 256,",
+        "model.projector: {table: {4096: 256, 2048: 128, 512: 32,",
         "model.projector: {relative: 2.0} #",
         "model.projector",
     ),
     "width without an entry": (
         LAPTOP,
-        "model.projector: {table: {4096: 256, ",
-        "model.projector: {table: {",
+        "model.projector: {table: {4096: 256, 2048: 128, 512: 32,",
+        "model.projector: {table: {2048: 128, 512: 32,",
         "model.projector",
     ),
     "own maps of nothing": (

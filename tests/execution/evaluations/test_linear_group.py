@@ -450,6 +450,7 @@ def test_table_7_forms_pairs() -> None:
     [
         {"logit_clip": 2.0},
         {"logit_penalty": 0.1},
+        {"batch_norm": True},
         {"learning_rates": (1.0,)},
         {"momentum": 0.5},
         {"weight_decay": 1e-3},
@@ -492,7 +493,7 @@ def test_every_setting_of_a_linear_evaluation_is_classified() -> None:
     """Check which settings of a linear evaluation affect the encoder's features; any new setting fails the test."""
     apart = {
         "kind", "evaluation", "evaluation_version", "learning_rates", "momentum", "optimizer", "logit_clip",
-        "logit_penalty", "weight_decay",
+        "logit_penalty", "weight_decay", "batch_norm",
     }  # fmt: skip
     assert {field.name for field in fields(LinearSpec)} - apart == {
         "subject",
