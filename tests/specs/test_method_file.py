@@ -138,7 +138,7 @@ def test_further_views_follow_the_profile(profile: str, large: int, small: int, 
 def test_a_profile_gives_another_optimizer_its_batch_and_heads_but_not_the_decay_of_lars() -> None:
     (spec,) = pretrainings("moco", "laptop")
     assert spec.optimizer.weight_decay == 1e-4
-    assert (spec.update_batch, spec.statistics_batch, spec.model.projector) == (128, 128, (128, 12))
+    assert (spec.update_batch, spec.statistics_batch, spec.model.projector) == (128, 128, (128, 128))
     assert pretrainings("lejepa", "cifar10")[0].optimizer.weight_decay == 5e-4
     assert pretrainings("moco", "gpu-day")[0].update_batch == 256  # BYOL has 512
 
