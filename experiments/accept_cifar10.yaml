@@ -25,4 +25,5 @@ notes:
   - >-
     Their code differs from ours in details that have no setting: it has torchvision's colour jitter, blur and initial
     weights, batch statistics over both views together, the bias of each head in its last layer, and a LARS that applies
-    the learning rate before the momentum. It computes in float16.
+    the learning rate before the momentum. It computes in float16. Our brightness of 0.4 is about twice as strong as
+    theirs (docs/benchmarks.md).

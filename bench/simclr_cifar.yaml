@@ -1,0 +1,16 @@
+# The first two epochs of a published SimCLR on CIFAR-10, whose losses docs/benchmarks.md sets beside ours:
+# github.com/nirbhay-design/RepresentationLearningAlgorithms at 19f7659, logs/simclr.c10.r18.e800.log.
+extends: simclr_r50_300ep
+data:
+  dataset: cifar10
+  image_size: 32
+  views:
+    first: {saturation: 0.4, blur: 0.0}
+    second: {saturation: 0.4, blur: 0.0, solarize: 0.0}
+model: {encoder: resnet18_cifar, projector: [512, 128], output_norm: false}
+objective: {temperature: 0.5}
+# Our loss is twice theirs, so their rate of 0.5 is halved, and their weight decay of 1e-4 is doubled.
+optimizer: {name: sgd, base_lr: 0.125, weight_decay: 2.0e-4, trust: null, no_decay: []}
+# A constant rate stands for the start of their cosine over 800 epochs.
+schedule: {epochs: 2, warmup_epochs: 0, decay: none, update_batch: 512, statistics_batch: 512}
+precision: float32
