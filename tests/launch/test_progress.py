@@ -16,7 +16,7 @@ from harness.execution.progress_file import RunProgress, read_progress
 from harness.execution.run_observer import RunObserver
 from harness.launch import progress
 from harness.launch.plan import Plan
-from harness.launch.progress import Progress, RemainingTime, RunSnapshot, run_title
+from harness.launch.progress import Progress, RemainingTime, RunSnapshot, count_runs, run_title
 from harness.launch.queue import RunQueue
 from harness.specs.diagnosis import Diagnosis
 from harness.tracking.attempts import Attempt
@@ -84,6 +84,10 @@ def test_the_remaining_time_of_all_runs_is_true_as_soon_as_it_is_shown(
             etas[now] = eta_s
     assert start_s + 20 <= min(etas) <= known_by_s
     assert etas == pytest.approx({now: end_s - now for now in etas}, rel=0.01)
+
+
+def test_diverged_and_stopped_runs_count_as_finished() -> None:
+    assert count_runs(["done", "diverged", "stopped", "failed", "missing"]) == "3 of 5 runs finished, 1 failed"
 
 
 @pytest.mark.parametrize("columns", [60, 100])

@@ -44,6 +44,12 @@ def test_cells_that_all_have_one_state_get_one_line(example: Build) -> None:
     assert not [line for line in note_lines(example("17", "complete")) if "finished" in line]
 
 
+def test_metrics_of_one_cell_in_different_states_are_named(example: Build) -> None:
+    lines = note_lines(example("raft1", "partial"))
+    assert "Diverged, 3 of 3 seeds finished: RAFT (Top-1); TanBYOL-LP (Top-1)." in lines
+    assert "Diverged, 2 of 3 seeds finished: RAFT (Align, Uniform); TanBYOL-LP (Align, Uniform)." in lines
+
+
 def test_fewer_seeds_than_declared_are_noted(table: Build) -> None:
     lines = note_lines(table(seeds=1, cell="nopred_ema_beta1"))
     assert [line for line in lines if "seeds" in line and "paper" not in line.lower()] == [

@@ -81,6 +81,11 @@ def test_the_caption_says_which_ranges_are_hidden(example: Build) -> None:
     assert replace(made, numbers=losses).caption.endswith("± half the range.")
 
 
+def test_an_imported_encoder_is_named(table: Build) -> None:
+    made = replace(table(), imported_cells=("simclr",))
+    assert "SimCLR: an imported encoder, not trained here." in legend_lines(made)
+
+
 def _number(ours: float | None, half: float = 0.0, metric: str = TOP1, seeds: int = 3, **rest: Any) -> CellNumber:
     values = {} if ours is None else dict(enumerate([ours - half, ours + half, ours][:seeds]))
     return replace(CellNumber("c", metric, "complete", ours, values=values, seeds_required=3), **rest)
