@@ -68,6 +68,6 @@ fi
 echo "$torch" >.venv/torch
 .venv/bin/uv pip install --quiet --python .venv/bin/python --require-hashes -r "$lock"
 .venv/bin/uv pip install --quiet --python .venv/bin/python --no-deps --editable .
-# No byte code is compiled ahead: a table imports only a fraction of the files, and Python compiles these when it does.
+# uv compiles no byte code here: a table imports only a fraction of the files.
 touch .venv/ready
 say "done in $((SECONDS - started)) s"
