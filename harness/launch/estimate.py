@@ -182,7 +182,7 @@ def announce_work(plan: Plan, say: Say, with_ray: bool = True) -> None:
         return
     time = _describe_time(plan)
     if with_ray and plan.speeds.machine.memory_gb is None:
-        time += ", plus a few minutes to start Ray and compile the loader"
+        time += ", plus about a minute to start Ray"
     say(time)
     if plan.speeds.loader_speed < 1 and any(run.spec.data.store != "raw" for run in plan.missing):
         say("FFCV is not installed, so these runs decode their JPEG files more slowly; `make setup` installs it")
