@@ -77,19 +77,19 @@ def find_absent_datasets(plan: Plan, site: Site) -> dict[str, DataError]:
     return absent
 
 
-def ensure_datasets(plan: Plan, counted: Collection[str], site: Site, say: Say) -> Plan:
+def ensure_datasets(plan: Plan, site: Site, say: Say) -> Plan:
     """Prepare the datasets of the missing runs; return the plan without the runs whose dataset is missing.
 
     Generated datasets are written when they are first needed. Runs that wait for a dataset that the user has to provide
     are left out with a warning. Raises DataError if this is true of every pretraining.
     """
     wanted = {run.dataset for run in plan.missing}
-    if not (wanted or counted):
+    if not wanted:
         return plan
     from harness.data.preparation import inventory, prepare_command  # noqa: PLC0415  # imports readers and numpy
 
     absent = find_absent_datasets(plan, site)
-    prepare_command.generate_missing_datasets({*wanted, *counted}, site.data, say)
+    prepare_command.generate_missing_datasets(wanted, site.data, say)
     _warn_of_absent_datasets(absent, site)
     runnable = plan.without_datasets(absent)
     inventory.require_image_lists({(run.dataset, run.spec.training_split) for run in runnable.missing}, site.data)

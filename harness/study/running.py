@@ -34,7 +34,7 @@ from harness.reporting.markdown import render_markdown
 from harness.reporting.table_files import write_table
 from harness.specs.method_file import METHOD_PATHS, METHOD_SOURCES, check_required_packages
 from harness.specs.pretraining import PretrainSpec
-from harness.study.datasets import ensure_datasets, table10_datasets
+from harness.study.datasets import ensure_datasets
 from harness.study.report import build_tables, find_folders
 from harness.study.selection import Selection
 from harness.study.sync import BackgroundSync
@@ -70,7 +70,7 @@ def execute_missing(plan: Plan, selection: Selection, site: Site, say: Say, *, d
         say(f"to be repeated, because their networks were deleted after another choice: {titles}")
         plan = plan_runs(plan.expansions, profile, site)
     warn_of_outdated_runs(plan.runs)
-    ready = ensure_datasets(plan, table10_datasets(selection.tables, profile).values(), site, say)
+    ready = ensure_datasets(plan, site, say)
     runnable = {run.key for run in ready.runs}
     problems = [f"{run_title(run)} waits for its data" for run in plan.missing if run.key not in runnable]
     problems += [f"{run_title(run)} has an unreadable record" for run in plan.runs if run.status == "unreadable"]

@@ -12,6 +12,8 @@ import pytest
 
 from harness.cli import main
 from harness.config.expand import expand_table
+from harness.data.storage.prepared_dataset import open_dataset
+from harness.data.storage.source import SPLITS
 from harness.launch.plan import Plan
 from harness.reporting.layouts.protocol_tables import COUNTED_DATASETS
 from harness.specs.datasets import dataset_facts
@@ -104,38 +106,19 @@ def counted(profile: str) -> dict[tuple[str, str], dict[str, str]]:
 
 
 @pytest.mark.slow
-def test_table_10_counts_the_prepared_datasets(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    for name in ("flowers-stand-in", "pets-stand-in"):
-        assert main(["prepare", name]) == 0
-    capsys.readouterr()
+def test_table_10_has_the_sizes_of_the_stand_ins_before_they_are_generated(tmp_path: Path) -> None:
     assert main(["report", "table10"]) == 0
-    told = capsys.readouterr().out
     rows = counted("laptop")
-    for name, owners in (("flowers", ("train",)), ("pets", ("train", "valid"))):
-        lists = tmp_path / "data" / f"{name}-stand-in" / "lists"
-        there = {split: len(np.load(lists / f"{split}.npy")) for split in ("train", "valid", "test")}
-        there |= {"original_train": sum(there[split] for split in owners), "classes": 5}
+    assert {row["status"] for row in rows.values() if row["paper"]} == {"complete"}
+    for name in COUNTED_DATASETS:
+        assert main(["prepare", f"{name}-stand-in"]) == 0
+        dataset = open_dataset(f"{name}-stand-in", tmp_path / "data")
+        there = {split: len(np.load(dataset.folder / "lists" / f"{split}.npy")) for split in SPLITS}
+        there["classes"] = len(dataset.manifest.classes)
         assert {what: float(rows[name, what]["ours"]) for what in there} == there
-        for what in there:
-            assert [rows[name, what][column] for column in ("status", "delta", "verdict")] == ["complete", "", ""]
-    assert rows["dtd", "train"]["ours"] == ""
-    assert "Ours: stand-in data" in told
-    notes = (report_folder("laptop") / "table10.notes.md").read_text()
-    assert "Data not prepared here, run `harness prepare dtd-stand-in`: DTD (split 1)." in notes
-    assert "Our numbers count small generated stand-ins" in notes
-
-
-@pytest.mark.slow
-def test_table_10_generates_its_stand_ins(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check that `harness run table10` at the laptop profile generates its datasets and counts their images."""
-    three = {"dtd", "voc2012", "cifar10"}
-    monkeypatch.setattr("harness.study.datasets.COUNTED_DATASETS", tuple(three))
-    assert main(["run", "table10"]) == 0
-    complete = {cell for (cell, _), row in counted("laptop").items() if row["status"] == "complete"}
-    assert complete == three
-    assert {path.name for path in (tmp_path / "data").iterdir() if path.is_dir()} == {
-        f"{one}-stand-in" for one in three
-    }
+    assert float(rows["flowers", "original_train"]["ours"]) == 120, "its owner provides the validation split"
+    assert float(rows["pets", "original_train"]["ours"]) == 150
+    assert {row["verdict"] for row in rows.values()} == {""}
 
 
 def test_table_10_at_the_papers_scale(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:

@@ -9,6 +9,7 @@ from harness.core.errors import ConfigError, DataError
 from harness.data.storage.dataset_names import is_generated
 from harness.data.storage.manifest import load_manifest
 from harness.data.storage.prepared_dataset import COMBINED_SPLITS, open_dataset
+from harness.data.storage.source import SPLITS
 from harness.specs.datasets import dataset_facts, original_facts
 
 # values of `split_id` for datasets whose owner provides the split `valid`
@@ -28,20 +29,24 @@ def find_missing_datasets(names: Iterable[str], directory: Path) -> dict[str, Da
 
 
 def count_images(name: str, directory: Path) -> dict[str, int]:
-    """Return the number of classes and images of a prepared dataset, for Table 10; {} if the dataset is not prepared.
+    """Return the number of classes and images of a dataset, for Table 10; {} if the user has yet to prepare it.
 
     `original_train` is the size of the training split that the dataset's owner defines; we may use some of these images
     as the split `valid`.
     """
-    try:
-        manifest = load_manifest(directory / name, name, dataset_facts(name, directory))
-    except DataError:
-        return {}
-    splits = manifest.counts
-    original_train = splits["train"]
+    if is_generated(name):  # its sizes are known beforehand, also to a report from a results file
+        facts = original_facts(name)
+        counts = {split: facts.images(split) for split in SPLITS} | {"classes": facts.classes}
+    else:
+        try:
+            manifest = load_manifest(directory / name, name, dataset_facts(name, directory))
+        except DataError:
+            return {}
+        counts = manifest.counts | {"classes": len(manifest.classes)}
+    counts["original_train"] = counts["train"]
     if original_facts(name).split_id not in OFFICIAL_VALID_SPLIT_IDS:
-        original_train += splits["valid"]
-    return {"classes": len(manifest.classes), "original_train": original_train, **splits}
+        counts["original_train"] += counts["valid"]
+    return counts
 
 
 def require_image_lists(options: Iterable[tuple[str, str]], directory: Path) -> None:
