@@ -79,7 +79,7 @@ own:
     model.projector: {factor: 0.25, floor: 1}
     model.predictor: {factor: 0.25, floor: 1}
     objective.tau_base: {complement: 5.0}   # trains with Adam, for which no horizon was measured
-    optimizer.base_lr: {relative: 1.0e-3}
+    optimizer.base_lr: {relative: 1.0e-2}   # at a tenth of it, linear predictors need five times as many updates
     schedule.update_batch: {value: 64}
     schedule.statistics_batch: {value: 64}
   supervised_r50:
