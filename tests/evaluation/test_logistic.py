@@ -153,7 +153,7 @@ def test_the_weakest_of_equal_strengths_is_chosen(digits: Dataset, tmp_path: Pat
     assert len(set(scores.selection["scores"])) == 1  # type: ignore[arg-type]  # `scores` is always a list
     assert scores.selection["chosen"] == "lambda=0.01"
     (note,) = told.notes
-    assert note == "2 of 5 fits did not converge: lambda=100, lambda=1"
+    assert note == "2 of 5 fits did not converge, such as lambda=100"
 
 
 def test_a_fit_without_finite_weights_is_not_chosen(digits: Dataset, tmp_path: Path) -> None:

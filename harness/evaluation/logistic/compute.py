@@ -165,7 +165,7 @@ class LogisticEvaluation:
         self._report_fit(self._final_fit, self.total, {})
         if self._unconverged:
             unfinished = f"{len(self._unconverged)} of {self.total - self._resumed_at} fits"
-            self._observer.note(f"{unfinished} did not converge: {', '.join(self._unconverged)}")
+            self._observer.note(f"{unfinished} did not converge, such as {self._unconverged[0]}")
         return _is_finite(self._final_fit)
 
     def _score_test_split(self) -> dict[str, float]:
