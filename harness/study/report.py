@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -121,6 +122,7 @@ def _shown_runs(selection: Selection, results: Results) -> dict[str, ExpandedTab
 def write_report(
     selection: Selection,
     tables: dict[str, Table],
+    judged: dict[str, Table],
     results: Results,
     folders: Mapping[str, Path],
     progress: Mapping[str, float],
@@ -128,8 +130,8 @@ def write_report(
 ) -> Report:
     """Write the tables and figures, with a page for each custom experiment, and one if everything is requested.
 
-    `progress` says how far each running run has come, from 0 to 1, by its key. The files of the tables `kept`, and
-    of their figures, stay as they are.
+    `judged` are the tables of the findings. `progress` says how far each running run has come, from 0 to 1, by its
+    key. The files of the tables `kept`, and of their figures, stay as they are.
     """
     for folder in set(folders.values()):
         check_tables_writable(folder)
@@ -166,11 +168,9 @@ def write_report(
         report.add_files("drawn", files.paths)
     if empty := [one.figure for one in figures if one.figure not in drawn]:
         report.lines.append(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
-    judgements = judge_findings(tables) if selection.request.findings else []
+    judgements = judge_findings(judged)
     _add_findings(report, judgements, selection.profile, folders, kept)
-    for name, table in tables.items():
-        if name not in written and (cells := _list_judged_cells(name, judgements)):
-            _add_warnings(report, table, cells)
+    _warn_of_findings(report, judgements, judged)
     if selection.request.everything:
         papers = [name for name in selection.tables if selection.experiments[name].is_packaged]
         page = replace(build_page(papers), judgements=tuple(judgements))
@@ -189,12 +189,14 @@ def _add_findings(
         report.add_files("written", write_findings(judgements, profile, folders[judgements[0].finding.table]))
 
 
-def _list_judged_cells(table: str, judgements: Sequence[Judgement]) -> set[str]:
-    cells: set[str] = set()
+def _warn_of_findings(report: Report, judgements: Sequence[Judgement], judged: Mapping[str, Table]) -> None:
+    cells = defaultdict[str, set[str]](set)
     for judgement in judgements:
         if judgement.seeds:
-            cells.update(cell for name, cell in judgement.finding.places if name == table)
-    return cells
+            for name, cell in judgement.finding.places:
+                cells[name].add(cell)
+    for name in cells:
+        _add_warnings(report, judged[name], cells[name])
 
 
 def _add_warnings(report: Report, table: Table, of_cells: Collection[str] = ()) -> None:
@@ -265,11 +267,17 @@ def _advise_on_scale(table: Table, expansion: ExpandedTable) -> Iterator[str]:
 
 
 def write_paper(
-    selection: Selection, tables: dict[str, Table], results: Results, parent: Path, two_columns: bool
+    selection: Selection,
+    tables: dict[str, Table],
+    judged: dict[str, Table],
+    results: Results,
+    parent: Path,
+    two_columns: bool,
 ) -> Report:
     """Write the sources of the PDF file to a folder in `parent`, and compile them if LaTeX is installed.
 
     It holds the findings, and the finished tables and figures; those that the user has named need only one result.
+    `judged` are the tables of the findings, if all of these are requested.
     """
     from harness.reporting import paper  # noqa: PLC0415  # imports matplotlib
     from harness.reporting.figures import paper_figure, sweeps  # noqa: PLC0415  # imports matplotlib
@@ -293,6 +301,10 @@ def write_paper(
     if unfinished:
         report.lines.append(f"left out, because they are unfinished: tables {', '.join(unfinished)}")
 
+    judgements = judge_findings(judged or tables)
+    if judged:
+        _warn_of_findings(report, judgements, judged)
+
     figures = list(selection.figures)
     if selection.request.everything:
         figures = [figure for figure in figures if _is_figure_finished(figure, tables)]
@@ -304,7 +316,7 @@ def write_paper(
     content = paper.Paper(
         profile=profile,
         origin=next(iter(tables.values())).origin,
-        judgements=judge_findings(tables),
+        judgements=judgements,
         tables=shown,
         figures=[drawing for drawing in drawings if drawing],
         two_columns=two_columns,

@@ -245,6 +245,13 @@ def select_request(request: Request, profile: str) -> Selection:
     return _add_figures(request, expansions, profile)
 
 
+def select_findings(selection: Selection) -> Selection:
+    """Return only the cells of the requested findings, which may have more seeds than the rest of their tables."""
+    tables = _read_tables_of_findings(["findings"], is_modified=False) if selection.request.findings else []
+    experiments = tuple(selection.experiments[table.id] for table in tables)
+    return select_request(Request(experiments=experiments, tables=(), findings=True), selection.profile)
+
+
 def _add_figures(request: Request, expansions: Mapping[str, ExpandedTable], profile: str) -> Selection:
     """Return a selection with its figures; of a table that is only drawn, it has the cells that figures show."""
     by_table = {expansions[name].experiment.table: expansions[name] for name in request.drawn}

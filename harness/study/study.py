@@ -66,7 +66,7 @@ from harness.study.report import (
 )
 from harness.study.running import check_custom_methods, execute_missing, plan_execution, retire_changed_runs
 from harness.study.search import declare_best, describe_later_runs, describe_winners
-from harness.study.selection import Request, Selection, Target, select_experiments, select_request
+from harness.study.selection import Request, Selection, Target, select_experiments, select_findings, select_request
 from harness.study.sharing import Source
 from harness.study.sync import send_files, sync_results
 from harness.tracking.results import Results, read_results
@@ -150,15 +150,18 @@ class Study:
                 selection = select_experiments(self._targets, self._modifiers, self._importer, self._source)
         if self._source:
             self._source.select([one.name for one in selection.expansions])
-        profile, _ = read_profile(self.profile)
-        if profile.seeds:
-            results = self._read_records()
-            expansions = tuple(limit_seeds(one, results) for one in selection.expansions)
-            selection = replace(selection, expansions=expansions)
+        selection = self._limit_seeds(selection)
         patterns = [pattern for pattern in self._patterns if pattern != BEST_CELL]
         if BEST_CELL in self._patterns:
             patterns += [find_best_cell(one, BEST_CELL, self._read_records()) for one in selection.expansions]
         return replace(selection, patterns=tuple(patterns))
+
+    def _limit_seeds(self, selection: Selection) -> Selection:
+        profile, _ = read_profile(self.profile)
+        if not profile.seeds:
+            return selection
+        results = self._read_records()
+        return replace(selection, expansions=tuple(limit_seeds(one, results) for one in selection.expansions))
 
     def _execute_encoders(self) -> None:
         """Import the Python files of encoders anew, because weights and packages outside them may have changed."""
@@ -343,26 +346,29 @@ class Study:
 
     def _write_report(self, pdf: bool, columns: int) -> Report:
         selection = self.selection
+        findings = self._limit_seeds(select_findings(selection))
         source = self._source
         if source:
             runs: list[NeededRun] = []
             results = source.results
             variant = f"{self.profile}-from-{source.name}"  # a folder of its own spares the tables of the user's runs
         else:
-            runs, results = self._read_home()
+            runs, results = self._read_home(findings)
             variant = self.profile
         prepared = inspect_datasets(selection.tables, self.profile, self.site, runs)
-        tables = build_tables(selection, results, prepared, source.origin if source else "")
+        origin = source.origin if source else ""
+        tables = build_tables(selection, results, prepared, origin)
+        judged = build_tables(findings, results, prepared, origin)
         others = warn_of_other_results(selection.expansions, runs, self.site) if runs else set()
         empty = {name for name, table in tables.items() if not table.has_results}
         if source and selection.expansions and empty == tables.keys():
             remedy = "use the --profile, PRECISION and commit with which its results were made"
             print_notice(f"{source.name} has no result with the present settings; {remedy}")
         if pdf:
-            return write_paper(selection, tables, results, report_folder(variant), two_columns=columns == 2)
+            return write_paper(selection, tables, judged, results, report_folder(variant), two_columns=columns == 2)
         progress = self._read_running_progress(runs)
         folders = find_folders(selection, variant)
-        report = write_report(selection, tables, results, folders, progress, kept=empty & others)
+        report = write_report(selection, tables, judged, results, folders, progress, kept=empty & others)
         if not source and results.uri:
             send_files(selection.expansions, report.files, self.site)
         return report
@@ -377,10 +383,10 @@ class Study:
     def _use_datasets(self) -> AbstractContextManager[None]:
         return assume_datasets(self._source.datasets if self._source else {})
 
-    def _read_home(self) -> tuple[list[NeededRun], Results]:
+    def _read_home(self, findings: Selection) -> tuple[list[NeededRun], Results]:
         """Return the runs of all cells and their results; if the storage fails, only the results that can be read."""
         try:
-            runs = self._list_and_warn(self.selection.expansions)
+            runs = self._list_and_warn([*self.selection.expansions, *findings.expansions])
         except OSError as error:
             print_notice(f"not all runs can be read ({error}); `harness report` completes the tables later")
             return [], self._read_records()
