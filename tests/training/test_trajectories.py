@@ -53,6 +53,8 @@ def _halved(spec: PretrainSpec) -> PretrainSpec:
     statistics = spec.schedule.statistics_batch // 2
     schedule = replace(spec.schedule, update_batch=update, statistics_batch=statistics)
     model = replace(spec.model, predictor_norm=True)  # as when the updates of RAFT's cells were recorded
+    if spec.optimizer.name == "adam":  # and they had a tenth of the rate
+        spec = replace(spec, optimizer=replace(spec.optimizer, base_lr=spec.optimizer.base_lr / 10))
     return replace(spec, model=model, schedule=schedule, precision="float64")
 
 
