@@ -57,21 +57,23 @@ def list_warnings(table: Table, of_cells: Collection[str] = ()) -> list[str]:
     """
     shown = [number for number in table.numbers.values() if not of_cells or number.cell in of_cells]
     numbers = [number for number in shown if number.collapsed + number.diverged < number.seeds_known]
-    cells_by_problem = {}
+    name_cells = table.layout.short_names
+    names_by_problem = {}
     if table.origin:  # for the runs in HARNESS_HOME, the command has said so already, with the remedy
         changed = [number.cell for number in shown if number.cell in table.changed_code]
-        cells_by_problem["Computed by code that has changed since"] = changed
-    for mark in ("not_finite", "trivial"):
-        cells_by_problem[MEANINGS[mark]] = [number.cell for number in numbers if mark in number.marks]
-    at_edge = [number.cell for number in numbers if "grid_edge" in number.marks]
-    cells_by_problem[MEANINGS["grid_edge"]] = [cell for cell in at_edge if cell not in table.untrained_probes]
+        names_by_problem["Computed by code that has changed since"] = name_cells(changed)
+    scores = _name_numbers(table)
+    for mark in ("not_finite", "trivial"):  # these hold for one score of a cell, and not for its others
+        marked = {(number.cell, number.metric) for number in numbers if mark in number.marks}
+        names_by_problem[MEANINGS[mark]] = [name for place, name in scores.items() if place in marked]
+    at_edge = {number.cell for number in numbers if "grid_edge" in number.marks}
+    names_by_problem[MEANINGS["grid_edge"]] = name_cells(at_edge.difference(table.untrained_probes))
     measured = {number.cell for number in numbers if number.values}
     replaced = [cell for cell in measured if table.find_hidden_replacements(cell)]
-    cells_by_problem["Other settings than published, which the notes name"] = replaced
+    names_by_problem["Other settings than published, which the notes name"] = name_cells(replaced)
 
     warnings = [] if of_cells else list(_describe_equal_cells(table))
-    for problem, cells in cells_by_problem.items():
-        names = table.layout.short_names(cells)
+    for problem, names in names_by_problem.items():
         if len(names) > MOST_WARNED_ROWS:
             names[MOST_WARNED_ROWS:] = [f"{len(names) - MOST_WARNED_ROWS} more"]
         if names:

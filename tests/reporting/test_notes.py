@@ -101,6 +101,14 @@ def test_changed_code_is_a_warning_for_results_from_elsewhere(table: Build) -> N
     assert not list_warnings(made, of_cells=["byol"])
 
 
+def test_a_warning_names_the_trivial_score_of_a_cell_that_has_several(example: Build) -> None:
+    made = example("4b", "complete")
+    place, number = list(made.numbers.items())[1]
+    numbers = {**made.numbers, place: replace(number, marks={"trivial": 1})}
+    (warning,) = list_warnings(replace(made, numbers=numbers))
+    assert made.layout.metric_title(number.metric) in warning
+
+
 def test_the_edge_of_a_grid_is_a_warning_unless_the_encoder_has_collapsed(table: Build) -> None:
     made = table()
     numbers = dict(made.numbers)
