@@ -107,11 +107,13 @@ def _write_caption(figure: PaperFigure, plot: Plotter, ours: pd.DataFrame) -> st
 def _list_notes(ours: pd.DataFrame, tables: Mapping[str, Table]) -> list[str]:
     """Return a note for each reason not to take a cell at face value, and the tables that say what was replaced."""
     is_unfinished = ~ours["status"].isin(["complete", "quoted", "diverged", "not reported"])
+    is_shared = ours.groupby("run_keys")["cell"].transform("nunique") > 1
     reasons = {
         "Collapsed in at least one seed": ours["collapsed"] > 0,
         "Diverged in at least one seed": ours["diverged"] > 0,
         "Seeds missing": is_unfinished & ours["y"].notna(),
         "No result": is_unfinished & ours["y"].isna(),
+        "The same run as another point": is_shared & ours["y"].notna(),
     }
     names = {table: tables[table].layout.cell_names() for table in ours["table"].unique()}
     notes = []

@@ -100,7 +100,7 @@ def list_networks(row: str, networks: Iterable[str]) -> dict[int, str]:
 
 def draw_state_of_the_art(figure: Figure, plot: Plotter) -> None:
     axes = figure.subplots()
-    axes.set(ylabel="ImageNet top-1 (%)", xlim=(11, 700), ymargin=0.1)
+    axes.set(ylabel="Top-1 (%)", xlim=(11, 700), ymargin=0.1)
     set_log_axis(axes, "Number of parameters", PARAMETER_TICKS)
     plot.points(axes, "BYOL", "9", TOP1, list_networks("byol", WIDTHS))
     plot.points(axes, "BYOL", "9", TOP1, list_networks("byol", ["200x2"]))
@@ -119,7 +119,7 @@ def draw_state_of_the_art(figure: Figure, plot: Plotter) -> None:
 def draw_network_sizes(figure: Figure, plot: Plotter) -> None:
     """Give the networks equal distances, because some have almost the same size, and their names would overlap."""
     axes = figure.subplots()
-    axes.set(xlabel="ResNet: depth, width, millions of parameters", ylabel="ImageNet top-1 (%)", xmargin=0.03)
+    axes.set(xlabel="ResNet: depth, width, millions of parameters", ylabel="Top-1 (%)", xmargin=0.03)
     names = [f"{network}{TIMES}\n{millions}".replace("x", "\n") for network, millions in PARAMETERS.items()]
     axes.set_xticks(range(len(names)), names)
     series = (
@@ -179,7 +179,7 @@ DEPTHS = (50, 101, 152, 200)
 def draw_label_fractions(figure: Figure, plot: Plotter) -> None:
     rows = FINE_TUNED_METHODS | plot.list_custom_rows("fractions")
     for axes, top in zip(figure.subplots(1, 2), (1, 5), strict=True):
-        axes.set(title=f"Top-{top}", ylabel=f"ImageNet top-{top} (%)")
+        axes.set(title=f"Top-{top}", ylabel=f"Top-{top} (%)")
         set_log_axis(axes, "Labels (%)", {percent: str(percent) for percent in PERCENTS})
         for label, row in rows.items():
             cells = {percent: f"{row}_{percent}" for percent in PERCENTS}
@@ -188,7 +188,7 @@ def draw_label_fractions(figure: Figure, plot: Plotter) -> None:
 
 def draw_label_fractions_by_network(figure: Figure, plot: Plotter) -> None:
     for axes, depth in zip(figure.subplots(1, len(DEPTHS), sharey=True), DEPTHS, strict=True):
-        axes.set(title=f"ResNet-{depth}", ylabel="ImageNet top-1 (%)")
+        axes.set(title=f"ResNet-{depth}", ylabel="Top-1 (%)")
         set_log_axis(axes, "Labels (%)", {percent: str(percent) for percent in PERCENTS[1:]})
         for width, colour in WIDTH_COLOURS.items():
             if f"{depth}x{width}" in PARAMETERS:

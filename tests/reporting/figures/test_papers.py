@@ -149,6 +149,13 @@ def test_a_published_epoch_is_drawn_at_the_same_fraction_of_a_shorter_training()
     assert list(read_points(draw(select("7", "laptop")), of="paper")["x"]) == pytest.approx([40 / 3, 40])
 
 
+@pytest.mark.parametrize(("profile", "is_noted"), [("laptop", True), ("imagenet", False)])
+def test_a_figure_names_the_points_that_are_one_run(profile: str, is_noted: bool) -> None:
+    drawing = draw(select("6", profile))
+    assert drawing
+    assert any("ResNet-101" in note for note in drawing.notes) == is_noted
+
+
 def test_a_ring_is_wide_where_it_has_many_images() -> None:
     few, many, *_ = reproduce("raft3").picture.axes[0].patches  # the sectors have 1, 0 and 3 images
     assert [few.theta1, many.theta1] == [0, 240]
