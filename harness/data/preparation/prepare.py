@@ -351,7 +351,7 @@ def _print_summary(name: str, manifest: Manifest, folder: Path, say: Say) -> Non
         say(f"{name}: left out of {skipped['split']}: {skipped['name']}: {skipped['reason']}")
     if images["grey"]:
         say(f"{name}: {images['grey']} grey images")
-    if images["small"] and manifest.encoding != "rgb":
+    if images["small"] and manifest.encoding != "rgb" and not is_generated(name):
         say(f"{name}: {images['small']} images have a side below 224 pixels, so the paper's crops enlarge them")
     say(f"{name}: ready in {folder} ({counts}; {format_bytes(size)})")
 
