@@ -33,6 +33,11 @@ def limit_seeds(expansion: ExpandedTable, results: Results) -> ExpandedTable:
     if not experiment.table or experiment.seed_count or experiment.seeds != read_table(experiment.table).seeds:
         return expansion
     count = read_profile(expansion.profile)[0].seeds or len(expansion.seeds)
+    return keep_finished_seeds(expansion, count, results)
+
+
+def keep_finished_seeds(expansion: ExpandedTable, count: int, results: Results) -> ExpandedTable:
+    """Return a table with its first `count` seeds, and the next ones that all of its cells have."""
     requested = expansion.with_cells(list_requested_cells(expansion))
     for seed in expansion.seeds[count:]:
         states = [results.seed_state(one) for one in requested.replicates if one.seed == seed]

@@ -49,11 +49,13 @@ from harness.reporting.findings import read_findings
 from harness.reporting.layouts.adapted_layout import describe_changes
 from harness.reporting.layouts.experiment_layout import build_layout
 from harness.reporting.layouts.table_layout import TableLayout, read_table_layout, table_layout_ids
-from harness.reporting.requested import list_requested_cells
+from harness.reporting.requested import keep_finished_seeds, list_requested_cells
 from harness.specs.datasets import dataset_facts
 from harness.study.inputs import Importer, warn_of_changed_inputs
 from harness.study.sharing import Source
+from harness.tracking.results import Results
 
+USUAL_SEEDS = 3  # the findings show so many if they were run, even where the paper has only one
 Target = Reference | Experiment
 Refusals = dict[str, list[str]]  # for each reason, the targets that are left out for it
 
@@ -245,11 +247,17 @@ def select_request(request: Request, profile: str) -> Selection:
     return _add_figures(request, expansions, profile)
 
 
-def select_findings(selection: Selection) -> Selection:
+def select_findings(selection: Selection, results: Results) -> Selection:
     """Return only the cells of the requested findings, which may have more seeds than the rest of their tables."""
     tables = _read_tables_of_findings(["findings"], is_modified=False) if selection.request.findings else []
-    experiments = tuple(selection.experiments[table.id] for table in tables)
-    return select_request(Request(experiments=experiments, tables=(), findings=True), selection.profile)
+    experiments = []
+    for table in tables:
+        experiment = selection.experiments[table.id]
+        experiments.append(replace(experiment, seed_count=experiment.seed_count or max(len(table.seeds), USUAL_SEEDS)))
+    findings = select_request(Request(experiments=tuple(experiments), tables=(), findings=True), selection.profile)
+    counts = {one.table: len(one.seeds) for one in selection.expansions}
+    expansions = [keep_finished_seeds(one, counts[one.table], results) for one in findings.expansions]
+    return replace(findings, expansions=tuple(expansions))
 
 
 def _add_figures(request: Request, expansions: Mapping[str, ExpandedTable], profile: str) -> Selection:

@@ -150,18 +150,15 @@ class Study:
                 selection = select_experiments(self._targets, self._modifiers, self._importer, self._source)
         if self._source:
             self._source.select([one.name for one in selection.expansions])
-        selection = self._limit_seeds(selection)
+        profile, _ = read_profile(self.profile)
+        if profile.seeds:
+            results = self._read_records()
+            expansions = tuple(limit_seeds(one, results) for one in selection.expansions)
+            selection = replace(selection, expansions=expansions)
         patterns = [pattern for pattern in self._patterns if pattern != BEST_CELL]
         if BEST_CELL in self._patterns:
             patterns += [find_best_cell(one, BEST_CELL, self._read_records()) for one in selection.expansions]
         return replace(selection, patterns=tuple(patterns))
-
-    def _limit_seeds(self, selection: Selection) -> Selection:
-        profile, _ = read_profile(self.profile)
-        if not profile.seeds:
-            return selection
-        results = self._read_records()
-        return replace(selection, expansions=tuple(limit_seeds(one, results) for one in selection.expansions))
 
     def _execute_encoders(self) -> None:
         """Import the Python files of encoders anew, because weights and packages outside them may have changed."""
@@ -346,7 +343,7 @@ class Study:
 
     def _write_report(self, pdf: bool, columns: int) -> Report:
         selection = self.selection
-        findings = self._limit_seeds(select_findings(selection))
+        findings = select_findings(selection, self._read_records())
         source = self._source
         if source:
             runs: list[NeededRun] = []
