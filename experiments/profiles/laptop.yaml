@@ -10,6 +10,42 @@ datasets: {imagenet: digits}
 stand_ins: true   # for all other datasets
 image_size: 64   # for transfer: stand-ins have about 72 px per side, and at 16 px the stripes of their classes would be lost
 precision: float32   # CPUs only emulate bfloat16
+notes:   # why rows are equal, trivial or collapsed; docs/profiles.md has the experiments
+  1b: &networks One tiny ResNet stands in for all depths, and its double width for all larger widths, so their rows are equal.
+  2a: &labels Of the digits, 1 % are about one image of each class.
+  2b: *networks
+  "3": >-
+    The stand-ins are generated stripes or shapes, with 5 classes and 50 test images, and the encoders have seen only digits. For
+    VOC2007, guessing gives 49.5.
+  4a: &dense The images are generated shapes, and the encoders have seen only digits; their differences are no evidence.
+  4b: &depth The generated depths vary so little that even their mean passes the two wider thresholds.
+  5a: &stop_gradient On the digits, a predictor and a stop-gradient are enough against a collapse; a random target teaches much too.
+  "7": *networks
+  "9": *networks
+  "11": *dense
+  "12": *depth
+  "13": >-
+    The stand-in for Places365 has 150 images. With its 12 outputs, SimCLR can get stuck on them: with seed 0 its loss stayed near
+    chance in our run, and with seeds 100 and 101 it learned.
+  14a: With one layer in both heads, the projections collapse at first and recover only in part; the untrained encoder has about 80.
+  15a: At the lowest rate, the encoder stays as good as an untrained one, which has about 80.
+  15b: In 405 updates, the three smallest decays hardly move the weights.
+  "16": No batch has fewer than 4 images, so the last two rows are one run.
+  "17": >-
+    Digits are never flipped, and are too small for blur and too grey for grayscale, hue and saturation. Rows that differ only in these
+    are equal, or differ by the chance of rounding.
+  "19": *stop_gradient
+  "21": >-
+    On the digits, a predictor and a stop-gradient are enough against a collapse. With λ = 0, the encoder fails as in the paper, although
+    its projections keep enough spread to escape the mark.
+  "22": The fastest projectors fail, as in the paper, but less clearly; the untrained encoder has about 80.
+  extras: >-
+    Group norm collapses at once, and recovers only with a slower target or a longer training. The optimal predictor collapses with the
+    paper's formula, and learns if it is fitted to unit vectors.
+  fractions: *labels
+  fractions_encoders: *networks
+  raft1: RAFT's linear probe has a single learning rate, and gives an untrained encoder about 20 points less than BYOL's.
+  raft3: With the weight -0.1, RAFT does not escape a collapse in this short training, unlike in its paper.
 pretrain:
   data.image_size: {value: 16}
   data.views.first.crop_area: {value: [0.4, 1.0]}

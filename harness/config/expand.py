@@ -92,7 +92,7 @@ def expand_experiment(
     for one in cells:
         replicates += _expand_cell(one, seeds, experiment, builder)
     _refuse_ignored_settings(all_cells, builder)
-    note = profile_file.notes.get(experiment.table, "")
+    note = profile_file.notes.get(experiment.table, "") if experiment.is_packaged else ""
     if experiment.values == "recipe":
         note = "The profile changes no setting of these runs."
     return ExpandedTable(

@@ -106,7 +106,7 @@ class ProfileFile:
         seeds: how many seeds the papers' tables get unless `--seeds` is given; None for as many as in the paper.
         tuned_on: the tables by whose results the settings were chosen; empty if they are untuned, None if they
             are those of the paper or were chosen on validation images.
-        notes: for some tables, a sentence that is added to the table's notes at this profile only.
+        notes: for some tables, what stands below them at this profile, unless a user has changed them.
 
     """
 

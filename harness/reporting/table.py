@@ -441,7 +441,6 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
 
     layout = table.layout
     notes = [
-        expansion.note,
         *describe_size_differences(expansion),
         *layout.notes,
         *_describe_mixed_versions(layout, packages),
@@ -451,6 +450,8 @@ def _add_runs(table: Table, expansion: ExpandedTable, results: Results) -> Table
         cells = [f"{cell} seed {', '.join(map(str, seeds))}" for cell, seeds in changed_code.items()]
         notes.append(f"Computed by code that has changed since ({name_files(changed_files)}): {'; '.join(cells)}.")
     legend = (*layout.legend, *describe_methods(expansion), *_describe_small_sets(table, expansion.replicates))
+    if expansion.note:
+        legend += (expansion.note,)
     layout = replace(layout, notes=tuple(filter(None, notes)), legend=legend)
     return replace(table, layout=layout, caveats=dict(caveats), changed_code=dict(changed_code))
 
