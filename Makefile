@@ -183,6 +183,8 @@ docs: .venv/docs/ready ## update the generated parts of docs/, and build the sit
 	@export HARNESS_EXPERIMENTS=build/sweeps; $(HARNESS) report length --test chosen --profile cpu-evening --from docs/results/cpu-evening.json.gz
 	@cp build/sweeps/length/cpu-evening-from-cpu-evening/length.svg docs/results
 	@.venv/bin/python -m tools.site.picture
+	@.venv/bin/python -m tools.site.typeset
+	@SOURCE_DATE_EPOCH=0 .venv/bin/python -m tools.site.results # a fixed date, so that equal results give an equal PDF file
 	@.venv/bin/python -m tools.site.catalogue
 	@PROFILE= .venv/bin/python -m tools.site build/site-sources
 	@rm -rf build/site

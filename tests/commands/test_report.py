@@ -21,13 +21,12 @@ from harness.tracking.code_version import UNKNOWN_FILES, code_digest
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import Results
 from harness.tracking.results_file import write_results_file
-from tests.support import CHECKOUT, copy_declarations
+from tests.support import copy_declarations
 from tests.support.checkout import Checkout, csv_matches_golden
 from tests.support.latex import compile_latex, needs_pdflatex
+from tests.support.recorded_runs import RECORDED, export_table_5
 from tests.support.reproduction import Reproduction
 from tests.support.sweeps import declare, finish
-
-RESULTS = CHECKOUT / "docs" / "results" / "laptop.json.gz"
 
 
 def test_a_read_only_home_without_an_mlflow_database(
@@ -52,7 +51,7 @@ def test_a_read_only_home_without_an_mlflow_database(
 def test_a_figure_without_results_is_named_and_not_written(
     own_checkout: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    assert main(["report", "figure7", "--from", str(RESULTS)]) == 0
+    assert main(["report", "figure7", "--from", str(export_table_5(own_checkout))]) == 0
     assert capfd.readouterr().out.splitlines()[-1].endswith("figures 7")
     assert not list(own_checkout.rglob("figure7.svg"))
 
@@ -75,7 +74,7 @@ def test_a_redefined_sweep_without_a_figure_loses_its_old_one(write: Callable[..
 def test_a_results_file_of_another_profile_is_not_reported_in_silence(
     profile: str, has_results: bool, capfd: pytest.CaptureFixture[str]
 ) -> None:
-    assert main(["report", "5b", "--profile", profile, "--from", str(RESULTS)]) == 0
+    assert main(["report", "5b", "--profile", profile, "--from", str(RECORDED)]) == 0
     assert ("--profile" in capfd.readouterr().err) != has_results
 
 
@@ -112,7 +111,7 @@ def test_the_notes_name_cells_made_by_changed_code_also_from_a_file(
 def test_the_note_of_a_profile(table: str, profile: str, shown: bool, own_checkout: Path) -> None:
     """Check that published CIFAR-10 results are noted for the baseline of `gpu-day`, and not at `cpu-evening`."""
     assert main(["report", table, "--profile", profile]) == 0
-    assert ("92.58" in (own_checkout / "tables" / "built" / profile / f"table{table}.notes.md").read_text()) == shown
+    assert ("92.58" in (own_checkout / "tables" / "built" / profile / f"table{table}.md").read_text()) == shown
 
 
 @pytest.fixture
@@ -133,7 +132,7 @@ def test_without_latex_the_sources_replace_an_earlier_pdf(monkeypatch: pytest.Mo
     earlier = Path("tables/built/laptop-from-laptop/paper/paper.pdf")
     earlier.parent.mkdir(parents=True)
     earlier.write_text("other numbers")
-    report = Study(["5b", "4b", "figure5"], source=RESULTS).report(pdf=True)
+    report = Study(["5b", "4b", "figure5"], source=export_table_5(Path())).report(pdf=True)
     (source,) = report.files
     text = source.read_text(encoding="utf-8")
     assert "no PDF file was made, because pdflatex is not installed" in str(report)
@@ -147,9 +146,15 @@ def test_without_latex_the_sources_replace_an_earlier_pdf(monkeypatch: pytest.Mo
 def test_the_paper_holds_what_is_finished(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check the paper after Tables 5a and 5b, whose runs also fill a few rows of a dozen other tables."""
     monkeypatch.setenv("PATH", "")
-    (source,) = Study("tables", source=RESULTS).report(pdf=True).files
+    (source,) = Study("tables", source=export_table_5(Path())).report(pdf=True).files
     floats = re.findall(r"\{(\w+)\}\\input\{\w+/(\w+)", source.read_text(encoding="utf-8"))
-    assert floats == [("5a", "table5a"), ("5b", "table5b"), ("6", "table6"), ("S1", "figurecollapse")]
+    assert floats == [
+        ("5a", "table5a"),
+        ("5b", "table5b"),
+        ("6", "table6"),
+        ("10", "table10"),
+        ("S1", "figurecollapse"),
+    ]
 
 
 @pytest.mark.slow
@@ -159,7 +164,7 @@ def test_the_paper_of_a_perfect_reproduction_fits_its_pages_in_one_and_two_colum
     selection = Study("tables", profile="imagenet").selection
     results = Reproduction(selection)
     tables = build_tables(selection, results, PreparedDatasets(), origin="\\undefined{ $ & # _ ^ %")
-    source, pdf = write_paper(selection, tables, results, tmp_path, two_columns=False).files
+    source, pdf = write_paper(selection, tables, {}, results, tmp_path, two_columns=False).files
     assert pdf.read_bytes().startswith(b"%PDF")
     assert len(list(source.parent.glob("tables/*"))) == len(tables) - 1, "only Table 10 needs prepared data"
     assert len(list(source.parent.glob("figures/*.pdf"))) == len(selection.figures)

@@ -10,8 +10,10 @@ import pytest
 
 import harness
 from harness.cli import main
+from harness.reporting.figures.papers import FIGURES
 from harness.tracking.results_file import ResultsFile
 from tests.support import CHECKOUT
+from tools.site.results import compose_page, draw_figures
 
 RESULTS = CHECKOUT / "docs" / "results"
 
@@ -26,6 +28,22 @@ def test_the_table_of_the_quickstart_is_the_recorded_one(own_checkout: Path) -> 
     assert main(["report", "5b", "--seeds", "3", "--from", str(RESULTS / "laptop.json.gz")]) == 0
     table = own_checkout / "tables" / "built" / "laptop-from-laptop" / "table5b.md"
     assert read_rows(table) == read_rows(CHECKOUT / "docs" / "quickstart.md")
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("own_checkout")
+def test_the_page_has_every_table_figure_and_finding_of_the_recorded_runs() -> None:
+    study = harness.Study("tables", source=RESULTS / "laptop.json.gz")
+    report = study.report()
+    drawings = draw_figures(study, report)
+    assert compose_page(report, drawings) == (RESULTS / "laptop" / "README.md").read_text(), "run `make docs`"
+    assert [drawing.figure for drawing in drawings] == list(FIGURES)
+    for name, table in report.tables.items():
+        assert {number.status for number in table.expected_numbers} == {"complete"}, name
+
+    (findings,) = (path for path in report.files if path.name == "findings.csv")
+    assert {row["seeds"] for row in csv.DictReader(findings.read_text().splitlines())} == {"3"}
+    assert {number.seeds for number in report.tables["17"].expected_numbers} == {1}, "only its findings have more"
 
 
 @pytest.mark.slow
@@ -51,16 +69,16 @@ def test_the_findings_on_photographs(own_checkout: Path) -> None:
     def read_column(table: str, column: str) -> dict[str, float]:
         (path,) = own_checkout.glob(f"**/cpu-evening-from-cpu-evening/{table}.details.csv")
         rows = [row for row in csv.DictReader(path.read_text().splitlines()) if row["metric"] == "linear_imagenet.top1"]
-        return {row["cell"]: round(float(row[column]), 1) for row in rows if row[column]}
+        return {row["cell"]: float(row[column]) for row in rows if row[column]}
 
     def compute_findings(column: str) -> list[str]:
         variants = read_column("table5b", column)
         views = read_column("table17", column)
         methods = ("byol", "simclr")
         return [
-            str(max(top1 for cell, top1 in variants.items() if cell.endswith("beta0"))),
+            f"{max(top1 for cell, top1 in variants.items() if cell.endswith('beta0')):.1f}",
             " against ".join(f"{views[f'{name}_crop_only'] - views[f'{name}_baseline']:+.1f}" for name in methods),
-            " against ".join(str(variants[name]) for name in methods),
+            " against ".join(f"{variants[name]:.1f}" for name in methods),
             f"{variants['pred_ema_beta1'] - variants['byol']:+.1f}",
             f"{variants['nopred_ema_beta1'] - variants['simclr']:+.1f}",
         ]
@@ -71,7 +89,7 @@ def test_the_findings_on_photographs(own_checkout: Path) -> None:
     lengths = read_column("length", "ours")
     for epochs in (10, 20, 40):
         byol, simclr = lengths[f"epochs{epochs}"], lengths[f"simclr-epochs{epochs}"]
-        assert f"| {epochs} | {byol} | {simclr} | {byol - simclr:+.1f} |" in page
+        assert f"| {epochs} | {byol:.1f} | {simclr:.1f} | {byol - simclr:+.1f} |" in page
 
     def list_trials(table: str) -> list[tuple[str, str, str, float, float]]:
         results = harness.results(table, profile="cpu-evening", seeds=1, source=RESULTS / "cpu-evening.json.gz")
@@ -105,6 +123,15 @@ def test_every_seed_on_photographs_is_published() -> None:
     page = (RESULTS / "README.md").read_text()
     for seeds in top1.values():
         assert "| " + " | ".join(f"{value:.1f}" for _, value in sorted(seeds.items())) + " |\n" in page
+
+
+def test_the_probes_of_the_encoders_from_lightlys_parts() -> None:
+    file = ResultsFile(RESULTS / "lightly.json.gz")
+    probes = [record for record in file.list_records(file.keys()) if record.kind == "linear"]
+    byol, other_byol, other_simclr, simclr = sorted(record.results["linear_imagenet.top1"] for record in probes)
+    difference = (byol + other_byol - simclr - other_simclr) / 2
+    row = f"| {byol:.1f}, {other_byol:.1f} | {simclr:.1f}, {other_simclr:.1f} | {difference:+.1f} |"
+    assert row in (RESULTS / "README.md").read_text()
 
 
 def test_the_published_encoders() -> None:

@@ -25,7 +25,7 @@ from harness.reporting.text_table import format_paper_number
 from harness.specs.kinds import get_metric
 from harness.tracking.records import PICTURE_FILE, MetricPoint
 from harness.tracking.results_file import ResultsFile
-from tests.support import CHECKOUT
+from tests.support.recorded_runs import export_table_5
 from tests.support.sample_report import InMemoryResults, find_table, sample_report
 
 VOID = ("meta", "input", "img", "br")
@@ -338,9 +338,6 @@ def test_equal_results_give_identical_pages(small: Page, tmp_path: Path) -> None
     assert str(tmp_path) not in first.read_text()
 
 
-PUBLISHED = CHECKOUT / "docs" / "results" / "laptop.json.gz"
-
-
 def report_of(results: ResultsFile | InMemoryResults) -> Page:
     """Return a report of a table that shares one run with Table 5b, one of settings, Table 5b, and an unrelated one."""
     sample = sample_report("laptop", tables=("15a", "6", "5b", "raft1"))
@@ -357,8 +354,8 @@ def tables_in(page: Element, section: str) -> list[str | None]:
 
 
 @pytest.mark.slow
-def test_the_finished_table_comes_first_and_the_others_are_folded() -> None:
-    page = read(report_of(ResultsFile(PUBLISHED)))
+def test_the_finished_table_comes_first_and_the_others_are_folded(tmp_path: Path) -> None:
+    page = read(report_of(ResultsFile(export_table_5(tmp_path))))
     assert tables_in(page, "tables") == ["table5b"]
     assert "--" not in page.one("section", id="tables").one("tbody").text
     assert "1 of 3 finished, 1 begun" in page.one("header").text
