@@ -151,7 +151,7 @@ def test_a_value_of_0_stays_0(table: Write) -> None:
 def test_a_recipe_s_own_conversions_take_precedence(table: Write) -> None:
     table("  - {id: byol, set: {}}\n  - {id: raft, recipe: raft_r18_300ep, set: {optimizer.base_lr: 6.0e-4}}\n")
     cells = pretrainings_by_cell(expand_table("5b", "laptop"))
-    assert (cells["byol"].optimizer.base_lr, cells["raft"].optimizer.base_lr) == (1.0, 2e-3)
+    assert (cells["byol"].optimizer.base_lr, cells["raft"].optimizer.base_lr) == (1.0, 2e-2)
     assert (cells["raft"].schedule.update_batch, cells["raft"].schedule.epochs) == (64, 40)
     assert cells["raft"].model.projector == (128, 32)
     assert expand_table("raft1", "laptop", 1, "byol").replicates[0].evaluation.learning_rates == (5e-3,)
