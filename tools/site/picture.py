@@ -1,4 +1,4 @@
-"""Draw the README's picture, docs/results/collapse.png, from the recorded runs of Table 5b on CIFAR-10."""
+"""Draw docs/results/collapse.png from the recorded runs of Table 5b on CIFAR-10."""
 
 from __future__ import annotations
 
