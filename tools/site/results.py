@@ -35,7 +35,7 @@ points.
 
 ```
 make report FROM={RESULTS}    # rebuilds all of this, with the notes and LaTeX; trains nothing
-make tables && .venv/bin/harness run findings 5b --seeds 3    # trains it again: 90 minutes on two cores
+make tables && .venv/bin/harness run findings 5b --seeds 3    # trains it again, in about 90 minutes
 ```
 """
 
