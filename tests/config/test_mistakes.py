@@ -117,7 +117,7 @@ MISTAKES: dict[str, tuple[str, ...]] = {
     ),
     "own map with none": (
         LAPTOP,
-        "optimizer.base_lr: {relative: 1.0e-3}",
+        "optimizer.base_lr: {relative: 1.0e-2}",
         "optimizer.base_lr: {}",
         "own.raft_r18_300ep.optimizer.base_lr",
     ),
