@@ -107,7 +107,12 @@ def build_layout(expansion: ExpandedTable) -> TableLayout:
         wide=layout.wide or experiment.wide,
         paper=layout.paper | published,
         source="; ".join(filter(None, sources)),
-        legend=(*layout.legend, *_describe_method_differences(expansion), *experiment.legend),
+        legend=(
+            *layout.legend,
+            *_describe_method_differences(expansion),
+            *_describe_varied_probes(expansion),
+            *experiment.legend,
+        ),
         notes=(*layout.notes, *experiment.notes, *_describe_exceptions(expansion)),
     )
 
@@ -194,6 +199,13 @@ def _describe_method_differences(expansion: ExpandedTable) -> Iterator[str]:
             differing.add(".".join(name.split(".")[:2]))  # all settings of the views count as one
     if differing:
         yield f"The methods also differ in {_join_titles(experiment, sorted(differing))}."
+
+
+def _describe_varied_probes(expansion: ExpandedTable) -> Iterator[str]:
+    """Yield a line if the evaluation is varied, which the row before training has no part in."""
+    varied = [setting for setting in expansion.experiment.varied if setting.startswith(EVALUATION_PREFIX)]
+    if varied and any(map(is_before_training, expansion.cells)):
+        yield f"The row before training has only the default {_join_titles(expansion.experiment, varied)}."
 
 
 def _describe_exceptions(expansion: ExpandedTable) -> Iterator[str]:

@@ -135,6 +135,13 @@ def test_recipes_of_one_method_are_named_by_what_differs() -> None:
     assert (names["byol_r50_300ep"], names["byol_r50_1000ep"]) == ("BYOL (epochs 40)", "BYOL (epochs 80)")
 
 
+@pytest.mark.parametrize(("grid", "is_noted"), [("evaluate.epochs=3,5", True), ("schedule.epochs=3,5", False)])
+def test_a_table_says_if_the_untrained_encoder_has_no_part_in_a_grid_of_probes(grid: str, is_noted: bool) -> None:
+    declare([*SWEEP, "--grid", grid])
+    (layout,) = Study("mine").selection.layouts.values()
+    assert bool(layout.legend) == is_noted
+
+
 def test_a_label_reaches_a_built_in_method() -> None:
     (expansion,) = Study("byol_r50_300ep", method="simclr", labels={"simclr": "Theirs"}).selection.expansions
     assert expansion.row_names["simclr"] == "Theirs"
