@@ -10,6 +10,8 @@ cells:
       data.image_size: 32
       data.views.first.crop_area: [0.2, 1.0]
       data.views.second.crop_area: [0.2, 1.0]
+      data.views.first.brightness: 0.18   # added; they multiply by 1 ± 0.4 (docs/benchmarks.md)
+      data.views.second.brightness: 0.18
       model.encoder: resnet18_cifar
       model.residual_scale: 0.0
       optimizer.base_lr: 1.0   # a peak of 2.0 at this batch
@@ -25,5 +27,5 @@ notes:
   - >-
     Their code differs from ours in details that have no setting: it has torchvision's colour jitter, blur and initial
     weights, batch statistics over both views together, the bias of each head in its last layer, and a LARS that applies
-    the learning rate before the momentum. It computes in float16. Our brightness of 0.4 is about twice as strong as
-    theirs (docs/benchmarks.md).
+    the learning rate before the momentum. It computes in float16. Our brightness of 0.18 moves an average pixel as far as
+    their 0.4 does (docs/benchmarks.md).
