@@ -168,7 +168,7 @@ def write_report(
         report.add_files("drawn", files.paths)
     if empty := [one.figure for one in figures if one.figure not in drawn]:
         report.lines.append(f"not drawn, because they have no results yet: figures {', '.join(empty)}")
-    judgements = judge_findings(judged)
+    judgements = judge_findings(judged) if judged else []
     _add_findings(report, judgements, selection.profile, folders, kept)
     _warn_of_findings(report, judgements, judged)
     if selection.request.everything:

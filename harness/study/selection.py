@@ -254,7 +254,8 @@ def select_findings(selection: Selection, results: Results) -> Selection:
     for table in tables:
         experiment = selection.experiments[table.id]
         experiments.append(replace(experiment, seed_count=experiment.seed_count or max(len(table.seeds), USUAL_SEEDS)))
-    findings = select_request(Request(experiments=tuple(experiments), tables=(), findings=True), selection.profile)
+    request = Request(experiments=tuple(experiments), tables=(), findings=selection.request.findings)
+    findings = select_request(request, selection.profile)
     counts = {one.table: len(one.seeds) for one in selection.expansions}
     expansions = [keep_finished_seeds(one, counts[one.table], results) for one in findings.expansions]
     return replace(findings, expansions=tuple(expansions))
