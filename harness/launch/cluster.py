@@ -10,7 +10,7 @@ import sys
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, chdir, contextmanager
 from importlib.metadata import PackageNotFoundError, version
-from tempfile import TemporaryDirectory
+from tempfile import TemporaryDirectory, gettempdir
 
 import ray
 from ray._private import ray_constants
@@ -32,6 +32,9 @@ CONNECT_TIMEOUT_S = 5.0
 NODE_TIMEOUT_S = 120.0  # a new node first has to unpack the code and start a process
 START_ATTEMPTS = 3
 OBJECT_STORE_BYTES = 100 * 2**20  # a small object store is enough, because runs exchange data in files
+# The path of a socket may have 103 bytes on macOS and 107 on Linux. Up to 81 of them follow the temporary directory:
+# /ray-XXXXXXXX/ray/session_DATE_TIME_PID/sockets/plasma_store
+MAX_TEMP_DIR_BYTES = (103 if sys.platform == "darwin" else 107) - 81
 # The first message of an HTTP/2 connection, with an empty SETTINGS frame. A gRPC server answers with a SETTINGS frame
 # of its own, whose fourth byte is the type of the frame.
 HTTP2_PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes((0, 0, 0, 4, 0, 0, 0, 0, 0))
@@ -61,12 +64,27 @@ def connect_to_ray(address: str | None) -> Iterator[None]:
 
 
 def _private_ray_folder() -> TemporaryDirectory[str]:
-    """Return a folder that only this user can enter, because Ray makes its sockets and logs writable for everyone."""
-    return TemporaryDirectory(prefix="ray-", dir=os.environ.get("RAY_TMPDIR"), ignore_cleanup_errors=True)
+    """Return a folder that only this user can enter, because Ray makes its sockets and logs writable for everyone.
+
+    The folder is in RAY_TMPDIR, or else in TMPDIR. If TMPDIR is too long for the paths of Ray's sockets, it is in /tmp.
+    """
+    chosen = os.environ.get("RAY_TMPDIR")
+    parent = os.path.abspath(chosen or gettempdir())
+    is_short = len(os.fsencode(parent)) <= MAX_TEMP_DIR_BYTES
+    remedy = f"set RAY_TMPDIR to a writable directory whose path has at most {MAX_TEMP_DIR_BYTES} characters"
+    if chosen and not is_short:
+        raise ConfigError(f"RAY_TMPDIR={chosen} is too long for Ray's sockets", remedy)
+    try:
+        if is_short:
+            return TemporaryDirectory(prefix="ray-", dir=parent, ignore_cleanup_errors=True)
+        return TemporaryDirectory(prefix="ray-", dir="/tmp", ignore_cleanup_errors=True)
+    except OSError as error:
+        raise ConfigError(f"Ray cannot create its temporary directory ({error})", remedy) from None
 
 
 def _start_local_ray(folder: str) -> None:
     """Start a Ray in `folder`; try again if a busy machine needs more than the 30 s that Ray allows for its start."""
+    allows_clusters = ray_constants.ENABLE_RAY_CLUSTER  # False on macOS
     for _ in range(START_ATTEMPTS):
         # Ray has no public way to listen on 127.0.0.1 alone, except for a variable that it reads when it is imported.
         ray_constants.ENABLE_RAY_CLUSTER = False
@@ -86,7 +104,7 @@ def _start_local_ray(folder: str) -> None:
             if "timed out during startup" not in str(error):  # Ray has no special exception for this
                 raise
         finally:
-            ray_constants.ENABLE_RAY_CLUSTER = True
+            ray_constants.ENABLE_RAY_CLUSTER = allows_clusters
     problem = f"Ray did not start here in {START_ATTEMPTS} attempts of 30 s: the machine is too busy"
     raise ConfigError(problem, "run the same command again")
 
