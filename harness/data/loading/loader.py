@@ -110,7 +110,7 @@ class Loader:
         with preserve_torch_threads():
             try:
                 from harness.data.loading.ffcv_reader import shared_reader  # noqa: PLC0415 - imports FFCV
-            except ImportError:
+            except (ImportError, OSError):  # FFCV raises OSError if it cannot load a shared library
                 return PillowReader(beton, threads)
             return shared_reader(beton, threads).share()
 
