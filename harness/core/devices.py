@@ -27,6 +27,7 @@ DRIVER_VERSION_FILE = Path("/proc/driver/nvidia/version")
 # the oldest driver for each major version of CUDA, from NVIDIA's table of minor version compatibility
 OLDEST_DRIVER = {"12": 525, "13": 580}
 CUDA_12_COMMAND = "`HARNESS_TORCH=cuda12 make setup`"
+CUDA_13_COMMAND = "`HARNESS_TORCH=newest make setup`"
 
 
 def is_accelerator(device: torch.device) -> bool:
@@ -66,7 +67,8 @@ def explain_unusable_gpu() -> Iterator[None]:
     except (RuntimeError, AssertionError) as error:  # torch raises an AssertionError if it was built without CUDA
         driver = read_driver_version()
         build = torch.version.cuda
-        versions = f"driver {driver or 'not found'}, torch {torch.__version__} for CUDA {build}"
+        target = f"CUDA {build}" if build else "CPUs only"
+        versions = f"driver {driver or 'unknown'}, torch {torch.__version__} for {target}"
         reason = first_line(error).partition(". ")[0]  # the further sentences are torch's own advice
         problem = f"{platform.node()}: torch cannot use the GPU ({versions}): {reason}"
         raise ConfigError(problem, suggest_gpu_remedy(driver, build)) from None
@@ -82,8 +84,10 @@ def read_driver_version() -> str | None:
 
 def suggest_gpu_remedy(driver: str | None, build: str | None) -> str:
     """Return what to do if torch, built for the CUDA version `build`, cannot compute on a GPU with this driver."""
+    has_cuda_12_build = platform.machine() != "aarch64"  # PyPI has none for ARM machines such as the GH200
     if build is None:
-        return "`make setup` installs torch with CUDA"
+        command = CUDA_12_COMMAND if has_cuda_12_build else CUDA_13_COMMAND
+        return f"install torch with CUDA ({command}), or set CUDA_VISIBLE_DEVICES='' to train on the CPU"
     needed = OLDEST_DRIVER.get(build.partition(".")[0])
     if needed is None:
         return f"install a driver for CUDA {build}"
@@ -91,11 +95,12 @@ def suggest_gpu_remedy(driver: str | None, build: str | None) -> str:
     if driver is None or driver == "unknown":
         return update
     installed = int(driver.partition(".")[0])
-    if installed < OLDEST_DRIVER["12"]:
-        return update
-    if installed < needed:
+    if installed >= needed:
+        check = "check with `nvidia-smi` that the GPU works and is free"
+        return f"{check}; a V100 needs {CUDA_12_COMMAND}" if has_cuda_12_build else check
+    if installed >= OLDEST_DRIVER["12"] and has_cuda_12_build:
         return f"run {CUDA_12_COMMAND}, which installs a torch for this driver, or {update}"
-    return f"check with `nvidia-smi` that the GPU works and is free; a V100 needs {CUDA_12_COMMAND}"
+    return update
 
 
 def can_compile_kernels(device: torch.device) -> bool:

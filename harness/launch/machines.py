@@ -146,14 +146,17 @@ def list_local_gpus() -> list[tuple[str, int, bool]]:
     """Return the name and memory in bytes of each GPU that torch can use, and whether it supports bfloat16."""
     import torch  # noqa: PLC0415  # importing torch takes seconds
 
-    from harness.core.devices import explain_unusable_gpu, supports_bfloat16  # noqa: PLC0415  # imports torch
+    from harness.core import devices  # noqa: PLC0415  # imports torch
+
+    if torch.version.cuda is None and _ask_for_gpu_names():
+        devices.require_gpu("cuda")  # a torch without CUDA counts no GPUs, so runs would silently use the CPU
 
     gpus = []
     for number in range(torch.cuda.device_count()):
         device = torch.device("cuda", number)
-        with explain_unusable_gpu():  # like Ray, torch also counts GPUs whose driver is too old for it
+        with devices.explain_unusable_gpu():  # like Ray, torch also counts GPUs whose driver is too old for it
             properties = torch.cuda.get_device_properties(device)
-        gpus.append((properties.name, properties.total_memory, supports_bfloat16(device)))
+        gpus.append((properties.name, properties.total_memory, devices.supports_bfloat16(device)))
     return gpus
 
 

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+from unittest.mock import Mock
+
 import numpy as np
 import pytest
 import torch
@@ -10,7 +13,12 @@ from hypothesis import strategies as st
 from hypothesis.extra import numpy as arrays_of
 
 from harness.core.devices import copy_arrays_to_device, suggest_gpu_remedy
+from harness.core.errors import ConfigError
+from harness.launch.machines import list_local_gpus
+from tests.support.messages import mentions, raises_naming
 
+CUDA_12, CUDA_13 = "HARNESS_TORCH=cuda12", "HARNESS_TORCH=newest"
+ALL_ADVICE = (CUDA_12, CUDA_13, "525", "580", "14.0", "nvidia-smi", "CUDA_VISIBLE_DEVICES")
 TYPES = (np.bool_, np.uint8, np.int64, np.float32, np.float64)
 SHAPES = arrays_of.array_shapes(min_dims=1, max_dims=2, min_side=0, max_side=5)
 
@@ -29,18 +37,44 @@ def test_arrays_keep_their_type_and_shape(arrays: list[np.ndarray]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("driver", "build", "beginning"),
+    ("processor", "driver", "build", "advice"),
     [
-        ("570.86.15", "13.0", "run `HARNESS_TORCH=cuda12 make setup`"),
-        ("525.60.13", "13.0", "run `HARNESS_TORCH=cuda12 make setup`"),
-        ("470.57", "13.0", "install a driver for CUDA 13.0 (580 or later)"),
-        ("470.57", "12.8", "install a driver for CUDA 12.8 (525 or later)"),
-        (None, "13.0", "install a driver"),
-        ("unknown", "13.0", "install a driver"),
-        ("580.65.06", "14.0", "install a driver for CUDA 14.0"),
-        ("580.65.06", "13.0", "check with `nvidia-smi`"),
-        ("580.65.06", None, "`make setup` installs torch with CUDA"),
+        ("x86_64", "570.86.15", "13.0", {CUDA_12, "580"}),
+        ("x86_64", "525.60.13", "13.0", {CUDA_12, "580"}),
+        ("x86_64", "470.57", "13.0", {"580"}),
+        ("x86_64", "470.57", "12.8", {"525"}),
+        ("x86_64", None, "13.0", {"580"}),
+        ("x86_64", "unknown", "13.0", {"580"}),
+        ("x86_64", "580.65.06", "14.0", {"14.0"}),
+        ("x86_64", "580.65.06", "13.0", {"nvidia-smi", CUDA_12}),
+        ("x86_64", "580.65.06", None, {CUDA_12, "CUDA_VISIBLE_DEVICES"}),
+        # There is no torch for CUDA 12 on ARM, so this advice would lead back to a torch without CUDA.
+        ("aarch64", "570.86.15", None, {CUDA_13, "CUDA_VISIBLE_DEVICES"}),
+        ("aarch64", "570.86.15", "13.0", {"580"}),
+        ("aarch64", "580.65.06", "13.0", {"nvidia-smi"}),
     ],
 )
-def test_the_remedy_fits_the_driver(driver: str | None, build: str | None, beginning: str) -> None:
-    assert suggest_gpu_remedy(driver, build).startswith(beginning)
+def test_the_remedy_fits_the_driver_and_the_processor(
+    processor: str, driver: str | None, build: str | None, advice: set[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("platform.machine", lambda: processor)
+    remedy = suggest_gpu_remedy(driver, build)
+    assert {name for name in ALL_ADVICE if mentions(remedy, name)} == advice
+
+
+def test_a_torch_without_cuda_is_refused_on_a_machine_with_gpus(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "nvidia-smi").write_text("#!/bin/sh\necho NVIDIA H200\n")
+    (tmp_path / "nvidia-smi").chmod(0o755)
+    monkeypatch.setenv("PATH", str(tmp_path))
+    monkeypatch.setattr("harness.launch.machines.NVIDIA_SMI_TIMEOUT_S", None)
+    monkeypatch.setattr(torch.version, "cuda", None)
+    monkeypatch.setattr(torch.cuda, "device_count", lambda: 0)
+    monkeypatch.setattr(torch, "ones", Mock(side_effect=AssertionError("Torch not compiled with CUDA enabled")))
+
+    monkeypatch.delenv("CUDA_VISIBLE_DEVICES", raising=False)
+    with raises_naming(ConfigError, torch.__version__, "HARNESS_TORCH", "CUDA_VISIBLE_DEVICES"):
+        list_local_gpus()
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
+    assert list_local_gpus() == []
