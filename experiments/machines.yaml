@@ -100,6 +100,12 @@ machines:
     memory_gb: 94
     memory_tb_s: 3.9
     peak_tflops: {float32: 60, tf32: 417.5, bf16: 835.5}
+  gh200:
+    device: GH200
+    reported: [NVIDIA GH200 480GB, NVIDIA GH200 120GB] # these names give the memory of the CPU
+    memory_gb: 96
+    memory_tb_s: 4.0
+    peak_tflops: {float32: 67, tf32: 494.5, bf16: 989.5}
   b200:
     device: B200
     reported: [NVIDIA B200]
