@@ -138,6 +138,8 @@ def prepare_cold_read(reading: Reading) -> None:
     """Compile the loader with one image, and ask the kernel to drop the file from this node's page cache."""
     with _open_loader(reading) as loader:
         list(_load_batches(loader, reading, reading.positions[:1]))
+    if not hasattr(os, "posix_fadvise"):  # macOS lacks it
+        return
     with reading.file.open("rb") as file:
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
