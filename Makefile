@@ -118,7 +118,7 @@ ui: .venv/ready ## show the runs in MLflow's web interface [PORT=5000]
 	@bash tools/test_tools.sh
 
 PYTEST = OMP_NUM_THREADS=1 .venv/bin/python -m pytest
-CORES = $$(nproc)
+CORES = $$(nproc 2>/dev/null || sysctl -n hw.ncpu)
 # The tests of a file stay on one worker, where they share fixtures; tests/conftest.py orders the files. Each worker
 # spends about 20 s of CPU time on imports.
 BY_FILE = --dist loadfile --no-loadscope-reorder --maxprocesses 8
@@ -148,7 +148,7 @@ check: .venv/dev ## check style, types, import contracts, shell scripts, schemas
 	@.venv/bin/ruff format --check
 	@.venv/bin/mypy
 	@.venv/bin/lint-imports
-	@.venv/bin/shellcheck --external-sources --shell=bash .ci/run bench/*.sh cluster/*/*.sbatch tools/*.sh tests/support/*/*.sh
+	@PATH=".venv/bin:$$PATH" shellcheck --external-sources --shell=bash .ci/run bench/*.sh cluster/*/*.sbatch tools/*.sh tests/support/*/*.sh
 	@.venv/bin/hadolint --failure-threshold info cluster/docker/Dockerfile
 	@$(SCHEMA) --builtin-schema vendor.github-workflows .github/workflows/*
 	@$(SCHEMA) --builtin-schema vendor.github-issue-forms .github/ISSUE_TEMPLATE/*

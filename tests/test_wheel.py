@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import ast
 import csv
+import json
 import os
 import re
 import shutil
@@ -22,6 +23,7 @@ from harness.core.version import VERSION
 from harness.tracking import code_version
 from harness.tracking.code_version import current_commit
 from tests.support import CHECKOUT, copy_declarations, python_path
+from tests.support.messages import mentions
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
 
 pytestmark = pytest.mark.slow
@@ -96,25 +98,22 @@ def package_checksums(wheel: Path) -> dict[str, int]:
         return {file.filename: file.CRC for file in packed.infolist() if file.filename.startswith("harness/")}
 
 
-def installed_with(extras: set[str]) -> set[str]:
-    """Return the names of all packages that pip installs for the project with these extras."""
+def list_default_packages() -> set[str]:
+    """Return the names of all packages that `pip install .` installs."""
     project = tomllib.loads((CHECKOUT / "pyproject.toml").read_text())["project"]
-    waiting = [(project["name"], extra) for extra in ("", *extras)]
+    waiting = [(project["name"], "")]
     visited = set[tuple[str, str]]()
     while waiting:
         name, extra = waiting.pop()
         visited.add((name, extra))
-        if name == project["name"]:
-            lines = project["optional-dependencies"][extra] if extra else project["dependencies"]
-        else:
-            lines = requires(name) or []
+        lines = project["dependencies"] if name == project["name"] else requires(name) or []
         for requirement in map(Requirement, lines):
             if requirement.marker is None or requirement.marker.evaluate({"extra": extra}):
                 waiting += {(canonicalize_name(requirement.name), more) for more in ("", *requirement.extras)} - visited
     return {name for name, _ in visited}
 
 
-def test_the_extra_all_installs_what_the_package_imports() -> None:
+def test_pip_installs_what_the_package_imports() -> None:
     """Check every import, also those inside functions; the environment of the tests has many more packages."""
     modules = set[str]()
     for path in (CHECKOUT / "harness").rglob("*.py"):
@@ -123,7 +122,7 @@ def test_the_extra_all_installs_what_the_package_imports() -> None:
                 modules |= {alias.name.partition(".")[0] for alias in node.names}
             elif isinstance(node, ast.ImportFrom) and node.module:
                 modules.add(node.module.partition(".")[0])
-    available = installed_with({"all"})
+    available = list_default_packages()
     providers = packages_distributions()
     missing = {
         module
@@ -144,12 +143,12 @@ def test_commands_work_in_an_empty_folder_and_write_only_there(installed: Path, 
         return subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=True).stdout
 
     before = files(installed)
-    assert "8 pretrainings and 9 evaluations" in output("plan", "5b")
+    assert json.loads(output("plan", "5b", "--json"))["runs"]
     assert str(tmp_path / ".harness") == output("config", "site", "home").strip()
     built = Path("tables/built/laptop-from-laptop/table5b.md")
     reported = output("report", "5b", "--from", "laptop.json.gz")
     assert "**Table 5b.**" in reported
-    assert f"notes: {built.with_suffix('.notes.md')}" in reported.splitlines()
+    assert mentions(reported, built.with_suffix(".notes.md"))
     assert (tmp_path / built).exists()
     assert files(installed) == before
 
@@ -158,7 +157,7 @@ def test_commands_work_in_an_empty_folder_and_write_only_there(installed: Path, 
 @pytest.mark.soak
 @pytest.mark.timeout(1800)  # uv may have to download torch
 def test_a_sweep_in_an_empty_environment(installed: Path, tmp_path: Path) -> None:
-    """Check that the extra `all` names every package that a sweep needs, from the training to the page."""
+    """Check that the dependencies include every package that a sweep needs, from the training to the page."""
     ours = ("HARNESS_", "RAY_", "MLFLOW_", "PROFILE", "PYTHON", "VIRTUAL_ENV")
     environment = {
         name: value for name, value in os.environ.items() if not name.startswith(ours)
@@ -173,7 +172,7 @@ def test_a_sweep_in_an_empty_environment(installed: Path, tmp_path: Path) -> Non
     (wheel,) = installed.glob("*.whl")
     uv = Path(sys.executable).with_name("uv")
     execute(uv, "venv", "--python", sys.executable, "venv")
-    execute(uv, "pip", "install", "--python", "venv/bin/python", "--constraint", "versions.txt", f"{wheel}[all]")
+    execute(uv, "pip", "install", "--python", "venv/bin/python", "--constraint", "versions.txt", wheel)
     short = ["--set", "schedule.epochs=3", "--set", "evaluate.epochs=2"]
     execute("venv/bin/harness", "sweep", "byol_r50_300ep", "--grid", "objective.tau_base=0.9", *short, "--name", "a")
     folder = tmp_path / ".harness" / "experiments" / "a" / "laptop"

@@ -6,10 +6,13 @@ cd "$(dirname "$0")/.."
 
 say() { printf 'setup: %s\n' "$*" >&2; }
 
+has_full_opencv() { pkg-config --exists opencv4 2>/dev/null; }
+
 # Print the missing Debian packages that are needed to compile FFCV, which has no wheel.
 missing_for_ffcv() {
   command -v c++ >/dev/null || echo g++
-  pkg-config --exists opencv4 libturbojpeg 2>/dev/null || echo pkg-config libopencv-dev libturbojpeg0-dev
+  pkg-config --exists libturbojpeg 2>/dev/null || echo pkg-config libturbojpeg0-dev
+  has_full_opencv || [ -e /usr/include/opencv4/opencv2/imgproc.hpp ] || echo libopencv-imgproc-dev
   .venv/bin/python - <<'PYTHON'
 import os, sys, sysconfig
 if not os.path.exists(os.path.join(sysconfig.get_paths()["include"], "Python.h")):
@@ -39,6 +42,7 @@ install_with_conda() {
 
 # Compile FFCV with the system's compiler and libraries.
 compile_ffcv() {
+  has_full_opencv || export PKG_CONFIG_PATH=$PWD/tools/opencv${PKG_CONFIG_PATH:+:$PKG_CONFIG_PATH}
   .venv/bin/uv pip install --python .venv/bin/python --require-hashes --constraint requirements.lock --no-cache --no-deps \
     "$(grep -o '^ffcv==[^ ]*' requirements.lock)" >.venv/ffcv.log 2>&1 ||
     { say "FFCV could not be compiled, see .venv/ffcv.log"; return 1; }
@@ -58,7 +62,11 @@ install_ffcv() {
 }
 
 export UV_BUILD_CONSTRAINT=requirements.lock # also check the hashes of packages that build others, such as setuptools
-if compgen -G '.venv/lib/python*/site-packages/ffcv' >/dev/null && [ -n "$(find .venv/in-use -type f -mmin -2 2>/dev/null)" ]; then
+has_ffcv() { compgen -G '.venv/lib/python*/site-packages/ffcv' >/dev/null; }
+has_ffcv || rm -f .venv/conda_ffcv
+if [ "$(uname -s)" != Linux ]; then
+  say "FFCV works only on Linux, so Pillow decodes the JPEG files"
+elif has_ffcv && [ -n "$(find .venv/in-use -type f -mmin -2 2>/dev/null)" ]; then
   say "a running command uses FFCV, so it stays as it is"
 elif [ -z "${HARNESS_WITHOUT_FFCV:-}" ] && [ ! -e .venv/conda_ffcv ]; then
   say "installing FFCV, which decodes JPEG files fast"

@@ -10,18 +10,23 @@ resolve() {
   .venv/bin/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-annotate --no-header "$@"
 }
 
+# Print the options that keep the requirements $1 out of a lock file.
+omit_packages() {
+  sed -E 's/==.*//; s/^/--no-emit-package=/' <<<"$1" | xargs
+}
+
 # From 2.11, the registry's torch is built for CUDA 13, which needs driver 580 and has no kernels for a V100.
-resolve pyproject.toml --extra data --extra ffcv --extra cluster --extra tracking --extra postgres --extra transformers \
+resolve pyproject.toml --extra ffcv --extra postgres --extra transformers \
   --constraint - --output-file requirements.lock <<<'torch<2.11'
 
 locked=$(sed -nE 's/^([^ ].*) \\$/\1/p' requirements.lock)
-mapfile -t left_out < <(sed -E 's/==.*//; s/^/--no-emit-package=/' <<<"$locked")
+read -ra left_out <<<"$(omit_packages "$locked")"
 resolve pyproject.toml --extra dev --constraint - "${left_out[@]}" --output-file tests/requirements.txt <<<"$locked"
 resolve - --constraint requirements.lock "${left_out[@]}" --output-file cluster/docker/ray.txt <<<'ray[default]'
 
 # All other packages keep their versions, and stand only in requirements.lock.
 shared=$(sed -nE '/^(torch==|torchvision==|triton==|nvidia-|cuda-)/d; s/^([^ ].*) \\$/\1/p' requirements.lock)
-mapfile -t left_out < <(sed -E 's/==.*//; s/^/--no-emit-package=/' <<<"$shared")
+read -ra left_out <<<"$(omit_packages "$shared")"
 
 resolve pyproject.toml --constraint - --upgrade "${left_out[@]}" --output-file tools/torch/newest.txt <<<"$shared"
 resolve --group docs --constraint - "${left_out[@]}" --output-file docs/requirements.txt <<<"$shared"

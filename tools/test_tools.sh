@@ -13,7 +13,7 @@ packages=()
 kpsewhich booktabs.sty >/dev/null 2>&1 || packages+=(texlive-latex-recommended)
 compgen -G '/usr/lib/postgresql/*/bin/initdb' >/dev/null || command -v initdb >/dev/null || packages+=(postgresql)
 cc -E - <<<'#include <stdio.h>' >/dev/null 2>&1 || packages+=(gcc libc6-dev)
-command="apt-get update && apt-get install -y --no-install-recommends ${packages[*]}"
+command="apt-get update && apt-get install -y --no-install-recommends ${packages[*]:-}"
 if [ ${#packages[@]} -gt 0 ]; then
   as_root=()
   [ "$(id -u)" = 0 ] || as_root=(sudo -n)

@@ -31,6 +31,21 @@ jobs:
       - name: Check and test
         run: .ci/run
 
+  # Apple silicon, on the CPU and without FFCV.
+  macos:
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
+        with:
+          persist-credentials: false
+      - name: Make a short table
+        run: make table5b CELL=byol SET='schedule.epochs=2 evaluate.epochs=2'
+      - name: Test the arithmetic and the loader
+        run: |
+          make .venv/dev
+          .venv/bin/python -m pytest -m 'not (slow or soak)' tests/methods tests/data/loading
+
   docs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30

@@ -13,11 +13,12 @@ RUN apt-get update \
  && groupadd --gid 10001 harness \
  && useradd --uid 10001 --gid 10001 --create-home harness
 
-# ---- the Python packages; FFCV is compiled with OpenCV and libjpeg-turbo
+# ---- the Python packages; FFCV is compiled with two modules of OpenCV and libjpeg-turbo
 FROM python AS build
 # hadolint ignore=DL3008
 RUN apt-get update \
- && apt-get install --yes --no-install-recommends g++ libopencv-dev libturbojpeg0-dev pkg-config python3-dev python3-venv \
+ && apt-get install --yes --no-install-recommends \
+      g++ libopencv-imgproc-dev libturbojpeg0-dev pkg-config python3-dev python3-venv \
  && rm -rf /var/lib/apt/lists/*
 COPY tools/uv.txt /tmp/uv.txt
 RUN --mount=type=secret,id=pip,target=/etc/pip.conf \
@@ -28,12 +29,14 @@ WORKDIR /opt/harness
 COPY requirements.lock pyproject.toml README.md LICENSE ./
 # ray.txt adds what Ray's dashboard needs to accept jobs and to answer KubeRay's probes.
 COPY cluster/docker/ray.txt cluster/docker/ray.txt
+COPY tools/opencv /opt/opencv
+ENV PKG_CONFIG_PATH=/opt/opencv
 # The lock file gives versions and hashes; the extras of pyproject.toml select the packages, without those for development.
 RUN --mount=type=secret,id=uv,target=/etc/uv/uv.toml \
     --mount=type=cache,target=/root/.cache/uv \
     python3 -m venv --without-pip .venv \
  && uv pip install --python .venv/bin/python --require-hashes --constraint requirements.lock --build-constraints requirements.lock \
-      --requirement pyproject.toml --extra data --extra ffcv --extra cluster --extra tracking --extra transformers \
+      --requirement pyproject.toml --extra ffcv --extra transformers \
  && uv pip install --python .venv/bin/python --require-hashes --no-deps --requirement cluster/docker/ray.txt \
  && .venv/bin/python -m compileall -q -j 0 .venv/lib
 COPY harness harness

@@ -14,6 +14,8 @@ RAY_ENVIRONMENT = {
     # no processes that would never be used
     "RAY_prestart_worker_first_driver": "0",
     "RAY_TRAIN_ENABLE_PREEMPTION_WATCHER": "0",
+    # Under `uv run`, Ray would copy the working directory and install its packages again for the workers.
+    "RAY_ENABLE_UV_RUN_RUNTIME_ENV": "0",
     # By default, Tune starts one trial after the other, which takes half an hour for hundreds of GPUs.
     "TUNE_MAX_PENDING_TRIALS_PG": "1000",
     "RAY_TRAIN_HEALTH_CHECK_INTERVAL_S": "0.5",
