@@ -1,6 +1,6 @@
-"""Make a small Table 5b with the command line, through Tune, Train, FFCV on JPEG files and MLflow.
+"""Make Table 5b with the command line, through Ray, FFCV on JPEG files and MLflow.
 
-A single test has all steps, because pytest's workers would each repeat a fixture that several tests share.
+The short table checks that the parts work together. The long one trains until the methods can be told apart.
 """
 
 from __future__ import annotations
@@ -16,7 +16,10 @@ from tests.support.checkout import Checkout
 from tests.support.public_commands import write_jpeg_digits
 from tests.support.yaml_files import edit_yaml
 
+pytestmark = [pytest.mark.ray, pytest.mark.ffcv, pytest.mark.timeout(1200)]
+
 TABLE = ("table5b", "--seeds", "1")
+BUILT = "tables/built/laptop"
 TOP1 = "linear_imagenet.top1"
 COLLAPSING = "nopred_online_beta0"
 DIVERGING = "wild"
@@ -44,8 +47,16 @@ sys.addaudithook(note_ffcv)
 
 
 @pytest.fixture
-def checkout(tmp_path: Path) -> Checkout:
-    """Return a checkout whose Table 5b has four trained rows, on the digits as JPEG files."""
+def short_checkout(tmp_path: Path) -> Checkout:
+    """Return a checkout whose Table 5b has only BYOL, trained for two epochs."""
+    checkout = Checkout(tmp_path, cells={"byol": {}})
+    use_jpeg_digits(checkout, most_per_split=256)
+    return checkout
+
+
+@pytest.fixture
+def long_checkout(tmp_path: Path) -> Checkout:
+    """Return a checkout whose Table 5b has four trained rows."""
     checkout = Checkout(tmp_path)
     shutil.rmtree(checkout.root)  # its profile learns next to nothing
     copy_declarations(checkout.root)
@@ -59,14 +70,20 @@ def checkout(tmp_path: Path) -> Checkout:
     with edit_yaml(checkout.root / "tables/table5b.yaml") as layout:
         layout["rows"] = [{"cell": cell} for cell in (*kept, DIVERGING)]
         layout["paper"] = {cell: layout["paper"][cell] for cell in kept}
+    # The linear probe keeps its length: a shorter one cannot fit the small features of the untrained encoder, which a
+    # pretraining run that learns nothing would then beat.
+    use_jpeg_digits(checkout)
+    return checkout
+
+
+def use_jpeg_digits(checkout: Checkout, most_per_split: int | None = None) -> None:
+    """Replace the digits by their JPEG copies, because FFCV reads only those."""
     with edit_yaml(checkout.root / "experiments/profiles/laptop.yaml") as profile:
-        # The linear probe keeps its length: a shorter one cannot fit the small features of the untrained encoder,
-        # which a pretraining that learns nothing would then beat.
         for kind in ("pretrain", "linear"):
             profile[kind]["data.dataset"] = {"value": "jpeg-digits"}
-    write_jpeg_digits(tmp_path / "images")
-    run_command(checkout, "prepare", "jpeg-digits", "--imagefolder", str(tmp_path / "images"))
-    return checkout
+    images = checkout.root.with_name("images")
+    write_jpeg_digits(images, most_per_split)
+    run_command(checkout, "prepare", "jpeg-digits", "--imagefolder", str(images))
 
 
 def run_command(checkout: Checkout, *words: str, **variables: str) -> str:
@@ -90,15 +107,35 @@ def read_files(folder: Path, pattern: str = "*") -> dict[str, bytes]:
     return {str(path.relative_to(folder)): path.read_bytes() for path in folder.glob(pattern)}
 
 
-@pytest.mark.ray
-@pytest.mark.ffcv
-@pytest.mark.timeout(1200)
-def test_byol_and_simclr_learn_and_a_variant_collapses(checkout: Checkout) -> None:
+def read_top1_rows(checkout: Checkout) -> pd.DataFrame:
+    details = pd.read_csv(checkout.root / BUILT / "table5b.details.csv")
+    return details[details["metric"] == TOP1].set_index("cell")
+
+
+def test_a_short_table_goes_through_ray_ffcv_and_mlflow(short_checkout: Checkout, tmp_path: Path) -> None:
+    checkout = short_checkout
+    long_tmpdir = tmp_path / ("x" * 100)  # as on macOS and in many cluster jobs, Ray's sockets do not fit below it
+    long_tmpdir.mkdir()
+    assert list_ffcv_readers(checkout, "run", *TABLE, TMPDIR=str(long_tmpdir)) == {"None of None"}
+
+    table = read_top1_rows(checkout)
+    assert table["status"].to_dict() == {"byol": "complete"}
+    assert f"{table['ours']['byol']:.1f}" in (checkout.root / BUILT / "table5b.md").read_text()
+    assert not list((checkout.home / "ray").iterdir()), "Ray's temporary files must be deleted"
+    assert not list(checkout.elsewhere.iterdir()), "nothing may be written into the working directory"
+
+    check_mlflow_has_the_runs(checkout, table, steps=2 * (256 + 200) // 128)  # the train and validation images
+    check_a_repetition_runs_nothing(checkout)
+    check_a_results_file_gives_the_same_table(checkout, checkout.root / BUILT)
+
+
+@pytest.mark.slow
+def test_byol_and_simclr_learn_and_a_variant_collapses(long_checkout: Checkout) -> None:
+    checkout = long_checkout
     assert list_ffcv_readers(checkout, "run", *TABLE, "--cell", "byol", HARNESS_WORKERS="2") >= {"0 of 2", "1 of 2"}
     assert list_ffcv_readers(checkout, "run", *TABLE) == {"None of None"}, "the other runs need no second worker"
 
-    built = checkout.root / "tables/built/laptop"
-    table = pd.read_csv(built / "table5b.details.csv").query("metric == @TOP1").set_index("cell")
+    table = read_top1_rows(checkout)
     top1 = table["ours"]
     assert top1["byol"] > top1["untrained"] + MARGIN
     assert top1["simclr"] > top1["untrained"] + MARGIN
@@ -106,35 +143,32 @@ def test_byol_and_simclr_learn_and_a_variant_collapses(checkout: Checkout) -> No
     assert table.query("collapsed == 1").index.tolist() == [COLLAPSING]
     assert table.query("status != 'complete'")["status"].to_dict() == {DIVERGING: "diverged"}
     assert top1[DIVERGING] == 10.0, "a diverged run counts as guessing one of ten digits"
-    assert f"{top1['byol']:.1f}" in (built / "table5b.md").read_text()
-    assert not list((checkout.home / "ray").iterdir()), "Ray's temporary files must be deleted"
-    assert not list(checkout.elsewhere.iterdir()), "nothing may be written into the working directory"
 
-    check_mlflow_has_the_runs(checkout, table.drop(DIVERGING))
-    check_a_repetition_runs_nothing(checkout)
-    check_a_results_file_gives_the_same_table(checkout, built)
+    losses = check_mlflow_has_the_runs(checkout, table, steps=20 * 1297 // 128)
+    assert losses[max(losses)] < losses[min(losses)]
 
 
-def check_mlflow_has_the_runs(checkout: Checkout, table: pd.DataFrame) -> None:
+def check_mlflow_has_the_runs(checkout: Checkout, table: pd.DataFrame, steps: int) -> dict[int, float]:
+    """Compare MLflow with the table, and return BYOL's loss by step."""
     from mlflow.tracking import MlflowClient  # noqa: PLC0415  # importing MLflow takes seconds
 
     client = MlflowClient(f"sqlite:///{checkout.home / 'mlflow.db'}")
     experiment = client.get_experiment_by_name("table5b (laptop)").experiment_id
     by_cell = {run.data.params["cell"]: run for run in client.search_runs([experiment], "params.seed = '0'")}
-    assert by_cell.pop(DIVERGING).info.status == "FAILED"
-    assert [run.info.status for run in by_cell.values()] == ["FINISHED"] * 4
-    for cell, row in table.iterrows():
+    statuses = {cell: run.info.status for cell, run in by_cell.items()}
+    assert statuses == {cell: "FAILED" if cell == DIVERGING else "FINISHED" for cell in table.index}
+    for cell, row in table.query("status == 'complete'").iterrows():
         assert by_cell[cell].data.metrics[TOP1] == pytest.approx(row["ours"])
 
     curve = client.get_metric_history(by_cell["byol"].info.run_id, "pretrain.loss")
     losses = {point.step: point.value for point in curve}
-    assert max(losses) == 20 * 1297 // 128
-    assert losses[max(losses)] < losses[min(losses)]
+    assert max(losses) == steps
+    return losses
 
 
 def check_a_repetition_runs_nothing(checkout: Checkout) -> None:
     records = read_files(checkout.home / "runs", "**/record.json")
-    assert len(records) == 8
+    assert len(records) == 2
     repeated = checkout.harness("run", *TABLE, PYTHONPROFILEIMPORTTIME="1")
     assert repeated.returncode == 0, repeated.stdout + repeated.stderr[-2000:]
     assert read_files(checkout.home / "runs", "**/record.json") == records
