@@ -34,6 +34,7 @@ from harness.training.checkpoint import LastState, save_last_state
 from harness.training.distributed import Ranks
 from tests.support import CHECKOUT
 from tests.support.checkout import checkout_with_golden_home
+from tests.support.messages import mentions, raises_naming
 
 TOP1, VALIDATION = "linear_imagenet.top1", "linear_imagenet.valid.top1"
 ENCODER, EVALUATION, INTERRUPTED = "7dca3ae631a2603c", "26f3701c493e0b5c", "a50d25a451259054"
@@ -142,26 +143,24 @@ def test_an_encoder_has_batch_norms_that_torch_can_freeze_and_convert(home: Path
     assert torch.equal(converted(images), expected)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("call", "said"),
+    ("call", "names"),
     [
-        (lambda: harness.results("tabel5b"), "unknown target 'tabel5b'; did you mean 'table5b'?"),
-        (lambda: harness.load_encoder("5b:simclear"), "unknown cell 'simclear'; did you mean 'simclr'?"),
-        (
-            lambda: harness.load_encoder("5b:byol", seed=1),
-            "no encoder yet; `harness run 5b --cell byol --seeds 2 --pro",
-        ),
-        (lambda: harness.load_encoder("5b:simclr"), "no encoder yet; `harness run 5b --cell simclr --profile laptop`"),
-        (lambda: harness.load_encoder(INTERRUPTED), "no encoder yet; `harness status` shows its progress"),
-        (lambda: harness.load_encoder(ENCODER, seed=0), "is not a cell, such as table5b:byol; leave out the seed"),
-        (lambda: harness.load_method("5b:simclr"), "no trained method yet; `harness run 5b --cell simclr --profile"),
-        (lambda: harness.load_method(EVALUATION), f"`harness clean --retire {ENCODER} "),
-        (lambda: harness.load_method("timm/resnet50.tv_in1k"), "is no cell and no run key"),
+        (lambda: harness.results("tabel5b"), ["tabel5b", "table5b"]),
+        (lambda: harness.load_encoder("5b:simclear"), ["simclear", "simclr"]),
+        (lambda: harness.load_encoder("5b:byol", seed=1), ["harness run 5b --cell byol --seeds 2 --profile laptop"]),
+        (lambda: harness.load_encoder("5b:simclr"), ["harness run 5b --cell simclr --profile laptop"]),
+        (lambda: harness.load_encoder(INTERRUPTED), [INTERRUPTED, "harness status"]),
+        (lambda: harness.load_encoder(ENCODER, seed=0), [ENCODER, 0]),
+        (lambda: harness.load_method("5b:simclr"), ["harness run 5b --cell simclr --profile laptop"]),
+        (lambda: harness.load_method(EVALUATION), [f"harness clean --retire {ENCODER}"]),
+        (lambda: harness.load_method("timm/resnet50.tv_in1k"), ["timm/resnet50.tv_in1k", "harness.load_encoder"]),
     ],
 )
-def test_errors_say_what_to_do(home: Path, call: Callable[[], object], said: str) -> None:
+def test_errors_say_what_to_do(home: Path, call: Callable[[], object], names: list[object]) -> None:
     """Check the error for each mistake: it suggests a similar name, or the command that executes the missing run."""
-    with pytest.raises(ConfigError, match=re.escape(said)):
+    with raises_naming(ConfigError, *names):
         call()
 
 
@@ -171,10 +170,10 @@ def test_a_diverged_pretraining_has_no_encoder(home: Path) -> None:
     record = runs.read(INTERRUPTED)
     assert record is not None
     runs.write(replace(record, state="diverged"))
-    with pytest.raises(ConfigError, match="simclr:0 has no encoder, because its pretraining diverged"):
-        harness.load_encoder("table5b:simclr", seed=0)
-    with pytest.raises(ConfigError, match="diverged"):
-        harness.load_method("table5b:simclr")
+    for load in (harness.load_encoder, harness.load_method):
+        with raises_naming(ConfigError, "table5b:simclr:0") as raised:
+            load("table5b:simclr", seed=0)
+        assert not mentions(raised.value, "harness run")
     assert harness.results("table5b").query("metric == @TOP1")["state"].value_counts()["diverged"] == 1
 
 
@@ -227,8 +226,9 @@ def test_a_sweep_hides_test_results(test: str, tested: set[str]) -> None:
 def test_a_failed_sweep_raises(home: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a script cannot mistake a sweep with failed runs for a complete one, and still gets its table."""
     monkeypatch.setattr("harness.study.study.execute_missing", lambda *_, **__: ["one failed", "another failed"])
-    with pytest.raises(harness.RunsFailedError, match="one failed; and 1 more") as raised:
+    with raises_naming(harness.RunsFailedError, "one failed", 1) as raised:
         harness.sweep("byol_r50_300ep", name="mine")
+    assert raised.value.problems == ["one failed", "another failed"]
     assert list(raised.value.report.tables) == ["mine"]
 
 

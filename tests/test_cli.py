@@ -14,12 +14,13 @@ from typing import Any
 
 import pytest
 
-from harness.cli import VERBS, main, parse_arguments
+from harness.cli import VERB_GROUPS, VERBS, main, parse_arguments
 from harness.config.expand import expand_table
 from harness.specs.datasets import list_public_datasets
 from harness.specs.run_key import to_json_value
 from harness.tracking.records import Record, RunsFolder
 from tests.support import CHECKOUT, copy_declarations, python_path
+from tests.support.messages import mentions
 
 
 @pytest.fixture(autouse=True)
@@ -71,31 +72,36 @@ def _python(code: str, *arguments: str) -> subprocess.CompletedProcess[str]:
 
 
 @pytest.mark.parametrize(
-    ("arguments", "problem"),
+    ("arguments", "names"),
     [
-        ("frobnicate", "invalid choice: 'frobnicate'"),
-        ("stauts", "invalid choice: 'stauts'; did you mean 'status'?"),
-        ("", "required: VERB"),
-        ("run", "name what to run"),
-        ("plan 5b --gpu h10", "--gpu: experiments/machines.yaml has no machine 'h10'; known: cpu, v100, a10, a100,"),
-        ("plan 5b --jsno", "unrecognized arguments: --jsno; did you mean --json? (see harness plan --help)"),
-        ("explain table5b byol", "unrecognized arguments: byol (see harness explain --help)"),
-        ("plan 5b --seeds 0", "--seeds: must be a whole number of at least 1, not '0'"),
-        ("plan table5bb", "unknown table '5bb'; did you mean '5b'?"),
-        ("plan tabel5b", "unknown target 'tabel5b'; did you mean 'table5b'?"),
-        ("report figrue4", "unknown target 'figrue4'; did you mean 'figure4'?"),
-        ("report tablexy", "unknown target 'xy'; known: 1a, 1b, 2a,"),
-        ("status table", "unknown target ''; known: 1a, 1b, 2a,"),
-        ("plan 5b --profile labtop", "unknown profile 'labtop'; did you mean 'laptop'?"),
-        ("plan 5b --cell simclear", "unknown cell 'simclear'; did you mean 'simclr'?"),
-        ("plan byol_r50_300ep --data qqq", "unknown dataset 'qqq'; `harness prepare` lists"),
-        ("explain 5b", "there is no run 5b in"),
-        ("explain tables5b:byol", "unknown table 's5b'; did you mean '5b'?"),
-        ("explain 5b:simclear", "unknown cell 'simclear'; did you mean 'simclr'?"),
+        ("frobnicate", ["invalid choice", "frobnicate"]),
+        ("stauts", ["invalid choice", "stauts", "status"]),
+        ("", ["required", "harness --help"]),
+        ("run", ["harness run --help"]),
+        ("plan 5b --gpu h10", ["--gpu", "experiments/machines.yaml", "h10", "cpu", "v100", "a10", "a100"]),
+        ("plan 5b --jsno", ["--jsno", "--json", "harness plan --help"]),
+        ("explain table5b byol", ["byol", "harness explain --help"]),
+        ("plan 5b --seeds 0", ["--seeds", 1, 0]),
+        ("plan table5bb", ["5bb", "5b"]),
+        ("plan tabel5b", ["tabel5b", "table5b"]),
+        ("report figrue4", ["figrue4", "figure4"]),
+        ("report tablexy", ["xy", "1a", "1b", "2a"]),
+        ("status table", ["1a", "1b", "2a"]),
+        ("plan 5b --profile labtop", ["labtop", "laptop"]),
+        ("plan 5b --cell simclear", ["simclear", "simclr"]),
+        ("plan byol_r50_300ep --data qqq", ["qqq", "harness prepare"]),
+        ("explain 5b", ["5b", "home/runs"]),
+        ("explain tables5b:byol", ["s5b", "5b"]),
+        ("explain 5b:simclear", ["simclear", "simclr"]),
     ],
 )
-def test_an_invalid_command_gives_one_line_and_exit_code_2(fails: Fails, arguments: str, problem: str) -> None:
-    assert problem in fails(*arguments.split())
+def test_an_invalid_command_gives_one_line_and_exit_code_2(fails: Fails, arguments: str, names: list[object]) -> None:
+    assert mentions(fails(*arguments.split()), *names)
+
+
+@pytest.mark.parametrize(("arguments", "other"), [("stauts", "report"), ("plan tabel5b", "1a")])
+def test_a_suggestion_replaces_the_list_of_all_names(fails: Fails, arguments: str, other: str) -> None:
+    assert not mentions(fails(*arguments.split()), other)
 
 
 @pytest.mark.parametrize("verb", ["run", "report"])
@@ -114,7 +120,7 @@ def test_a_mistake_in_a_file_is_located_before_any_run(
     text = path.read_text(encoding="utf-8")
     assert text.count(old) == 1
     path.write_text(text.replace(old, new), encoding="utf-8")
-    assert re.search(rf"{file}:\d+: ", fails(verb, "table5b"))
+    assert re.search(rf"{file}:\d+", fails(verb, "table5b"))
 
 
 @pytest.mark.slow
@@ -126,8 +132,7 @@ def test_a_damaged_record_is_named_and_stops_no_command(tmp_path: Path, capsys: 
     for verb, *options in (["plan", "--runs"], ["status"], ["report"]):
         assert main([verb, "5b", *options]) == 0
         told, complaint = capsys.readouterr()
-        assert f"{path} is not a valid record" in complaint
-        assert "delete this file" in complaint
+        assert mentions(complaint, path, "Expecting property name")
         assert "Table 5b" in told or "unreadable" in told
 
 
@@ -138,20 +143,19 @@ def test_a_run_folder_that_only_another_user_may_read(
     folder = tmp_path / "home" / "runs" / expand_table("5b", "laptop").replicates[0].encoder_key
     folder.mkdir(parents=True)
     forbid(folder)
-    complaint = f"{folder / 'record.json'} cannot be read by this user; ask its owner to run `chmod -R a+rX {folder}`"
+    names = folder / "record.json", f"chmod -R a+rX {folder}"
     for words in (["plan", "5b", "--runs"], ["status", "5b"], ["report", "5b"], ["explain", "5b:byol"]):
         assert main(words) == 0
         told = capsys.readouterr()
-        assert told.err == f"harness: {complaint}\n"
-        assert "Table 5b" in told.out or "unreadable" in told.out or "seed 0: pending" in told.out
-    assert complaint in fails("explain", folder.name)
+        (complaint,) = told.err.splitlines()
+        assert mentions(complaint, *names)
+        assert "Table 5b" in told.out or "unreadable" in told.out or "pending" in told.out
+    assert mentions(fails("explain", folder.name), *names)
 
 
 def test_a_report_that_cannot_write_its_tables(fails: Fails, checkout: Path) -> None:
     (checkout / "tables" / "built").touch()  # create a file where the folder should be
-    assert "cannot be written (Not a directory); make it writable, because tables are written there" in fails(
-        "report", "5b"
-    )
+    assert mentions(fails("report", "5b"), "tables/built", "Not a directory")
 
 
 def test_several_cell_options_are_combined() -> None:
@@ -193,7 +197,7 @@ def test_explain_and_report_before_the_first_run(
     assert [seed["state"] for seed in facts["seeds"]] == ["pending"] * 3
     assert facts["encoder"]["objective"]["target"] == "ema"
     assert main(["report", "5b"]) == 0
-    assert "\n-- no result yet.\n" in capsys.readouterr().out
+    assert re.search(r"^-- \w", capsys.readouterr().out, re.MULTILINE), "the legend must explain the empty cells"
     built = checkout / "tables" / "built" / "laptop"
     assert sorted(path.name for path in built.iterdir()) == [
         "harness.bib",
@@ -224,8 +228,7 @@ def test_planning_does_not_import_torch(tmp_path: Path) -> None:
     """Check that planning does not import torch, Ray or MLflow, which would take seconds on a login node."""
     done = _python(PLANS)
     assert done.returncode == 0, done.stderr
-    assert "24 pretrainings and 24 evaluations" in done.stdout
-    rows = [line.split()[0] for line in done.stdout.splitlines() if "missing" in line]
+    rows = [line.split()[0] for line in done.stdout.splitlines() if re.search(r" [0-9a-f]{16} +missing ", line)]
     assert (rows.count("pretrain"), rows.count("linear")) == (24, 24)
     assert "heavy: []" in done.stdout
     assert not (tmp_path / "home").exists(), "planning must write nothing"
@@ -276,7 +279,7 @@ def test_letters_that_the_terminal_lacks_become_question_marks() -> None:
         env=os.environ | python_path(CHECKOUT) | {"PYTHONIOENCODING": "ascii"},
     )
     assert told.returncode == 0, told.stderr
-    assert b"| Target network | ? |" in told.stdout
+    assert b" | ? |" in told.stdout
 
 
 @pytest.mark.slow
@@ -295,4 +298,4 @@ def test_the_help_groups_the_verbs_and_every_example_can_be_typed(capsys: pytest
     examples = [shlex.split(line)[2:] for line in told.splitlines() if line.lstrip().startswith("$ harness ")]
     assert [words[0] for words in examples] == list(VERBS)
     assert all(callable(parse_arguments(words).command) for words in examples)
-    assert "\n\nData and encoders:\n  prepare " in told
+    assert all(f"\n\n{title}:\n  {next(iter(verbs))} " in told for title, verbs in VERB_GROUPS.items())

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -23,10 +22,12 @@ from harness.evaluation.linear.spec import LinearSpec
 from harness.evaluation.logistic.spec import LogisticSpec
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
+from tests.support.messages import raises_naming
 from tests.support.pretrainings_by_cell import pretrainings_by_cell
 
 Edit = Callable[[str, str, str], None]
 Write = Callable[[str], None]
+FIRST_CELL = "experiments/tables/table5b.yaml:7"  # where the fixture `table` writes it
 
 
 def test_the_baseline_has_the_values_of_the_paper() -> None:
@@ -93,25 +94,20 @@ def test_a_grid_gives_cells_with_their_ids_and_values_in_order(table: Write) -> 
 
 
 @pytest.mark.parametrize(
-    ("cell", "problem"),
+    ("cell", "names"),
     [
-        ('{id: "x_{tau}", grid: {objective.beta: [0.0]}}', "id 'x_{tau}' refers to 'tau', which is not in its grid"),
-        ('{id: "x_{beta.no}", grid: {objective.beta: [0.0]}}', "which is not in its grid"),
-        ("{id: x, grid: {objective.beta: []}}", "grid: objective.beta: has no values"),
-        (
-            "{id: x, set: {objective.beta: 0.0}, grid: {objective.beta: [0.0]}}",
-            "grid: objective.beta: is also in `set`",
-        ),
-        ("{id: x, grid: {schedule.epochs: [100, 300]}}", "cell id 'x' is already used at"),
+        ('{id: "x_{tau}", grid: {objective.beta: [0.0]}}', ["x_{tau}"]),
+        ('{id: "x_{beta.no}", grid: {objective.beta: [0.0]}}', ["x_{beta.no}"]),
+        ("{id: x, grid: {objective.beta: []}}", ["objective.beta"]),
+        ("{id: x, set: {objective.beta: 0.0}, grid: {objective.beta: [0.0]}}", ["objective.beta", "set"]),
+        ("{id: twice, grid: {schedule.epochs: [100, 300]}}", ["twice"]),
     ],
 )
-def test_a_grid_without_cells_or_with_equal_ids_is_refused(table: Write, cell: str, problem: str) -> None:
+def test_a_grid_without_cells_or_with_equal_ids_is_refused(table: Write, cell: str, names: list[str]) -> None:
     """Check that a grid is refused if its cells would have the same id, or if it has no cells."""
     table(f"  - {cell}\n")
-    with pytest.raises(ConfigError) as caught:
+    with raises_naming(ConfigError, FIRST_CELL, *names):
         expand_table("5b", "imagenet")
-    assert str(caught.value).startswith("experiments/tables/table5b.yaml:7: ")
-    assert problem in str(caught.value)
 
 
 def test_cells_with_other_evaluations_share_their_pretraining(table: Write) -> None:
@@ -144,18 +140,13 @@ def test_a_cell_without_an_evaluation_shows_its_training(table: Write) -> None:
     assert list(expansion.runs()) == [byol.encoder_key, supervised.encoder_key, byol.evaluation_key]
 
 
-@pytest.mark.parametrize(
-    ("cell", "problem"),
-    [
-        ("{id: x, untrained: true, evaluation: none}", "requires a trained encoder; name an evaluation"),
-        ("{id: x, evaluation: none, evaluate: {epochs: 1}}", "has no settings"),
-    ],
-)
-def test_no_evaluation_is_refused_for_a_cell_that_needs_one(table: Write, cell: str, problem: str) -> None:
-    table(f"  - {cell}\n")
-    with pytest.raises(ConfigError) as caught:
+@pytest.mark.parametrize("need", ["untrained: true", "evaluate: {epochs: 1}"])
+def test_no_evaluation_is_refused_for_a_cell_that_needs_one(table: Write, need: str) -> None:
+    table(f"  - {{id: x, {need}}}\n")
+    assert expand_table("5b", "imagenet").cells == ("x",)
+    table(f"  - {{id: x, {need}, evaluation: none}}\n")
+    with raises_naming(ConfigError, FIRST_CELL, "x", "none"):
         expand_table("5b", "imagenet")
-    assert str(caught.value) == f"experiments/tables/table5b.yaml:7: cell 'x': evaluation 'none' {problem}"
 
 
 def test_an_evaluation_can_use_the_views_of_pretraining(table: Write) -> None:
@@ -174,7 +165,7 @@ def test_an_evaluation_can_use_the_views_of_pretraining(table: Write) -> None:
 @pytest.mark.parametrize("view", ["byol", "byol.third"])
 def test_an_evaluation_must_name_one_of_the_two_views(table: Write, view: str) -> None:
     table(f"  - {{id: x, evaluate: {{data.view: {view}}}}}\n")
-    with pytest.raises(ConfigError, match=r"table5b.yaml:7: evaluate.data.view: .* byol.first or byol.second"):
+    with raises_naming(ConfigError, FIRST_CELL, "evaluate.data.view", "byol.first", "byol.second"):
         expand_table("5b", "imagenet")
 
 
@@ -222,9 +213,11 @@ def test_a_table_can_declare_untrained_encoders(table: Write) -> None:
 @pytest.mark.parametrize("change", ["set: {objective.beta: 0.0}", "grid: {objective.beta: [0.0]}"])
 def test_an_untrained_encoder_has_no_settings(table: Write, change: str) -> None:
     """Check that a cell with an untrained encoder cannot change training settings, which would have no effect."""
+    table(f"  - {{id: x, {change}}}\n")
+    assert expand_table("5b", "imagenet").cells == ("x",)
     table(f"  - {{id: x, untrained: true, {change}}}\n")
-    with pytest.raises(ConfigError, match=r"table5b.yaml:7: an untrained encoder has no settings; name another recipe"):
-        expand_table("5b", "laptop")
+    with raises_naming(ConfigError, FIRST_CELL, "untrained"):
+        expand_table("5b", "imagenet")
 
 
 def test_tables_are_in_the_order_of_the_paper(edit: Callable[[str, str, str], None]) -> None:
@@ -252,21 +245,21 @@ def test_a_grid_can_change_the_evaluation(table: Callable[[str], None]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("cell", "message"),
+    ("cell", "names"),
     [
         (
             "grid: {evaluate.data.dataset: [dtd]}, evaluate: {data.dataset: pets}",
-            "grid: evaluate.data.dataset: is also in `evaluate`",
+            ["evaluate.data.dataset", "`evaluate`"],
         ),
-        ("grid: {evaluate.data.dataset: []}", "grid: evaluate.data.dataset: has no values"),
-        ("grid: {evaluate.data.dataset: [dtt]}", "data.dataset: unknown dataset 'dtt'; did you mean 'dtd'?"),
-        ("grid: {evaluate.data.epochs: [3]}", "data.epochs: unknown key 'epochs'"),
-        ("untrained: true, grid: {model.width: [1, 2]}", "an untrained encoder has no settings"),
+        ("grid: {evaluate.data.dataset: []}", ["evaluate.data.dataset"]),
+        ("grid: {evaluate.data.dataset: [dtt]}", ["data.dataset", "dtt", "dtd"]),
+        ("grid: {evaluate.data.epochs: [3]}", ["data.epochs"]),
+        ("untrained: true, grid: {model.width: [1, 2]}", ["untrained"]),
     ],
 )
-def test_a_mistake_in_a_grid_of_evaluations_is_located(table: Callable[[str], None], cell: str, message: str) -> None:
+def test_a_mistake_in_a_grid_of_evaluations_is_located(table: Write, cell: str, names: list[str]) -> None:
     table(f"  - {{id: only, evaluation: transfer_linear, {cell}}}\n")
-    with pytest.raises(ConfigError, match=rf"table5b\.yaml:7: .*{re.escape(message)}"):
+    with raises_naming(ConfigError, FIRST_CELL, *names):
         expand_table("5b", "imagenet")
 
 
@@ -327,24 +320,24 @@ def test_a_written_sweep_is_read_as_the_same(
 
 
 @pytest.mark.parametrize(
-    ("told", "problem"),
+    ("told", "names"),
     [
-        ({"name": "5b"}, r"^--name: '5b' is the name of a table"),
-        ({"name": "../x"}, r"^--name: '../x' must be a short word of letters"),
-        ({"seeds": 0}, r"^SEEDS=0: must be 1 to 1000"),
-        ({"grid": {"a": []}}, r"^--grid: a: must list values, or be a range such as log:0.01:1:5"),
-        ({"grid": {"a": "log:0:1:5"}}, r"^--grid: a: must list values"),
-        ({"grid": {"a": "log:1e999:1:2"}}, r"^--grid: a: must list values"),
-        ({"grid": {"a": "linear:1:1e999:2"}}, r"^--grid: a: must list values"),
-        ({"grid": {"a": "log:1:2:1"}}, r"^--grid: a: must list values"),
-        ({"paired": {"a": [1, 2], "b": [1]}}, r"^--paired: needs the same number .* not 2 of a, 1 of b"),
-        ({"grid": {"a": [1]}, "paired": {"a": [1]}}, r"^--paired: a: is also in grid"),
-        ({"grid": {"a": [1]}, "set": {"a": 1}}, r"^--set: a: also has several values"),
-        ({"grid": dict.fromkeys("abc", "linear:1:99:99")}, r"^--grid: has more than 10000 combinations"),
-        ({"gird": {}}, r"unknown modifier 'gird'; did you mean 'grid'"),
+        ({"name": "5b"}, ["--name", "5b"]),
+        ({"name": "../x"}, ["--name", "../x"]),
+        ({"seeds": 0}, ["SEEDS=0", 1000]),
+        ({"grid": {"a.x": []}}, ["--grid", "a.x", "[]"]),
+        ({"grid": {"a.x": "log:0:1:5"}}, ["--grid", "a.x", "log:0:1:5"]),
+        ({"grid": {"a.x": "log:1e999:1:2"}}, ["--grid", "a.x", "log:1e999:1:2"]),
+        ({"grid": {"a.x": "linear:1:1e999:2"}}, ["--grid", "a.x", "linear:1:1e999:2"]),
+        ({"grid": {"a.x": "log:1:2:1"}}, ["--grid", "a.x", "log:1:2:1"]),
+        ({"paired": {"a.x": [7, 8], "a.y": [7]}}, ["--paired", "a.x", 2, "a.y", 1]),
+        ({"grid": {"a.x": [1]}, "paired": {"a.x": [1]}}, ["--paired", "a.x"]),
+        ({"grid": {"a.x": [1]}, "set": {"a.x": 1}}, ["--set", "a.x"]),
+        ({"grid": dict.fromkeys("abc", "linear:1:99:99")}, ["--grid", 10000]),
+        ({"gird": {}}, ["gird", "grid"]),
     ],
 )
-def test_a_mistake_is_reported_with_its_option(told: dict[str, Any], problem: str) -> None:
+def test_a_mistake_is_reported_with_its_option(told: dict[str, Any], names: list[object]) -> None:
     """Check the error for each mistake in a sweep that was typed as a command."""
-    with pytest.raises(ConfigError, match=problem):
+    with raises_naming(ConfigError, *names):
         combinations(**told)

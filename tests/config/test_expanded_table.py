@@ -17,6 +17,7 @@ from harness.data.augmentation.random_params import draw_view_params
 from harness.data.readers.digits import read_digits
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.views import MIN_BLURRED_SIZE_PX
+from tests.support.tiers import soak_except
 
 IMAGES = 64
 
@@ -50,7 +51,8 @@ def views_of(spec: PretrainSpec, pixels: torch.Tensor) -> torch.Tensor:
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("dataset", "size", "conditions"), [("digits", 16, 5), ("digits", 32, 10), ("cifar10", 16, 7), ("cifar10", 32, 12)]
+    ("dataset", "size", "conditions"),
+    soak_except([("digits", 16, 5), ("digits", 32, 10), ("cifar10", 16, 7), ("cifar10", 32, 12)], ("digits", 16, 5)),
 )
 def test_runs_of_one_condition_have_the_same_views(dataset: str, size: int, conditions: int) -> None:
     if dataset == "digits":

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from pathlib import Path
 
 import pytest
@@ -13,6 +12,7 @@ from safetensors.torch import load_file
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.config.expanded_table import describe_size_differences
+from harness.config.labels import UNTRAINED_TITLE
 from harness.core.paths import project_root
 from harness.execution.exporting import export_encoder
 from harness.execution.importing import import_encoder
@@ -22,9 +22,11 @@ from harness.specs import pretraining_checks
 from harness.tracking.records import RunsFolder
 from tests.support import GOLDEN_FOLDER
 from tests.support.checkout import checkout_with_golden_home
+from tests.support.messages import mentions
 from tests.support.sweeps import saved_file
+from tests.support.tiers import soak_except
 
-pytestmark = pytest.mark.usefixtures("own_checkout")
+pytestmark = pytest.mark.usefixtures("own_checkout", "without_mlflow")
 AT_24 = {"data.image_size": 24}
 
 
@@ -39,18 +41,26 @@ def evaluated_sizes(profile: str = "laptop") -> list[int]:
     return [replicate.evaluation.data.image_size for replicate in expand_table("mine", profile).replicates]
 
 
-def size_notes(capsys: pytest.CaptureFixture[str]) -> list[str]:
-    """Return what the plan of the sweep `mine`, and then its table, say about image sizes."""
+def check_size_notes(expected: list[tuple[object, ...]], profile: str = "laptop") -> list[str]:
+    """Check which sizes and rows each note on the image sizes of the sweep `mine` names, and return the notes."""
+    notes = describe_size_differences(expand_table("mine", profile))
+    for note, names in zip(notes, expected, strict=True):
+        assert mentions(note, *names)
+    return notes
+
+
+def check_printed_notes(expected: list[tuple[object, ...]], capsys: pytest.CaptureFixture[str]) -> None:
+    """Check the notes on image sizes, and that the plan and the table each have them once."""
+    notes = check_size_notes(expected)
     capsys.readouterr()
     assert main(["plan", "mine"]) == 0
     planned = capsys.readouterr().out
     assert main(["report", "mine"]) == 0
-    lines = (planned + (saved_file("mine").parent / "laptop" / "mine.notes.md").read_text()).splitlines()
-    matches = [re.search(r"\w+ \w+ \d+ px, but evaluated .*\.", line) for line in lines]
-    return [found[0] for found in matches if found]
+    reported = (saved_file("mine").parent / "laptop" / "mine.notes.md").read_text()
+    assert [(planned.count(note), reported.count(note)) for note in notes] == [(1, 1)] * len(notes)
 
 
-@pytest.mark.parametrize("profile", ["laptop", "gpu-day", "imagenet"])
+@pytest.mark.parametrize("profile", soak_except(["laptop", "gpu-day", "imagenet"], "laptop"))
 @pytest.mark.parametrize("evaluation", ["linear_imagenet", "knn_imagenet", "finetune_imagenet"])
 def test_an_evaluation_follows_its_encoder(evaluation: str, profile: str) -> None:
     """Check that a pretraining's size is that of its evaluation, and that of the untrained encoder beside it."""
@@ -69,9 +79,9 @@ def test_each_cell_has_its_own_size() -> None:
 @pytest.mark.parametrize(
     ("evaluation", "settings", "size"),
     [
-        ("linear_imagenet", {}, 24),
+        pytest.param("linear_imagenet", {}, 24, marks=pytest.mark.soak),
         ("linear_imagenet", {"evaluate.data.image_size": 32}, 32),
-        ("transfer_linear", {}, 64),
+        pytest.param("transfer_linear", {}, 64, marks=pytest.mark.soak),
         ("transfer_linear", {"evaluate.data.image_size": "encoder"}, 24),
     ],
 )
@@ -81,8 +91,7 @@ def test_another_size_is_said(
     """Check that a size which the user or a protocol sets is kept, and that plan and table name only a difference."""
     write_sweep(recipe="byol_r50_300ep", evaluate=evaluation, set=AT_24 | settings, test="all")
     assert set(evaluated_sizes()) == {size}
-    said = f"Pretrained at 24 px, but evaluated at {size} px: byol_r50_300ep."
-    assert size_notes(capsys) == [said] * 2 * (size != 24)
+    check_printed_notes([(24, size, "byol_r50_300ep")] if size != 24 else [], capsys)
 
 
 @pytest.mark.slow
@@ -100,11 +109,8 @@ def test_the_size_of_an_imported_encoder_is_said_if_known(tmp_path: Path, capsys
     write_sweep(encoders=list(files))
     assert evaluated_sizes() == evaluated_sizes("imagenet") == [224, 16, 224]
     write_sweep(encoders=list(files), set={"evaluate.data.image_size": 32})
-    said = [
-        "Imported for 224 px, but evaluated at 32 px: released and plain.",
-        "Imported for 16 px, but evaluated at 32 px: ours.",
-    ]
-    assert size_notes(capsys) == said * 2
+    of_protocol = (224, 32)
+    check_printed_notes([(224, 32, "released", "plain"), of_protocol, (16, 32, "ours")], capsys)
 
 
 def describe_import(name: str, size: int, library: str = "harness") -> None:
@@ -116,42 +122,31 @@ def describe_import(name: str, size: int, library: str = "harness") -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("profile", ["laptop", "gpu-day", "imagenet"])
+@pytest.mark.parametrize("profile", soak_except(["laptop", "gpu-day", "imagenet"], "laptop"))
 @pytest.mark.parametrize("evaluation", ["knn_imagenet", "finetune_semi", "transfer_linear", "transfer_finetune"])
 def test_an_imported_encoder_brings_its_size(evaluation: str, profile: str) -> None:
     """Check that an import's own size replaces those of evaluation and profile, and that only the user changes it."""
     describe_import("theirs", 160)
     write_sweep(encoders=["theirs"], evaluate=evaluation)
     assert evaluated_sizes(profile) == [160]
-    said = describe_size_differences(expand_table("mine", profile))
-    assert said == ["Evaluated at 160 px, not at the protocol's 224 px: theirs."]
+    of_protocol = check_size_notes([(160, 224, "theirs")], profile)
     write_sweep(encoders=["theirs"], evaluate=evaluation, set={"evaluate.data.image_size": 224})
     assert evaluated_sizes(profile) == [224]
-    said = describe_size_differences(expand_table("mine", profile))
-    assert said == ["Imported for 160 px, but evaluated at 224 px: theirs."]
+    assert check_size_notes([(160, 224, "theirs")], profile) != of_protocol
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("sizes", "expected"),
-    [
-        ([8, 24], ["Evaluated at 16 px, but the pretrained encoders at 8 and 24 px: Untrained encoder."]),
-        ([16, 24], ["Evaluated at 16 px, but the pretrained encoders at 16 and 24 px: Untrained encoder."]),
-        ([16], []),
-    ],
-)
-def test_the_size_of_the_untrained_row_is_noted(sizes: list[int], expected: list[str]) -> None:
+@pytest.mark.parametrize("sizes", soak_except([[8, 24], [16, 24], [16]], [16, 24], [16]))
+def test_the_size_of_the_untrained_row_is_noted(sizes: list[int], capsys: pytest.CaptureFixture[str]) -> None:
     """Check sweeps whose caption, which states the sizes of the pretrainings, does not tell that of this row."""
     write_sweep(recipe="byol_r50_300ep", grid={"data.image_size": sizes})
-    assert main(["report", "mine"]) == 0
-    notes = (saved_file("mine").parent / "laptop" / "mine.notes.md").read_text()
-    assert re.findall(r"Evaluated at .*", notes) == expected
+    check_printed_notes([(16, *sizes, UNTRAINED_TITLE)] if sizes != [16] else [], capsys)
 
 
 def test_an_unknown_encoder_gets_the_nearest_name(capsys: pytest.CaptureFixture[str]) -> None:
     """Check that a typing mistake in `model.encoder` gives a sentence, and that every encoder can be named."""
     assert main(["plan", "byol_r50_300ep", "--set", "model.encoder=resnet51"]) == 2
-    assert "model.encoder: unknown encoder 'resnet51'; did you mean 'resnet50'?" in capsys.readouterr().err
+    assert mentions(capsys.readouterr().err, "model.encoder", "resnet51", "resnet50")
     assert tuple(ENCODERS) == pretraining_checks.ENCODER_NAMES
 
 
@@ -159,10 +154,10 @@ def test_imported_encoders_have_no_pretraining_to_change(capsys: pytest.CaptureF
     """Check that `data.image_size` without `evaluate.` is refused, because it would not change the evaluation."""
     describe_import("theirs", 32)
     assert main(["plan", "--encoder", "theirs", "--set", "data.image_size=32"]) == 2
-    assert "settings of the evaluation begin with `evaluate.`" in capsys.readouterr().err
+    assert mentions(capsys.readouterr().err, "data.image_size", "`evaluate.`")
 
 
-@pytest.mark.parametrize("evaluation", ["segmentation_voc", "detection_voc", "depth_nyu"])
+@pytest.mark.parametrize("evaluation", soak_except(["segmentation_voc", "detection_voc", "depth_nyu"], "depth_nyu"))
 def test_dense_tasks_refuse_encoders_without_feature_maps(evaluation: str, capsys: pytest.CaptureFixture[str]) -> None:
     """Check that a dense task takes an imported ResNet, and refuses another library's network before anything runs."""
     describe_import("theirs", 224)
@@ -170,4 +165,4 @@ def test_dense_tasks_refuse_encoders_without_feature_maps(evaluation: str, capsy
     assert expand_table("mine", "laptop").replicates
     describe_import("theirs", 224, library="timm")
     assert main(["plan", "mine"]) == 2
-    assert "needs the feature maps of a plain ResNet, which the encoder 'theirs' lacks" in capsys.readouterr().err
+    assert mentions(capsys.readouterr().err, evaluation, "theirs", "ResNet")

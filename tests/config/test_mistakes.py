@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -12,7 +11,10 @@ import pytest
 from harness import Study
 from harness.config.expand import expand_table
 from harness.core.errors import ConfigError
+from tests.support.messages import mentions, raises_naming
+from tests.support.tiers import soak_except
 
+pytestmark = pytest.mark.slow
 Edit = Callable[[str, str, str], None]
 
 RECIPE = "recipes/byol_r50_300ep.yaml"
@@ -21,19 +23,19 @@ LAPTOP = "profiles/laptop.yaml"
 LINEAR = "evaluations/linear_imagenet.yaml"
 VIEWS = "views/byol.yaml"
 
-# For each mistake: the file, the text to replace, the replacement, and the expected part of the error message.
+# For each mistake: the file, the text to replace, the replacement, and the names or values that the error mentions.
 MISTAKES: dict[str, tuple[str, ...]] = {
-    "misspelt key": (RECIPE, "weight_decay:", "weight_decya:", "optimizer.weight_decya", "did you mean 'weight_decay'"),
-    "misspelt section": (RECIPE, "data: {", "date: {", "date", "did you mean 'data'"),
+    "misspelt key": (RECIPE, "weight_decay:", "weight_decya:", "optimizer.weight_decya", "weight_decay"),
+    "misspelt section": (RECIPE, "data: {", "date: {", "date", "data"),
     "missing key": (RECIPE, ", trust: 1.0e-3", "", "optimizer.trust"),
-    "number as text in a recipe": (RECIPE, "1.0e-6", "1e-6", "optimizer.weight_decay", "write 1.0e-06"),
-    "number as text in an evaluation": (LINEAR, "0.05]", "5e-2]", "learning_rates[4]", "write 0.05"),
-    "number as text in a view": (VIEWS, "blur: 0.1", "blur: 1e-1", "data.views.second.blur", "write 0.1"),
-    "whole number as text": (RECIPE, "epochs: 300", "epochs: 3e2", "schedule.epochs", "write 300"),
+    "number as text in a recipe": (RECIPE, "1.0e-6", "1e-6", "optimizer.weight_decay", "1.0e-06"),
+    "number as text in an evaluation": (LINEAR, "0.05]", "5e-2]", "learning_rates[4]", "0.05"),
+    "number as text in a view": (VIEWS, "blur: 0.1", "blur: 1e-1", "data.views.second.blur", "0.1"),
+    "whole number as text": (RECIPE, "epochs: 300", "epochs: 3e2", "schedule.epochs", "300"),
     "no number": (RECIPE, "base_lr: 0.3", "base_lr: .nan", "optimizer.base_lr"),
     "no choice": (RECIPE, "target: ema", "target: EMA", "objective.target"),
-    "unknown views": (RECIPE, "views: byol", "views: boyl", "did you mean 'byol'"),
-    "unknown dataset": (RECIPE, "dataset: imagenet", "dataset: imagnet", "data.dataset", "did you mean 'imagenet'"),
+    "unknown views": (RECIPE, "views: byol", "views: boyl", "boyl", "byol"),
+    "unknown dataset": (RECIPE, "dataset: imagenet", "dataset: imagnet", "data.dataset", "imagenet"),
     "fact of the dataset": (RECIPE, "split: train+valid", "split: train+valid, store: raw", "data.store"),
     "predictor of another width": (RECIPE, "predictor: [4096, 256]", "predictor: [4096, 128]", "model.predictor"),
     "no predictor": (RECIPE, "predictor: [4096, 256]", "predictor: null", "model.predictor"),
@@ -54,34 +56,28 @@ MISTAKES: dict[str, tuple[str, ...]] = {
     "encoder of a width that is none": (RECIPE, "width: 1", "width: 5", "model.width"),
     "clip of nothing": (LINEAR, "batch: 1024", "batch: 1024\nlogit_clip: 0", "logit_clip"),
     "penalty below nothing": (LINEAR, "batch: 1024", "batch: 1024\nlogit_penalty: -1.0", "logit_penalty"),
-    "unknown recipe": (TABLE, "byol_r50_300ep", "byol_r50_30ep", "did you mean 'byol_r50_300ep'"),
+    "unknown recipe": (TABLE, "byol_r50_300ep", "byol_r50_30ep", "byol_r50_30ep", "byol_r50_300ep"),
     "unknown evaluation": (
         TABLE,
         "evaluate: linear_imagenet",
         "evaluate: linear_imagnet",
-        "did you mean 'linear_imagenet'",
+        "linear_imagenet",
     ),
-    "misspelt key of a cell": (TABLE, "id: byol, set", "id: byol, sets", "cells[0].sets", "did you mean 'set'"),
+    "misspelt key of a cell": (TABLE, "id: byol, set", "id: byol, sets", "cells[0].sets", "set"),
     "misspelt setting of the evaluation in set": (
         TABLE,
         "id: byol, set: {}",
         "id: byol, set: {evaluate.epohcs: 3}",
-        "unknown key 'epohcs'",
-        "did you mean",
+        "evaluate.epohcs",
+        "epochs",
     ),
-    "cell id twice": (TABLE, "id: simclr", "id: byol", "cell id 'byol' is already used"),
-    "reserved cell id": (TABLE, "id: simclr", "id: untrained", "cell id 'untrained' is reserved"),
-    "cell id that no tag can hold": (TABLE, "id: simclr", 'id: "sim:clr"', "cell id 'sim:clr' may contain only"),
-    "profile that extends itself": (
-        LAPTOP,
-        "machine: cpu",
-        "machine: cpu\nextends: laptop",
-        "extends",
-        "extend itself",
-    ),
-    "unknown base of a profile": (LAPTOP, "machine: cpu", "machine: cpu\nextends: cifar", "did you mean 'cifar10'"),
-    "map of an unknown dataset": (LAPTOP, "{imagenet: digits}", "{imagnet: digits}", "did you mean 'imagenet'"),
-    "map to an unknown dataset": (LAPTOP, "{imagenet: digits}", "{imagenet: digit}", "did you mean 'digits'"),
+    "cell id twice": (TABLE, "id: simclr", "id: byol", "byol"),
+    "reserved cell id": (TABLE, "id: simclr", "id: untrained", "untrained"),
+    "cell id that no tag can hold": (TABLE, "id: simclr", 'id: "sim:clr"', "sim:clr"),
+    "profile that extends itself": (LAPTOP, "machine: cpu", "machine: cpu\nextends: laptop", "extends", "laptop"),
+    "unknown base of a profile": (LAPTOP, "machine: cpu", "machine: cpu\nextends: cifar", "cifar", "cifar10"),
+    "map of an unknown dataset": (LAPTOP, "{imagenet: digits}", "{imagnet: digits}", "imagnet", "imagenet"),
+    "map to an unknown dataset": (LAPTOP, "{imagenet: digits}", "{imagenet: digit}", "digit", "digits"),
     "no seeds": (TABLE, "[0, 1, 2]", "[]", "seeds"),
     "seed twice": (TABLE, "[0, 1, 2]", "[0, 1, 1]", "seeds"),
     "another table": (TABLE, 'table: "5b"', 'table: "5a"', "table"),
@@ -95,7 +91,7 @@ MISTAKES: dict[str, tuple[str, ...]] = {
         "pretrain.objective.tau_base",
     ),
     "map with none": (LAPTOP, "{horizon: 1.0}", "{}", "pretrain.objective.tau_base"),
-    "travel of another setting": (LAPTOP, "{relative: 1.0}", "{travel: 1.0}", "converts only optimizer.trust"),
+    "travel of another setting": (LAPTOP, "{relative: 1.0}", "{travel: 1.0}", "travel", "optimizer.trust"),
     "map of a list by a ratio": (
         LAPTOP,
         "model.projector: {table: {4096: 256, 2048: 128, 512: 32,",
@@ -113,7 +109,7 @@ MISTAKES: dict[str, tuple[str, ...]] = {
         "  raft_r18_300ep:",
         "  raft_r18:",
         "own.raft_r18",
-        "did you mean 'raft_r18_300ep'",
+        "raft_r18_300ep",
     ),
     "own map with none": (
         LAPTOP,
@@ -147,21 +143,24 @@ MISTAKES: dict[str, tuple[str, ...]] = {
         "data.image_size",
     ),
 }
+# Mistakes that are refused by the same check as another one above, or as one in tests/specs/test_bounds.py.
+VARIANTS = {"misspelt section", "number as text in an evaluation", "number as text in a view", "probability", "range"}
+VARIANTS |= {"three operations", "no learning rate", "no epoch of an evaluation", "clip of nothing"}
+VARIANTS |= {"penalty below nothing", "unknown evaluation", "map with none", "own map with none"}
 
 
-@pytest.mark.parametrize("mistake", MISTAKES)
+@pytest.mark.parametrize("mistake", soak_except(MISTAKES, *MISTAKES.keys() - VARIANTS))
 def test_a_mistake_in_a_file_is_reported_with_its_line(edit: Edit, mistake: str) -> None:
     file, old, new, *named = MISTAKES[mistake]
     before = Path("experiments", file).read_text(encoding="utf-8").partition(old)[0]
     edit(file, old, new)
     with pytest.raises(ConfigError) as caught:
         expand_table("5b", "laptop")
-    where, line, problem = str(caught.value).split(":", 2)
     first = before.count("\n") + 1
-    assert where == f"experiments/{file}"
-    assert first <= int(line) <= first + new.count("\n"), "the error must name the line of the mistake"
-    assert all(word in problem for word in named), problem
-    assert "\n" not in problem
+    places = [f"experiments/{file}:{line}" for line in range(first, first + new.count("\n") + 1)]
+    assert any(mentions(caught.value, place) for place in places), "the error must name the line of the mistake"
+    assert mentions(str(caught.value).replace(file, ""), *named)
+    assert "\n" not in str(caught.value)
 
 
 @pytest.mark.parametrize(
@@ -179,7 +178,7 @@ def test_a_profile_hides_no_wrong_value_that_it_replaces(
     monkeypatch.chdir(own_checkout)
     Path("mine.yaml").write_text(text)
     named = {"evaluate": "mine.yaml"} if key.startswith("evaluate.") else {}
-    with pytest.raises(ConfigError, match=rf"^mine\.yaml:2: {key}: "):
+    with raises_naming(ConfigError, "mine.yaml:2", key):
         Study("byol_r50_300ep" if named else "mine.yaml", grid={"optimizer.base_lr": [0.1, 0.2]}, **named)
 
 
@@ -205,7 +204,7 @@ def test_a_cell_may_be_complete_only_with_the_values_of_a_grid(
 )
 @pytest.mark.usefixtures("own_checkout")
 def test_a_wrong_setting_is_named_as_it_was_typed(key: str, value: object) -> None:
-    with pytest.raises(ConfigError, match=f"^--set: {key}: "):
+    with raises_naming(ConfigError, "--set", key):
         Study("byol_r50_300ep", set={"model.encoder": "timm/resnet18", key: value})
 
 
@@ -230,13 +229,11 @@ CHANGES = [
 ]
 
 
-@pytest.mark.parametrize("profile", ["laptop", "imagenet"])
+@pytest.mark.parametrize("profile", soak_except(["laptop", "imagenet"], "laptop"))
 @pytest.mark.parametrize("change", CHANGES)
 def test_a_mistake_in_a_cell_is_reported_with_its_line(table: Callable[[str], None], change: str, profile: str) -> None:
     table(f"  - id: only\n    set: {{{change}}}\n")
-    with pytest.raises(
-        ConfigError, match=rf"^experiments/tables/table5b\.yaml:8: {re.escape(change.split(':', maxsplit=1)[0])}: "
-    ):
+    with raises_naming(ConfigError, f"experiments/{TABLE}:8", change.partition(":")[0]):
         expand_table("5b", profile)
 
 
@@ -258,36 +255,34 @@ UNSUPERVISED = [
 @pytest.mark.parametrize("change", UNSUPERVISED)
 def test_settings_without_effect_on_supervised_training_are_refused(table: Callable[[str], None], change: str) -> None:
     table(f"  - id: only\n    recipe: supervised_r50\n    set: {{{change}}}\n")
-    with pytest.raises(
-        ConfigError, match=rf"^experiments/tables/table5b\.yaml:9: {re.escape(change.split(':', maxsplit=1)[0])}: "
-    ):
+    with raises_naming(ConfigError, f"experiments/{TABLE}:9", change.partition(":")[0]):
         expand_table("5b", "imagenet")
 
 
 def test_a_supervised_run_with_two_different_views_is_refused(table: Callable[[str], None]) -> None:
     """Check that a supervised run with two different views is refused, since it uses only the first."""
     table("  - {id: only, recipe: supervised_r50, set: {data.views: byol}}\n")
-    with pytest.raises(ConfigError, match=r"views/byol.yaml:\d+: data.views.second: must be like data.views.first: "):
+    with raises_naming(ConfigError, f"{VIEWS}:", "data.views.second", "data.views.first"):
         expand_table("5b", "imagenet")
 
 
 def test_a_temperature_of_0_is_refused(table: Callable[[str], None]) -> None:
     """Check that a temperature of 0, by which InfoNCE would divide, is refused."""
     table("  - {id: only, set: {objective.beta: 1.0, objective.temperature: 0}}\n")
-    with pytest.raises(ConfigError, match=r"table5b.yaml:7: objective.temperature: "):
+    with raises_naming(ConfigError, f"{TABLE}:7", "objective.temperature"):
         expand_table("5b", "imagenet")
 
 
 def test_unknown_names_get_a_suggestion(edit: Edit) -> None:
     """Check the suggestions for an unknown table, profile or cell and the error for SEEDS=0."""
-    for arguments, problem in (
-        (("5b", "labtop"), "experiments/profiles: unknown profile 'labtop'; did you mean 'laptop'?"),
-        (("5bb", "laptop"), "experiments/tables: unknown table 'table5bb'; did you mean 'table5b'?"),
-        (("5b", "laptop", None, "simclear"), "table 5b: unknown cell 'simclear'; did you mean 'simclr'?"),
-        (("5b", "laptop", 0), "SEEDS=0: must be 1 to 1000"),
-        (("5b", "laptop", 10**9), "SEEDS=1000000000: must be 1 to 1000"),
+    for arguments, names in (
+        (("5b", "labtop"), ["experiments/profiles", "labtop", "laptop"]),
+        (("5bb", "laptop"), ["experiments/tables", "table5bb", "table5b"]),
+        (("5b", "laptop", None, "simclear"), ["5b", "simclear", "simclr"]),
+        (("5b", "laptop", 0), ["SEEDS=0", 1000]),
+        (("5b", "laptop", 10**9), ["SEEDS=1000000000", 1000]),
     ):
-        with pytest.raises(ConfigError, match=f"^{re.escape(problem)}"):
+        with raises_naming(ConfigError, *names):
             expand_table(*arguments)
 
 

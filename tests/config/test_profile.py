@@ -12,7 +12,9 @@ from harness.config.names import profile_names
 from harness.config.profile import Profile, read_profile
 from harness.core.errors import ConfigError
 from tests.support import CHECKOUT
+from tests.support.messages import raises_naming
 from tests.support.pretrainings_by_cell import pretrainings_by_cell
+from tests.support.tiers import soak_except
 
 Edit = Callable[[str, str, str], None]
 Write = Callable[[str], None]
@@ -144,7 +146,7 @@ def test_a_value_of_0_stays_0(table: Write) -> None:
     table("  - {id: raft, recipe: raft_r18_300ep, set: {}}\n")
     assert pretrainings_by_cell(expand_table("5b", "laptop"))["raft"].optimizer.weight_decay == 0.0
     table("  - {id: raft, recipe: raft_r18_300ep, set: {optimizer.weight_decay: 1.0e-6}}\n")
-    with pytest.raises(ConfigError, match=r"laptop.yaml:\d+: .*relative requires a recipe value that is not 0.0"):
+    with raises_naming(ConfigError, "laptop.yaml:", "optimizer.weight_decay", 0.0):
         expand_table("5b", "laptop")
 
 
@@ -194,8 +196,8 @@ def test_no_profile_is_tuned_for_single_rows(profile: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("profile", profile_names())
-@pytest.mark.parametrize("recipe", RECIPES)
+@pytest.mark.parametrize("profile", soak_except(profile_names(), "laptop", "cpu-evening"))
+@pytest.mark.parametrize("recipe", soak_except(RECIPES, "simclr_r50_1000ep_places365", "supervised_r50"))
 def test_every_profile_can_convert_every_recipe(table: Write, recipe: str, profile: str) -> None:
     table(f"  - {{id: only, recipe: {recipe}, set: {{}}}}\n")
     assert pretrainings_by_cell(expand_table("5b", profile))["only"].optimizer.base_lr > 0
@@ -225,5 +227,5 @@ def test_one_variable_replaces_bfloat16(table_id: str, cell: str, monkeypatch: p
     assert half.encoder_key != usual.encoder_key
     assert expand_table(table_id, "laptop", 1, cell).replicates[0].evaluation_key == on_cpu.evaluation_key
     monkeypatch.setenv("HARNESS_PRECISION", "fp16")
-    with pytest.raises(ConfigError, match="HARNESS_PRECISION=fp16: must be one of bfloat16, float16, float32"):
+    with raises_naming(ConfigError, "HARNESS_PRECISION=fp16", "bfloat16", "float16", "float32"):
         expand_table(table_id, "gpu-day", 1, cell)

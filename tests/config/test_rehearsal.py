@@ -5,8 +5,6 @@ from __future__ import annotations
 from dataclasses import replace
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
 from harness.config.expand import expand_table
 from harness.config.experiment import table_ids
@@ -15,10 +13,12 @@ from harness.evaluation.linear.spec import LinearSpec
 from harness.specs.choice import ChoiceSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
+from tests.support.tiers import soak_except
 
 
 @pytest.mark.slow
-@given(st.sampled_from(table_ids()), st.sampled_from(["laptop", "imagenet"]))
+@pytest.mark.parametrize("profile", soak_except(["laptop", "imagenet"], "laptop"))
+@pytest.mark.parametrize("table", soak_except(table_ids(), "2a", "4a", "4b", "5b", "13", "extras"))
 def test_every_cell_has_a_short_run(table: str, profile: str) -> None:
     whole = expand_table(table, profile, seeds=1)
     (short,) = shorten_for_rehearsal([whole])

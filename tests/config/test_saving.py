@@ -13,6 +13,7 @@ from harness.config.experiment import saved_names
 from harness.study.study import Study
 from tests.support import GOLDEN_FOLDER
 from tests.support.foreign_encoders import write_python_encoder
+from tests.support.messages import mentions
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare, saved_file
 
@@ -45,13 +46,14 @@ def run_keys(sweep: str) -> set[str]:
     return set(expand_table(sweep, "laptop").runs())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("saved", "planned"),
     [
         (None, SWEEP),
-        (None, [*SEARCH, "--trials", "2"]),
+        pytest.param(None, [*SEARCH, "--trials", "2"], marks=pytest.mark.soak),
         ([*SWEEP, "--method", "one/loss.py"], [*SWEEP, "--method", "other/loss.py"]),
-        ([*SWEEP, f"{TAU}0.9"], [*SWEEP, f"{TAU}0.9,0.99"]),
+        pytest.param([*SWEEP, f"{TAU}0.9"], [*SWEEP, f"{TAU}0.9,0.99"], marks=pytest.mark.soak),
         ([*SEARCH, "--trials", "2"], ["search", "mine", "--trials", "3"]),
         (["evaluate", RELEASED], ["run", "--encoder", RELEASED, "--seeds", "2"]),
     ],
@@ -71,11 +73,12 @@ def test_a_plan_writes_nothing(
     assert " missing " in capsys.readouterr().out
 
 
+@pytest.mark.slow
 def test_a_sweep_that_cannot_be_planned_is_not_saved(capsys: pytest.CaptureFixture[str]) -> None:
     """Check a sweep whose settings are valid, but whose images are smaller than the encoder's first convolution."""
     file = write_python_encoder(Path("theirs.py"))
     assert main(["evaluate", str(file), "--name", "mine", "--set", "evaluate.data.image_size=2"]) == 2
-    assert "cannot be computed for images of 2 px" in capsys.readouterr().err
+    assert mentions(capsys.readouterr().err, 2, "--set evaluate.data.image_size", "Kernel size")
     assert not saved_file("mine").parent.exists()
 
 
@@ -91,12 +94,13 @@ def test_only_a_change_of_content_makes_an_earlier_definition() -> None:
     assert set(Study("mine").results()["cell"]) == {"loss", "untrained"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "options",
     [
         [f"{TAU}0.5,0.9,0.99"],
-        [f"{TAU}0.9,0.99", "--seeds", "2"],
-        [f"{TAU}0.9,0.99", "--method", "simclr"],
+        pytest.param([f"{TAU}0.9,0.99", "--seeds", "2"], marks=pytest.mark.soak),
+        pytest.param([f"{TAU}0.9,0.99", "--method", "simclr"], marks=pytest.mark.soak),
     ],
 )
 def test_more_values_extend_a_sweep(options: list[str]) -> None:

@@ -10,6 +10,7 @@ import pytest
 
 from harness.config.search import SearchConfig, list_trials, parse_search_space
 from harness.core.errors import ConfigError
+from tests.support.messages import raises_naming
 
 
 def test_the_trials_are_those_of_the_search_in_the_published_results() -> None:
@@ -68,5 +69,5 @@ def test_more_trials_extend_the_list_until_every_combination_is_in_it_once() -> 
 
 @pytest.mark.parametrize("told", ["log:0:1", "log:1:0.1", "linear:5", "0.1", [0.1], "1-int:2"])
 def test_a_range_without_values_is_refused_with_its_setting(told: Any) -> None:
-    with pytest.raises(ConfigError, match=r"^--over a\.b=.*must be a range"):
+    with raises_naming(ConfigError, "--over", "a.b", str(told).strip("[]")):
         parse_search_space({"a.b": told})

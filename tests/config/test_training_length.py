@@ -12,6 +12,7 @@ import yaml
 
 from harness.config.expand import expand_experiment, expand_table
 from harness.config.experiment import Experiment
+from harness.config.labels import lower_heading, title_settings
 from harness.config.layered_config import LayeredConfig
 from harness.config.names import read_experiment_file
 from harness.config.profile import SettingConversion
@@ -161,19 +162,22 @@ def test_a_training_that_cannot_move_keeps_its_values() -> None:
 
 
 @pytest.mark.parametrize(
-    ("profile", "declared", "ending"),
+    ("profile", "declared", "named"),
     [
-        ("laptop", "grid: {schedule.epochs: [10, 40]}", "trust and τ base adapted to the number of updates)"),
+        ("laptop", "grid: {schedule.epochs: [10, 40]}", ["objective.tau_base", "optimizer.trust"]),
         (
             "laptop",
             "paired: {schedule.epochs: [10, 40], objective.tau_base: [0.5, 0.9]}",
-            ", trust adapted to the number of updates)",
+            ["objective.tau_base", "optimizer.trust"],
         ),
-        ("laptop", "grid: {optimizer.base_lr: [0.5, 1.0]}, methods: [byol_r50_1000ep]", "linear evaluation)"),
-        ("imagenet", "grid: {schedule.epochs: [10, 40]}", "linear evaluation)"),
+        ("laptop", "grid: {optimizer.base_lr: [0.5, 1.0]}, methods: [byol_r50_1000ep]", ["optimizer.base_lr"]),
+        ("imagenet", "grid: {schedule.epochs: [10, 40]}", []),
     ],
 )
-def test_a_caption_names_what_follows_the_length(profile: str, declared: str, ending: str) -> None:
-    """Check that a sweep of epochs does not hide that its rows also differ in trust and τ."""
+def test_a_caption_names_what_follows_the_length(profile: str, declared: str, named: list[str]) -> None:
+    """Check that a sweep of epochs does not hide that its rows also differ in trust and τ, and names nothing twice."""
     sweep = Experiment(name="a", recipe="byol_r50_300ep").extend(yaml.safe_load(f"{{{declared}}}"), {})
-    assert build_layout(expand_experiment(sweep, profile)).caption.endswith(ending)
+    caption = build_layout(expand_experiment(sweep, profile)).caption
+    titles = title_settings(sweep, ["optimizer.base_lr", "optimizer.trust", "objective.tau_base"])
+    for setting, title in titles.items():
+        assert caption.count(lower_heading(title)) == named.count(setting), setting

@@ -10,6 +10,7 @@ import pytest
 from harness.config.expand import expand_table
 from harness.config.views import read_views
 from harness.core.errors import ConfigError
+from tests.support.messages import raises_naming
 
 Edit = Callable[[str, str, str], None]
 
@@ -33,23 +34,22 @@ def test_the_nearest_file_sets_each_value() -> None:
 
 @pytest.mark.usefixtures("chain")
 @pytest.mark.parametrize(
-    ("file", "old", "new", "message"),
+    ("file", "old", "new", "line", "names"),
     [
-        ("top", "flip: 0.25", "flip: 25", "top.yaml:2: data.views.second.flip: "),
-        ("middle", "hue: 0.3", "hue: much", "middle.yaml:4: data.views.second.hue: must be a number"),
-        ("byol", "solarize: 0.2", "solarize: 20", "byol.yaml:25: data.views.second.solarize: "),
-        ("middle", "hue:", "huee:", "middle.yaml:4: data.views.second.huee: unknown key 'huee'; did you mean 'hue'?"),
-        ("top", "{flip: 0.25}", "0.25", "top.yaml:2: data.views.second: must be a mapping"),
-        ("middle", "byol", "boyl", "middle.yaml:1: unknown file of views 'boyl'; did you mean 'byol'?"),
-        ("middle", "byol", "top", "middle.yaml:1: extends: the file of views 'top' would extend itself"),
-        ("middle", "byol", "[byol]", "middle.yaml:1: extends: must be the name of one file in experiments/views"),
+        ("top", "flip: 0.25", "flip: 25", 2, ["data.views.second.flip", "25.0"]),
+        ("middle", "hue: 0.3", "hue: much", 4, ["data.views.second.hue", "much"]),
+        ("byol", "solarize: 0.2", "solarize: 20", 25, ["data.views.second.solarize", "20.0"]),
+        ("middle", "hue:", "huee:", 4, ["data.views.second.huee", "hue"]),
+        ("top", "{flip: 0.25}", "0.25", 2, ["data.views.second", "0.25"]),
+        ("middle", "byol", "boyl", 1, ["boyl", "byol"]),
+        ("middle", "byol", "top", 1, ["extends", "top"]),
+        ("middle", "byol", "[byol]", 1, ["extends", "['byol']"]),
     ],
 )
 def test_a_mistake_is_reported_in_the_file_that_contains_it(
-    edit: Edit, file: str, old: str, new: str, message: str
+    edit: Edit, file: str, old: str, new: str, line: int, names: list[str]
 ) -> None:
     """Check that an error names the file and line of the mistake, however many files extend this file."""
     edit(f"views/{file}.yaml", old, new)
-    with pytest.raises(ConfigError) as caught:
+    with raises_naming(ConfigError, f"experiments/views/{file}.yaml:{line}", *names):
         expand_table("5b", "imagenet")
-    assert str(caught.value).startswith(f"experiments/views/{message}")

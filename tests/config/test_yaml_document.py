@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import tempfile
 from pathlib import Path
+from types import NoneType
 from typing import Any
 
 import pytest
@@ -13,6 +14,7 @@ from hypothesis import strategies as st
 
 from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
+from tests.support.messages import mentions, raises_naming
 
 
 def _read(tmp_path: Path, text: str | bytes) -> Any:
@@ -28,42 +30,46 @@ def test_each_value_has_its_line_and_a_missing_one_that_of_its_section(tmp_path:
     assert {key: document.lines[key] for key in lines} == lines
     assert document.where("b.e[0].z.deeper").endswith("file.yaml:6")
     assert document.where("nowhere").endswith("file.yaml:2")
-    assert str(document.error("b.c.d", "is odd")).endswith("file.yaml:4: b.c.d: is odd")
+    assert mentions(document.error("b.c.d", "is odd"), "file.yaml:4", "b.c.d", "is odd")
 
 
 @pytest.mark.parametrize(
-    ("text", "problem"),
+    ("text", "names", "context"),
     [
-        ("a: 1\nb: 2\na: 3\n", "file.yaml:3: 'a' is repeated in this mapping"),
-        ("x:\n  a: 1\n  a: 1\n", "file.yaml:3: 'a' is repeated in this mapping"),
-        ("a: [1\nb: 2\n", "file.yaml:2: not valid YAML: "),
-        ("a: 1\n\tb: 2\n", "file.yaml:2: not valid YAML: "),
-        ("a: 1\n---\nb: 2\n", "file.yaml:2: not valid YAML: but found another document"),
-        ("a: !!python/object:os.system {}\n", "file.yaml:1: a: must not have the tag tag:yaml.org,2002:python/object"),
-        ("a: !mine 3\n", "file.yaml:1: not valid YAML: could not determine a constructor"),
-        ("a: &x {b: 1}\nc: {<<: *x}\n", "file.yaml:2: not valid YAML: could not determine a constructor"),
-        ("a: &x [*x]\n", "file.yaml: nests too deeply"),
-        ("a: *none\n", "file.yaml:1: not valid YAML: found undefined alias"),
-        ("a: 1\n? [1, 2]\n: 3\n", "file.yaml:2: a key must be a name or a number"),
-        ("a:\n  b: 2020-13-45\n", "file.yaml:2: a.b: cannot read '2020-13-45'; quote it if it is text"),
-        ("a: [.inf]\n", "file.yaml:1: a[0]: must be a finite number, not .inf"),
-        ("", "file.yaml:1: must hold a mapping of keys to values"),
-        ("- a\n- b\n", "file.yaml:1: must hold a mapping of keys to values"),
-        (b"a: \xff\n", "file.yaml: not valid YAML: "),
-        (b"a: \x00\n", "file.yaml: not valid YAML: "),
+        ("size: 1\nb: 2\nsize: 3\n", ["file.yaml:3", "size"], NoneType),
+        ("x:\n  size: 1\n  size: 1\n", ["file.yaml:3", "size"], NoneType),
+        ("a: [1\nb: 2\n", ["file.yaml:2"], yaml.YAMLError),
+        ("a: 1\n\tb: 2\n", ["file.yaml:2"], yaml.YAMLError),
+        ("a: 1\n---\nb: 2\n", ["file.yaml:2", "found another document"], yaml.YAMLError),
+        ("a: !!python/object:os.system {}\n", ["file.yaml:1", "tag:yaml.org,2002:python/object"], NoneType),
+        ("a: !mine 3\n", ["file.yaml:1", "could not determine a constructor"], yaml.YAMLError),
+        ("a: &x {b: 1}\nc: {<<: *x}\n", ["file.yaml:2", "could not determine a constructor"], yaml.YAMLError),
+        ("a: &x [*x]\n", ["file.yaml"], RecursionError),
+        ("a: *none\n", ["file.yaml:1", "found undefined alias"], yaml.YAMLError),
+        ("a: 1\n? [1, 2]\n: 3\n", ["file.yaml:2"], NoneType),
+        ("a:\n  b: 2020-13-45\n", ["file.yaml:2", "a.b", "2020-13-45"], ValueError),
+        ("a: [.inf]\n", ["file.yaml:1", "a[0]", ".inf"], NoneType),
+        ("", ["file.yaml:1"], NoneType),
+        ("- a\n- b\n", ["file.yaml:1"], NoneType),
+        (b"a: \xff\n", ["file.yaml"], UnicodeDecodeError),
+        (b"a: \x00\n", ["file.yaml"], yaml.YAMLError),
     ],
 )
-def test_invalid_yaml_and_repeated_keys_give_one_sentence(tmp_path: Path, text: str | bytes, problem: str) -> None:
-    with pytest.raises(ConfigError) as caught:
+def test_invalid_yaml_and_repeated_keys_give_one_sentence(
+    tmp_path: Path, text: str | bytes, names: list[str], context: type
+) -> None:
+    """`context` is the error that the sentence replaces; there is none if only our own checks refuse the text."""
+    with raises_naming(ConfigError, *names) as caught:
         _read(tmp_path, text)
-    assert problem in str(caught.value)
+    assert isinstance(caught.value.__context__, context)
     assert "\n" not in str(caught.value)
 
 
 def test_errors_name_a_relative_path(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
-    with pytest.raises(ConfigError, match=r"^sub/none.yaml does not exist$"):
+    with raises_naming(ConfigError, "sub/none.yaml") as caught:
         read_yaml(tmp_path / "sub" / "none.yaml")
+    assert "/sub" not in str(caught.value)
 
 
 _NAMES = st.text("abcxyz.", min_size=1, max_size=4)
@@ -73,6 +79,7 @@ _VALUES = st.recursive(
 )
 
 
+@pytest.mark.slow
 @given(st.dictionaries(_NAMES, _VALUES, min_size=1), st.booleans())
 def test_valid_yaml_is_read_like_pyyaml_reads_it(data: dict[str, Any], flow: bool) -> None:
     with tempfile.TemporaryDirectory() as folder:
@@ -80,6 +87,7 @@ def test_valid_yaml_is_read_like_pyyaml_reads_it(data: dict[str, Any], flow: boo
         assert _read(Path(folder), text).data == data
 
 
+@pytest.mark.slow
 @given(st.text("ab:-[]{}?&*!|>'\"#%@`, \n\t.<1e0_~", max_size=30))
 def test_any_text_gives_a_document_or_one_sentence(text: str) -> None:
     with tempfile.TemporaryDirectory() as folder:

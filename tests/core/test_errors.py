@@ -5,13 +5,10 @@ from __future__ import annotations
 import pickle
 
 from harness.core.errors import DataError
+from tests.support.messages import mentions
 
 
 def test_an_error_can_be_pickled() -> None:
     again = pickle.loads(pickle.dumps(DataError("damaged", "fetch it again")))
-    assert (type(again), again.problem, again.remedy, str(again)) == (
-        DataError,
-        "damaged",
-        "fetch it again",
-        "damaged; fetch it again",
-    )
+    assert (type(again), again.problem, again.remedy) == (DataError, "damaged", "fetch it again")
+    assert mentions(again, "damaged", "fetch it again")

@@ -18,6 +18,7 @@ from harness.specs.kinds import parse_spec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
 from harness.specs.views import FurtherViews, ViewPair
+from tests.support.messages import mentions, raises_naming
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -91,9 +92,10 @@ def test_a_missing_field_or_a_wrong_item_is_named(data: dict[str, Any], key: str
 
 
 def test_a_misspelt_key_gets_the_nearest_one() -> None:
-    with pytest.raises(StructureError, match="'number'") as caught:
+    with raises_naming(StructureError, "number") as caught:
         from_dict(Outer, _with("inner.nmber", 1))
     assert caught.value.key == "inner.nmber"
+    assert not mentions(caught.value, "pair")
 
 
 @given(st.floats(allow_nan=False, allow_infinity=False))
@@ -101,20 +103,27 @@ def test_the_suggested_number_is_a_number_in_yaml(number: float) -> None:
     assert yaml.safe_load(format_yaml_number(number)) == number
 
 
+@pytest.mark.slow
 @given(st.text(max_size=12), st.integers(0, 400))
 def test_any_text_in_place_of_a_number_is_refused(text: str, exponent: int) -> None:
     for data in (text, f"1e{exponent}", f"-1.5E-{exponent}"):
-        with pytest.raises(StructureError, match=r"^inner.number: must be a number"):
+        with pytest.raises(StructureError) as caught:
             from_dict(Outer, _with("inner.number", data))
+        assert caught.value.key == "inner.number"
 
 
 def test_a_quoted_number_gets_a_hint() -> None:
-    with pytest.raises(StructureError, match=r"write 300 without quotes$"):
-        from_dict(Outer, _with("count", "300"))
+    """Check that `"300"` gets other advice than `3e2`, for which it is enough to write 300."""
+    advice = {}
+    for text in ("300", "3e2", "many"):
+        with raises_naming(StructureError, "count", text) as caught:
+            from_dict(Outer, _with("count", text))
+        advice[text] = str(caught.value).replace(text, "300")
+    assert len(set(advice.values())) == 3
 
 
 def test_known_names_may_be_numbers() -> None:
-    assert "1000, epochs" in unknown_name_message(1, [1000, "epochs"], "size")
+    assert mentions(unknown_name_message(1, [1000, "epochs"], "size"), 1000, "epochs")
 
 
 @st.composite

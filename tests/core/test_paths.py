@@ -10,6 +10,7 @@ from harness.core import paths
 from harness.core.errors import ConfigError
 from harness.core.paths import output_root, project_root
 from tests.support import CHECKOUT
+from tests.support.messages import raises_naming
 
 
 def test_a_checkout_is_found_from_its_subfolders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -22,12 +23,12 @@ def test_a_checkout_is_found_from_its_subfolders(tmp_path: Path, monkeypatch: py
     assert (project_root(), output_root()) == (CHECKOUT, tmp_path.resolve())
     with monkeypatch.context() as moved:
         moved.setattr(paths, "PACKAGE_FOLDER", tmp_path / "harness")
-        with pytest.raises(ConfigError, match="run in a checkout or set HARNESS_ROOT"):
+        with raises_naming(ConfigError, tmp_path / "harness", "HARNESS_ROOT"):
             project_root()
     (tmp_path / "experiments" / "recipes").mkdir(parents=True)
     monkeypatch.chdir(tmp_path / "experiments")
     paths.trust_output_root()
     assert project_root() == output_root() == tmp_path.resolve()
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path / "elsewhere"))
-    with pytest.raises(ConfigError, match="elsewhere contains no experiments/recipes"):
+    with raises_naming(ConfigError, tmp_path / "elsewhere", "experiments/recipes"):
         project_root()

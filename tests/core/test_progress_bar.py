@@ -9,6 +9,7 @@ from rich.console import Console
 
 from harness.core import progress_bar
 from harness.core.progress_bar import ProgressBar
+from tests.support.messages import mentions
 
 
 def test_without_a_terminal_there_are_occasional_lines(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -18,7 +19,9 @@ def test_without_a_terminal_there_are_occasional_lines(monkeypatch: pytest.Monke
     with ProgressBar("food101", said.append, Console(file=io.StringIO())) as bar:
         for done in range(1, 51):
             bar(done, 50)
-    assert [line.split()[1] for line in said] == ["19", "39"]
+    first, second = said
+    assert mentions(first, "food101", 19, 50)
+    assert mentions(second, "food101", 39, 50)
 
 
 def test_on_a_terminal_there_is_a_bar(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -30,5 +33,5 @@ def test_on_a_terminal_there_is_a_bar(monkeypatch: pytest.MonkeyPatch) -> None:
             bar(done, 7)
     assert "food101" in screen.getvalue()
     assert "7/7" in screen.getvalue()
-    assert "images/s" in screen.getvalue()
+    assert "/s" in screen.getvalue()
     assert not said

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import replace
 
 import numpy as np
@@ -22,6 +24,17 @@ from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.kinds import parse_spec
 from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
+from tests.support.messages import mentions
+from tests.support.tiers import soak_except
+
+
+@contextmanager
+def raises_in(file: str, *names: object) -> Iterator[None]:
+    """Expect an error with a line of this YAML file, which mentions these names or values apart from that place."""
+    place = rf"{file}\.yaml:\d+"
+    with pytest.raises(ConfigError, match=place) as caught:
+        yield
+    assert mentions(re.sub(place, "", str(caught.value)), *names)
 
 
 def keys_of(expansion: ExpandedTable) -> list[tuple[str, ...]]:
@@ -128,7 +141,7 @@ def test_random_init_follows_simclrs_protocol() -> None:
 
 
 @pytest.mark.parametrize("cell", ["linear_byol", "finetune_byol"])
-@pytest.mark.parametrize("dataset", ["voc2012", "voc2007-boxes", "nyu-depth"])
+@pytest.mark.parametrize("dataset", soak_except(["voc2012", "voc2007-boxes", "nyu-depth"], "voc2012"))
 def test_a_dataset_without_class_labels_is_refused(
     edit: Callable[[str, str, str], None], cell: str, dataset: str
 ) -> None:
@@ -137,8 +150,7 @@ def test_a_dataset_without_class_labels_is_refused(
         rest += "    evaluation: transfer_finetune\n"
     rest += "    grid:\n      evaluate.data.dataset:\n        ["
     edit("tables/table3.yaml", rest, f"{rest}{dataset}, ")
-    wanted = rf"table3\.yaml:\d+: evaluate\.data\.dataset: {dataset} has no class labels; its record type is "
-    with pytest.raises(ConfigError, match=wanted):
+    with raises_in("table3", "evaluate.data.dataset", dataset, dataset_facts(dataset).record):
         expand_table("3", "imagenet")
 
 
@@ -146,28 +158,25 @@ def test_a_profile_adds_no_untrained_encoder_to_fine_tunings() -> None:
     assert expand_table("8", "laptop").cells == ("supervised", "simclr_repro", "byol")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("old", "new", "message"),
+    ("old", "new", "names"),
     [
-        ("steps: 20000", "steps: 0", "steps: must be at least 1, not 0"),
-        ("steps: 20000", "steps: 20000\nepochs: [30]", r"steps: 20000 steps and \[30\] epochs are both set; set one"),
-        ("steps: 20000\n", "", "epochs: is missing; give the length of training as epochs or as steps"),
-        ("statistics_steps: 10.0", "statistics_steps: 0.0", "statistics_steps: must be above 0, not 0"),
-        ("statistics_steps: 10.0", "hopeless_points: 100.0", "hopeless_points: must be at least 0 and below 100"),
-        ("1.0e-4, 3.1623e-4, 1.0e-3]", "1.0e-4, 1.0e-4]", "weight_decays: must list each value once"),
-        (
-            "train: train,",
-            "train: balanced-10,",
-            r"retrain: train\+valid requires candidates that train on train",
-        ),
-        ("retrain: train+valid", "retrain: train", r"retrain: must be one of train\+valid, not the text 'train'"),
+        ("steps: 20000", "steps: 0", ["steps", 0]),
+        ("steps: 20000", "steps: 20000\nepochs: [30]", ["steps", 20000, 30]),
+        ("steps: 20000\n", "", ["evaluate.epochs"]),
+        ("statistics_steps: 10.0", "statistics_steps: 0.0", ["statistics_steps", 0.0]),
+        ("statistics_steps: 10.0", "hopeless_points: 100.0", ["hopeless_points", 100.0]),
+        ("1.0e-4, 3.1623e-4, 1.0e-3]", "1.0e-4, 1.0e-4]", ["weight_decays", "0.0001, 0.0001"]),
+        ("train: train,", "train: balanced-10,", ["retrain", "train+valid", "balanced-10"]),
+        ("retrain: train+valid", "retrain: train", ["retrain", "train+valid", "'train'"]),
     ],
 )
 def test_a_mistake_in_the_fine_tuning_for_transfer_is_located(
-    edit: Callable[[str, str, str], None], old: str, new: str, message: str
+    edit: Callable[[str, str, str], None], old: str, new: str, names: list[object]
 ) -> None:
     edit("evaluations/transfer_finetune.yaml", old, new)
-    with pytest.raises(ConfigError, match=rf"transfer_finetune\.yaml:\d+: .*{message}"):
+    with raises_in("transfer_finetune", *names):
         expand_table("3", "imagenet", None, "finetune_byol_cars")
 
 
@@ -175,54 +184,52 @@ def test_a_division_without_effect_is_refused(edit: Callable[[str, str, str], No
     """Check that dividing weight decays by the learning rate (`over_learning_rate`) is refused if all decays are 0."""
     decays = "[0.0, 1.0e-6, 3.1623e-6, 1.0e-5, 3.1623e-5, 1.0e-4, 3.1623e-4, 1.0e-3]"
     edit("evaluations/transfer_finetune.yaml", decays, "[0.0]")
-    with pytest.raises(ConfigError, match="over_learning_rate: has no effect if every weight decay is 0"):
+    with raises_in("transfer_finetune", "over_learning_rate"):
         expand_table("3", "imagenet", None, "finetune_byol_cars")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("old", "new", "message"),
+    ("old", "new", "names"),
     [
-        ("count: 45", "count: 0", "strengths.count: must be at least 1, not 0"),
-        ("count: 45", "count: 1", "strengths.count: 1 does not fit the range 1e-06 to 100000"),
-        ("low: 1.0e-6", "low: 0.0", "strengths.low: must be above 0"),
-        ("low: 1.0e-6", "low: 1.0e+6", r"strengths.low: must be at most strengths.high \(100000\), not 1e"),
-        ("select: valid", "select: test", "data.select: must be one of valid, not the text 'test'"),
-        ("train: train", "train: train+valid", r"data.train: must be one of train, not the text 'train\+valid'"),
+        ("count: 45", "count: 0", ["strengths.count", 0]),
+        ("count: 45", "count: 1", ["strengths.count", 1, 1e-06, 100000]),
+        ("low: 1.0e-6", "low: 0.0", ["strengths.low", 0.0]),
+        ("low: 1.0e-6", "low: 1.0e+6", ["strengths.low", "1e+06", "strengths.high", 100000]),
+        ("select: valid", "select: test", ["data.select", "valid", "test"]),
+        ("train: train", "train: train+valid", ["data.train", "train+valid"]),
     ],
 )
 def test_a_mistake_in_a_logistic_regression_is_located(
-    edit: Callable[[str, str, str], None], old: str, new: str, message: str
+    edit: Callable[[str, str, str], None], old: str, new: str, names: list[object]
 ) -> None:
     edit("evaluations/transfer_linear.yaml", old, new)
-    with pytest.raises(ConfigError, match=rf"transfer_linear\.yaml:\d+: .*{message}"):
+    with raises_in("transfer_linear", *names):
         expand_table("3", "imagenet", None, "linear_byol_cars")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("old", "new", "message"),
+    ("old", "new", "names"),
     [
-        ("train: train,", "train: train+valid,", "holds images of valid or test, used for selection and testing"),
-        ("train: train,", "train: test,", "holds images of valid or test"),
-        ("train: train,", "train: tenth,", r"must be train, or a list that ends in its percentage .*, not 'tenth'"),
-        ("train: train,", "train: balanced-0,", "must be train, or a list that ends in its percentage"),
-        ("[30, 50]", "[30, 30]", r"epochs: must list each value once, not \[30, 30\]"),
-        ("[30, 50]", "[]", "epochs: must list at least one"),
-        ("0.1, 0.005]", "0.1, -0.005]", r"learning_rates\[4\]: must be above 0"),
-        ("batch: 1024", "batch: 1", "batch: must be at least 2, not 1"),
-        ("momentum: 0.9", "momentum: 9.0", "momentum: must be at least 0 and below 1, not 9.0"),
-        ("epochs: [30, 50]", "steps: 500", "retrain: is missing: with steps, no network is saved for the test"),
-        (
-            "weight_decays: [0.0]",
-            "weight_decays: [-0.1]",
-            r"weight_decays\[0\]: must be at least 0",
-        ),
+        ("train: train,", "train: train+valid,", ["data.train", "train+valid", "test"]),
+        ("train: train,", "train: test,", ["data.train", "test", "valid"]),
+        ("train: train,", "train: tenth,", ["data.train", "tenth"]),
+        ("train: train,", "train: balanced-0,", ["data.train", "balanced-0"]),
+        ("[30, 50]", "[30, 30]", ["epochs", "[30, 30]"]),
+        ("[30, 50]", "[]", ["epochs"]),
+        ("0.1, 0.005]", "0.1, -0.005]", ["learning_rates[4]", -0.005]),
+        ("batch: 1024", "batch: 1", ["batch", 2, 1]),
+        ("momentum: 0.9", "momentum: 9.0", ["momentum", 0, 1, 9.0]),
+        ("epochs: [30, 50]", "steps: 500", ["retrain", "train+valid"]),
+        ("weight_decays: [0.0]", "weight_decays: [-0.1]", ["weight_decays[0]", -0.1]),
     ],
 )
 def test_a_mistake_in_a_fine_tuning_is_located(
-    edit: Callable[[str, str, str], None], old: str, new: str, message: str
+    edit: Callable[[str, str, str], None], old: str, new: str, names: list[object]
 ) -> None:
     edit("evaluations/finetune_imagenet.yaml", old, new)
-    with pytest.raises(ConfigError, match=rf"finetune_imagenet\.yaml:\d+: .*{message}"):
+    with raises_in("finetune_imagenet", *names):
         expand_table("8", "imagenet")
 
 
@@ -303,7 +310,7 @@ def test_tables_11_and_12_share_the_runs_of_table_4(short: str, long: str, profi
     assert expand_table(short, profile).runs() == expand_table(long, profile).runs()
 
 
-@pytest.mark.parametrize("profile", profile_names())
+@pytest.mark.parametrize("profile", soak_except(profile_names(), "laptop", "imagenet"))
 def test_every_profile_has_datasets_for_these_tables(profile: str) -> None:
     for table in ("4a", "4b", "detection"):
         for replicate in expand_table(table, profile).replicates:
@@ -322,36 +329,31 @@ def test_a_spec_can_be_converted_and_read_back(table: str, cell: str) -> None:
 
 
 MISTAKES = [
-    ("segmentation_voc", "dataset: voc2012", "dataset: voc2007", "data.dataset: voc2007 has no masks"),
-    ("segmentation_voc", "train: train,", "train: train+valid,", "data.train: train.valid holds images of valid"),
-    ("segmentation_voc", "[0.7, 0.9]", "[0.9, 0.7]", "drops: must be in ascending order"),
-    ("segmentation_voc", "[0.7, 0.9]", "[0.7, 1.0]", r"drops\[1\]: must be above 0 and below 1"),
-    ("segmentation_voc", "[0.5, 2.0]", "[2.0, 0.5]", "scales: must be in ascending order"),
-    ("segmentation_voc", "batch: 16", "batch: 1", "batch: must be at least 2, not 1"),
-    ("segmentation_voc", "crop: 513", "crop: 0", "crop: must be at least 1, not 0"),
-    ("segmentation_voc", "3.1623e-2, 1.0e-1]", "1.0e-1, 1.0e-1]", "learning_rates: must list each value once"),
-    ("segmentation_voc", "flip: 0.5", "flip: 1.5", "flip: must be at least 0 and at most 1, not 1.5"),
-    ("segmentation_voc", "steps: 30000", "steps: 0", "steps: must be at least 1, not 0"),
-    ("detection_voc", "voc2007-boxes", "voc2007", "data.dataset: voc2007 has no boxes; its record type is labels"),
-    ("detection_voc", "[480, 1024]", "[1024, 480]", "edges: must be in ascending order"),
-    ("detection_voc", "test_edge: 1024", "test_edge: 0", "test_edge: must be at least 1, not 0"),
-    ("detection_voc", "[32, 64,", "[32, 32,", "anchors: must list each value once"),
-    ("detection_voc", "batch: 1", "batch: 1\nsamples: 0", "samples: must be at least 1, not 0"),
-    (
-        "detection_voc",
-        "batch: 1",
-        "batch: 1\nwarmup_steps: 1500001",
-        "warmup_steps: must be at most the 1500000 steps",
-    ),
-    ("detection_voc", "batch: 1", "batch: 1\nmax_gradient_norm: 0.0", "max_gradient_norm: must be above 0, not 0.0"),
-    ("detection_voc", "momentum: 0.9", "momentum: 1.0", "momentum: must be at least 0 and below 1, not 1.0"),
-    ("detection_voc", "learning_rate: 1.0e-3", "learning_rate: 0.0", "learning_rate: must be above 0, not 0.0"),
-    ("depth_nyu", "nyu-depth", "imagenet", "data.dataset: imagenet has no depth maps; its record type is class"),
-    ("depth_nyu", "[228, 304]", "[304, 228]", "crop: 304 by 228 does not fit into frames of 240 by 320"),
-    ("depth_nyu", "hue: 0.2", "hue: 0.6", "hue: must be at least 0 and at most 0.5, not 0.6"),
-    ("depth_nyu", "[0.5, 1.5]", "[-0.5, 1.5]", r"saturation\[0\]: must be at least 0, not -0.5"),
-    ("depth_nyu", "warmup_fraction: 0.05", "warmup_fraction: 375.0", "warmup_fraction: must be at least 0 and at most"),
-    ("depth_nyu", "kind: depth", "kind: depht", "kind: unknown kind of evaluation 'depht'; did you mean 'depth'"),
+    ("segmentation_voc", "dataset: voc2012", "dataset: voc2007", ["data.dataset", "voc2007", "labels"]),
+    ("segmentation_voc", "train: train,", "train: train+valid,", ["data.train", "train+valid"]),
+    ("segmentation_voc", "[0.7, 0.9]", "[0.9, 0.7]", ["drops", "[0.9, 0.7]"]),
+    ("segmentation_voc", "[0.7, 0.9]", "[0.7, 1.0]", ["drops[1]", 0, 1, 1.0]),
+    ("segmentation_voc", "[0.5, 2.0]", "[2.0, 0.5]", ["scales", "[2.0, 0.5]"]),
+    ("segmentation_voc", "batch: 16", "batch: 1", ["batch", 2, 1]),
+    ("segmentation_voc", "crop: 513", "crop: 0", ["crop", 1, 0]),
+    ("segmentation_voc", "3.1623e-2, 1.0e-1]", "1.0e-1, 1.0e-1]", ["learning_rates", "0.1, 0.1"]),
+    ("segmentation_voc", "flip: 0.5", "flip: 1.5", ["flip", 0, 1, 1.5]),
+    ("segmentation_voc", "steps: 30000", "steps: 0", ["steps", 1, 0]),
+    ("detection_voc", "voc2007-boxes", "voc2007", ["data.dataset", "voc2007", "labels"]),
+    ("detection_voc", "[480, 1024]", "[1024, 480]", ["edges", "[1024, 480]"]),
+    ("detection_voc", "test_edge: 1024", "test_edge: 0", ["test_edge", 1, 0]),
+    ("detection_voc", "[32, 64,", "[32, 32,", ["anchors", "32, 32"]),
+    ("detection_voc", "batch: 1", "batch: 1\nsamples: 0", ["samples", 1, 0]),
+    ("detection_voc", "batch: 1", "batch: 1\nwarmup_steps: 1500001", ["warmup_steps", 1500000, 1500001]),
+    ("detection_voc", "batch: 1", "batch: 1\nmax_gradient_norm: 0.0", ["max_gradient_norm", 0.0]),
+    ("detection_voc", "momentum: 0.9", "momentum: 1.0", ["momentum", 0, 1, 1.0]),
+    ("detection_voc", "learning_rate: 1.0e-3", "learning_rate: 0.0", ["learning_rate", 0.0]),
+    ("depth_nyu", "nyu-depth", "imagenet", ["data.dataset", "imagenet", "class"]),
+    ("depth_nyu", "[228, 304]", "[304, 228]", ["crop", 304, 228, 240, 320]),
+    ("depth_nyu", "hue: 0.2", "hue: 0.6", ["hue", 0.5, 0.6]),
+    ("depth_nyu", "[0.5, 1.5]", "[-0.5, 1.5]", ["saturation[0]", -0.5]),
+    ("depth_nyu", "warmup_fraction: 0.05", "warmup_fraction: 375.0", ["warmup_fraction", 375.0]),
+    ("depth_nyu", "kind: depth", "kind: depht", ["kind", "depht", "depth"]),
 ]
 CELLS = {
     "segmentation_voc": ("4a", "byol_segmentation"),
@@ -360,37 +362,34 @@ CELLS = {
 }
 
 
-@pytest.mark.parametrize(("name", "old", "new", "message"), MISTAKES)
-def test_a_mistake_in_a_dense_task_is_located(edit: Edit, name: str, old: str, new: str, message: str) -> None:
+@pytest.mark.slow
+@pytest.mark.parametrize(("name", "old", "new", "names"), MISTAKES)
+def test_a_mistake_in_a_dense_task_is_located(edit: Edit, name: str, old: str, new: str, names: list[object]) -> None:
     edit(f"evaluations/{name}.yaml", old, new)
     table, cell = CELLS[name]
-    with pytest.raises(ConfigError, match=rf"{name}\.yaml:\d+: .*{message}"):
+    with raises_in(name, *names):
         expand_table(table, "imagenet", None, cell)
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "message"),
+    ("old", "new", "names"),
     [
         (
-            "  - {id: byol_segmentation}",
-            "  - {id: byol_segmentation, evaluation: transfer_linear}",
-            "evaluation 'transfer_linear' has no seed, but the table's seeds_of requires one; leave out seeds_of",
+            "id: byol_segmentation",
+            "id: byol_segmentation, evaluation: transfer_linear",
+            ["transfer_linear", "seeds_of"],
         ),
-        (
-            "  - {id: byol_segmentation}",
-            "  - {id: byol_segmentation, evaluation: none}",
-            "evaluation 'none' has no seed, but the table's seeds_of requires one",
-        ),
+        ("id: byol_segmentation", "id: byol_segmentation, evaluation: none", ["none", "seeds_of"]),
         (
             "id: byol_detection, evaluation: detection_voc, seeds: 1",
             "id: byol_detection, evaluation: detection_voc, seeds: 6",
-            "seeds: must be 1 to 5, as in the table, not 6",
+            [5, 6],
         ),
-        ("seeds_of: evaluation", "seeds_of: evaluations", "seeds_of: must be one of encoder, evaluation"),
+        ("seeds_of: evaluation", "seeds_of: evaluations", ["seeds_of", "evaluations", "encoder", "evaluation"]),
     ],
 )
-def test_seeds_of_an_evaluation_without_seeds_are_refused(edit: Edit, old: str, new: str, message: str) -> None:
+def test_seeds_of_an_evaluation_without_seeds_are_refused(edit: Edit, old: str, new: str, names: list[object]) -> None:
     """Check that `seeds_of: evaluation` is refused if an evaluation has no seed, since all results would be equal."""
     edit("tables/table4a.yaml", old, new)
-    with pytest.raises(ConfigError, match=rf"table4a\.yaml:\d+: .*{message}"):
+    with raises_in("table4a", *names):
         expand_table("4a", "imagenet")

@@ -24,6 +24,8 @@ from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.results import Results
 from tests.support import GOLDEN_FOLDER
+from tests.support.messages import mentions
+from tests.support.tiers import soak_except
 
 # For each table of the papers: the number of rows, the number of values, their sum, and the sum of the values after ±.
 # The 13th row of Table 19 is left out, because it repeats the settings of the fourth row, with the result 70.1. In the
@@ -351,7 +353,7 @@ def test_an_ablation_changes_only_what_it_ablates(paper_scale: dict[str, Expande
                 assert all(key.startswith(prefixes) for key in _difference(baseline, replicate.encoder)), replicate.cell
 
 
-@pytest.mark.parametrize("profile", profile_names())
+@pytest.mark.parametrize("profile", soak_except(profile_names(), "laptop", "gpu-day"))
 def test_the_values_of_a_sweep_keep_their_order(profile: str) -> None:
     """Check that the values that a table compares, such as learning rates, have the paper's order at every profile."""
     for table, column in (("5a", "tau"), ("14b", "dim"), ("15a", "lr"), ("15b", "wd"), ("16", "batch")):
@@ -392,7 +394,7 @@ def test_raft_computes_in_float32(profile: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("profile", profile_names())
+@pytest.mark.parametrize("profile", soak_except(profile_names(), "laptop", "imagenet"))
 @pytest.mark.parametrize("table", ["3", "13"])
 def test_each_cell_uses_the_dataset_of_its_column(table: str, profile: str) -> None:
     """Check that each cell uses the dataset of its column (or its stand-in), and prints the metric of this dataset."""
@@ -470,8 +472,8 @@ def test_a_quoted_row_uses_an_encoder_that_is_trained_anyway(
     table, _, cell = address.partition(":")
     layout = _layout(table)
     assert next(iter(layout.paper[cell].values())).mean == first_number
-    method = "simclr" if "simclr" in cell else "supervised"
-    assert any("quotes" in note and method in note.lower() for note in layout.notes)
+    names = ["SimCLR (repro)"] if "simclr" in cell else ["Supervised", "Table 9"]
+    assert any(mentions(note, *names) for note in layout.notes)
 
 
 @pytest.mark.parametrize("part", ["1pct", "10pct"])

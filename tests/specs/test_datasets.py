@@ -43,6 +43,7 @@ print(*sys.modules.keys() & {"torch", "numba", "scipy", "sklearn", "pyarrow", "h
     assert told.stdout.split() == ["harness.data.readers.food101"]
 
 
+@pytest.mark.slow
 def test_a_custom_dataset_keeps_its_facts_when_its_folder_is_gone(prepared: Path) -> None:
     assert find_dataset("mine") is None
     facts = dataset_facts("mine", prepared)
@@ -71,6 +72,7 @@ def test_a_digest_covers_the_facts_of_its_own_dataset_only(monkeypatch: pytest.M
     assert [code_digest(spec) == digest for spec, digest in zip(specs, before, strict=True)] == [False, True]
 
 
-@pytest.mark.parametrize("name", ["../data/mine", "__init__", "food101.json", ""])
-def test_a_name_leads_to_no_other_folder_or_module(name: str, prepared: Path) -> None:
-    assert find_dataset(name, prepared) is None
+@pytest.mark.slow
+def test_a_name_leads_to_no_other_folder_or_module(prepared: Path) -> None:
+    for name in ("../data/mine", "__init__", "food101.json", ""):
+        assert find_dataset(name, prepared) is None, name

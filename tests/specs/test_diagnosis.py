@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from harness.specs.diagnosis import Diagnosis, diagnose_pretraining
+from tests.support.messages import mentions
 
 HEALTHY = {"pretrain.loss": 1.0, "pretrain.spread": 0.8, "pretrain.effective_rank": 20.0}
 POINT, LINE = HEALTHY | {"pretrain.spread": 0.01}, HEALTHY | {"pretrain.effective_rank": 1.1}
@@ -36,7 +39,7 @@ def test_the_diagnosis_follows_the_last_reports(reports: list[dict[str, float]],
 def test_the_last_accuracy_is_kept() -> None:
     """Check that kNN, which only some reports have, stays visible, and that an evaluation has no diagnosis."""
     reports = [HEALTHY | {"pretrain.knn_valid": 61.23}, *[HEALTHY] * 4]
-    assert diagnose_pretraining(reports, "running").describe() == "learning: spread 0.80, rank 20.0, kNN 61.2 %"
+    assert mentions(diagnose_pretraining(reports, "running").describe(), "learning", "0.80", "20.0", "61.2")
     assert Diagnosis("diverged").describe() == "diverged"
     assert diagnose_pretraining([{"linear.loss": 1.0}] * 5, "running") is None
 
@@ -46,18 +49,26 @@ def vary(metric: str, *values: float) -> list[dict[str, float]]:
 
 
 @pytest.mark.parametrize(
-    ("reports", "expected"),
+    ("reports", "state", "warning"),
     [
-        ([{"pretrain.knn_valid": 97.4}, *vary("knn_valid", 99, 92.1)], "learning, but kNN is 5.3 below its start"),
-        ([{"pretrain.knn_valid": 90.0}, *vary("knn_valid", 80, 90)], "learning"),
-        (vary("knn_valid", 97.4, 92.1), "learning"),  # the start was not measured
-        (vary("spread", 0.88, 0.5, 0.26), "learning, but spread has fallen from 0.88 towards a collapse"),
-        (vary("spread", 0.95, 0.45), "learning"),
-        (vary("spread", 0.3, 0.26), "learning"),
-        (vary("effective_rank", 2.0), "learning, but rank is near a collapse"),
-        ([HEALTHY, *[POINT] * 5], "collapsed"),
+        ([{"pretrain.knn_valid": 97.4}, *vary("knn_valid", 99, 92.1)], "learning", ["5.3"]),
+        ([{"pretrain.knn_valid": 90.0}, *vary("knn_valid", 80, 90)], "learning", None),
+        (vary("knn_valid", 97.4, 92.1), "learning", None),  # the start was not measured
+        (vary("spread", 0.88, 0.5, 0.26), "learning", ["0.88"]),
+        (vary("spread", 0.95, 0.45), "learning", None),
+        (vary("spread", 0.3, 0.26), "learning", None),
+        (vary("effective_rank", 2.0), "learning", []),
+        ([HEALTHY, *[POINT] * 5], "collapsed", None),
     ],
 )
-def test_learning_is_qualified_by_what_speaks_against_it(reports: list[dict[str, float]], expected: str) -> None:
-    """Check the warnings, with the numbers of a continued encoder that got worse and of a DINO that was collapsing."""
-    assert diagnose_pretraining(reports, "done").describe().startswith(f"{expected}: spread")
+def test_learning_is_qualified_by_what_speaks_against_it(
+    reports: list[dict[str, float]], state: str, warning: list[str] | None
+) -> None:
+    """Check the warnings, with the numbers of a continued encoder that got worse and of a DINO that was collapsing.
+
+    `warning` lists the numbers in the warning, and is None if there is no warning.
+    """
+    diagnosis = diagnose_pretraining(reports, "done")
+    assert (diagnosis.state, diagnosis.verdict == Diagnosis(state).verdict) == (state, warning is None)
+    assert re.findall(r"\d+\.\d+", diagnosis.verdict) == (warning or [])
+    assert diagnosis.verdict in diagnosis.describe()

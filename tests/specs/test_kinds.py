@@ -6,12 +6,14 @@ import pytest
 
 from harness.core.from_dict import StructureError
 from harness.specs.kinds import parse_spec
+from tests.support.messages import raises_naming
 
 
-def test_an_unknown_kind_is_refused() -> None:
-    with pytest.raises(StructureError, match="kind: 'linaer' is not a kind of run"):
-        parse_spec({"kind": "linaer"})
-    with pytest.raises(StructureError, match="encoder: is missing"):
-        parse_spec({"kind": "random"})
-    with pytest.raises(StructureError, match="kind: None is not a kind of run"):
-        parse_spec([])
+@pytest.mark.parametrize(
+    ("raw", "key", "name"),
+    [({"kind": "linaer"}, "kind", "linaer"), ({"kind": "random"}, "encoder", "encoder"), ([], "kind", None)],
+)
+def test_an_unknown_kind_is_refused(raw: object, key: str, name: str | None) -> None:
+    with raises_naming(StructureError, name) as caught:
+        parse_spec(raw)
+    assert caught.value.key == key

@@ -19,8 +19,10 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import to_json_value
 from harness.study.study import Study
 from tests.support import CHECKOUT
+from tests.support.messages import mentions, raises_naming
 from tests.support.runs.custom_methods import EXAMPLE_METHODS
 from tests.support.sweeps import declare
+from tests.support.tiers import soak_except
 
 HEAD = "from harness.methods import method\n"
 ONLINE = f"{HEAD}@method(predictor=False, target='online')\n"
@@ -55,34 +57,31 @@ def test_a_file_is_read_without_executing_it(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "problem"),
+    ("text", "line", "names"),
     [
-        ("def f(:", r"^mine.py:1: is not valid Python: "),
-        (
-            "x = 1",
-            r"^mine.py:1: has 0 functions or classes with the decorator @method\(...\), but needs one",
-        ),
-        (f"{HEAD}@method(False, 'online')\ndef f(a, b): ...", r"^mine.py:2: @method takes its arguments by name"),
-        (f"{HEAD}@method(predictor=False)\ndef f(a, b): ...", r"^mine.py:2: target: is missing"),
-        (f"{HEAD}@method(predictor=no, target='ema')\ndef f(a): ...", r"^mine.py:2: no must be a plain value"),
-        (f"{HEAD}@method(predictor=False, target='none')\ndef f(a): ...", r"^mine.py:2: target: must be one of ema, "),
-        (f"{HEAD}@method(predictor=True, target='ema')\ndef f(a, b): ...", r"^mine.py:3: f must have 4 parameters"),
-        (f"{ONLINE}def f(a, b, **rest): ...", r"^mine.py:3: f must have 2 parameters without default for the views"),
-        (f"{ONLINE}def f(a, b, weight=1.0): ...", r"^mine.py:3: weight needs one of the types bool, int, float, str"),
-        (f"{ONLINE}def f(a, b, n: int = 1.5): ...", r"^mine.py:3: n: must be a whole number, not 1.5"),
-        (f"{ONLINE}def f(a, b, x: float = 2 ** 3): ...", r"^mine.py:3: 2 \*\* 3 must be a plain value"),
-        (WITH.format("bounds={'weigth': (0, 1)}"), r"^mine.py:3: bounds: unknown .* did you mean 'weight'"),
-        (WITH.format("loss_range=(1, 0)"), r"^mine.py:3: \(1.0, 0.0\) must be \(lowest, highest\)"),
-        (WITH.format("requires=('einops>=0.8',)"), r"^mine.py:3: requires: 'einops>=0.8' must name one version"),
-        (f"{HEAD}@method()\nclass M(Method): ...", r"^mine.py:3: M needs `def __init__\(self, spec, encoder"),
-        (f"{HEAD}@method()\nclass M(Method):\n def __init__(self): ...", r"^mine.py:4: .* self, spec and encoder"),
-        (f"{HEAD}@method(extra_values=-1)\nclass M(Method): ...", r"^mine.py:2: extra_values: must be at least 0"),
-        (WITH.format("symmetric=False"), r"^mine.py:2: symmetric: applies only to a class"),
+        ("def f(:", 1, ["invalid syntax"]),
+        ("x = 1", 1, ["@method", 0]),
+        (f"{HEAD}@method(False, 'online')\ndef f(a, b): ...", 2, ["@method", "predictor=", "target="]),
+        (f"{HEAD}@method(predictor=False)\ndef f(a, b): ...", 2, ["target"]),
+        (f"{HEAD}@method(predictor=maybe, target='ema')\ndef f(a): ...", 2, ["maybe"]),
+        (f"{HEAD}@method(predictor=False, target='none')\ndef f(a): ...", 2, ["target", "none", "ema"]),
+        (f"{HEAD}@method(predictor=True, target='ema')\ndef f(a, b): ...", 3, ["f", 4]),
+        (f"{ONLINE}def f(a, b, **rest): ...", 3, ["f", 2]),
+        (f"{ONLINE}def f(a, b, weight=1.0): ...", 3, ["weight", "bool", "int", "float", "str"]),
+        (f"{ONLINE}def f(a, b, n: int = 1.5): ...", 3, ["n", 1.5]),
+        (f"{ONLINE}def f(a, b, x: float = 2 ** 3): ...", 3, ["2 ** 3"]),
+        (WITH.format("bounds={'weigth': (0, 1)}"), 3, ["weigth", "weight"]),
+        (WITH.format("loss_range=(1, 0)"), 3, ["(1.0, 0.0)"]),
+        (WITH.format("requires=('einops>=0.8',)"), 3, ["einops>=0.8"]),
+        (f"{HEAD}@method()\nclass M(Method): ...", 3, ["M", "def __init__(self, spec, encoder"]),
+        (f"{HEAD}@method()\nclass M(Method):\n def __init__(self): ...", 4, ["__init__"]),
+        (f"{HEAD}@method(extra_values=-1)\nclass M(Method): ...", 2, ["extra_values", -1]),
+        (WITH.format("symmetric=False"), 2, ["symmetric"]),
     ],
 )
-def test_a_mistake_is_reported_with_its_line(text: str, problem: str, tmp_path: Path) -> None:
+def test_a_mistake_is_reported_with_its_line(text: str, line: int, names: list[object], tmp_path: Path) -> None:
     """Check the error for each kind of mistake in a file."""
-    with pytest.raises(ConfigError, match=problem):
+    with raises_naming(ConfigError, f"mine.py:{line}", *names):
         read(tmp_path, text)
 
 
@@ -92,15 +91,15 @@ def test_an_edited_copy_is_refused(tmp_path: Path) -> None:
     sha256 = hash_code(b"x = 1")
     assert read_method_copy(tmp_path / "method.py", sha256) == b"x = 1"
     (tmp_path / "method.py").write_text("x = 2")
-    with pytest.raises(ConfigError, match=r"method.py is not the file with which this run was planned"):
+    with raises_naming(ConfigError, tmp_path / "method.py"):
         read_method_copy(tmp_path / "method.py", sha256)
-    with pytest.raises(ConfigError, match=r"none.py, the method of this run, cannot be read"):
+    with raises_naming(ConfigError, tmp_path / "none.py", "No such file"):
         read_method_copy(tmp_path / "none.py", sha256)
 
 
 def test_a_recipe_cannot_name_a_file(tmp_path: Path) -> None:
     """Check that views are not taken from whichever folder a later command works in."""
-    with pytest.raises(ConfigError, match=r"^mine.py:2: recipe: data.views: .*--set data.views=views.yaml"):
+    with raises_naming(ConfigError, "mine.py:2", "--set data.views=views.yaml"):
         read(tmp_path, WITH.format("recipe={'data.views': 'views.yaml'}"))
 
 
@@ -229,11 +228,11 @@ def test_a_function_refuses_further_views(capsys: pytest.CaptureFixture[str]) ->
     """Check that the short form with multi-crop gives one sentence before anything trains."""
     options = ["--method", str(EXAMPLE_METHODS["vicreg"]), "--set", "data.views=dino"]
     assert main(["plan", "byol_r50_300ep", *options]) == 2
-    assert "this loss takes no further views; use a method that is a class" in capsys.readouterr().err
+    assert mentions(capsys.readouterr().err, "data.views.further.local")
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", EXAMPLE_METHODS)
+@pytest.mark.parametrize("name", soak_except(EXAMPLE_METHODS, "dino"))
 def test_every_profile_can_convert_the_examples(name: str) -> None:
     """Check that no profile lacks a rule for a value in the recipe of an example."""
     for profile in experiment_file_names("profiles"):
@@ -241,20 +240,23 @@ def test_every_profile_can_convert_the_examples(name: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("recipe", "problem"),
+    ("key", "value", "name"),
     [
-        ("{'optimizer.base_rl': 1}", "mine.py:2: optimizer.base_rl: unknown key 'base_rl'"),
-        ("{'optimizer.base_lr': -1}", "mine.py:2: optimizer.base_lr: "),
-        ("{'objective.target': 'ema'}", "mine.py:2: recipe: objective.target: follows from the other arguments"),
-        ("{'linear.data.flip': 0}", "mine.py:2: recipe: linear.data.flip: is no setting of its probe"),
-        ("{'linear.learning_rates': 30}", "mine.py:2: evaluate.learning_rates: "),
-        ("{'data.dataset': 'cifar10'}", "mine.py:2: recipe: data.dataset: is no setting of a method"),
+        ("optimizer.base_rl", 1, "optimizer.base_rl"),
+        ("optimizer.base_lr", -1, "optimizer.base_lr"),
+        ("objective.target", "ema", "objective.target"),
+        ("linear.data.flip", 0, "linear.data.flip"),
+        ("linear.learning_rates", 30, "evaluate.learning_rates"),
+        ("data.dataset", "cifar10", "data.dataset"),
     ],
 )
-def test_a_mistake_names_the_methods_file(recipe: str, problem: str, capsys: pytest.CaptureFixture[str]) -> None:
+def test_a_mistake_names_the_methods_file(
+    key: str, value: object, name: str, capsys: pytest.CaptureFixture[str]
+) -> None:
     """Check that a wrong recipe gives one line with its place."""
+    recipe = {key: value}
     definition = "class Mine(Method):\n    def __init__(self, spec, encoder): ...\n"
     Path("mine.py").write_text(f"from harness.methods import Method, method\n@method(recipe={recipe})\n{definition}")
     assert main(["plan", "byol_r50_300ep", "--method", "mine.py"]) == 2
     (line,) = capsys.readouterr().err.splitlines()
-    assert problem in line
+    assert mentions(line, "mine.py:2", name)

@@ -18,6 +18,7 @@ from harness.evaluation.linear.spec import LinearSpec
 from harness.specs.pretraining import ObjectiveSpec, PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
 from tests.support import GOLDEN_FOLDER
+from tests.support.messages import raises_naming
 
 GOLDEN = GOLDEN_FOLDER / "keys"
 
@@ -163,12 +164,12 @@ def test_a_new_field_at_its_neutral_value_has_no_effect() -> None:
 @pytest.mark.parametrize("value", [float("nan"), float("inf"), float("-inf")])
 def test_nan_and_infinity_are_refused(value: float) -> None:
     """Check that settings of NaN and infinity are refused, since JSON has no standard form for them."""
-    with pytest.raises(ValueError, match="has no canonical form"):
+    with raises_naming(ValueError, value):
         run_key(replace(BYOL, optimizer=replace(BYOL.optimizer, base_lr=value)))
 
 
 @pytest.mark.parametrize("value", [{1, 2}, [1, 2], Path("x"), b"x", {1: 2}, ObjectiveSpec])
 def test_other_types_are_refused(value: Any) -> None:
     """Check that settings of unsupported types are refused, since their text may change with a library's version."""
-    with pytest.raises(TypeError, match="canonical form"):
+    with raises_naming(TypeError, list(value) if isinstance(value, dict) else repr(value)):
         to_json_value({"value": value})
