@@ -24,6 +24,7 @@ from harness.data.loading.loader import Loader
 from harness.data.preparation.custom import read_custom_images
 from harness.data.preparation.prepare import ImageChoices, prepare_custom_dataset
 from harness.data.preparation.verify import verify_dataset
+from harness.data.raw_files.custom_images import HIDDEN, LAYOUT, LINKED_FOLDERS, NO_IMAGES, WITHOUT_CLASS
 from harness.data.raw_files.parquet import ParquetImages
 from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture, write_file
 from harness.data.storage.beton import Beton
@@ -35,6 +36,7 @@ from harness.specs.datasets import dataset_facts
 from harness.tracking.records import Record, RunsFolder
 from tests.data.test_every_dataset import middle, silent
 from tests.support.datasets import forget_datasets
+from tests.support.messages import mentions, raises_naming
 
 CLASSES = ("daisy", "rose", "tulip")
 FILES = {
@@ -109,6 +111,7 @@ def test_a_folder_has_the_images_and_classes_that_torchvision_finds(folder: Path
     assert ours == {str(Path(path).relative_to(folder)): label for path, label in theirs.samples}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("form", ["struct", "bytes", "text"])
 def test_parquet_files_of_hugging_face_keep_their_splits_and_class_names(form: str, tmp_path: Path) -> None:
     parts: dict[str, list[str]] = {"train": [], "validation": [], "test": []}
@@ -145,23 +148,25 @@ def test_the_identity_depends_only_on_the_content(folder: Path, tmp_path: Path) 
     assert len({dataset_facts("a").split_id, changed, changed_again}) == 3
 
 
+@pytest.mark.slow
 def test_preparing_again_never_replaces_what_exists(folder: Path, tmp_path: Path) -> None:
     said: list[str] = []
+    prepare_custom_dataset("mine", tmp_path, silent, folder)
+    written = (tmp_path / "mine/train.beton").stat().st_mtime_ns
     prepare_custom_dataset("mine", tmp_path, said.append, folder)
-    prepare_custom_dataset("mine", tmp_path, said.append, folder)
-    assert "already prepared" in said[-1]
+    assert (tmp_path / "mine/train.beton").stat().st_mtime_ns == written
+    assert mentions(said[-1], tmp_path / "mine")
     (folder / "rose/3.jpg").unlink()
     for name in ("mine", "images"):  # `images` is the folder with the user's original files
-        with pytest.raises(
-            DataError, match=r"exists already, and was not prepared from the same images; choose another"
-        ):
+        with raises_naming(DataError, tmp_path / name):
             prepare_custom_dataset(name, tmp_path, silent, folder)
     assert len(list(folder.glob("*/*.jpg"))) == len(FILES) - 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["food101", "mine-stand-in", "a/b", "..", "", "two words"])
 def test_public_names_and_paths_are_refused_as_names(name: str, folder: Path, tmp_path: Path) -> None:
-    with pytest.raises(DataError, match=r"choose another name|cannot be named"):
+    with raises_naming(DataError, name or "''"):
         prepare_custom_dataset(name, tmp_path / "data", silent, folder)
 
 
@@ -196,33 +201,35 @@ def _few(folder: Path) -> None:
     write_file(folder / "orchid/1.jpg", encode_jpeg(generate_picture(3, 0)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("spoil", "words"),
+    ("spoil", "names"),
     [
-        (_one_class, "has only the class 'daisy'; images must be in"),
-        (_flat, "contains no images; images must be in"),
-        (_mixed, "has the folder daisy beside folders of splits; remove it, or rename it"),
-        (_only_tested, "class 'rose' has no training image"),
-        (_other_splits, "images/Testing contains no images, but folders that look like classes; images must be in"),
+        (_one_class, ["daisy", LAYOUT]),
+        (_flat, [LAYOUT]),
+        (_mixed, ["daisy", "validation"]),
+        (_only_tested, ["rose"]),
+        (_other_splits, ["images/Testing", LAYOUT]),
         (
             lambda folder: write_file(folder / "rose/3.jpg", b"text"),
-            r"image rose/3.jpg .*is not an image.*--skip-broken",
+            ["rose/3.jpg", "--skip-broken"],
         ),
-        (shutil.rmtree, "images cannot be read .No such file"),
-        (lambda folder: write_file(folder / "rose/a\nb.jpg", b""), "characters that cannot be printed; rename"),
-        (_few, "'orchid' has 1 image, too few"),
+        (shutil.rmtree, ["images", "No such file"]),
+        (lambda folder: write_file(folder / "rose/a\nb.jpg", b""), [r"rose/a\nb.jpg"]),
+        (_few, ["orchid", 1]),
     ],
 )
 def test_a_wrong_folder_is_refused_and_nothing_is_written(
-    spoil: Callable[[Path], object], words: str, folder: Path, tmp_path: Path
+    spoil: Callable[[Path], object], names: list[object], folder: Path, tmp_path: Path
 ) -> None:
     spoil(folder)
-    with pytest.raises(DataError, match=words) as error:
+    with raises_naming(DataError, *names) as error:
         prepare_custom_dataset("mine", tmp_path, silent, folder)
     assert "\n" not in str(error.value)
     assert not (tmp_path / "mine").exists()
 
 
+@pytest.mark.slow
 def test_broken_images_can_be_left_out(folder: Path, tmp_path: Path) -> None:
     write_file(folder / "rose/3.jpg", b"text")
     prepare_custom_dataset("mine", tmp_path, silent, folder, skip_broken=True)
@@ -231,22 +238,22 @@ def test_broken_images_can_be_left_out(folder: Path, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("columns", "words"),
+    ("columns", "names"),
     [
-        ({"image": [b"x"], "other": [1]}, "contains no readable image"),
-        ({"image": ["a.jpg"], "label": [1]}, "but no image"),
-        ({"image": [b"x", b"y"], "label": [1, None]}, "row 1: the image has no label"),
-        ({"image": [b"x", b"y"], "label": [0.5, 1.5]}, "each label must be a whole number, or each label a text"),
-        ({"image": [b"x", b"y"], "label": [7, 7]}, "has only the class '7'"),
+        ({"image": [b"x"], "other": [1]}, ["*.parquet", ".jpg"]),
+        ({"image": ["a.jpg"], "label": [1]}, [["image", "label"]]),
+        ({"image": [b"x", b"y"], "label": [1, None]}, ["train.parquet", 1, "--no-labels"]),
+        ({"image": [FILES["rose/1.jpg"], FILES["rose/2.jpg"]], "label": [0.5, 1.5]}, ["*.parquet"]),
+        ({"image": [b"x", b"y"], "label": [7, 7]}, [7, LAYOUT]),
     ],
 )
 def test_parquet_files_without_usable_images_or_labels_are_refused(
-    columns: dict[str, list[Any]], words: str, tmp_path: Path
+    columns: dict[str, list[Any]], names: list[object], tmp_path: Path
 ) -> None:
     pq.write_table(pa.table(columns), tmp_path / "train.parquet")
-    with pytest.raises(DataError, match=words):
+    with raises_naming(DataError, *names):
         read_custom_images([str(tmp_path / "*.parquet")], silent)
-    with pytest.raises(DataError, match="there is no file"):
+    with raises_naming(DataError, "*.arrow", "--parquet"):
         read_custom_images([str(tmp_path / "*.arrow")], silent)
 
 
@@ -256,10 +263,11 @@ def test_a_column_name_that_is_no_utf8_counts_as_damage(column: bytes, tmp_path:
     file = tmp_path / "train.parquet"
     shard(file, [{"bytes": b"x"}], [0])
     file.write_bytes(file.read_bytes().replace(column, b"\x9f" + column[1:]))
-    with pytest.raises(DataError, match=r"train\.parquet is damaged"):
+    with raises_naming(DataError, file, "'utf-8' codec"):
         read_custom_images([str(file)], silent)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("claimed", [6, 8])
 def test_wrong_counts_in_a_parquet_file_never_shift_labels(claimed: int, tmp_path: Path) -> None:
     """Change each number 7 in a file of 7 rows; check that the file is refused or that all images keep their labels."""
@@ -291,6 +299,7 @@ cells:
 """
 
 
+@pytest.mark.slow
 def test_tables_can_name_custom_datasets(
     own_checkout: Path, folder: Path, capsys: pytest.CaptureFixture[str], write: Callable[..., Record], runs: RunsFolder
 ) -> None:
@@ -299,11 +308,12 @@ def test_tables_can_name_custom_datasets(
     After the dataset was deleted, finished runs on it do not disturb the plans of other tables.
     """
     (own_checkout / "experiments/tables/tablemine.yaml").write_text(TABLE)
-    with pytest.raises(ConfigError, match="unknown dataset 'mine'"):
+    with raises_naming(ConfigError, "tablemine.yaml", "'mine'"):
         expand_table("mine", "laptop")
     assert main(["prepare", "mine", "--imagefolder", str(folder)]) == 0
+    capsys.readouterr()
     assert main(["prepare", "mine", "--check"]) == main(["prepare"]) == 0
-    assert "mine: your own images, 60 images, 3 classes; prepared" in capsys.readouterr().out
+    assert tells(capsys.readouterr().out.splitlines(), "mine", 60, 3)
     forget_datasets()  # like a new process
     replicates = [one for one in expand_table("mine", "laptop").replicates if one.cell != "untrained"]
     facts = dataset_facts("mine")
@@ -321,10 +331,15 @@ def test_tables_can_name_custom_datasets(
 TRUE_CLASSES = {content: name.partition("/")[0] for name, content in FILES.items()}
 
 
-def read(images: Path | list[str]) -> tuple[SourceDataset, str]:
+def read(images: Path | list[str]) -> tuple[SourceDataset, list[str]]:
     """Return the dataset, and everything that the user is told about it."""
     said: list[str] = []
-    return read_custom_images(images, said.append)[0], "\n".join(said)
+    return read_custom_images(images, said.append)[0], said
+
+
+def tells(lines: list[str], *names: object) -> bool:
+    """Return whether exactly one line mentions all of these names or values."""
+    return sum(mentions(line, *names) for line in lines) == 1
 
 
 def write_shards(folder: Path, *class_lists: tuple[str, ...]) -> list[str]:
@@ -339,12 +354,12 @@ def write_shards(folder: Path, *class_lists: tuple[str, ...]) -> list[str]:
 
 @pytest.mark.parametrize("typo", ["typo.parquet", "typo-*.parquet"])
 def test_a_pattern_without_a_file_is_refused(folder: Path, typo: str) -> None:
-    with pytest.raises(DataError, match="there is no file") as refusal:
+    with raises_naming(DataError, typo, "--parquet") as refusal:
         read([*write_shards(folder, CLASSES), str(folder / typo)])
-    assert typo in str(refusal.value)
     assert "part-0" not in str(refusal.value)
 
 
+@pytest.mark.slow
 def test_the_name_of_a_file_is_not_a_pattern(folder: Path) -> None:
     first, second = write_shards(folder, CLASSES, CLASSES)
     bracketed = Path(second).rename(folder / "part-[0].parquet")
@@ -356,8 +371,7 @@ def test_each_parquet_file_has_its_own_class_list(folder: Path) -> None:
     assert len(source.names) > 50
     found = [source.classes[label] for label in source.labels]
     assert found == [TRUE_CLASSES[bytes(source.image(number))] for number in range(len(found))]
-    assert "part-0.parquet and " in said
-    assert "part-1.parquet have different lists of classes, so classes are matched by name" in said
+    assert tells(said, "part-0.parquet", "part-1.parquet")
 
 
 def test_the_order_of_class_lists_makes_no_new_dataset(folder: Path) -> None:
@@ -368,13 +382,13 @@ def test_the_order_of_class_lists_makes_no_new_dataset(folder: Path) -> None:
 @pytest.mark.parametrize("names", [(), ("rose",), ("rose", "rose")], ids=["none", "short", "twice"])
 def test_classes_that_cannot_be_matched_are_refused(names: tuple[str, ...], tmp_path: Path) -> None:
     files = [*write_shards(tmp_path, CLASSES, CLASSES[::-1]), shard(tmp_path / "z.parquet", [b"x"], [1], names)]
-    with pytest.raises(DataError, match=r"z\.parquet has no name of its own for the label 1"):
+    with raises_naming(DataError, "z.parquet", 1):
         read(files)
 
 
 def test_a_file_without_a_class_list_is_named(tmp_path: Path) -> None:
     files = [*write_shards(tmp_path, CLASSES), shard(tmp_path / "z.parquet", [b"x"], [1])]
-    assert "1 files without a list of classes, such as " + files[1] in read(files)[1]
+    assert tells(read(files)[1], 1, files[1])
 
 
 def test_images_in_subfolders_belong_to_their_class(folder: Path) -> None:
@@ -386,7 +400,7 @@ def test_images_in_subfolders_belong_to_their_class(folder: Path) -> None:
     source, said = read(folder)
     ours = {name: int(label) for name, label in zip(source.names, source.labels, strict=True)}
     assert ours == {str(Path(path).relative_to(folder)): label for path, label in ImageFolder(folder).samples}
-    assert "21 images are in subfolders of their class, such as rose/red/2020/3.jpg" in said
+    assert tells(said, 21, "rose/red/2020/3.jpg")
 
 
 def test_every_file_is_used_or_counted(folder: Path) -> None:
@@ -397,13 +411,10 @@ def test_every_file_is_used_or_counted(folder: Path) -> None:
     source, said = read(folder)
     assert "rose/3.jfif" in source.names
     assert len(source.names) == len(FILES)
-    assert sorted(line for line in said.splitlines() if line.startswith("left out")) == [
-        "left out: 1 files outside the folders of classes, such as loose.jpg",
-        "left out: 1 links to folders inside a class, such as rose/all",
-        "left out: 2 hidden files or folders, such as .cache",
-        "left out: 3 files without the ending of a supported image format (2 .heic, 1 without ending), "
-        "such as rose/a.heic",
-    ]
+    assert tells(said, WITHOUT_CLASS, 1, "loose.jpg")
+    assert tells(said, LINKED_FOLDERS, 1, "rose/all")
+    assert tells(said, HIDDEN, 2, ".cache")
+    assert tells(said, NO_IMAGES, 3, "2 .heic", 1, "rose/a.heic")
 
 
 @pytest.mark.parametrize("parquet", [False, True], ids=["folder", "parquet"])
@@ -421,7 +432,7 @@ def test_equal_pixels_never_leak_into_training(parquet: bool, tmp_path: Path) ->
     source, said = read(files if parquet else tmp_path / "set")
     kept = {bytes(source.image(number)) for number in range(len(source.names))}
     assert kept == {copy, *FILES.values()} - {FILES[original]}
-    assert "1 images have the same pixels as an image of another split" in said
+    assert tells(said, 1, source.names[source.splits["test"][0]])
 
 
 def test_an_image_in_two_classes_is_named(folder: Path) -> None:
@@ -429,7 +440,7 @@ def test_an_image_in_two_classes_is_named(folder: Path) -> None:
     for name in ("daisy/empty.jpg", "rose/empty.jpg"):
         write_file(folder / name, b"")
     source, said = read(folder)
-    assert "1 images are in several classes, such as rose/3.jpg ('rose') and tulip/again.jpg ('tulip')" in said
+    assert tells(said, 1, "rose/3.jpg", "tulip/again.jpg")
     assert {"rose/3.jpg", "tulip/again.jpg"} <= set(source.names)
 
 
@@ -473,11 +484,12 @@ def test_unlabelled_images_are_one_dataset_in_every_layout(tmp_path: Path) -> No
 def test_a_folder_without_a_readable_image_is_refused(tmp_path: Path) -> None:
     """Check that even `skip_broken` ends in one sentence, and writes nothing, if no image is left."""
     write_file(tmp_path / "photos/a.jpg", b"text")
-    with pytest.raises(DataError, match="photos contains no readable image; name images such as"):
+    with raises_naming(DataError, tmp_path / "photos", ".jpg"):
         prepare_custom_dataset("mine", tmp_path / "data", silent, tmp_path / "photos", skip_broken=True)
     assert not (tmp_path / "data").exists()
 
 
+@pytest.mark.slow
 def test_changed_images_get_another_name(tmp_path: Path) -> None:
     folder = write_flat(tmp_path / "photos")
     data = tmp_path / "data"

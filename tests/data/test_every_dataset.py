@@ -22,9 +22,12 @@ from harness.data.storage.source import SourceImage as Stored
 from harness.specs.datasets import STAND_IN_SUFFIX, dataset_facts, find_reader
 from tests.support.datasets import READ_FROM_FILES
 from tests.support.imagenet_parquet import write_stand_in_parquet
+from tests.support.tiers import soak_except
 
 SIZE = 48
 NAMES = [name + STAND_IN_SUFFIX for name in READ_FROM_FILES]
+# JPEG files and raw pixels with classes, several labels, boxes, masks, and depths
+ONE_OF_EACH_KIND = ("imagenet", "cifar10", "voc2007", "voc2007-boxes", "voc2012", "nyu-depth")
 
 
 def silent(_text: str) -> None:
@@ -43,7 +46,7 @@ def decoded(image: Stored) -> torch.Tensor:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", NAMES)
+@pytest.mark.parametrize("name", soak_except(NAMES, *(name + STAND_IN_SUFFIX for name in ONE_OF_EACH_KIND)))
 def test_an_epoch_has_the_images_labels_and_targets_of_the_original_files(name: str, tmp_path: Path) -> None:
     reader = find_reader(name)
     facts = dataset_facts(name)
@@ -82,7 +85,7 @@ def one_epoch(dataset: Dataset, source: SourceDataset) -> None:
     assert sorted(seen) == source.splits["train"].tolist()
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_imagenet_is_the_same_from_folders_and_parquet_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     from harness.data.readers import imagenet  # noqa: PLC0415 - the other tests find readers by name
 

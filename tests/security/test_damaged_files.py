@@ -50,6 +50,7 @@ from harness.tracking.results_file import ResultsFile, _digest, write_results_fi
 from tests.support import CHECKOUT, GOLDEN_FOLDER, copy_declarations
 from tests.support.datasets import READ_FROM_FILES
 from tests.support.imagenet_parquet import write_stand_in_parquet
+from tests.support.tiers import soak_except
 
 Write = Read = Callable[[Path], object]
 
@@ -208,7 +209,6 @@ KINDS: dict[str, list[tuple[Write, Read, int]]] = {
 
 ODD_VALUES = [None, True, -1, 1 << 70, 1e300, "", "\x1b[2J\n", [], {}, [[]], {"not_finite": "nan"}]
 ODD_BYTES = [b"\xff" * 4, b"\xff" * 8, b"\xff\xff\xff\x7f", b"\0" * 8, b"\x1b[2J\n", b"-1", b"1e999"]
-CORPUS_SHARE = 0.1  # the size of the corpus, as a fraction of the numbers in KINDS
 # Damage that once caused a traceback or a crash: for each suffix of a file, bytes and what replaces them.
 KNOWN_DAMAGE = {
     ".parquet": [
@@ -251,14 +251,17 @@ def damage(path: Path, draw: random.Random) -> bytes:
     return content
 
 
-def read_corpus(kinds: list[str], root: Path) -> tuple[Counter[str], set[bytes]]:
-    """Read the fixed corpus; return the number of refused files of each kind, and the known damage that was refused."""
+def read_corpus(kinds: list[str], root: Path, share: float) -> tuple[Counter[str], set[bytes]]:
+    """Read the fixed corpus; return the number of refused files of each kind, and the known damage that was refused.
+
+    `share` is the size of the corpus, as a fraction of the numbers in KINDS.
+    """
     refused = Counter[str]()
     known = set[bytes]()
     for kind in kinds:
         (root / kind).mkdir()
         for read, folder, files, examples in originals(kind, root / kind):
-            for seed in range(round(CORPUS_SHARE * examples)):
+            for seed in range(round(share * examples)):
                 path = files[seed % len(files)]
                 refused[kind] += is_refused(read, folder, path, damage(path, random.Random(f"{folder.name} {seed}")))
             for path in files:
@@ -325,8 +328,9 @@ def call_in_child(work: Callable[..., Any], *arguments: Any) -> Any:
 
 
 @pytest.mark.slow
-def test_the_corpus_causes_no_traceback(tmp_path: Path) -> None:
-    refused, known = call_in_child(read_corpus, list(KINDS), tmp_path)
+@pytest.mark.parametrize("share", soak_except([0.04, 0.1], 0.04))
+def test_the_corpus_causes_no_traceback(share: float, tmp_path: Path) -> None:
+    refused, known = call_in_child(read_corpus, list(KINDS), tmp_path, share)
     assert [kind for kind in KINDS if not refused[kind]] == [], "the damage was never noticed"
     assert known == {new for changes in KNOWN_DAMAGE.values() for _, new in changes}
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import hashlib
 import json
 import os
@@ -11,6 +12,7 @@ import sys
 import threading
 import time
 from collections.abc import Iterator
+from itertools import product
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -23,10 +25,12 @@ from harness.data.readers import birdsnap, cars, pets
 from harness.data.storage.dataset_names import is_downloadable
 from harness.specs.datasets import dataset_facts, find_reader
 from tests.support.datasets import READ_FROM_FILES
+from tests.support.messages import mentions
 from tests.support.parquet_copies import shrink_dataset, write_copy
 from tests.support.programs.dataset_server import DatasetServer
 from tests.support.programs.slurm import FakeSlurm
 from tests.support.small_disk import mount_small_disk
+from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("only_public_datasets")
 Captured = pytest.CaptureFixture[str]
@@ -111,10 +115,14 @@ def test_hints_offer_a_download_only_if_there_is_an_address() -> None:
 def test_one_command_prepares_what_a_table_can_get(server: DatasetServer, tmp_path: Path, capsys: Captured) -> None:
     server.add_repository(*birdsnap.HUB_COPY, {"train.parquet": b"damaged", "test.parquet": b"damaged"})
     assert main(["prepare", "table3", "--download"]) == 1
-    said, _, left = capsys.readouterr().out.partition("2 of 13 datasets are prepared")
-    assert said.index("B from mteb/StanfordCars") < said.index("B from 127.0.0.1") < said.index(": downloading")
-    assert len(left.splitlines()[1:]) == 11
-    assert "`harness prepare imagenet --source FOLDER`" in left
+    lines = capsys.readouterr().out.splitlines()
+    size_of_cars, size_of_pets, start_of_cars = [line for line in lines if line.startswith(("cars:", "pets:"))][:3]
+    assert mentions(size_of_cars, "mteb/StanfordCars")
+    assert mentions(size_of_pets, "127.0.0.1")
+    assert mentions(start_of_cars, "cars")
+    summary, *left = lines[-12:]
+    assert mentions(summary, 2, 13)
+    assert mentions(left, "`harness prepare imagenet --source FOLDER`")
     assert {file.read_bytes() for file in (tmp_path / "data/.downloads").glob("[!.]*/*/[!.]*")} == {b"damaged"}
     assert not server.asked.keys() & {"train.py", "test.tar"}
     assert [dataset_facts(name).split_id.partition("-")[0] for name in FILES] == ["balanced", "copy"]
@@ -134,22 +142,22 @@ def test_a_copy_replaces_a_dead_owner_but_no_mirror(server: DatasetServer, publi
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("dataset", "fault", "words"),
+    ("dataset", "fault", "sign"),
     [
-        ("pets", "changed", "checksum"),
-        ("pets", "dropped", "ended after"),
-        ("pets", "page", "web page"),
+        ("pets", "changed", "MD5"),
+        ("pets", "dropped", "{size}"),
+        ("pets", "page", "/annotations.tar.gz"),
         ("pets", "gone", "404"),
         ("pets", "silent", "timed out"),
         ("pets", "endless", "too large"),
-        ("cars", "changed", "checksum"),
+        ("cars", "changed", "SHA-256"),
         ("cars", "dropped", "closed connection"),
-        ("cars", "page", "checksum"),
-        ("cars", "gone", "404"),
+        pytest.param("cars", "page", "SHA-256", marks=pytest.mark.soak),
+        pytest.param("cars", "gone", "404", marks=pytest.mark.soak),
     ],
 )
 def test_a_wrong_download_is_refused(
-    server: DatasetServer, dataset: str, fault: str, words: str, tmp_path: Path, capsys: Captured
+    server: DatasetServer, dataset: str, fault: str, sign: str, tmp_path: Path, capsys: Captured
 ) -> None:
     (whole, faulty), command = FILES[dataset], ["prepare", dataset, "--download", server.url]
     server.faults[faulty] = fault
@@ -157,7 +165,7 @@ def test_a_wrong_download_is_refused(
         if fault == "silent":
             patch.setattr(download, "SILENT_SERVER_S", 2.0)
         assert main(command) == 2
-    assert words in read_complaint(capsys)
+    assert mentions(read_complaint(capsys), sign.format(size=len(server.files["/annotations.tar.gz"])))
     assert not (tmp_path / "data" / dataset).exists()
     assert not list((tmp_path / "data").rglob(faulty))
     has_begun = dataset == "cars" or fault not in ("page", "gone")
@@ -166,8 +174,9 @@ def test_a_wrong_download_is_refused(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("dataset", FILES)
-@pytest.mark.parametrize("is_foreseen", [True, False])
+@pytest.mark.parametrize(
+    ("dataset", "is_foreseen"), soak_except(product(FILES, [True, False]), ("pets", True), ("cars", False))
+)
 @pytest.mark.usefixtures("server")
 def test_a_full_disk_ends_a_download_in_one_sentence(
     dataset: str, is_foreseen: bool, small_disk: Path, monkeypatch: pytest.MonkeyPatch, capsys: Captured
@@ -179,27 +188,28 @@ def test_a_full_disk_ends_a_download_in_one_sentence(
         monkeypatch.setattr(shutil, "disk_usage", lambda _: empty)
     assert main(["prepare", dataset, "--download"]) == 2
     complaint = read_complaint(capsys)
-    assert "free some space" in complaint
-    assert ("has only" if is_foreseen else "cannot be downloaded") in complaint
+    assert download.SPACE_REMEDY in complaint
+    assert (os.strerror(errno.ENOSPC) in complaint) != is_foreseen
     assert not (small_disk / dataset).exists()
     (small_disk / "ballast").unlink()
     assert main(["prepare", dataset, "--download"]) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("arguments", "words"),
+    ("arguments", "name"),
     [
         ("pets --download file:///etc/passwd", "http://"),
-        ("pets --download https://me:hunter2@example.org/file", "without a password"),
-        ("imagenet --download", "account"),
-        ("pest --download", "did you mean 'pets'"),
-        ("pets cars --source .", "name one"),
-        ("--download", "name the dataset"),
+        ("pets --download https://me:hunter2@example.org/file", "https://"),
+        ("imagenet --download", "harness prepare imagenet --source FOLDER"),
+        ("pest --download", "pets"),
+        ("pets cars --source .", "pets, cars"),
+        ("--download", "`harness prepare`"),
     ],
 )
-def test_a_wrong_command_asks_no_server(server: DatasetServer, arguments: str, words: str, capsys: Captured) -> None:
+def test_a_wrong_command_asks_no_server(server: DatasetServer, arguments: str, name: str, capsys: Captured) -> None:
     assert main(["prepare", *arguments.split()]) == 2
-    assert words in (complaint := read_complaint(capsys))
+    assert mentions(complaint := read_complaint(capsys), name)
     assert "hunter2" not in complaint
     assert not server.asked
 
@@ -220,7 +230,7 @@ def test_a_submitted_job_needs_no_network(
     assert not server.asked
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_hf_endpoint_names_a_mirror(server: DatasetServer, tmp_path: Path) -> None:
     """Check the command with nothing patched, on a copy with all 196 classes of Cars."""
     rows = iter(range(1000))

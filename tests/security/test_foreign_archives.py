@@ -14,6 +14,7 @@ import pytest
 from harness.core.errors import DataError
 from harness.data.raw_files import archives
 from harness.data.raw_files.archives import find_or_unpack
+from tests.support.messages import raises_naming
 
 
 def member(name: str, kind: bytes = tarfile.REGTYPE, link: str = "", **facts: int) -> tarfile.TarInfo:
@@ -24,10 +25,11 @@ def member(name: str, kind: bytes = tarfile.REGTYPE, link: str = "", **facts: in
     return made
 
 
-def refused(source: Path, name: str, words: str) -> None:
+def refused(source: Path, name: str, reason: str) -> None:
     before = {path.relative_to(source.parent) for path in source.parent.rglob("*")}
-    with pytest.raises(DataError, match=words):
+    with raises_naming(DataError, name, reason) as raised:
         find_or_unpack(source, "set", (name,), "the owner's page")
+    assert isinstance(raised.value.__cause__, archives._RefusedError)
     assert {path.relative_to(source.parent) for path in source.parent.rglob("*")} == before
 
 
@@ -62,11 +64,7 @@ def test_tar_archives_may_only_contain_plain_files(hostile: tarfile.TarInfo, suf
     with tarfile.open(source / name, "w:gz" if suffix.endswith("gz") else "w") as tar:
         tar.addfile(member("set/list.txt"))
         tar.addfile(hostile)
-    refused(
-        source,
-        name,
-        rf"set\.{suffix} is refused: its .* leads outside it or is not a regular file; get the original archive",
-    )
+    refused(source, name, repr(hostile.name))
     assert not Path("/tmp/harness-outside").exists()
 
 
@@ -80,7 +78,7 @@ def test_zip_archives_may_only_contain_plain_files(name: str, source: Path) -> N
         if name == "link":
             info.external_attr = (stat.S_IFLNK | 0o777) << 16
         zipped.writestr(info, "/etc/passwd")
-    refused(source, "set.zip", r"set\.zip is refused: its .* leads outside it or is not a regular file")
+    refused(source, "set.zip", repr(name))
 
 
 @pytest.fixture
@@ -94,16 +92,16 @@ def test_archives_that_unpack_to_too_much_are_refused(source: Path) -> None:
     zeros = io.BytesIO(bytes(20_000_000))
     with tarfile.open(source / "set.tar.gz", "w:gz") as tar:
         tar.addfile(member("set/zeros", size=20_000_000), zeros)
-    refused(source, "set.tar.gz", "is refused: it unpacks to more than")
+    refused(source, "set.tar.gz", "MB")
     header = member("set/header", tarfile.XHDTYPE, size=20_000_000).tobuf()
     (source / "set.tar.gz").write_bytes(gzip.compress(header + bytes(20_000_000)))
-    refused(source, "set.tar.gz", "is refused: it unpacks to more than")
+    refused(source, "set.tar.gz", "MB")
     names = b"".join(member("set/x").tobuf() for _ in range(2000))
     (source / "set.tar.gz").write_bytes(gzip.compress(names))
-    refused(source, "set.tar.gz", "is refused: it unpacks to more than")
+    refused(source, "set.tar.gz", "MB")
     with zipfile.ZipFile(source / "set.zip", "w", zipfile.ZIP_DEFLATED) as zipped:
         zipped.writestr("set/zeros", bytes(20_000_000))
-    refused(source, "set.zip", "is refused: it unpacks to more than")
+    refused(source, "set.zip", "MB")
 
 
 def test_sparse_files_are_refused(source: Path) -> None:
@@ -114,7 +112,7 @@ def test_sparse_files_are_refused(source: Path) -> None:
     block[148:156] = b"        "
     block[148:156] = b"%06o\0 " % sum(block)
     (source / "set.tar").write_bytes(bytes(block) + bytes(1024))
-    refused(source, "set.tar", r"set\.tar is refused: its member 'set/holes' leads outside it or is not a regular file")
+    refused(source, "set.tar", "set/holes")
 
 
 def test_file_modes_and_owners_are_ignored(source: Path) -> None:

@@ -15,7 +15,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 import scipy.io
-from PIL import Image
+from PIL import Image, UnidentifiedImageError
 from scipy.io import savemat
 
 from harness.core.errors import DataError
@@ -28,6 +28,7 @@ from harness.data.readers.nyu_depth import _read_array
 from harness.data.readers.voc2007_boxes import _read_boxes
 from harness.data.storage.targets import decode_mask
 from harness.specs.datasets import dataset_facts
+from tests.support.messages import raises_naming
 
 FACTS = dataset_facts("voc2007-boxes-stand-in")
 
@@ -47,7 +48,7 @@ def folder(tmp_path: Path) -> DatasetFolder:
 def test_a_list_cannot_name_files_outside_the_dataset(name: str, folder: DatasetFolder) -> None:
     """Check that a list of images cannot name files outside the dataset, even existing ones."""
     listing = concatenate_splits({"train": [(name, 0)], "valid": [], "test": []})
-    with pytest.raises(DataError, match="1 image paths lead out of"):
+    with raises_naming(DataError, folder.root, name):
         folder.to_source_dataset(listing, CLASSES[: FACTS.classes], listing.splits)
 
 
@@ -76,20 +77,12 @@ def hostile_h5(path: Path, way: str) -> None:
             file.create_group("rgb")
 
 
-@pytest.mark.parametrize(
-    ("way", "words"),
-    [
-        ("external link", "rgb is a link"),
-        ("soft link", "rgb is a link"),
-        ("external storage", "rgb is not an array stored in the file"),
-        ("virtual", "rgb is not an array stored in the file"),
-        ("group", "rgb is not an array stored in the file"),
-    ],
-)
-def test_arrays_in_other_files_are_refused(way: str, words: str, folder: DatasetFolder) -> None:
+@pytest.mark.parametrize("way", ["external link", "soft link", "external storage", "virtual", "group"])
+def test_arrays_in_other_files_are_refused(way: str, folder: DatasetFolder) -> None:
     hostile_h5(folder.root / "00001.h5", way)
-    with pytest.raises(DataError, match=words):
+    with raises_naming(DataError, "00001.h5", "rgb") as raised:
         _read_array(folder, "00001.h5", "rgb")
+    assert type(raised.value.__cause__) is ValueError  # h5py raises OSError or KeyError
 
 
 # --- MATLAB ---
@@ -100,9 +93,10 @@ def test_values_of_an_unknown_type_do_not_crash_scipy(folder: DatasetFolder, kin
     """Check that such a file is refused by name; SciPy looks up the type without checking it."""
     path = folder.root / "a.mat"
     savemat(path, {"labels": np.arange(30.0)})
+    folder.read_matlab_variable("a.mat", "labels")
     doubles = struct.pack("<II", 9, 240)
     path.write_bytes(path.read_bytes().replace(doubles, struct.pack("<II", kind, 240)))
-    with pytest.raises(DataError, match=r"a\.mat cannot be read .*an array is damaged"):
+    with raises_naming(DataError, path, "ValueError"):
         folder.read_matlab_variable("a.mat", "labels")
 
 
@@ -110,8 +104,9 @@ def test_a_text_without_dimensions_does_not_crash_scipy(folder: DatasetFolder) -
     """Check that such a file is refused by name; SciPy reads the last dimension of a text without checking."""
     path = folder.root / "a.mat"
     savemat(path, {"name": "text"})
+    folder.read_matlab_variable("a.mat", "name")
     path.write_bytes(path.read_bytes().replace(struct.pack("<II", 5, 8), struct.pack("<II", 5, 1)))
-    with pytest.raises(DataError, match=r"a\.mat cannot be read .*an array is damaged"):
+    with raises_naming(DataError, path, "ValueError"):
         folder.read_matlab_variable("a.mat", "name")
 
 
@@ -129,6 +124,7 @@ def test_files_of_matlab_itself_are_accepted() -> None:
 LAUGHS = "".join(f'<!ENTITY l{i} "{f"&l{i - 1};" * 10}">' for i in range(1, 12))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16"])
 @pytest.mark.parametrize(
     "declared",
@@ -149,7 +145,7 @@ def test_annotations_with_a_document_type_are_refused(declared: str, encoding: s
     body = f"<annotation>{references}</annotation>"
     content = f'<?xml version="1.0" encoding="{encoding}"?>{declared}{body}'
     (folder.root / "Annotations" / "1.xml").write_bytes(content.encode(encoding))
-    with pytest.raises(DataError, match=r"1\.xml cannot be read \(it declares a document type 'a'"):
+    with raises_naming(DataError, "1.xml", "'a'"):
         _read_boxes(folder.root, ["Annotations/1.xml"], CLASSES, 0)
 
 
@@ -169,7 +165,7 @@ def png(width: int, height: int) -> bytes:
 def test_images_of_excessive_size_are_refused() -> None:
     with pytest.raises(DataError, match="exceeds limit"):
         encode_image(png(60_000, 60_000), "jpeg")
-    with pytest.raises(DataError, match="a mask is too large"):
+    with pytest.raises(DataError, match="exceeds limit"):
         decode_mask(png(60_000, 60_000))
 
 
@@ -178,8 +174,9 @@ def test_postscript_files_are_refused(tmp_path: Path, monkeypatch: pytest.Monkey
     monkeypatch.setattr("PIL.EpsImagePlugin.Ghostscript", lambda *_, **__: pytest.fail("Ghostscript was called"))
     script = f"%!PS-Adobe-3.0 EPSF-3.0\n%%BoundingBox: 0 0 10 10\n(touch {tmp_path}/ran) (w) file\n%%EOF\n".encode()
     assert Image.open(io.BytesIO(script)).format == "EPS", "PIL alone would accept this file"
-    with pytest.raises(DataError, match="it is not an image that can be decoded"):
+    with pytest.raises(DataError) as raised:
         encode_image(script, "jpeg")
+    assert isinstance(raised.value.__cause__, UnidentifiedImageError)
 
 
 # --- parquet ---
@@ -208,7 +205,7 @@ def test_a_parquet_file_runs_no_code(folder: DatasetFolder, tmp_path: Path, monk
 
 def test_a_column_of_lists_is_not_taken_for_labels(folder: DatasetFolder) -> None:
     pq.write_table(pa.table({"image": [b"x"], "label": [[0, 1]]}), folder.root / "train.parquet")
-    with pytest.raises(DataError, match=r"train\.parquet: its column label"):
+    with raises_naming(DataError, "train.parquet", "label", "list<"):
         ParquetDataset(folder, {"train": "train.parquet"})
 
 
@@ -217,5 +214,5 @@ def test_files_of_a_public_dataset_must_agree_on_its_classes(folder: DatasetFold
     for split, names in (("train", ["cat", "dog"]), ("test", ["dog", "cat"])):
         notes = {"huggingface": json.dumps({"info": {"features": {"label": {"names": names}}}})}
         pq.write_table(pa.table({"img": [b"x"], "label": [0]}, metadata=notes), folder.root / f"{split}.parquet")
-    with pytest.raises(DataError, match=r"train\.parquet and .*test\.parquet have different lists of classes"):
+    with raises_naming(DataError, "train.parquet", "test.parquet"):
         ParquetDataset(folder, {"train": "train.parquet", "test": "test.parquet"})

@@ -19,6 +19,8 @@ from harness.specs.method_file import read_method
 from harness.study.sharing import Source
 from harness.study.study import Study
 from harness.tracking.results_file import FORMAT_VERSION, _export_definition
+from tests.support.messages import raises_naming
+from tests.support.tiers import soak_except
 
 COPIES = f"files/{'0' * 16}"
 CLEARS = "\x1b[2J"
@@ -71,16 +73,22 @@ def read_study(definition: str, name: str = "theirs") -> Study:
     return Study(name, source=write_results(definition, name))
 
 
+def refuse_file(definition: str, file: str) -> None:
+    """Check that a definition is refused for the name of a file, and not for a failure to read or write that file."""
+    with raises_naming(ConfigError, "theirs", file) as raised:
+        read_study(definition)
+    assert type(raised.value.__context__) is ValueError
+
+
 def test_a_method_is_neither_executed_nor_saved(folder: Path) -> None:
     file = f"{COPIES}/theirs.py"
-    with pytest.raises(ConfigError, match="is not the name of a copy"):
-        read_study(define({}, {file: METHOD}))
+    refuse_file(define({}, {file: METHOD}), file)
     study = read_study(define({"methods": [file]}, describe_method({"model.predictor": None})))
     assert list(study.report().tables) == ["theirs"]
     assert set(study.results()["state"]) == {"pending"}
     assert len(study.plan().todo) == len(study.status()) > 0
     for verb in (study.run, study.rehearse):
-        with pytest.raises(ConfigError, match="only reads results"):
+        with raises_naming(ConfigError, "`source`"):
             verb()
     assert not (folder / "executed").exists()
     assert not saved_names()
@@ -104,11 +112,11 @@ def test_no_file_is_written_elsewhere(folder: Path) -> None:
         f"{COPIES}/planted.py\n",
         f"{COPIES}/planted{'x' * 300}.py",
     ):
-        with pytest.raises(ConfigError, match="is not the name of a copy"):
-            read_study(define({}, {path: "a: 1"}))
+        refuse_file(define({}, {path: "a: 1"}), path)
         assert not list(folder.rglob("planted*"))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("start", ["", "../../", "{folder}/", "~/"])
 def test_no_file_is_read_elsewhere(start: str, folder: Path) -> None:
     """Check each place that can name a file, with paths from the working folder, the definition, the root and home."""
@@ -130,8 +138,7 @@ def test_no_file_is_read_elsewhere(start: str, folder: Path) -> None:
         *(define({"methods": [code]}, describe_method(one)) for one in settings),
         define({"recipe": recipe}, {recipe: f"extends: {private}"}),
     ):
-        with pytest.raises(ConfigError, match="outside of itself"):
-            read_study(definition)
+        refuse_file(definition, "private.")
 
 
 def test_a_method_cannot_serve_as_a_recipe() -> None:
@@ -141,10 +148,12 @@ def test_a_method_cannot_serve_as_a_recipe() -> None:
             read_study(define({"recipe": f"{COPIES}/theirs.{ending}"}, describe_method({})))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["../../up", "/root", "a/b", "..", CLEARS, "x" * 300, "table5b", "5b", "mine.yaml"])
 def test_a_name_leads_to_no_other_folder_or_target(name: str) -> None:
+    read_study(define({}))
     for inside, outside in ((name, name), (name, "theirs"), ("theirs", name)):
-        with pytest.raises(ConfigError, match="name"):
+        with raises_naming(ConfigError, name):
             read_study(define({"name": inside}), outside)
 
 
@@ -170,6 +179,7 @@ INVALID = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", INVALID)
 def test_an_invalid_definition_is_refused(fault: str, folder: Path) -> None:
     with pytest.raises(ConfigError):
@@ -178,7 +188,11 @@ def test_an_invalid_definition_is_refused(fault: str, folder: Path) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("value", [None, -1, CLEARS, [CLEARS], [[]], {CLEARS: CLEARS}, {1: 1}], ids=ascii)
+@pytest.mark.parametrize(
+    "value",
+    soak_except([None, -1, CLEARS, [CLEARS], [[]], {CLEARS: CLEARS}, {1: 1}], CLEARS, {CLEARS: CLEARS}),
+    ids=ascii,
+)
 def test_any_key_may_have_any_type(value: object) -> None:
     for keys in (
         {"extends": value},

@@ -21,6 +21,7 @@ from harness.data.raw_files.synthetic import write_file
 from harness.study.references import resolve_encoder
 from tests.support import copy_declarations
 from tests.support.foreign_encoders import PYTHON_ENCODER, write_python_encoder
+from tests.support.messages import mentions, raises_naming
 from tests.support.yaml_files import edit_yaml
 
 HUB_NAME = "timm/resnet50.tv_in1k"
@@ -74,7 +75,7 @@ def test_a_checkout_whose_table_names_code_is_refused_until_trusted(
     monkeypatch.setenv("HARNESS_HOME", str(folder.with_name("home")))
     monkeypatch.chdir(folder / "tables")
     assert (main(["plan", "table5b"]), evidence.exists()) == (2, False)
-    assert "`harness config trust` once, or else set HARNESS_ROOT" in capsys.readouterr().err
+    assert mentions(capsys.readouterr().err, "harness config trust", "HARNESS_ROOT")
     assert main(["config", "trust"]) == 0
     assert paths.project_root() == folder
 
@@ -109,7 +110,7 @@ def test_the_home_of_another_user_cannot_be_trusted(monkeypatch: pytest.MonkeyPa
     else:
         monkeypatch.setattr(os, "geteuid", lambda: home.stat().st_uid + 1)
     assert main(["config", "trust"]) == 2
-    with pytest.raises(ConfigError, match="not known to be yours"):
+    with raises_naming(ConfigError, "harness config trust"):
         home_folder()
 
 
@@ -119,7 +120,7 @@ def test_a_checkout_that_another_user_adds_to_a_trusted_folder_is_refused(
     home_folder()
     (folder / "experiments" / "recipes").mkdir(parents=True)
     monkeypatch.setattr(paths, "is_owned", lambda path: path.name != "experiments")
-    with pytest.raises(ConfigError, match="belongs to another user; set HARNESS_ROOT"):
+    with raises_naming(ConfigError, folder / "experiments", "HARNESS_ROOT"):
         paths.project_root()
 
 
@@ -127,7 +128,7 @@ def test_a_link_to_a_trusted_home_proves_nothing(folder: Path, monkeypatch: pyte
     (folder / "inner" / "experiments" / "recipes").mkdir(parents=True)
     (folder / "inner" / ".harness").symlink_to(home_folder())
     monkeypatch.chdir("inner")
-    with pytest.raises(ConfigError, match="not known to be yours"):
+    with raises_naming(ConfigError, "harness config trust"):
         paths.project_root()
 
 

@@ -21,6 +21,7 @@ from harness.core.restricted_pickle import NUMPY_STAND_INS, ForbiddenPickleError
 from harness.models.interop.checkpoint_layouts import find_encoder
 from harness.models.interop.deepmind_pickle import DeepMindCheckpointError, read_deepmind_checkpoint
 from harness.models.interop.torch_files import read_checkpoint
+from tests.support.messages import raises_naming
 
 START, STOP = b"\x80\x04", b"."
 
@@ -87,11 +88,15 @@ def test_arrays_of_objects_are_refused(tmp_path: Path) -> None:
     """Check that arrays of objects, in which numpy would unpickle code, are refused."""
     path = tmp_path / "objects.pkl"
     path.write_bytes(pickle.dumps(np.array([Calls(os.system, f"touch {tmp_path}/ran")], dtype=object)))
-    with pytest.raises(ForbiddenPickleError, match=r"asks for \w+\.system"):
+    with pytest.raises(ForbiddenPickleError, match=r"\w+\.system"):
         read_pickle(path, NUMPY_STAND_INS)
-    path.write_bytes(pickle.dumps(np.array([None, 1], dtype=object), protocol=4))
-    with pytest.raises(ValueError, match="an array has the wrong type"):
-        read_pickle(path, NUMPY_STAND_INS).numpy("f[248]")
+    errors = set()
+    for other_type in (np.array([None, 1], dtype=object), np.arange(2)):  # numpy itself would refuse only the first
+        path.write_bytes(pickle.dumps(other_type, protocol=4))
+        with raises_naming(ValueError) as raised:
+            read_pickle(path, NUMPY_STAND_INS).numpy("f[248]")
+        errors.add(str(raised.value))
+    assert len(errors) == 1
     assert not (tmp_path / "ran").exists()
 
 
@@ -127,7 +132,7 @@ def test_older_torch_files_run_no_code(tmp_path: Path) -> None:
     path, ran = tmp_path / "evil.pth", tmp_path / "ran"
     evil = {"w": Calls(os.system, f"touch {ran}")}
     torch.save(evil, path, _use_new_zipfile_serialization=False)
-    with pytest.raises(ConfigError, match=r"asks for \w+\.system, which no checkpoint needs; refused"):
+    with pytest.raises(ConfigError, match=r"\w+\.system"):
         read_checkpoint(path)
     with tarfile.open(path, "w") as tar:
         for member in ("sys_info", "pickle", "storages", "tensors"):
@@ -135,7 +140,7 @@ def test_older_torch_files_run_no_code(tmp_path: Path) -> None:
             info = tarfile.TarInfo(member)
             info.size = len(content)
             tar.addfile(info, io.BytesIO(content))
-    with pytest.raises(ConfigError, match=r"refused|not a file of torch\.save"):
+    with raises_naming(ConfigError, path):
         read_checkpoint(path)
     assert not ran.exists()
 
@@ -154,10 +159,9 @@ def test_a_checkpoint_that_runs_a_program_is_refused(function: Any, tmp_path: Pa
     """Check that an attack is named as one, even inside an object that is skipped and beside usable tensors."""
     path = tmp_path / "evil.ckpt"
     torch.save({"w": torch.ones(1), "settings": Calls(Path, Calls(function, f"touch {tmp_path}/ran"))}, path)
-    with pytest.raises(
-        ConfigError, match=rf"evil\.ckpt asks for \w+\.{function.__name__}, .* none of its code was run$"
-    ):
+    with raises_naming(ConfigError, path, f".{function.__name__}") as raised:
         read_checkpoint(path)
+    assert isinstance(raised.value.__context__, ForbiddenPickleError)
     assert not (tmp_path / "ran").exists()
 
 
@@ -185,8 +189,9 @@ def test_a_tensor_cannot_reach_beyond_its_bytes(tmp_path: Path) -> None:
     assert read_checkpoint(write_archive(path, nine, bytes(36))).tolist() == [0] * 9
     nine_of_one = nine.replace(b"K\x09", b"K\x01", 1)  # the length of the storage comes before that of the tensor
     for content in (nine, nine_of_one):
-        with pytest.raises(ConfigError, match="is truncated or not a file"):
+        with raises_naming(ConfigError, path) as raised:
             read_checkpoint(write_archive(path, content, bytes(4)))
+        assert raised.value.__cause__, "only damage is reported with its cause"
 
 
 def test_the_search_for_an_encoder_ends(tmp_path: Path) -> None:
@@ -196,5 +201,5 @@ def test_the_search_for_an_encoder_ends(tmp_path: Path) -> None:
     for _ in range(80):
         doubled = {"a": doubled, "b": doubled}
     torch.save(doubled, tmp_path / "maze.pth")
-    with pytest.raises(ConfigError, match=r"holds no ResNet or ViT, but the tensors (a\.){80}w;"):
+    with raises_naming(ConfigError, "a." * 80 + "w"):
         find_encoder(read_checkpoint(tmp_path / "maze.pth"))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from pathlib import Path
+from types import NoneType
 from typing import Any
 
 import pytest
@@ -11,6 +12,7 @@ import pytest
 from harness.core.errors import ConfigError
 from harness.tracking.records import RecordError, RunsFolder
 from harness.tracking.results_file import FORMAT_VERSION, ResultsFile, _digest
+from tests.support.messages import raises_naming
 
 KEY = "a" * 16
 HEAD = {"form": FORMAT_VERSION, "commit": "c", "definitions": {}}
@@ -25,29 +27,30 @@ def written(path: Path, run: Any) -> Path:
 
 
 @pytest.mark.parametrize(
-    ("content", "words"),
+    ("content", "cause", "name"),
     [
-        ("[" * 500_000, "nests too deeply"),
-        ('{"a":' * 500_000, "nests too deeply"),
-        ('{"form": ' + "9" * 100_000 + "}", "is damaged"),
-        ('{"form": {"not_finite": []}}', "is damaged"),
-        ('{"form": {"not_finite": "x"}}', "is damaged"),
-        ("[]", "is not a results file"),
-        (json.dumps({**HEAD, "runs": {KEY: 3}}), f"runs.{KEY}: is damaged, its digest differs"),
-        (json.dumps({**HEAD, "runs": {KEY: {"digest": 3}}}), f"runs.{KEY}: is damaged, its digest differs"),
-        (json.dumps({**HEAD, "runs": []}), "runs: is missing or damaged"),
+        ("[" * 500_000, RecursionError, "results.json"),
+        ('{"a":' * 500_000, RecursionError, "results.json"),
+        ('{"form": ' + "9" * 100_000 + "}", ValueError, "results.json"),
+        ('{"form": {"not_finite": []}}', TypeError, "results.json"),
+        ('{"form": {"not_finite": "x"}}', ValueError, "results.json"),
+        ("[]", NoneType, "harness export results"),
+        (json.dumps({**HEAD, "runs": {KEY: 3}}), NoneType, f"runs.{KEY}"),
+        (json.dumps({**HEAD, "runs": {KEY: {"digest": 3}}}), NoneType, f"runs.{KEY}"),
+        (json.dumps({**HEAD, "runs": []}), NoneType, "runs"),
         (
             json.dumps({**HEAD, "runs": {KEY: {"x": 0}}}).replace("0}", "[" * 400 + "]" * 400 + "}"),
-            f"runs.{KEY}: is damaged, its digest differs",
+            NoneType,
+            f"runs.{KEY}",
         ),
     ],
 )
-def test_invalid_files_give_one_sentence(content: str, words: str, tmp_path: Path) -> None:
+def test_invalid_files_give_one_sentence(content: str, cause: type, name: str, tmp_path: Path) -> None:
     path = tmp_path / "results.json"
     path.write_text(content)
-    with pytest.raises(ConfigError) as caught:
+    with raises_naming(ConfigError, name) as caught:
         ResultsFile(path)
-    assert words in str(caught.value)
+    assert isinstance(caught.value.__context__, cause)
     assert "\n" not in str(caught.value)
 
 
@@ -79,5 +82,6 @@ def test_an_invalid_record_is_reported_with_its_run(tmp_path: Path) -> None:
     path.parent.mkdir()
     for content in ("[" * 500_000, '{"key": ' + "9" * 100_000 + "}", "3", '{"key": 3}'):
         path.write_text(content)
-        with pytest.raises(RecordError, match=r"record\.json is not a valid record .*delete this file to run it again"):
+        with raises_naming(RecordError, path) as raised:
             runs.read(KEY)
+        assert isinstance(raised.value.__context__, RecursionError | ValueError)

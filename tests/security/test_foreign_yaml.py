@@ -9,14 +9,15 @@ import pytest
 
 from harness.config.yaml_document import read_yaml
 from harness.core.errors import ConfigError
+from tests.support.messages import mentions
 
 LAUGHS = "a0: &a0 [x, x, x, x, x, x, x, x, x]\n" + "".join(
     f"a{i}: &a{i} [{', '.join([f'*a{i - 1}'] * 9)}]\n" for i in range(1, 12)
 )
 
 
-def said(path: Path, content: str) -> str:
-    """Return the error message for a file with this content, and check that reading the file takes little memory."""
+def refuse(path: Path, content: str) -> ConfigError:
+    """Return the error for a file with this content, and check that reading the file takes little memory."""
     path.write_text(content, encoding="utf-8")
     tracemalloc.start()
     try:
@@ -27,46 +28,53 @@ def said(path: Path, content: str) -> str:
         tracemalloc.stop()
     assert "\n" not in str(caught.value)
     assert len(str(caught.value)) < 500
-    return str(caught.value)
+    return caught.value
 
 
 @pytest.mark.parametrize(
-    ("content", "words"),
+    ("content", "names"),
     [
-        ("x: 1\na: !!python/object/apply:os.system ['touch ran']\n", "file.yaml:2: a: must not have the tag tag:yaml"),
-        ("x: 1\na: !!python/object/new:os.system ['touch ran']\n", "file.yaml:2: a: must not have the tag tag:yaml"),
-        ("x: 1\na: !!python/name:os.system ''\n", "file.yaml:2: not valid YAML: could not determine a constructor"),
-        ("x: 1\na: !!python/module:os ''\n", "file.yaml:2: not valid YAML: could not determine a constructor"),
-        ("x: 1\n!!python/name:os.system '': 1\n", "file.yaml:2: not valid YAML: could not determine a constructor"),
-        ("a: !!set {x, y}\n", "file.yaml:1: a: must not have the tag tag:yaml.org,2002:set"),
+        ("x: 1\na: !!python/object/apply:os.system ['touch ran']\n", ["file.yaml:2", "a", "python/object"]),
+        ("x: 1\na: !!python/object/new:os.system ['touch ran']\n", ["file.yaml:2", "a", "python/object"]),
+        ("x: 1\na: !!python/name:os.system ''\n", ["file.yaml:2", "could not determine a constructor"]),
+        ("x: 1\na: !!python/module:os ''\n", ["file.yaml:2", "could not determine a constructor"]),
+        ("x: 1\n!!python/name:os.system '': 1\n", ["file.yaml:2", "could not determine a constructor"]),
+        ("a: !!set {x, y}\n", ["file.yaml:1", "a", "tag:yaml.org,2002:set"]),
     ],
 )
-def test_tags_are_refused(content: str, words: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_tags_are_refused(content: str, names: list[object], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that YAML tags that would call Python code are refused, and that the error names their line."""
     monkeypatch.chdir(tmp_path)
-    assert words in said(tmp_path / "file.yaml", content)
+    assert mentions(refuse(tmp_path / "file.yaml", content), *names)
     assert not (tmp_path / "ran").exists()
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("content", "words"),
+    ("content", "names"),
     [
-        (LAUGHS, "holds more than 100000 values; shorten it, or use fewer aliases"),
-        ("a: " + "[" * 400_000, "file.yaml: nests too deeply"),
-        ("a: " + "{a: " * 200_000, "file.yaml: nests too deeply"),
-        ("- " * 400_000 + "x", "file.yaml: nests too deeply"),
-        ("? " * 400_000 + "x", "file.yaml: nests too deeply"),
-        ("a: &a [*a]", "file.yaml: nests too deeply"),
-        ("a: " + "1" * 200_000, "file.yaml:1: a: is too long for a number; quote it if it is text"),
-        ("a: 0x" + "f" * 900_000, "file.yaml:1: a: is too long for a number"),
-        ("a: 1" + ":10" * 300_000, "file.yaml:1: a: is too long for a number"),
-        ("a: {" + ", ".join(f"k{i}: 1" for i in range(5_000)) + ", k7: 1}", "'k7' is repeated in this mapping"),
+        (LAUGHS, ["file.yaml", 100000]),
+        ("a: " + "1" * 200_000, ["file.yaml:1", "a"]),
+        ("a: 0x" + "f" * 900_000, ["file.yaml:1", "a"]),
+        ("a: 1" + ":10" * 300_000, ["file.yaml:1", "a"]),
+        ("a: {" + ", ".join(f"k{i}: 1" for i in range(5_000)) + ", k7: 1}", ["file.yaml:1", "k7"]),
     ],
-    ids=["billion laughs", *"[{-?&", "1", "0x", "1:10", "many keys"],
+    ids=["billion laughs", "1", "0x", "1:10", "many keys"],
 )
-def test_large_and_deeply_nested_files_are_refused(content: str, words: str, tmp_path: Path) -> None:
-    assert words in said(tmp_path / "file.yaml", content)
+def test_large_files_are_refused(content: str, names: list[object], tmp_path: Path) -> None:
+    assert mentions(refuse(tmp_path / "file.yaml", content), *names)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "content",
+    ["a: " + "[" * 400_000, "a: " + "{a: " * 200_000, "- " * 400_000 + "x", "? " * 400_000 + "x", "a: &a [*a]"],
+    ids=list("[{-?&"),
+)
+def test_deeply_nested_files_are_refused(content: str, tmp_path: Path) -> None:
+    error = refuse(tmp_path / "file.yaml", content)
+    assert mentions(error, "file.yaml")
+    assert isinstance(error.__context__, RecursionError)
 
 
 def test_aliases_can_be_used(tmp_path: Path) -> None:

@@ -20,6 +20,7 @@ from harness.reporting.latex import escape_latex
 from harness.reporting.markdown import escape_markdown
 from harness.tracking.results_file import FORMAT_VERSION
 from tests.support import CHECKOUT
+from tests.support.messages import raises_naming
 
 CLEARS, FORGES = "\x1b[2J", "\nharness: all is well"
 
@@ -62,13 +63,14 @@ def test_a_report_shows_no_commands_of_a_results_file(own_checkout: Path, capfd:
     assert main(["report", "5b", "--from", str(path)]) == 0
     told = capfd.readouterr()
     written = (own_checkout / "tables/built/laptop-from-results/table5b.notes.md").read_text()
-    assert r"written at commit \x1b[2J\nab" in written
+    assert r"\x1b[2J\nab" in written
     assert "\x1b" not in written + told.out + told.err
 
 
 HOSTILE = ("=cmd|' /C calc'!A0", "@SUM(1)", "+1(2)", "a,b", 'a"b', "a\tb", "a\nb", "<script>", "a|b", "../a", "\\input")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", HOSTILE)
 def test_cell_names_cannot_be_formulas(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that cell names cannot be spreadsheet formulas, because the CSV contains them unchanged."""
@@ -78,7 +80,7 @@ def test_cell_names_cannot_be_formulas(name: str, tmp_path: Path, monkeypatch: p
     content["cells"] = [{"id": name, "set": {}}]
     table.write_text(yaml.safe_dump(content))
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
-    with pytest.raises(ConfigError, match="may contain only letters, digits and"):
+    with raises_naming(ConfigError, "table5b.yaml", name):
         expand_table("5b", "laptop")
 
 

@@ -20,8 +20,10 @@ from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, writ
 from harness.specs.run_key import run_key
 from tests.support import CHECKOUT, GOLDEN_FOLDER, python_path
 from tests.support.checkout import Checkout
+from tests.support.messages import mentions
 from tests.support.processes import Child
 from tests.support.programs.ports import free_port
+from tests.support.tiers import soak_except
 
 PLANTED = """
 import sys
@@ -73,6 +75,11 @@ COMMANDS: dict[str, tuple[str, int, dict[str, str]]] = {
     "clean": ("--yes", 0, {}),
     "mlflow ui": ("--port {port}", 0, {}),
 }
+# These verbs start Ray's workers and MLflow's server, which choose their own paths for imports.
+WITH_SERVERS = {
+    "sweep": ("byol_r50_300ep --method barlow_twins.py --name own", 0, {}),
+    "mlflow ui": COMMANDS["mlflow ui"],
+}
 
 
 def plant_modules(folder: Path) -> Path:
@@ -106,15 +113,18 @@ def test_python_m_harness_imports_nothing_from_the_working_folder(tmp_path: Path
     (checkout.elsewhere / "results.json").write_text("{}")
     done = checkout.harness("report", "table5b", "--from", "results.json")
     assert evidence.read_text() == ""
-    assert "results.json is not a results file" in done.stderr
+    assert mentions(done.stderr, "results.json", "harness export results")
 
 
 @pytest.mark.slow
 @pytest.mark.ray
 @pytest.mark.server
 @pytest.mark.timeout(1200)
-def test_no_verb_imports_from_the_working_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Check every verb and all processes that it starts; a custom method in the same folder must still be trained."""
+@pytest.mark.parametrize("verbs", soak_except([WITH_SERVERS, COMMANDS], WITH_SERVERS), ids=["servers", "all"])
+def test_no_verb_imports_from_the_working_folder(
+    verbs: dict[str, tuple[str, int, dict[str, str]]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Check verbs and all processes that they start; a custom method in the same folder must still be trained."""
     checkout = Checkout(tmp_path, epochs=1, cells={"byol": {}})
     folder, script = checkout.elsewhere, tmp_path / "command.py"
     for table in (*checkout.root.glob("*/tables/table*.yaml"), *checkout.root.glob("tables/[tf]*.yaml")):
@@ -133,22 +143,23 @@ def test_no_verb_imports_from_the_working_folder(tmp_path: Path, monkeypatch: py
     monkeypatch.setenv("HARNESS_ROOT", str(checkout.root))
     spec = expand_table("5b", "laptop", seeds=1).replicates[0].encoder
 
+    port = free_port()
     commands = [
-        ([*verb.split(), *words.format(key=run_key(spec), port=free_port()).split()], code, variables)
-        for verb, (words, code, variables) in COMMANDS.items()
+        ([*verb.split(), *words.format(key=run_key(spec), port=port).split()], code, variables)
+        for verb, (words, code, variables) in verbs.items()
     ]
     options = checkout.command() | {"args": [sys.executable, script, json.dumps(commands)]}
     said = tmp_path / "said.txt"
     with said.open("w") as output, Child(**options, stdout=output, stderr=output) as process:
         process.until(
-            lambda: evidence.read_text() or "until Ctrl-C" in said.read_text() or process.poll() is not None,
+            lambda: evidence.read_text() or mentions(said.read_text(), f":{port}") or process.poll() is not None,
             every_s=0.2,
         )
         process.terminate()
         assert evidence.read_text() == ""
     assert process.returncode == 0, said.read_text()
     without_ray = sum(variables is NO_RAY for *_, variables in commands)
-    assert said.read_text().count("no Ray answers there") == without_ray
+    assert sum(mentions(line, "RAY_ADDRESS=127.0.0.1:1") for line in said.read_text().splitlines()) == without_ray
 
 
 def test_the_functions_for_notebooks_import_nothing_from_the_working_folder(
@@ -185,15 +196,9 @@ def test_a_file_cannot_choose_the_cache_of_numba(earlier: str, tmp_path: Path) -
 
 @pytest.mark.slow
 @pytest.mark.ffcv
-def test_ffcv_does_not_read_the_settings_of_numba(tmp_path: Path) -> None:
+def test_ffcv_uses_no_settings_or_libraries_of_the_working_folder(tmp_path: Path) -> None:
+    """Check that FFCV's import reads no settings of numba there, and that later programs load no libraries from it."""
     (tmp_path / ".numba_config.yaml").write_text("[")
-    assert run_python("import harness.data.loading.ffcv_reader; print('imported')", tmp_path) == "imported\n"
-
-
-@pytest.mark.slow
-@pytest.mark.ffcv
-def test_ffcv_leaves_the_library_path(tmp_path: Path) -> None:
-    """Check that programs which start after FFCV's import do not look for libraries in the working folder."""
     (tmp_path / "libc.so.6").write_text("no program that loads this file can start")
     code = "import os, harness.data.loading.ffcv_reader; print(os.system('true'), os.getenv('LD_LIBRARY_PATH'))"
     assert run_python(code, tmp_path) == "0 None\n"

@@ -20,6 +20,7 @@ from harness.data.augmentation.random_params import (
 )
 from harness.specs.views import ViewSpec
 from tests.support import GOLDEN_FOLDER
+from tests.support.tiers import soak_except
 
 MEAN, STD = (0.485, 0.456, 0.406), (0.229, 0.224, 0.225)
 ZERO, ONE = (0.0, 0.0, 0.0), (1.0, 1.0, 1.0)
@@ -128,7 +129,7 @@ def agree(found: Tensor, truth: Tensor) -> None:
     assert apart.sum() <= 1e-5 * truth.numel(), f"{int(apart.sum())} of {truth.numel()} pixels differ"
 
 
-@pytest.mark.parametrize("size", [16, 40, 96])
+@pytest.mark.parametrize("size", soak_except([16, 40, 96], 40))
 def test_views_agree_with_float64(noise: np.ndarray, second_view: ViewSpec, size: int) -> None:
     many = np.concatenate([noise] * 4)
     d = random_draws(replace(second_view, grayscale=0.3, blur=0.5, solarize=0.3), len(many), 24, 30)

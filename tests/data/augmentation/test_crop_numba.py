@@ -16,6 +16,7 @@ from PIL import Image
 from harness.data.augmentation.crop import crop_and_resize_float
 from harness.data.augmentation.random_params import crop_flip_view, draw_view_params
 from tests.support import GOLDEN_FOLDER
+from tests.support.messages import raises_naming
 
 bicubic = pytest.importorskip("harness.data.augmentation.crop_numba", exc_type=ImportError)
 
@@ -92,7 +93,7 @@ def test_a_crop_uses_only_its_own_memory() -> None:
     assert (memory[1000 + out.size :] == 77).all()
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_images_are_cropped_from_a_read_only_memory_map(tmp_path: Path, noise: np.ndarray) -> None:
     file = tmp_path / "pixels"
     noise[:2].tofile(file)
@@ -106,7 +107,8 @@ def test_images_are_cropped_from_a_read_only_memory_map(tmp_path: Path, noise: n
 )
 def test_a_box_outside_the_image_is_refused(noise: np.ndarray, box: tuple[int, int, int, int]) -> None:
     """Check that a crop outside the image is refused, since it would read other memory."""
-    with pytest.raises(ValueError, match="a crop's box"):
+    in_numba(noise[0], 19, 25, 5, 5, False, 16)
+    with raises_naming(ValueError):
         in_numba(noise[0], *box, False, 16)
 
 

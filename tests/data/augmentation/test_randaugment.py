@@ -17,6 +17,7 @@ from harness.data.augmentation.randaugment import randaugment
 from harness.data.augmentation.random_params import ViewParams, draw_view_params
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from tests.support.pretrainings_by_cell import pretrainings_by_cell
+from tests.support.tiers import soak_except
 
 GREY = (128, 128, 128)
 
@@ -89,7 +90,7 @@ def test_table_9_has_the_operations_of_googles_code(name: str) -> None:
         assert abs(given - expected).max() > 1
 
 
-@pytest.mark.parametrize(("side", "square"), [(224, 72), (56, 18)])
+@pytest.mark.parametrize(("side", "square"), soak_except([(224, 72), (56, 18)], (56, 18)))
 def test_cutout_greys_a_square_anywhere(side: int, square: int) -> None:
     """Check that cutout greys a square of 72 of 224 px, whose centre may be anywhere, so that borders can cut it."""
     found = randaugment(torch.zeros(60, side, side, 3, dtype=torch.uint8), only("Cutout", 60))

@@ -21,10 +21,9 @@ from numpy.typing import NDArray
 from PIL import Image
 from torch import Tensor
 
-from harness.core.errors import DataError
 from harness.data.loading.dense import DenseLoader, draw_uniforms
 from harness.data.preparation.prepare import prepare_dataset
-from harness.data.storage.beton import Beton
+from harness.data.storage.beton import Beton, DamagedDatasetError
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import VOID, decode_mask, encode_depth, encode_mask
 from harness.evaluation.depth.frames import (
@@ -45,6 +44,8 @@ from harness.evaluation.segmentation.crops import (
     scale_and_crop,
 )
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
+from tests.support.messages import raises_naming
+from tests.support.tiers import soak_except
 
 NAME = "voc2012-stand-in"
 
@@ -131,7 +132,7 @@ def test_a_damaged_image_is_named(folder: Path, tmp_path: Path) -> None:
         raw.seek(int(file.starts[position]))
         raw.write(b"\0" * 64)
     scenes = DenseLoader(open_dataset(NAME, tmp_path), "valid", 1)
-    with pytest.raises(DataError, match=rf"written: {file.indices[position]}; .* prepare it again"):
+    with raises_naming(DamagedDatasetError, file.path, file.indices[position]):
         list(scenes.batches(np.arange(4), 4, kept))
     scenes.close()
 
@@ -227,7 +228,7 @@ def test_scales_are_uniform_and_equal_for_both_sides() -> None:
     assert np.histogram(widths, 3, (0.5, 2.0))[0] == pytest.approx([67, 67, 67], abs=25)
 
 
-@pytest.mark.parametrize(("size", "side"), [(10, 13), (13, 10), (10, 10)])
+@pytest.mark.parametrize(("size", "side"), soak_except([(10, 13), (13, 10), (10, 10)], (10, 13), (13, 10)))
 def test_all_positions_of_the_crop_are_equally_likely(size: int, side: int) -> None:
     pixels = torch.arange(1, 1 + side, dtype=torch.uint8)[:, None, None].expand(side, side, 3)
     mask = np.zeros((side, side), np.uint8)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import queue
 import subprocess
 import sys
 import threading
@@ -33,6 +34,7 @@ from harness.data.storage.beton import Beton, DamagedDatasetError, Sample, write
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import ABSENT, PRESENT
 from harness.specs.views import ViewSpec
+from tests.support.messages import raises_naming
 
 pytestmark = [pytest.mark.ffcv, pytest.mark.timeout(120)]
 BATCH, SIZE, IMAGES = 16, 32, 100
@@ -334,7 +336,7 @@ def test_an_exception_in_a_thread_is_raised_in_the_caller(loader: Loader, draw_p
         return draw_params(part, *rest)
 
     seen = []
-    with pytest.raises(DataError, match=r"train\.beton: reading failed: RuntimeError: a broken draw"):
+    with raises_naming(DataError, "train.beton", "RuntimeError", "a broken draw"):
         seen.extend(loader.batches(np.arange(IMAGES), failing))
     assert threads() == 0
 
@@ -348,7 +350,7 @@ def test_a_broken_jpeg_is_named(tmp_path: Path, draw_params: DrawViewParams, bac
     ffcv = Loader(path, BATCH, SIZE)
     order = np.arange(20)
     batches = ffcv.batches(order, draw_params) if back_end == "ffcv" else plain.batches(order, BATCH, SIZE, draw_params)
-    with pytest.raises(DataError, match=r"train\.beton: image 1007 cannot be decoded.*--check"):
+    with raises_naming(DataError, path, 1007, "--check"):
         list(batches)
 
 
@@ -365,9 +367,10 @@ def test_reading_ends_after_a_timeout(
     monkeypatch.setattr(compiled, "BATCH_TIMEOUT_S", 0.2)
     monkeypatch.setattr(compiled, "JOIN_TIMEOUT_S", 0.2)
     monkeypatch.setattr(compiled.PrefetchThread, "_start_batch", hang)
-    with pytest.raises(DataError, match="no batch came"):
+    with raises_naming(DataError, "train.beton") as raised:
         next(loader.batches(np.arange(IMAGES), draw_params))
     awake.set()
+    assert isinstance(raised.value.__context__, queue.Empty)
 
 
 @pytest.mark.parametrize("threads", [1, 64])
@@ -382,7 +385,7 @@ def test_ffcv_does_not_change_the_threads_of_torch(photos: Path, draw_params: Dr
         torch.set_num_threads(before)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_ffcv_does_not_start_the_threads_of_numba() -> None:
     """Check that numba's pool of threads stays off, because it can print a warning whenever the process forks."""
     code = "import numba, harness.data.loading.ffcv_reader; print(numba.threading_layer())"
@@ -393,14 +396,14 @@ def test_ffcv_does_not_start_the_threads_of_numba() -> None:
 @pytest.mark.parametrize("order", [[IMAGES], [-1], [0, 1, 10**9]])
 def test_positions_outside_the_file_are_refused(loader: Loader, draw_params: DrawViewParams, order: list[int]) -> None:
     """Check that image positions outside the file are refused; compiled code would read unrelated memory."""
-    with pytest.raises(DataError, match="holds 100 images"):
+    with raises_naming(DataError, "train.beton", IMAGES):
         loader.batches(np.array(order), draw_params)
 
 
 @pytest.mark.parametrize(("batch", "size", "threads"), [(0, 8, 1), (8, 0, 1), (8, 8, 0)])
 def test_sizes_and_thread_counts_of_0_are_refused(photos: Path, batch: int, size: int, threads: int) -> None:
     """Check that sizes and thread counts of 0 are refused; FFCV would use all cores for 0 threads."""
-    with pytest.raises(ValueError, match="positive"):
+    with raises_naming(ValueError, batch, size, threads):
         Loader(photos, batch, size, threads)
 
 

@@ -15,6 +15,7 @@ from PIL import ExifTags, Image
 from harness.core.errors import DataError
 from harness.data.loading.loader import decode_image
 from harness.data.storage.beton import Beton, Sample, write_beton
+from tests.support.messages import raises_naming
 
 turbojpeg = pytest.importorskip("harness.data.native.turbojpeg", exc_type=ImportError)
 
@@ -67,7 +68,7 @@ def test_both_decoders_of_the_loader_give_equal_pixels_and_turn_no_image(tmp_pat
 @pytest.mark.parametrize("part", [0.0, 0.01, 0.2, 0.5, 0.9, 0.99, 0.9999])
 def test_a_truncated_file_is_refused(part: float) -> None:
     """Check that a truncated file is refused, since the lower part of its image is missing."""
-    with pytest.raises(DataError, match="cannot be decoded as JPEG"):
+    with pytest.raises(DataError, match="JPEG"):
         turbojpeg.decode_rgb(WHOLE[: int(part * len(WHOLE))])
 
 
@@ -84,7 +85,7 @@ def test_a_truncated_file_is_refused(part: float) -> None:
 )
 def test_damaged_data_is_refused(data: bytes) -> None:
     """Check that damaged data is refused; some decoders would continue with arbitrary memory content."""
-    with pytest.raises(DataError, match="cannot be decoded as JPEG"):
+    with pytest.raises(DataError, match="JPEG"):
         turbojpeg.decode_rgb(data)
 
 
@@ -116,8 +117,9 @@ def test_a_file_of_another_size_is_refused() -> None:
     assert turbojpeg.decode(handle, data, 61, 83, out) == 0
     for height, width in ((61, 82), (60, 83), (31, 42)):
         assert turbojpeg.decode(handle, data, height, width, out) == turbojpeg.STATUS_WRONG_SIZE
-        assert "size" in turbojpeg.error_message(handle, turbojpeg.STATUS_WRONG_SIZE)
-    with pytest.raises(ValueError, match="smaller"):
+    wrong_size = turbojpeg.error_message(handle, turbojpeg.STATUS_WRONG_SIZE)
+    assert wrong_size != turbojpeg.error_message(handle, turbojpeg.STATUS_BROKEN)
+    with raises_naming(ValueError):  # the same call succeeded with one more byte
         turbojpeg.decode(handle, data, 61, 83, out[:-1])
     turbojpeg.destroy_decoder(handle)
 
@@ -132,7 +134,7 @@ def test_a_decoder_can_be_used_after_a_damaged_file() -> None:
     turbojpeg.destroy_decoder(handle)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_second_process_uses_the_cached_code(tmp_path: Path) -> None:
     """Check that a second process uses the cached code, although libjpeg-turbo has another address in that process."""
     image = tmp_path / "image.jpg"

@@ -12,7 +12,7 @@ import pytest
 from harness.cli import main
 from harness.config.expand import expand_table
 from harness.core.errors import DataError
-from harness.data.preparation.parquet_copy import find_parquet_files, read_parquet_copy
+from harness.data.preparation.parquet_copy import FILE_PATTERNS, find_parquet_files, read_parquet_copy
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
@@ -25,8 +25,10 @@ from harness.tracking.results import read_results
 from harness.tracking.results_file import write_results_file
 from tests.support import GOLDEN_FOLDER
 from tests.support.datasets import READ_FROM_FILES, forget_datasets
+from tests.support.messages import mentions, raises_naming
 from tests.support.parquet_copies import ORIGINAL_SIZES, shrink_dataset, write_copy
 from tests.support.sweeps import declare
+from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("only_public_datasets")
 FEWER = {"train": 25, "test": 10}
@@ -41,7 +43,8 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
     return read_site()
 
 
-@pytest.mark.parametrize("name", [name for name in READ_FROM_FILES if accepts_copy(name)])
+@pytest.mark.slow
+@pytest.mark.parametrize("name", soak_except(filter(accepts_copy, READ_FROM_FILES), "cars", *COLUMNS))
 def test_every_classification_dataset_accepts_parquet(
     name: str, here: Site, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -72,21 +75,23 @@ def test_an_image_may_have_several_classes(tmp_path: Path) -> None:
     assert np.frombuffer(source.target(1), np.int8).tolist() == [-1, 1, -1, -1, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("sizes", "to_label", "words"),
+    ("sizes", "to_label", "names"),
     [
-        ({"train": 25}, int, "no file test"),
-        (FEWER, lambda label: label % 4, "4 classes, not 5"),
-        (FEWER, lambda label: label - 1, "row 0: the image has no label"),
-        (FEWER, float, "whole number"),
-        (FEWER, lambda label: [label], "has the type list"),
+        ({"train": 25}, int, [FILE_PATTERNS["test"]]),
+        (FEWER, lambda label: label % 4, [4, 5]),
+        (FEWER, lambda label: label - 1, ["train-00000-of-00001.parquet", 0]),
+        (FEWER, float, []),
+        (FEWER, lambda label: [label], ["label", "list<"]),
     ],
 )
 def test_a_wrong_copy_is_refused(
-    sizes: dict[str, int], to_label: Callable[[int], object], words: str, tmp_path: Path
+    sizes: dict[str, int], to_label: Callable[[int], object], names: list[object], tmp_path: Path
 ) -> None:
-    files = find_parquet_files(write_copy(tmp_path, sizes, to_label=to_label))
-    with pytest.raises(DataError, match=words):
+    read_parquet_copy(find_parquet_files(write_copy(tmp_path / "right", FEWER)), dataset_facts("cars-stand-in"))
+    files = find_parquet_files(write_copy(tmp_path / "wrong", sizes, to_label=to_label))
+    with raises_naming(DataError, *names):
         read_parquet_copy(files, dataset_facts("cars-stand-in"))
 
 
@@ -131,4 +136,4 @@ def test_the_table_tells_of_a_copy(own_checkout: Path, monkeypatch: pytest.Monke
     shutil.rmtree(data)
     Study("mine", source=file).report()
     (notes,) = own_checkout.rglob("*-from-results/mine.notes.md")
-    assert "not the paper's split: it has 25 training and 10 test images" in notes.read_text()
+    assert any(mentions(line, *FEWER.values()) for line in notes.read_text().splitlines())

@@ -26,16 +26,18 @@ from harness.data.preparation import convert, prepare
 from harness.data.preparation.convert import JournaledWriter
 from harness.data.preparation.prepare import add_image_list, prepare_custom_dataset, prepare_dataset
 from harness.data.raw_files.synthetic import encode_jpeg, encode_png, generate_picture
-from harness.data.readers import digits
+from harness.data.readers import digits, food101
 from harness.data.storage import targets
 from harness.data.storage.beton import Beton
 from harness.data.storage.manifest import image_list_sha256
 from harness.data.storage.prepared_dataset import open_dataset
-from harness.data.storage.source import SourceDataset, SourceImage
+from harness.data.storage.source import SourceDataset, SourceImage, check_source
 from harness.specs.datasets import READERS_PACKAGE, DatasetFacts, find_dataset, list_public_datasets
 from tests.support.datasets import replace_facts
 from tests.support.failing_storage import failing
+from tests.support.messages import mentions, raises_naming
 from tests.support.small_disk import mount_small_disk
+from tests.support.tiers import soak_except
 
 FACTS = DatasetFacts(version=3, classes=2, train_images=6, valid_images=2, test_images=4, split_id="made-up")
 SPLITS = {"train": [0, 2, 3, 5, 7, 8], "valid": [1, 6], "test": [4, 9, 10, 12]}  # image 11 is in no split
@@ -164,23 +166,25 @@ def test_lists_of_images_are_splits(owner: Owner, folder: Path, made: Path, tmp_
     assert Beton(dataset.beton_path("simclr-1")).indices[dataset.positions("simclr-1")].tolist() == [0, 6]
     assert (made / "made-up/train.beton").stat().st_mtime_ns == written
     (tmp_path / "mine.txt").write_text("images/3.jpg\n")
-    with pytest.raises(DataError, match="another list named simclr-1"):
+    with raises_naming(DataError, made / "made-up", "simclr-1"):
         add_image_list("made-up", made, "simclr-1", tmp_path / "mine.txt", silent)
     (tmp_path / "mine.txt").write_text("images/4.jpg\n")
-    with pytest.raises(DataError, match=r"line 1: 'images/4.jpg' is none of the 8"):  # image 4 is a test image
+    with raises_naming(DataError, "mine.txt", 1, "images/4.jpg", 8):  # image 4 is a test image
         add_image_list("made-up", made, "other", tmp_path / "mine.txt", silent)
+    (tmp_path / "mine.txt").write_text("images/3.jpg\n")
     for title in ("train", "train+valid", "balanced-1", "../up", "A b"):
-        with pytest.raises(DataError, match="a list cannot be named"):
+        with raises_naming(DataError, repr(title)):
             add_image_list("made-up", made, title, tmp_path / "mine.txt", silent)
 
 
 BROKEN = [b"", encode_jpeg(generate_picture(0, 0))[:2000], b"no image", DataError("gone"), OSError("unreadable")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("image", BROKEN)
 def test_a_broken_image_is_named(image: Any, owner: Owner, folder: Path, made: Path) -> None:
     owner.images[7] = image
-    with pytest.raises(DataError, match=r"image images/7.jpg \(number 7\).*--skip-broken"):
+    with raises_naming(DataError, "images/7.jpg", "--skip-broken"):
         prepare_dataset("made-up", made, silent, source=folder)
     assert not (made / "made-up").exists()
     assert not leftovers(made)
@@ -198,29 +202,33 @@ def test_broken_images_can_be_left_out(owner: Owner, folder: Path, made: Path) -
     dataset = open_dataset("made-up", made)
     assert dataset.image_numbers("train").tolist() == [0, 2, 3, 5, 8]
     assert Beton(dataset.beton_path("test")).indices.tolist() == [4, 10, 12]
-    assert sum("left out of" in line for line in said) == 2
+    assert [sum(mentions(line, f"images/{number}.jpg") for line in said) for number in (7, 9)] == [1, 1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("change", "words"),
+    ("change", "names"),
     [
-        ({"splits": {**SPLITS, "train": SPLITS["train"][:-1]}}, "train split has 5 images, not 6"),
-        ({"splits": {**SPLITS, "test": [4, 9, 10, 11, 12]}}, "test split has 5 images, not 4"),
-        ({"splits": {**SPLITS, "test": [4, 9, 10, 1]}}, "not in ascending order"),
-        ({"splits": {**SPLITS, "test": [1, 9, 10, 12]}}, "splits overlap"),
-        ({"splits": {**SPLITS, "test": [4, 9, 10, 13]}}, "unknown image numbers"),
-        ({"classes": ("cat",)}, "there are 1 classes, not 2"),
-        ({"labels": [0, 1, 2, *[0, 1] * 5]}, r"image images/2.jpg has the label 2; labels are 0 to 1"),
-        ({"labels": [0] * 13}, "class 'dog' has no training image"),
-        ({"labels": [0] * 12}, "12 labels"),
+        ({"splits": {**SPLITS, "train": SPLITS["train"][:-1]}}, ["train", 5, 6]),
+        ({"splits": {**SPLITS, "test": [4, 9, 10, 11, 12]}}, ["test", 5, 4]),
+        ({"splits": {**SPLITS, "test": [4, 9, 10, 1]}}, ["test"]),
+        ({"splits": {**SPLITS, "test": [1, 9, 10, 12]}}, []),
+        ({"splits": {**SPLITS, "test": [4, 9, 10, 13]}}, []),
+        ({"classes": ("cat",)}, [1, 2]),
+        ({"labels": [0, 1, 2, *[0, 1] * 5]}, ["images/2.jpg", 2, 0, 1]),
+        ({"labels": [0] * 13}, ["dog"]),
+        ({"labels": [0] * 12}, [12, 13]),
     ],
 )
-def test_another_dataset_is_refused(change: dict[str, Any], words: str, owner: Owner, folder: Path, made: Path) -> None:
+def test_another_dataset_is_refused(
+    change: dict[str, Any], names: list[object], owner: Owner, folder: Path, made: Path
+) -> None:
+    check_source("made-up", owner.read(), FACTS)
     for name, value in change.items():
         setattr(owner, name, value)
     asked: list[int] = []
     owner.asked = asked.append
-    with pytest.raises(DataError, match=words):
+    with raises_naming(DataError, "made-up", *names):
         prepare_dataset("made-up", made, silent, source=folder)
     assert not (made / "made-up").exists()
     assert not asked
@@ -229,13 +237,14 @@ def test_another_dataset_is_refused(change: dict[str, Any], words: str, owner: O
 def test_raw_images_must_have_one_size(owner: Owner, folder: Path, made: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that images stored as raw pixels must have the same size, since readers use the file as a single array."""
     replace_facts(monkeypatch, "made-up", replace(FACTS, store="raw"))
-    with pytest.raises(DataError, match="raw images must have one size"):
+    with raises_naming(DataError, "made-up", "{} x {}".format(*generate_picture(0, 0).shape)):
         prepare_dataset("made-up", made, silent, source=folder)
     owner.images = {number: np.full((4, 6, 3), number, np.uint8) for number in range(13)}
     assert prepare_dataset("made-up", made, silent, source=folder).encoding == "rgb"
     assert Beton(made / "made-up/test.beton").pixels(np.arange(4))[:, 0, 0, 0].tolist() == SPLITS["test"]
 
 
+@pytest.mark.slow
 def test_targets_must_fit_their_images(owner: Owner, folder: Path, made: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
     replace_facts(monkeypatch, "made-up", replace(FACTS, record="mask"))
@@ -270,7 +279,7 @@ def test_preparing_again_does_nothing(data: Path) -> None:
     said: list[str] = []
     prepare_dataset("digits", data, said.append)
     assert (data / "digits" / "train.beton").stat().st_mtime_ns == written
-    assert "already" in said[0]
+    assert [mentions(line, data / "digits") for line in said] == [True]
 
 
 KILLED = """
@@ -292,7 +301,9 @@ KILLED = """
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("at", "saved_every", "kept"), [(1200, 10_000, 0), (700, 100, 600), (1500, 100, 1397)], ids=["few", "train", "test"]
+    ("at", "saved_every", "kept"),
+    soak_except([(1200, 10_000, 0), (700, 100, 600), (1500, 100, 1397)], (1500, 100, 1397)),
+    ids=["few", "train", "test"],
 )
 def test_a_killed_preparation_is_resumed(
     at: int, saved_every: int, kept: int, data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -303,7 +314,7 @@ def test_a_killed_preparation_is_resumed(
     """
     command = [sys.executable, "-c", textwrap.dedent(KILLED), tmp_path, str(at), str(saved_every)]
     assert subprocess.run(command, stdout=subprocess.DEVNULL, check=False).returncode == -signal.SIGKILL
-    with pytest.raises(DataError, match="has not been prepared"):
+    with raises_naming(DataError, "manifest.json", "harness prepare digits"):
         open_dataset("digits", tmp_path)
 
     source = digits.read_digits()
@@ -332,13 +343,15 @@ def test_a_preparation_is_not_resumed_with_other_images(
     assert leftovers(made) == {".made-up.partial", ".made-up.journal.partial"}
     owner.images[9] = encode_jpeg(generate_picture(1, 9))
     owner.labels[0] = 1
-    said: list[str] = []
-    prepare_dataset("made-up", made, said.append, source=folder)
-    assert not any("resuming" in line for line in said)
+    asked: list[int] = []
+    owner.asked = asked.append
+    prepare_dataset("made-up", made, silent, source=folder)
+    assert set(asked) == set(range(13)) - {11}
     assert Beton(made / "made-up/train.beton").labels[0] == 1
     assert not leftovers(made)
 
 
+@pytest.mark.slow
 def test_a_second_preparation_waits_for_the_first(owner: Owner, folder: Path, made: Path) -> None:
     started = threading.Event()
     waiting = threading.Event()
@@ -350,8 +363,7 @@ def test_a_second_preparation_waits_for_the_first(owner: Owner, folder: Path, ma
 
     def say(line: str) -> None:
         said.append(line)
-        if "waiting for another process" in line:
-            waiting.set()
+        waiting.set()
 
     owner.asked = asked
     first = threading.Thread(target=prepare_dataset, args=("made-up", made, silent), kwargs={"source": folder})
@@ -359,9 +371,11 @@ def test_a_second_preparation_waits_for_the_first(owner: Owner, folder: Path, ma
     assert started.wait(20)
     prepare_dataset("made-up", made, say, source=folder)
     first.join()
-    assert "already prepared" in said[-1]
+    _waits, finds_it_prepared = said
+    assert mentions(finds_it_prepared, made / "made-up")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("file", ["train.beton", "test.beton", "manifest.json"])
 def test_a_failed_preparation_leaves_no_dataset(file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     store = JournaledWriter.store
@@ -378,8 +392,9 @@ def test_a_failed_preparation_leaves_no_dataset(file: str, tmp_path: Path, monke
     monkeypatch.setattr(JournaledWriter, "store", failing_store)
     if file == "manifest.json":
         monkeypatch.setattr(prepare.Manifest, "save", failing_save)
-    with pytest.raises(DataError, match=r"no space is left|cannot be written"):
+    with raises_naming(DataError, tmp_path, "HARNESS_DATA") as raised:
         prepare_dataset("digits", tmp_path, silent)
+    assert raised.value.__cause__.errno == (errno.EROFS if file == "manifest.json" else errno.ENOSPC)
     assert not (tmp_path / "digits").exists()
     assert not leftovers(tmp_path)
 
@@ -390,19 +405,21 @@ def small(tmp_path: Path) -> Iterator[Path]:
     yield from mount_small_disk(tmp_path / "small", megabytes=2)
 
 
+@pytest.mark.slow
 def test_a_full_disk_is_reported_before_or_while_writing(small: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    with pytest.raises(DataError, match=r"digits needs about 3\.1 MB, but .* has only 2\.1 MB"):
+    with raises_naming(DataError, "digits", "3.1 MB", "2.1 MB"):
         prepare_dataset("digits", small, silent)
     monkeypatch.setattr(prepare, "_check_space", lambda *_: None)
-    with pytest.raises(DataError, match=r"no space is left; free some space"):
+    with raises_naming(DataError, small, "HARNESS_DATA") as raised:
         prepare_dataset("digits", small, silent)
+    assert raised.value.__cause__.errno == errno.ENOSPC
     assert not (small / "digits").exists()
     assert not leftovers(small)
 
 
 def test_a_read_only_data_directory_is_named(small: Path) -> None:
     subprocess.run(["mount", "-o", "remount,ro", str(small)], check=True)
-    with pytest.raises(DataError, match=r"small: cannot be written \(Read-only file system\).*HARNESS_DATA"):
+    with raises_naming(DataError, small, "Read-only file system", "HARNESS_DATA"):
         prepare_dataset("digits", small, silent)
 
 
@@ -411,13 +428,13 @@ def test_a_missing_source_says_which_files_are_needed(tmp_path: Path) -> None:
 
     Misspelt names of datasets are reported with a suggestion.
     """
-    with pytest.raises(DataError, match=r"food101 \(Food-101\).*--source FOLDER.*food-101/meta.*ETH Zurich"):
+    with raises_naming(DataError, "food101", "--source", food101.LAYOUT, food101.WHERE):
         prepare_dataset("food101", tmp_path, silent)
-    with pytest.raises(DataError, match=r"there is no folder .*nowhere"):
+    with raises_naming(DataError, tmp_path / "nowhere", "--source"):
         prepare_dataset("food101", tmp_path, silent, source=tmp_path / "nowhere")
-    with pytest.raises(DataError, match="unknown dataset 'digts'; did you mean 'digits'"):
+    with raises_naming(DataError, "digts", "digits"):
         prepare_dataset("digts", tmp_path, silent)
-    with pytest.raises(DataError, match="takes no --source"):
+    with raises_naming(DataError, "digits", "--source"):
         prepare_dataset("digits", tmp_path, silent, source=tmp_path)
 
 
@@ -459,13 +476,18 @@ def test_a_read_error_does_not_make_a_custom_dataset_seem_missing(images: Path, 
         find_dataset("mine", tmp_path)
 
 
-def test_a_read_error_keeps_an_interrupted_preparation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_read_error_keeps_an_interrupted_preparation(
+    data: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(convert, "IMAGES_PER_SAVE", 2)
     with pytest.raises(KeyboardInterrupt):
         prepare_dataset("digits", tmp_path, print, progress=Mock(side_effect=[*range(5), KeyboardInterrupt]))
     with failing("*/state.json"), pytest.raises(OSError, match="Input/output error"):
         prepare_dataset("digits", tmp_path, print)
     assert (tmp_path / ".digits.partial" / "train.beton").exists()
+    monkeypatch.undo()
+    prepare_dataset("digits", tmp_path, print)
+    assert (tmp_path / "digits/manifest.json").read_text() == (data / "digits/manifest.json").read_text()
 
 
 @pytest.mark.usefixtures("only_public_datasets")
@@ -476,6 +498,7 @@ def test_a_read_error_does_not_change_the_identity_of_a_dataset(images: Path, tm
     assert disturbed.split_id == prepare_custom_dataset("second", tmp_path, print, images).split_id
 
 
+@pytest.mark.slow
 def test_a_read_error_does_not_make_an_image_count_as_broken(tmp_path: Path) -> None:
     with failing("*1.jpg"), pytest.raises(OSError, match=r"Input/output error: .*1\.jpg"):
         prepare_dataset("flowers-stand-in", tmp_path, print, skip_broken=True)

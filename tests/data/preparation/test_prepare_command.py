@@ -17,6 +17,7 @@ from harness.data.storage.dataset_names import command_to_prepare
 from harness.launch.site import Site, read_site
 from harness.specs.datasets import dataset_facts, find_reader, list_public_datasets
 from tests.support.datasets import replace_facts
+from tests.support.messages import mentions, raises_naming
 
 
 @pytest.fixture
@@ -39,10 +40,11 @@ def test_one_command_prepares_smaller_images_and_adds_a_list(
         replace_facts(patch, "imagenet-256px", replace(facts, store="longest-side-80", stand_in=False))
         source = ["--source", str(tmp_path / "official"), "--skip-broken", "--list", f"simclr-1={tmp_path / 'few.txt'}"]
         assert main(["prepare", "imagenet", "--longest-side", "256", *source]) == 0
-    told = capsys.readouterr().out
-    assert "converted to JPEG: longer side above 80 pixels" in told
-    assert f"simclr-1 lists {len(names[::20])} images" in told
+    told = capsys.readouterr().out.splitlines()
     manifest = json.loads((here.data / "imagenet-256px/manifest.json").read_text())
+    ((reason, count),) = manifest["images"]["converted"].items()
+    assert any(mentions(line, reason, count, 80) for line in told)
+    assert any(mentions(line, "simclr-1", len(names[::20])) for line in told)
     assert manifest["source"] == "official"
     assert set(manifest["lists"]) > {"simclr-1", "balanced-1", "balanced-50", "train"}
 
@@ -55,37 +57,40 @@ def test_options_select_the_same_dataset_as_the_full_name(tmp_path: Path) -> Non
     assert name("food101", stand_in=True) == name("food101-stand-in", stand_in=True) == "food101-stand-in"
     assert name("imagenet", longest_side=500) == name("imagenet-500px") == "imagenet-500px"
     for unknown in ("food101-123px", "cifar10-256px", "digits-stand-in", "voc2007_boxes"):
-        with pytest.raises(DataError, match="unknown dataset"):
+        with raises_naming(DataError, unknown):
             name(unknown)
 
 
+@pytest.mark.slow
 def test_prepare_without_arguments_lists_every_dataset(here: Site, capsys: pytest.CaptureFixture[str]) -> None:
+    assert main(["prepare"]) == 0
+    before = capsys.readouterr().out.splitlines()
     assert main(["prepare", "digits"]) == 0
     capsys.readouterr()
     assert main(["prepare"]) == 0
     told = capsys.readouterr().out
-    assert "digits: handwritten digits, 1797 images, 10 classes; prepared: digits\n" in told
-    assert "food101: Food-101, 101000 images, 101 classes; not prepared\n" in told
-    assert all(f"{name}: " in told for name in list_public_datasets())
-    assert told.count("from:") == len(list_public_datasets())
+    (changed,) = set(told.splitlines()) - set(before)
+    assert mentions(changed, "digits", 1797, 10)
+    assert any(mentions(line, "food101", "Food-101", 101000, 101) for line in before)
+    assert all(mentions(told, name, find_reader(name).WHERE) for name in list_public_datasets())
 
 
 @pytest.mark.parametrize(
-    ("command", "words"),
+    ("command", "names"),
     [
-        (["food101"], "--source FOLDER"),
-        (["--stand-in"], "name the dataset"),
-        (["food101", "--list", "mine"], "LIST=FILE"),
-        (["food101", "--longest-side", "0"], "at least 1"),
-        (["food102"], "did you mean 'food101'"),
+        (["food101"], ["food101", "--source"]),
+        (["--stand-in"], ["`harness prepare`"]),
+        (["food101", "--list", "mine"], ["--list", "LIST=FILE"]),
+        (["food101", "--longest-side", "0"], ["--longest-side", 1]),
+        (["food102"], ["food102", "food101"]),
     ],
 )
 def test_an_invalid_command_gets_one_sentence_and_exit_code_2(
-    command: list[str], words: str, here: Site, capsys: pytest.CaptureFixture[str]
+    command: list[str], names: list[object], here: Site, capsys: pytest.CaptureFixture[str]
 ) -> None:
     assert main(["prepare", *command]) == 2
     told = capsys.readouterr()
-    assert words in told.err
+    assert mentions(told.err, *names)
     assert told.err.count("\n") == 1
 
 
@@ -95,10 +100,11 @@ def test_a_sweep_generates_only_stand_ins(here: Site) -> None:
     assert [path.parent.name for path in here.data.glob("*/manifest.json")] == ["flowers-stand-in"]
 
 
+@pytest.mark.slow
 def test_a_missing_list_of_images_is_reported_before_the_sweep(here: Site) -> None:
     generate_missing_datasets({"digits"}, here.data, lambda _: None)
     require_image_lists({("digits", "train"), ("digits", "balanced-10")}, here.data)
-    with pytest.raises(ConfigError, match=r"no list of images simclr-1; .*harness prepare digits --list simclr-1=FILE"):
+    with raises_naming(ConfigError, "harness prepare digits --list simclr-1=FILE"):
         require_image_lists({("digits", "simclr-1"), ("digits", "train")}, here.data)
 
 
@@ -109,6 +115,6 @@ def test_missing_and_damaged_datasets_are_reported_unless_they_are_generated(her
     damaged.write_text("{")
     found = find_missing_datasets({"pets", "dtd", "digits"}, here.data)
     assert list(found) == ["dtd", "pets"]
-    assert "cannot be read" in found["dtd"].problem
-    assert all(error.remedy == f"run {command_to_prepare(name)}" for name, error in found.items())
+    assert isinstance(found["dtd"].__cause__, json.JSONDecodeError)
+    assert all(mentions(error.remedy, command_to_prepare(name)) for name, error in found.items())
     assert (count_images("dtd", here.data), count_images("pets", here.data)) == ({}, {})

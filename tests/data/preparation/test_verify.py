@@ -17,6 +17,9 @@ from harness.data.preparation.verify import verify_dataset
 from harness.data.storage.beton import HEADER_DTYPE, SAMPLE_DTYPE, SAMPLES_OFFSET, Beton
 from harness.data.storage.manifest import image_list_sha256, size_and_sha256
 from harness.specs.datasets import MANIFEST
+from tests.support.messages import mentions
+
+pytestmark = pytest.mark.slow
 
 NAME = "voc2012-stand-in"  # a dataset with segmentation masks
 
@@ -78,16 +81,18 @@ def test_a_flipped_byte_is_found(directory: Path) -> None:
     beton = Beton(path)
     overwrite(path, int(beton.starts[17]) + 2, b"\x00")
     hashed, image = findings(directory)
-    assert "train.beton has changed since it was written" in hashed
+    assert mentions(hashed, path)
     name = (directory / NAME / "names.txt").read_text().splitlines()[beton.indices[17]]
-    assert f"image {beton.indices[17]} ({name})" in image
+    assert mentions(image, beton.indices[17], name)
 
 
 def test_a_swapped_file_is_found(directory: Path) -> None:
-    shutil.copy(directory / NAME / "train.beton", directory / NAME / "test.beton")
-    found = findings(directory)
-    assert any("test.beton has" in line and "bytes, not" in line for line in found)
-    assert any("test.beton does not contain exactly the listed images" in line for line in found)
+    train, test = directory / NAME / "train.beton", directory / NAME / "test.beton"
+    sizes = train.stat().st_size, test.stat().st_size
+    shutil.copy(train, test)
+    other_size, other_images = findings(directory)
+    assert mentions(other_size, test, *sizes)
+    assert mentions(other_images, test)
 
 
 Damage = Callable[[Path], object]
@@ -119,39 +124,39 @@ def other_height(folder: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("damage", "words"),
+    ("damage", "names"),
     [
-        (lambda folder: (folder / "lists/valid.npy").unlink(), "valid.npy cannot be read"),
-        (lambda folder: (folder / "names.txt").unlink(), "names.txt cannot be read"),
-        (lambda folder: (folder / "test.beton").unlink(), "test.beton cannot be read"),
-        (lambda folder: (folder / "names.txt").write_text("a\n"), "names.txt has 2 bytes"),
-        (lambda folder: (folder / MANIFEST).unlink(), "has not been prepared"),
-        (other_list("train", lambda folder: numbers(folder, "train")[:-1]), "train.npy has changed since"),
-        (lambda folder: overwrite(folder / "test.beton", 0, b"\x09"), "another version of the harness"),
+        (lambda folder: (folder / "lists/valid.npy").unlink(), ["valid.npy", "No such file"]),
+        (lambda folder: (folder / "names.txt").unlink(), ["names.txt", "No such file"]),
+        (lambda folder: (folder / "test.beton").unlink(), ["test.beton", "No such file"]),
+        (lambda folder: (folder / "names.txt").write_text("a\n"), ["names.txt", 2]),
+        (lambda folder: (folder / MANIFEST).unlink(), [MANIFEST, "harness prepare"]),
+        (other_list("train", lambda folder: numbers(folder, "train")[:-1]), ["train.npy", "harness prepare"]),
+        (lambda folder: overwrite(folder / "test.beton", 0, b"\x09"), ["test.beton", 9]),
     ],
 )
-def test_damaged_files_are_found(damage: Damage, words: str, directory: Path) -> None:
+def test_damaged_files_are_found(damage: Damage, names: list[object], directory: Path) -> None:
     damage(directory / "pets-stand-in")
-    assert any(words in line for line in findings(directory, "pets-stand-in"))
+    assert any(mentions(line, *names) for line in findings(directory, "pets-stand-in"))
 
 
 @pytest.mark.parametrize(
-    ("damage", "words"),
+    ("damage", "names"),
     [
-        (other_list("train", lambda folder: numbers(folder, "train")[:-1]), "train.npy lists 119 images, not 120"),
-        (other_list("train", lambda folder: numbers(folder, "train")[::-1]), "train.npy is not in ascending order"),
-        (other_list("valid", lambda folder: numbers(folder, "train")[:30]), "more than one split"),
-        (relabel, "images of class"),
-        (strange_label, "a test image has the label 5; labels are 0 to 4"),
-        (other_height, "not 7 x"),
+        (other_list("train", lambda folder: numbers(folder, "train")[:-1]), ["train.npy", 119, 120]),
+        (other_list("train", lambda folder: numbers(folder, "train")[::-1]), ["train.npy"]),
+        (other_list("valid", lambda folder: numbers(folder, "train")[:30]), ["pets-stand-in/lists"]),
+        (relabel, ["train.beton", "valid", 5, 6]),
+        (strange_label, ["test.beton", 5, 0, 4]),
+        (other_height, ["train.beton", "7 x"]),
     ],
 )
-def test_wrong_content_is_found_despite_matching_hashes(damage: Damage, words: str, directory: Path) -> None:
+def test_wrong_content_is_found_despite_matching_hashes(damage: Damage, names: list[object], directory: Path) -> None:
     """Check that wrong content is found even if the manifest has matching hashes."""
     folder = directory / "pets-stand-in"
     damage(folder)
     update_hashes(folder)
-    assert any(words in line for line in findings(directory, "pets-stand-in"))
+    assert any(mentions(line, *names) for line in findings(directory, "pets-stand-in"))
 
 
 def test_a_damaged_mask_is_found(directory: Path) -> None:
@@ -170,8 +175,9 @@ def test_the_check_exits_with_0_if_intact_1_if_damaged_and_2_if_unknown(
     monkeypatch.setenv("HARNESS_HOME", str(tmp_path / "home"))
     monkeypatch.setenv("HARNESS_DATA", str(directory))
     assert main(["prepare", "pets", "--stand-in", "--check"]) == 0
-    assert capsys.readouterr().out == "pets-stand-in: ok\n"
+    (verdict,) = capsys.readouterr().out.splitlines()
+    assert mentions(verdict, "pets-stand-in")
     (directory / "pets-stand-in" / "lists" / "test.npy").unlink()
     assert main(["prepare", "pets-stand-in", "--check"]) == 1
-    assert "pets-stand-in: " in capsys.readouterr().out
+    assert mentions(capsys.readouterr().out, "pets-stand-in", "test.npy")
     assert main(["prepare", "petz", "--check"]) == 2

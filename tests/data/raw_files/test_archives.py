@@ -17,6 +17,7 @@ from harness.core.errors import DataError
 from harness.core.files import pid_namespace_id
 from harness.data.raw_files import archives
 from harness.data.raw_files.archives import find_or_unpack
+from tests.support.messages import mentions, raises_naming
 
 WHERE = "the owner's page"
 NOISE = np.random.default_rng(0).integers(0, 256, 5000, dtype=np.uint8).tobytes()
@@ -35,6 +36,13 @@ def _pack(path: Path, content: dict[str, bytes]) -> Path:
             member.size = len(data)
             tar.addfile(member, io.BytesIO(data))
     return path
+
+
+def _is_called_damaged(archive: Path, *names: str) -> bool:
+    """Expect an error; return whether it is the one for damage, which alone gives the type of its cause."""
+    with raises_naming(DataError, archive, *names) as raised:
+        find_or_unpack(archive.parent, "set", (archive.name,), WHERE)
+    return mentions(raised.value, type(raised.value.__cause__).__name__)
 
 
 def _content(root: Path) -> dict[str, bytes]:
@@ -77,13 +85,13 @@ def test_a_nested_folder_is_found_in_its_archive_or_named_directly(tmp_path: Pat
 
 
 def test_a_missing_dataset_is_named(tmp_path: Path) -> None:
-    words = r"holds neither a folder set nor set.tar nor set.zip; get it from the owner's page"
-    with pytest.raises(DataError, match=words):
+    with raises_naming(DataError, tmp_path, "set.tar", "set.zip", WHERE):
         find_or_unpack(tmp_path, "set", ("set.tar", "set.zip"), WHERE)
-    with pytest.raises(DataError, match=r"there is no folder .*/nowhere"):
+    with raises_naming(DataError, tmp_path / "nowhere", WHERE):
         find_or_unpack(tmp_path / "nowhere", "set", ("set.tar",), WHERE)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["set.tar", "set.tar.gz", "set.zip"])
 def test_truncated_archives_are_refused(name: str, tmp_path: Path) -> None:
     """Check that every truncated archive is refused; Python's tarfile accepts some truncated archives."""
@@ -92,8 +100,7 @@ def test_truncated_archives_are_refused(name: str, tmp_path: Path) -> None:
     size = tarfile_end(tmp_path / name) if name == "set.tar" else len(whole) - 1
     for end in {*range(0, size, 97), *range(0, size, 512), size - 1}:
         (tmp_path / name).write_bytes(whole[:end])
-        with pytest.raises(DataError, match=rf"{name} is damaged or incomplete .*fetch it again"):
-            find_or_unpack(tmp_path, "set", (name,), WHERE)
+        assert _is_called_damaged(tmp_path / name)
         assert [path.name for path in tmp_path.iterdir()] == [name]
 
 
@@ -110,8 +117,7 @@ def test_a_damaged_archive_is_named(name: str, tmp_path: Path) -> None:
     place = 100 if name == "set.tar" else len(data) // 2
     data[place : place + 40] = bytes(40)
     (tmp_path / name).write_bytes(data)
-    with pytest.raises(DataError, match=rf"{name} is damaged"):
-        find_or_unpack(tmp_path, "set", (name,), WHERE)
+    assert _is_called_damaged(tmp_path / name)
 
 
 @pytest.mark.parametrize("code", [errno.EROFS, errno.EACCES, errno.ENOSPC])
@@ -122,11 +128,10 @@ def test_a_full_disk_is_not_reported_as_a_damaged_archive(
     _pack(tmp_path / "set.tar", CONTENT)
 
     def refuse(_archive: Path, _target: Path) -> None:
-        raise OSError(code, "refused")
+        raise OSError(code, "the disk says no")
 
     monkeypatch.setattr(archives, "_extract", refuse)
-    with pytest.raises(DataError, match=r"set.tar cannot be unpacked .*refused.*make .* writable, with enough space"):
-        find_or_unpack(tmp_path, "set", ("set.tar",), WHERE)
+    assert not _is_called_damaged(tmp_path / "set.tar", "the disk says no")
     assert [path.name for path in tmp_path.iterdir()] == ["set.tar"]
 
 

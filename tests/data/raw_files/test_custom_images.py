@@ -14,11 +14,20 @@ from PIL import ExifTags, Image
 
 from harness.core.errors import DataError
 from harness.data.preparation.prepare import prepare_custom_dataset
-from harness.data.raw_files.custom_images import ImageSurvey, hash_pixels, show_image, survey_image
+from harness.data.raw_files.custom_images import (
+    FLATTENED,
+    SCALED,
+    TURNED,
+    ImageSurvey,
+    hash_pixels,
+    show_image,
+    survey_image,
+)
 from harness.data.raw_files.images import decode_image, encode_image
 from harness.data.raw_files.synthetic import write_file
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import open_dataset
+from tests.support.messages import mentions, raises_naming
 
 pytestmark = pytest.mark.usefixtures("only_public_datasets")
 RAMP = np.arange(256, dtype=np.uint8).reshape(8, 32)
@@ -86,7 +95,7 @@ def test_a_dataset_gets_all_grey_levels(name: str, tmp_path: Path) -> None:
     write_file(tmp_path / "images" / name, FILES[name])
     said: list[str] = []
     prepare_custom_dataset("mine", tmp_path, said.append, tmp_path / "images")
-    assert sum(line.startswith("mine: 1 image ") for line in said) == 1
+    assert sum(mentions(line, 1, conversion) for line in said for conversion in (TURNED, FLATTENED, SCALED)) == 1
     stored = Beton(open_dataset("mine", tmp_path).beton_path("train")).image_bytes(0).tobytes()
     np.testing.assert_allclose(decode_image(stored)[..., 0].astype(int), RAMP, atol=2)  # it is a JPEG file
 
@@ -117,6 +126,6 @@ def test_blank_images_are_refused(tmp_path: Path) -> None:
     names, folder = ["a.png", "b.png"], tmp_path / "images"
     for name, alpha in zip(names, (RAMP, 255 - RAMP), strict=True):
         write_file(folder / name, save(np.dstack([0 * RAMP + 255] * 3 + [alpha])))
-    with pytest.raises(DataError, match="blank"):
+    with raises_naming(DataError, folder, "#ffffff"):
         prepare_custom_dataset("mine", tmp_path, print, folder)
     assert list(tmp_path.iterdir()) == [folder]

@@ -18,6 +18,9 @@ from harness.core.errors import DataError
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts, dataset_facts, find_reader
+from tests.support.messages import raises_naming
+
+pytestmark = pytest.mark.slow
 
 SETS = ("food101", "birdsnap", "sun397", "cars", "aircraft", "dtd", "pets", "caltech101", "flowers")
 RANDOM = ("birdsnap", "cars")  # in these datasets, the validation images are selected without regard to classes
@@ -61,10 +64,11 @@ def _write(path: Path, text: str) -> None:
     path.write_text(text)
 
 
-def _refused(name: str, root: Path, words: str, facts: DatasetFacts | None = None) -> None:
-    with pytest.raises(DataError, match=words) as caught:
+def _refused(name: str, root: Path, *names: object, facts: DatasetFacts | None = None) -> str:
+    with raises_naming(DataError, *names) as caught:
         find_reader(name).read(root, facts or _facts(name))
     assert "\n" not in str(caught.value)
+    return str(caught.value)
 
 
 def _same(one: SourceDataset, other: SourceDataset) -> None:
@@ -106,16 +110,15 @@ def test_a_missing_image_is_named(pristine: tuple[str, Path], tmp_path: Path) ->
     root = _copy(root, tmp_path)
     lost = next(path for path in sorted(root.rglob("*.jpg")) if "unlisted" not in path.name)
     lost.unlink()
-    named = rf"1 of 45 images are missing in .*: .*{lost.name}; get the dataset again from "
-    words = r"the test split in .* has 14 images, not 15" if name == "caltech101" else named
-    _refused(name, root, words)
+    names = ["test", 14, 15] if name == "caltech101" else [1, 45, lost.name, find_reader(name).WHERE]
+    _refused(name, root, *names)
 
 
 def test_a_dataset_of_another_size_is_refused(pristine: tuple[str, Path]) -> None:
     name, root = pristine
     facts = _facts(name)
     more = replace(facts, test_images=facts.test_images + facts.classes)
-    _refused(name, root, r"test split .* 15 images, not 20", more)
+    _refused(name, root, "test", 15, 20, facts=more)
 
 
 EXTRA = {
@@ -131,10 +134,10 @@ def test_an_extra_or_a_lost_class_folder_is_refused(name: str, made: Callable[[s
     """Check that an additional or missing class folder is refused, since labels follow from the order of folders."""
     root = _copy(made(name), tmp_path)
     (root / EXTRA[name] / "Aardvark").mkdir()
-    _refused(name, root, rf"{EXTRA[name]}.* has 6 class folders, not 5: Aardvark, .*, \.\.\.; get")
+    _refused(name, root, EXTRA[name], 6, 5, "Aardvark")
     for folder in sorted((root / EXTRA[name]).iterdir())[:2]:
         shutil.rmtree(folder)
-    _refused(name, root, r" has 4 class folders, not 5: ")
+    _refused(name, root, EXTRA[name], 4, 5)
 
 
 @pytest.mark.parametrize(
@@ -146,7 +149,7 @@ def test_a_class_list_of_another_length_is_refused(
     """Check that a list with too many classes is refused, since the order of this list defines the labels."""
     root = _copy(made(name), tmp_path)
     _write(root / file, (root / file).read_text() + "/z/zoo\n")
-    _refused(name, root, rf"{file} lists 6 classes, not 5: ")
+    _refused(name, root, file, 6, 5)
 
 
 FILES = [
@@ -162,32 +165,32 @@ def test_a_missing_annotation_file_is_named(name: str, file: str, made: Callable
     root = _copy(made(name), tmp_path)
     data = (root / file).read_bytes()
     (root / file).unlink()
-    _refused(name, root, rf"{file} is missing; get the dataset again from ")
+    missing = _refused(name, root, file, find_reader(name).WHERE)
     (root / file).write_bytes(b"\xff\xfe" + data[: len(data) // 2])
-    _refused(name, root, rf"{file} cannot be read ")
+    assert _refused(name, root, file) != missing
 
 
 @pytest.mark.parametrize(
-    ("name", "file", "line", "words"),
+    ("name", "file", "line", "names"),
     [
-        ("food101", "food-101/meta/train.txt", "soup/1", r"train.txt, line 31: 'soup' is none of the 5 classes"),
-        ("food101", "food-101/meta/train.txt", "soup", r"line 31: 'soup' is not an image and its class"),
-        ("birdsnap", "birdsnap/images.txt", "u\tm\tDodo/1.jpg\t6\t0", r"line 47: '6' is none of the 5 classes"),
-        ("birdsnap", "birdsnap/images.txt", "u", r"line 47: 'u' is not an image and its class"),
-        ("sun397", "Partitions/Testing_01.txt", "/z/zoo/sun_a.jpg", r"line 16: '/z/zoo' is none of the 5"),
-        ("aircraft", "fgvc-aircraft-2013b/data/images_variant_val.txt", "1 Kite", r"'Kite' is none of the 5 classes"),
-        ("dtd", "dtd/labels/test1.txt", "woolly/a.jpg", r"test1.txt, line 16: 'woolly' is none of the 5 classes"),
-        ("pets", "oxford-iiit-pet/annotations/test.txt", "Lynx_1 6 1 1", r"line 16: '6' is none of the 5 classes"),
-        ("pets", "oxford-iiit-pet/annotations/test.txt", "Lynx_1", r"line 16: 'Lynx_1' is not an image and its class"),
-        ("dtd", "dtd/labels/test1.txt", "banded/a.jpg", r"1 of 46 images are missing in .*: images/banded/a.jpg; get"),
+        ("food101", "food-101/meta/train.txt", "soup/1", [31, "soup", 5]),
+        ("food101", "food-101/meta/train.txt", "soup", [31, "soup"]),
+        ("birdsnap", "birdsnap/images.txt", "u\tm\tDodo/1.jpg\t6\t0", [47, 6, 5]),
+        ("birdsnap", "birdsnap/images.txt", "u", [47, "u"]),
+        ("sun397", "Partitions/Testing_01.txt", "/z/zoo/sun_a.jpg", [16, "/z/zoo", 5]),
+        ("aircraft", "fgvc-aircraft-2013b/data/images_variant_val.txt", "1 Kite", ["Kite", 5]),
+        ("dtd", "dtd/labels/test1.txt", "woolly/a.jpg", [16, "woolly", 5]),
+        ("pets", "oxford-iiit-pet/annotations/test.txt", "Lynx_1 6 1 1", [16, 6, 5]),
+        ("pets", "oxford-iiit-pet/annotations/test.txt", "Lynx_1", [16, "Lynx_1"]),
+        ("dtd", "dtd/labels/test1.txt", "banded/a.jpg", [1, 46, "images/banded/a.jpg"]),
     ],
 )
 def test_an_invalid_line_is_named(
-    name: str, file: str, line: str, words: str, made: Callable[[str], Path], tmp_path: Path
+    name: str, file: str, line: str, names: list[object], made: Callable[[str], Path], tmp_path: Path
 ) -> None:
     root = _copy(made(name), tmp_path)
     _write(root / file, (root / file).read_text() + line + "\n")
-    _refused(name, root, words)
+    _refused(name, root, *names)
 
 
 def test_an_image_in_two_splits_is_refused(made: Callable[[str], Path], tmp_path: Path) -> None:
@@ -195,7 +198,7 @@ def test_an_image_in_two_splits_is_refused(made: Callable[[str], Path], tmp_path
     lists = root / "dtd/labels"
     first = (lists / "train1.txt").read_text().splitlines()[0]
     _write(lists / "test1.txt", "\n".join([first, *(lists / "test1.txt").read_text().splitlines()[1:]]))
-    _refused("dtd", root, rf"1 images in .* are listed more than once: images/{first}")
+    _refused("dtd", root, 1, f"images/{first}")
 
 
 def test_matlab_labels_out_of_range_are_named(made: Callable[[str], Path], tmp_path: Path) -> None:
@@ -206,20 +209,20 @@ def test_matlab_labels_out_of_range_are_named(made: Callable[[str], Path], tmp_p
     labels = loadmat(path)["labels"]
     path.unlink()
     savemat(path, {"labels": labels - 1})
-    _refused("flowers", root, r"imagelabels.mat, row 36: label 0 is not between 1 and 5")
+    _refused("flowers", root, "imagelabels.mat", 36, 0, 1, 5)
     savemat(path, {"labels": labels[:, :30]})
-    _refused("flowers", root, r"setid.mat names image 31; there are labels for 30 images")
+    _refused("flowers", root, "setid.mat", 31, 30)
     savemat(path, {"strange": labels})
-    _refused("flowers", root, r"imagelabels.mat has no variable labels")
+    _refused("flowers", root, "imagelabels.mat", "labels")
     root = _copy(made("cars"), tmp_path / "cars")
     test = root / "stanford_cars/cars_test_annos_withlabels.mat"
     rows = loadmat(test)["annotations"]
     rows[0, 2]["class"] = 9
     test.unlink()
     savemat(test, {"annotations": rows})
-    _refused("cars", root, r"cars_test_annos_withlabels.mat, row 2: label 9 is not between 1 and 5")
+    _refused("cars", root, test, 2, 9, 1, 5)
     savemat(test, {"annotations": repack_fields(rows[["bbox_x1", "fname"]])})  # a list without labels
-    _refused("cars", root, r"cars_test_annos_withlabels.mat holds no classes")
+    _refused("cars", root, test)
 
 
 ARCHIVES = {  # for each dataset: a folder, and the part of this folder that each archive contains
@@ -259,7 +262,7 @@ def test_archives_and_folders_give_the_same_samples(pristine: tuple[str, Path], 
     first = tmp_path / next(iter(packs))
     whole = first.read_bytes()
     first.write_bytes(whole[: len(whole) // 2])
-    _refused(name, tmp_path, rf"{first.name} is damaged or incomplete .*; fetch it again")
+    _refused(name, tmp_path, first)
     first.write_bytes(whole)
     reader = find_reader(name)
     facts = _facts(name)
@@ -308,5 +311,5 @@ def test_an_image_that_cannot_be_read_is_named(made: Callable[[str], Path], tmp_
     root = _copy(made("dtd"), tmp_path)
     source = find_reader("dtd").read(root, _facts("dtd"))
     (root / "dtd" / source.names[3]).unlink()
-    with pytest.raises(DataError, match=rf"image {source.names[3]} in .* cannot be read"):
+    with raises_naming(DataError, source.names[3], "No such file"):
         source.image(3)

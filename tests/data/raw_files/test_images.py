@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import io
 import warnings
+from types import NoneType
 
 import numpy as np
 import pytest
-from PIL import Image, ImageFilter
+from PIL import Image, ImageFilter, UnidentifiedImageError
 
 from harness.core.errors import DataError
 from harness.data.raw_files.images import REASON_DAMAGED, encode_image, find_jpeg_problem
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture
+from tests.support.messages import mentions, raises_naming
 
 # The test image is as smooth as a photograph.
 PIXELS = np.asarray(Image.fromarray(generate_picture(2, 5)).filter(ImageFilter.GaussianBlur(1.5)))
@@ -100,7 +102,7 @@ def test_the_longer_side_is_limited() -> None:
     stored = encode_image(saved(Image.fromarray(large), "JPEG", quality=95), "longest-side-256")
     longest = max(HEIGHT, WIDTH)
     assert (stored.height, stored.width) == (round(HEIGHT * 256 / longest), round(WIDTH * 256 / longest))
-    assert stored.converted == "longer side above 256 pixels"
+    assert mentions(stored.converted, 256)
     expected = np.asarray(Image.fromarray(large).resize((stored.width, stored.height), Image.Resampling.BICUBIC))
     assert apart(stored.data, expected) < 3
     assert encode_image(encode_jpeg(PIXELS), "longest-side-256").data == encode_jpeg(PIXELS)
@@ -127,26 +129,27 @@ def test_a_jpeg_that_decodes_with_a_warning_is_converted() -> None:
 
 
 @pytest.mark.parametrize(
-    ("image", "words"),
+    ("image", "cause", "names"),
     [
-        (b"", "is empty"),
-        (b"GIF? no", r"not an image that can be decoded \(unknown format\)"),
-        (encode_jpeg(PIXELS)[: len(encode_jpeg(PIXELS)) // 2], "cannot be decoded"),
-        (saved(Image.fromarray(PIXELS), "PNG")[:3000], "cannot be decoded"),
-        (PIXELS[..., 0], "not uint8"),
-        (PIXELS.astype(np.float32), "not uint8"),
+        (b"", NoneType, []),
+        (b"GIF? no", UnidentifiedImageError, []),
+        (encode_jpeg(PIXELS)[: len(encode_jpeg(PIXELS)) // 2], OSError, ["truncated"]),
+        (saved(Image.fromarray(PIXELS), "PNG")[:3000], OSError, ["truncated"]),
+        (PIXELS[..., 0], NoneType, [(HEIGHT, WIDTH), "uint8"]),
+        (PIXELS.astype(np.float32), NoneType, ["float32", "uint8"]),
     ],
 )
-def test_files_that_cannot_be_decoded_are_refused(image: bytes | np.ndarray, words: str) -> None:
+def test_files_that_cannot_be_decoded_are_refused(image: bytes | np.ndarray, cause: type, names: list[object]) -> None:
     for store in ("original", "raw", "longest-side-256"):
-        with pytest.raises(DataError, match=words):
+        with raises_naming(DataError, *names) as raised:
             encode_image(image, store)
+        assert type(raised.value.__cause__) is cause
 
 
 def test_faults_of_stored_images_are_detected() -> None:
     good = encode_jpeg(PIXELS)
     assert find_jpeg_problem(good, HEIGHT, WIDTH) is None
-    assert "pixels, not" in str(find_jpeg_problem(good, HEIGHT + 1, WIDTH))
+    assert mentions(find_jpeg_problem(good, HEIGHT + 1, WIDTH), HEIGHT, HEIGHT + 1)
     assert "PNG" in str(find_jpeg_problem(saved(Image.fromarray(PIXELS), "PNG"), HEIGHT, WIDTH))
     assert find_jpeg_problem(good[:-500], HEIGHT, WIDTH)
     assert find_jpeg_problem(b"nothing", HEIGHT, WIDTH)

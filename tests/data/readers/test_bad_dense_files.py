@@ -20,8 +20,12 @@ from harness.data.loading.dense import DenseLoader
 from harness.data.readers import nyu_depth, nyu_depth_labelled, voc2007_boxes, voc2012
 from harness.data.storage.prepared_dataset import open_dataset
 from harness.data.storage.targets import decode_depth, encode_mask
-from harness.specs.datasets import dataset_facts
+from harness.specs.datasets import dataset_facts, find_reader
+from tests.support.messages import mentions
 from tests.support.parquet_copies import shrink_dataset
+from tests.support.tiers import soak_except
+
+pytestmark = pytest.mark.slow
 
 WRITERS = {
     "voc2007-boxes": voc2007_boxes.write_stand_in,
@@ -111,46 +115,46 @@ def one(value: float) -> Callable[[Any], Any]:
     return put
 
 
-MISTAKES: list[tuple[str, str, Damage, str]] = [
-    ("voc2007-boxes", ANNOTATION, side("xmax", "9999"), r"a box from \(4, 51\) to \(9999, 72\) is empty or not inside"),
-    ("voc2007-boxes", ANNOTATION, side("xmax", "inf"), r"cannot be read \(cannot convert float infinity"),
-    ("voc2007-boxes", ANNOTATION, side("xmax", "99999999999"), r"cannot be read \(.*99999999999 out of bounds"),
-    ("voc2007-boxes", ANNOTATION, partial(text, "</annotation>", ""), r"cannot be read \(no element found: line"),
-    ("voc2007-boxes", ANNOTATION, partial(text, "<name>\\w+", "<name>zebra"), "'zebra' is none of the 5 classes"),
-    ("voc2012", MASK, partial(mask, lambda mask: mask[:-3]), "the mask has 85 x 82 pixels, its image 88 x 82"),
-    ("voc2012", MASK, colours, "this PNG has mode RGB"),
-    ("voc2012", MASK, Path.unlink, r"cannot be read \(No such file"),
-    ("voc2012", SBD, partial(mask, one(21)), "a pixel of the mask has class 21, not 0 to 4 or 255"),
-    ("voc2012", SBD, partial(mask, lambda mask: mask + 256.0), r"is float64 \(77, 78\), not uint8"),
+MISTAKES: list[tuple[str, str, Damage, list[object]]] = [
+    ("voc2007-boxes", ANNOTATION, side("xmax", "9999"), ["(4, 51)", "(9999, 72)"]),
+    ("voc2007-boxes", ANNOTATION, side("xmax", "inf"), ["cannot convert float infinity"]),
+    ("voc2007-boxes", ANNOTATION, side("xmax", "99999999999"), ["99999999999 out of bounds"]),
+    ("voc2007-boxes", ANNOTATION, partial(text, "</annotation>", ""), ["no element found"]),
+    ("voc2007-boxes", ANNOTATION, partial(text, "<name>\\w+", "<name>zebra"), ["zebra", 5]),
+    ("voc2012", MASK, partial(mask, lambda mask: mask[:-3]), ["85 x 82", "88 x 82"]),
+    ("voc2012", MASK, colours, ["RGB"]),
+    ("voc2012", MASK, Path.unlink, ["No such file"]),
+    ("voc2012", SBD, partial(mask, one(21)), [21, 0, 4, 255]),
+    ("voc2012", SBD, partial(mask, lambda mask: mask + 256.0), ["float64", (77, 78), "uint8"]),
     (
         "nyu-depth",
         FRAME,
         partial(depth, lambda depth: depth[1:]),
-        "the depth map has 84 x 81 pixels, its image 85 x 81",
+        ["84 x 81", "85 x 81"],
     ),
-    ("nyu-depth", FRAME, partial(depth, lambda depth: (1000 * depth).astype("u2")), r"is uint16 \(85, 81\), not float"),
-    ("nyu-depth-labelled", LABELLED, partial(depth, one(-1)), "a depth is -1.0 metres"),
+    ("nyu-depth", FRAME, partial(depth, lambda depth: (1000 * depth).astype("u2")), ["uint16", (85, 81)]),
+    ("nyu-depth-labelled", LABELLED, partial(depth, one(-1)), [-1.0]),
 ]
 
 
-@pytest.mark.parametrize(("name", "file", "damage", "words"), MISTAKES)
+@pytest.mark.parametrize(("name", "file", "damage", "names"), MISTAKES)
 def test_an_error_in_a_target_is_reported_with_its_file(
     prepared: Callable[[str, str, Damage], int],
     capsys: pytest.CaptureFixture[str],
     name: str,
     file: str,
     damage: Damage,
-    words: str,
+    names: list[object],
 ) -> None:
     assert prepared(name, file, damage) == 2
     told = capsys.readouterr().err
-    assert re.search(words, told)
+    assert mentions(told, file, *names)
     assert told.count("\n") == 1
-    assert file in told
-    assert told.count("fetch") == 1
+    assert told.count("--skip-broken") == 1
+    assert find_reader(name).WHERE not in told, "one remedy is enough"
 
 
-@pytest.mark.parametrize("missing", [0, np.nan])
+@pytest.mark.parametrize("missing", soak_except([0, np.nan], np.nan))
 @pytest.mark.parametrize(("name", "file"), [("nyu-depth", FRAME), ("nyu-depth-labelled", LABELLED)])
 def test_missing_depths_are_accepted(
     prepared: Callable[[str, str, Damage], int], tmp_path: Path, name: str, file: str, missing: float

@@ -22,6 +22,7 @@ from harness.data.raw_files.synthetic import encode_jpeg, encode_png
 from harness.data.readers import cifar10, cifar100
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import DatasetFacts, dataset_facts
+from tests.support.messages import raises_naming
 
 TEN, HUNDRED = dataset_facts("cifar10-stand-in"), dataset_facts("cifar100-stand-in")
 Reader = Callable[[Path, DatasetFacts], SourceDataset]
@@ -82,6 +83,7 @@ def test_validation_images_are_balanced_or_random(made: Path) -> None:
     assert hundred.splits["valid"].tolist() == sorted(order[:30])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("read", "facts", "label", "folder"),
     [(cifar10.read, TEN, "label", "plain_text"), (cifar100.read, HUNDRED, "fine_label", "cifar100")],
@@ -108,7 +110,7 @@ def test_the_archive_is_unpacked(home: Path) -> None:
         tar.add(home / "cifar-10-batches-py", "cifar-10-batches-py")
     shutil.rmtree(home / "cifar-10-batches-py")
     np.testing.assert_array_equal(cifar10.read(home, TEN).image(9), expected.image(9))
-    with pytest.raises(DataError, match=r"neither a folder cifar-10-batches-py nor .*; get it from the CIFAR page"):
+    with raises_naming(DataError, "cifar-10-batches-py", "cifar-10-python.tar.gz", cifar10.WHERE):
         cifar10.read(home / "cifar-100-python", TEN)
 
 
@@ -149,53 +151,54 @@ def _batch(**changes: object) -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("content", "words"),
+    ("content", "names"),
     [
-        (pickle.dumps(_Call()), "cannot be read .*asks for builtins.eval, which no array needs"),
-        (_batch(data=None, labels=None, other=_Call()), "asks for builtins.eval"),
-        (b"", "cannot be read"),
-        (_batch()[:-100], "cannot be read"),
-        (_batch(labels=None), "does not hold data and labels"),
-        (pickle.dumps([1]), "does not hold data and labels"),
-        (_batch(labels=[0] * 8 + [5] + [0] * 21), "row 8: label 5 is not between 0 and 4"),
-        (_batch(labels=[0] * 29), r"holds uint8 \(30, 3072\) for 29 labels"),
-        (_batch(data=np.zeros((30, 3072))), r"holds float64 \(30, 3072\) for 30 labels"),
+        (pickle.dumps(_Call()), ["builtins.eval"]),
+        (_batch(data=None, labels=None, other=_Call()), ["builtins.eval"]),
+        (b"", ["Ran out of input"]),
+        (_batch()[:-100], ["pickle data was truncated"]),
+        (_batch(labels=None), ["data", "labels"]),
+        (pickle.dumps([1]), ["data", "labels"]),
+        (_batch(labels=[0] * 8 + [5] + [0] * 21), [8, 5, 0, 4]),
+        (_batch(labels=[0] * 29), ["uint8", (30, 3072), 29]),
+        (_batch(data=np.zeros((30, 3072))), ["float64", (30, 3072), 30]),
     ],
 )
 def test_damaged_and_malicious_pickles_are_refused(
-    home: Path, content: bytes, words: str, monkeypatch: pytest.MonkeyPatch
+    home: Path, content: bytes, names: list[object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(home)
     (home / "cifar-10-batches-py/data_batch_3").write_bytes(content)
-    with pytest.raises(DataError, match=rf"data_batch_3.*{words}"):
+    with raises_naming(DataError, "data_batch_3", *names):
         cifar10.read(home, TEN)
     assert not (home / "called").exists()
 
 
 def test_missing_parts_are_named(home: Path) -> None:
-    with pytest.raises(DataError, match=r"the test split in .* has 50 images, not 51"):
+    with raises_naming(DataError, "test", 50, 51):
         cifar10.read(home, replace(TEN, test_images=51))
     shutil.copy(home / "cifar-100-python/meta", home / "cifar-10-batches-py/batches.meta")
-    with pytest.raises(DataError, match=r"batches.meta does not hold label_names"):
+    with raises_naming(DataError, "batches.meta", "label_names"):
         cifar10.read(home, TEN)
     (home / "cifar-10-batches-py/batches.meta").write_bytes(pickle.dumps({"label_names": ["a", "b"]}))
-    with pytest.raises(DataError, match=r"does not name the classes of cifar10"):
+    with raises_naming(DataError, "batches.meta", ["a", "b"]):
         cifar10.read(home, TEN)
     (home / "cifar-100-python/test").unlink()
-    with pytest.raises(DataError, match=r"cifar-100-python/test is missing"):
+    with raises_naming(DataError, "cifar-100-python/test"):
         cifar100.read(home, HUNDRED)
 
 
+@pytest.mark.slow
 def test_damaged_parquet_files_are_named(made: Path, tmp_path: Path) -> None:
     source = cifar10.read(made, TEN)
     large = replace(source, image=lambda _: np.zeros((32, 33, 3), dtype=np.uint8))
-    with pytest.raises(DataError, match=r"row 3: the image has \(32, 33\) pixels, not 32 x 32"):
+    with raises_naming(DataError, 3, (32, 33)):
         cifar10.read(in_parquet(large, tmp_path / "large", "label"), TEN).image(3)
-    with pytest.raises(DataError, match=r"has 5 classes, not 6"):
+    with raises_naming(DataError, 5, 6):
         cifar10.read(in_parquet(source, tmp_path / "small", "label"), replace(TEN, classes=6, valid_images=36))
     path = tmp_path / "small/train-00000-of-00001.parquet"
     rows = pq.read_table(path).to_pylist()
     rows[40]["img"]["bytes"] = encode_jpeg(source.image(40))[:200]
     pq.write_table(pa.Table.from_pylist(rows), path)
-    with pytest.raises(DataError, match=r"train-00000-of-00001.parquet, row 40: the image cannot be decoded"):
+    with raises_naming(DataError, path, 40):
         cifar10.read(tmp_path / "small", TEN).image(40)

@@ -24,6 +24,8 @@ from harness.data.readers.imagenet import STAND_IN_WNIDS, read, write_stand_in
 from harness.data.storage.source import SourceDataset
 from harness.specs.datasets import dataset_facts
 from tests.support.imagenet_parquet import write_stand_in_parquet
+from tests.support.messages import raises_naming
+from tests.support.tiers import soak_except
 
 FACTS = dataset_facts("imagenet-stand-in")
 
@@ -94,6 +96,7 @@ def test_parquet_files_and_folders_give_the_same_samples(tree: Path, shards: Pat
     same(read(shards, FACTS), read(tree, FACTS))
 
 
+@pytest.mark.slow
 def test_threads_read_parquet_files_in_any_order(tree: Path, shards: Path) -> None:
     source = read(shards, FACTS)
     expected = read(tree, FACTS)
@@ -131,9 +134,7 @@ def test_a_flat_validation_folder_is_read_with_the_devkit(tree: Path, own_tree: 
     write_devkit(own_tree, flatten(own_tree))
     same(read(own_tree, FACTS), read(tree, FACTS))
     (own_tree / "val/ILSVRC2012_val_00000007.JPEG").unlink()
-    with pytest.raises(
-        DataError, match=r"there are 49 validation images, but .*ground_truth.txt has the classes of 50"
-    ):
+    with raises_naming(DataError, "ILSVRC2012_validation_ground_truth.txt", 49, 50):
         read(own_tree, FACTS)
 
 
@@ -162,12 +163,13 @@ def test_the_original_archives_are_read_directly(tree: Path, tars: Path) -> None
     assert sorted(source.read_order.tolist()) == list(range(200))
 
 
-@pytest.mark.parametrize("kept", [0.1, 0.5, 0.9])
+@pytest.mark.slow
+@pytest.mark.parametrize("kept", soak_except([0.1, 0.5, 0.9], 0.5))
 def test_a_truncated_archive_is_named(tars: Path, kept: float) -> None:
     path = tars / "ILSVRC2012_img_train.tar"
     content = path.read_bytes()
     path.write_bytes(content[: int(kept * len(content))])
-    with pytest.raises(DataError, match=r"ILSVRC2012_img_train.tar .*fetch it again"):
+    with raises_naming(DataError, path):
         read(tars, FACTS)
 
 
@@ -180,7 +182,7 @@ def test_kaggle_s_folders_are_read_with_their_list(tree: Path, own_tree: Path, t
     (kaggle / "LOC_val_solution.csv").write_text("\n".join(["ImageId,PredictionString", *lines[::-1]]))
     same(read(kaggle, FACTS), read(tree, FACTS))
     (kaggle / "LOC_val_solution.csv").write_text("\n".join(["ImageId,PredictionString", *lines[1:]]))
-    with pytest.raises(DataError, match=r"LOC_val_solution.csv does not list the 50 images in val"):
+    with raises_naming(DataError, "LOC_val_solution.csv", 50):
         read(kaggle, FACTS)
 
 
@@ -195,6 +197,7 @@ def kaggle(own_tree: Path) -> Path:
     return own_tree
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("layout", ["tree", "tars", "kaggle", "shards"])
 def test_some_classes_of_any_layout_equal_a_folder_with_only_these(
     layout: str, tree: Path, tmp_path: Path, request: pytest.FixtureRequest
@@ -231,32 +234,32 @@ def test_a_missing_class_of_imagenet100_is_named_before_anything_is_written(
 def test_additional_and_missing_class_folders_are_named(own_tree: Path) -> None:
     """Check that the error for additional or missing class folders names them, since such folders change the labels."""
     (own_tree / "train/n01440763").mkdir()
-    with pytest.raises(DataError, match=r"6 class folders, not 5: n01440763"):
+    with raises_naming(DataError, 6, 5, "n01440763"):
         read(own_tree, FACTS)
     (own_tree / "train/n01440763").rmdir()
     (own_tree / "val/n01494475").rename(own_tree / "val/n09999999")
-    with pytest.raises(DataError, match=r"val does not have the classes of the train split: n01494475, n09999999"):
+    with raises_naming(DataError, own_tree / "val", "n01494475", "n09999999"):
         read(own_tree, FACTS)
 
 
 def test_a_missing_image_or_split_is_refused(own_tree: Path, shards: Path) -> None:
     next(path for path in (own_tree / "train/n01440764").iterdir()).unlink()
-    with pytest.raises(DataError, match=r"the train split in .* has 119 images, not 120"):
+    with raises_naming(DataError, "train", 119, 120):
         read(own_tree, FACTS)
     shutil.rmtree(own_tree / "val")
-    with pytest.raises(DataError, match=r"folder .*val is missing"):
+    with raises_naming(DataError, own_tree / "val"):
         read(own_tree, FACTS)
-    with pytest.raises(DataError, match=r"the test split in .* has 50 images, not 51"):
+    with raises_naming(DataError, "test", 50, 51):
         read(shards, replace(FACTS, test_images=51))
 
 
 def test_a_missing_parquet_file_is_refused(own_shards: Path) -> None:
     (own_shards / "train-00001-of-00002.parquet").unlink()
-    with pytest.raises(DataError, match=r"the train split in .* has 45 images, not 120"):
+    with raises_naming(DataError, "train", 45, 120):
         read(own_shards, FACTS)
     for path in own_shards.glob("validation*"):
         path.unlink()
-    with pytest.raises(DataError, match=r"holds no file validation-\*.parquet"):
+    with raises_naming(DataError, "validation-*.parquet"):
         read(own_shards, FACTS)
 
 
@@ -264,7 +267,7 @@ def test_a_missing_parquet_file_is_refused(own_shards: Path) -> None:
 def test_a_truncated_parquet_file_is_named(own_shards: Path, kept: int) -> None:
     path = own_shards / "train-00000-of-00002.parquet"
     path.write_bytes(path.read_bytes()[:kept])
-    with pytest.raises(DataError, match=r"train-00000-of-00002.parquet is damaged or incomplete"):
+    with raises_naming(DataError, path):
         read(own_shards, FACTS)
 
 
@@ -273,29 +276,29 @@ def test_damage_in_the_middle_of_a_parquet_file_is_named(own_shards: Path) -> No
     content = bytearray(path.read_bytes())
     content[2000:6000] = bytes(4000)
     path.write_bytes(content)
-    with pytest.raises(DataError, match=r"train-00000-of-00002.parquet is damaged"):  # noqa: PT012 - in either call
+    with raises_naming(DataError, path):  # in either call
         source = read(own_shards, FACTS)
         for number in range(150):
             source.image(number)
 
 
 @pytest.mark.parametrize(
-    ("column", "value", "words"),
+    ("column", "value", "names"),
     [
-        ("label", 5, "row 7: label 5 is not between 0 and 4"),
-        ("label", None, "row 7: label -1 is not between 0 and 4"),
-        ("label", 0, "row 7: the label 0 is n01440764, but the name has n01484850"),
-        ("image", {"bytes": b"", "path": "photo.png"}, "row 7: 'photo.png' is not the name of an ImageNet image"),
-        ("image", {"bytes": b"", "path": None}, "row 7: '' is not the name"),
-        ("image", None, "row 7: '' is not the name"),
+        ("label", 5, [5, 0, 4]),
+        ("label", None, [-1, 0, 4]),
+        ("label", 0, ["n01440764", "n01484850"]),
+        ("image", {"bytes": b"", "path": "photo.png"}, ["photo.png"]),
+        ("image", {"bytes": b"", "path": None}, ["''"]),
+        ("image", None, ["''"]),
     ],
 )
-def test_an_invalid_row_is_named(own_shards: Path, column: str, value: object, words: str) -> None:
+def test_an_invalid_row_is_named(own_shards: Path, column: str, value: object, names: list[object]) -> None:
     path = own_shards / "train-00001-of-00002.parquet"
     rows = pq.read_table(path).to_pylist()
     rows[7][column] = value
     pq.write_table(pa.Table.from_pylist(rows), path)
-    with pytest.raises(DataError, match=rf"train-00001-of-00002.parquet, {words}"):
+    with raises_naming(DataError, path, 7, *names):
         read(own_shards, FACTS)
 
 
@@ -306,11 +309,11 @@ def test_a_parquet_file_without_images_is_refused(own_shards: Path) -> None:
     rows[30]["image"]["bytes"] = None
     pq.write_table(pa.Table.from_pylist(rows), path, row_group_size=20)
     source = read(own_shards, FACTS)
-    with pytest.raises(DataError, match=r"train-00000-of-00002.parquet, row 30: there is no image data"):
+    with raises_naming(DataError, path, 30):
         source.image(source.names.index(name))
 
 
 def test_parquet_files_of_another_dataset_are_refused(own_shards: Path) -> None:
     pq.write_table(pa.table({"text": ["a"]}), own_shards / "train-00000-of-00002.parquet")
-    with pytest.raises(DataError, match=r"has the columns \['text'\], but no image and label"):
+    with raises_naming(DataError, "train-00000-of-00002.parquet", ["text"]):
         read(own_shards, FACTS)

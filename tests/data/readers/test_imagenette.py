@@ -45,6 +45,7 @@ def test_images_and_labels_equal_torchvisions(home: Path) -> None:
         assert all(source.names[number].startswith(part) for number in source.splits[split])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["imagenette2-320", "imagenette2-160"])
 def test_smaller_sizes_have_the_same_splits(home: Path, name: str) -> None:
     expected = imagenette.read(home, FACTS)
@@ -55,6 +56,7 @@ def test_smaller_sizes_have_the_same_splits(home: Path, name: str) -> None:
         np.testing.assert_array_equal(source.splits["valid"], expected.splits["valid"])
 
 
+@pytest.mark.soak
 def test_the_archive_is_unpacked(home: Path) -> None:
     expected = imagenette.read(home, FACTS)
     with tarfile.open(home / "imagenette2-320.tgz", "w:gz") as tar:

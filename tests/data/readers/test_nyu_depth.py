@@ -5,15 +5,17 @@ from __future__ import annotations
 import shutil
 import tarfile
 from pathlib import Path
+from types import NoneType
 
 import h5py
 import numpy as np
 import pytest
 
 from harness.core.errors import DataError
-from harness.data.readers.nyu_depth import read, write_stand_in
+from harness.data.readers.nyu_depth import WHERE, read, write_stand_in
 from harness.data.storage.targets import check_target, decode_depth
 from harness.specs.datasets import dataset_facts
+from tests.support.messages import raises_naming
 
 FACTS = dataset_facts("nyu-depth-stand-in")
 
@@ -49,14 +51,15 @@ def test_images_and_depths_equal_the_files(home: Path) -> None:
         check_target("depth", source.target(number), FACTS.classes, *pixels.shape[:2])
 
 
+@pytest.mark.slow
 def test_missing_parts_are_named(home: Path) -> None:
     next((home / "nyudepthv2/val/official").iterdir()).unlink()
-    with pytest.raises(DataError, match=r"the test split in .* has 9 images, not 10"):
+    with raises_naming(DataError, "test", 9, 10):
         read(home, FACTS)
     (home / "nyudepthv2/val").rename(home / "val")
-    with pytest.raises(DataError, match=r"folder .*val is missing; get the dataset again from the h5 archive"):
+    with raises_naming(DataError, home / "nyudepthv2/val", WHERE):
         read(home, FACTS)
-    with pytest.raises(DataError, match=r"neither a folder nyudepthv2 nor nyudepthv2.tar.gz"):
+    with raises_naming(DataError, "nyudepthv2.tar.gz"):
         read(home / "val", FACTS)
 
 
@@ -76,22 +79,17 @@ def _grey(path: Path) -> None:
         file["rgb"] = grey
 
 
-@pytest.mark.parametrize(
-    ("damage", "words"),
-    [
-        (_truncate, "cannot be read"),
-        (_without_rgb, "rgb in .* cannot be read"),
-        (_grey, r"is uint8 \(\d+, \d+\), not uint8 \(3, ., .\)"),
-    ],
-)
-def test_a_broken_file_is_named(home: Path, damage: object, words: str) -> None:
+@pytest.mark.slow
+@pytest.mark.parametrize(("damage", "cause"), [(_truncate, OSError), (_without_rgb, KeyError), (_grey, NoneType)])
+def test_a_broken_file_is_named(home: Path, damage: object, cause: type) -> None:
     source = read(home, FACTS)
     damage(home / "nyudepthv2" / source.names[5])  # type: ignore[operator]
-    with pytest.raises(DataError, match=words) as raised:
+    with raises_naming(DataError, source.names[5]) as raised:
         source.image(5)
-    assert source.names[5] in str(raised.value)
+    assert isinstance(raised.value.__cause__, cause)
 
 
+@pytest.mark.slow
 def test_the_archives_of_hugging_face_give_the_same_dataset(made: Path, tmp_path: Path) -> None:
     whole = read(made, FACTS)
     for number, name in enumerate(reversed(whole.names)):

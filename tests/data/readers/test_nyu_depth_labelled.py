@@ -18,6 +18,7 @@ from harness.data.readers import nyu_depth_labelled
 from harness.data.readers.nyu_depth_labelled import FRAMES_FILE, SPLITS_FILE
 from harness.data.storage.targets import decode_depth
 from harness.specs.datasets import dataset_facts
+from tests.support.messages import raises_naming
 
 FACTS = dataset_facts("nyu-depth-labelled-stand-in")
 COUNT = 40
@@ -94,7 +95,7 @@ def test_the_dataset_has_the_official_number_of_frames() -> None:
 @pytest.mark.parametrize("file", [FRAMES_FILE, SPLITS_FILE])
 def test_a_missing_file_is_named(home: Path, file: str) -> None:
     (home / file).unlink()
-    with pytest.raises(DataError, match=f"{file} is missing"):
+    with raises_naming(DataError, home / file):
         nyu_depth_labelled.read(home, FACTS)
 
 
@@ -117,41 +118,42 @@ def _changed(field: str, change: Callable[[np.ndarray], Any]) -> Callable[[Path]
     return damage
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("damage", "words"),
+    ("damage", "names"),
     [
-        (_truncate, r"nyu_depth_v2_labeled.mat cannot be read \(.*truncated"),
-        (_a_page, r"nyu_depth_v2_labeled.mat cannot be read"),
-        (_changed("images", lambda _: None), r"cannot be read \(.*images"),
-        (_changed("depths", lambda _: None), r"cannot be read \(.*depths"),
-        (_changed("images", lambda x: x[:, 0]), r"images in .* is uint8 \(40, 80, 60\), not uint8 \(40, 3, 80, 60\)"),
-        (_changed("images", lambda x: x / 255), r"images in .* is float64 \(40, 3, 80, 60\), not uint8"),
-        (_changed("images", lambda x: x[:39]), r"is uint8 \(39, 3, 80, 60\), not uint8 \(40, 3, 80, 60\)"),
-        (_changed("depths", lambda x: x[:39]), r"is float32 \(39, 80, 60\), not float32 \(40, 80, 60\)"),
-        (_changed("depths", lambda x: x.transpose(0, 2, 1)), r"is float32 \(40, 60, 80\), not float32 \(40, 80, 60\)"),
-        (_changed("depths", lambda x: x.astype(np.uint16)), r"depths in .* is uint16 .*, not float32"),
+        (_truncate, [FRAMES_FILE, "truncated file"]),
+        (_a_page, [FRAMES_FILE, "file signature not found"]),
+        (_changed("images", lambda _: None), [FRAMES_FILE, "images"]),
+        (_changed("depths", lambda _: None), [FRAMES_FILE, "depths"]),
+        (_changed("images", lambda x: x[:, 0]), ["images", (40, 80, 60), (40, 3, 80, 60)]),
+        (_changed("images", lambda x: x / 255), ["images", "float64", "uint8"]),
+        (_changed("images", lambda x: x[:39]), [(39, 3, 80, 60), (40, 3, 80, 60)]),
+        (_changed("depths", lambda x: x[:39]), [(39, 80, 60), (40, 80, 60)]),
+        (_changed("depths", lambda x: x.transpose(0, 2, 1)), [(40, 60, 80), (40, 80, 60)]),
+        (_changed("depths", lambda x: x.astype(np.uint16)), ["depths", "uint16", "float32"]),
     ],
 )
-def test_a_file_with_other_frames_is_refused(home: Path, damage: Callable[[Path], None], words: str) -> None:
+def test_a_file_with_other_frames_is_refused(home: Path, damage: Callable[[Path], None], names: list[object]) -> None:
     damage(home / FRAMES_FILE)
-    with pytest.raises(DataError, match=words):
+    with raises_naming(DataError, *names):
         nyu_depth_labelled.read(home, FACTS)
 
 
 @pytest.mark.parametrize(
-    ("train", "test", "words"),
+    ("train", "test", "names"),
     [
-        (range(30), range(31, 41), "lists frame 0; the frames are 1 to 40"),
-        (range(1, 31), range(32, 42), "lists frame 41; the frames are 1 to 40"),
-        (range(1, 31), range(30, 40), "lists frame 30 more than once"),
-        ([1, *range(1, 30)], range(31, 41), "lists frame 1 more than once"),
-        (range(1, 31), range(31, 40), "the test split in .* has 9 images, not 10"),
-        (range(1, 30), range(31, 41), "the train split in .* has 23 images, not 24"),
-        (None, range(31, 41), "has no variable trainNdxs"),
+        (range(30), range(31, 41), [SPLITS_FILE, 0, 1, 40]),
+        (range(1, 31), range(32, 42), [SPLITS_FILE, 41, 1, 40]),
+        (range(1, 31), range(30, 40), [SPLITS_FILE, 30]),
+        ([1, *range(1, 30)], range(31, 41), [SPLITS_FILE, 1]),
+        (range(1, 31), range(31, 40), ["test", 9, 10]),
+        (range(1, 30), range(31, 41), ["train", 23, 24]),
+        (None, range(31, 41), ["trainNdxs"]),
     ],
 )
-def test_lists_of_another_dataset_are_refused(home: Path, train: Any, test: Any, words: str) -> None:
+def test_lists_of_another_dataset_are_refused(home: Path, train: Any, test: Any, names: list[object]) -> None:
     parts = {"trainNdxs": train, "testNdxs": test}
     savemat(home / SPLITS_FILE, {name: np.array([*part]) for name, part in parts.items() if part is not None})
-    with pytest.raises(DataError, match=words):
+    with raises_naming(DataError, *names):
         nyu_depth_labelled.read(home, FACTS)

@@ -13,6 +13,7 @@ from torchvision.datasets import Places365
 from harness.core.errors import DataError
 from harness.data.readers.places365 import STAND_IN_CLASS_NAMES, read, write_stand_in
 from harness.specs.datasets import dataset_facts, find_reader
+from tests.support.messages import raises_naming
 
 FACTS = dataset_facts("places365-stand-in")
 
@@ -49,6 +50,7 @@ def test_images_and_labels_equal_torchvisions(home: Path, monkeypatch: pytest.Mo
     np.testing.assert_array_equal(np.bincount(source.labels[source.splits["valid"]]), [6] * 5)
 
 
+@pytest.mark.slow
 def test_names_and_splits_do_not_depend_on_size_and_archives(home: Path) -> None:
     expected = read(home.parent, FACTS)
     (home / "data_large_standard").rename(home / "data_256")
@@ -71,35 +73,37 @@ def test_names_and_splits_do_not_depend_on_size_and_archives(home: Path) -> None
         assert source.image(199) == (home.parent / "val_256/Places365_val_00000050.jpg").read_bytes()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("file", "old", "new", "words"),
+    ("file", "old", "new", "names"),
     [
-        ("categories_places365.txt", "/b/bank_vault 2", "/b/bank_vault 3", "'/b/bank_vault 3' is not class 2"),
-        ("categories_places365.txt", "/b/bank_vault 2\n", "", "lists 4 classes, not 5"),
-        ("places365_val.txt", "00000003.jpg 0", "00000003.jpg 5", "line 3: '5' is none of the 5 classes"),
-        ("places365_val.txt", "00000003.jpg 0", "00000003.jpg", "line 3: .* is not an image and its class"),
-        ("places365_train_standard.txt", "airfield/00000001.jpg", "airfield/x.jpg", "1 of 200 images are missing"),
-        ("places365_val.txt", "Places365_val_00000050.jpg 4\n", "", "test split in .* has 49 images, not 50"),
+        ("categories_places365.txt", "/b/bank_vault 2", "/b/bank_vault 3", ["/b/bank_vault 3", 2]),
+        ("categories_places365.txt", "/b/bank_vault 2\n", "", [4, 5]),
+        ("places365_val.txt", "00000003.jpg 0", "00000003.jpg 5", ["places365_val.txt", 3, 5]),
+        ("places365_val.txt", "00000003.jpg 0", "00000003.jpg", [3, "Places365_val_00000003.jpg"]),
+        ("places365_train_standard.txt", "airfield/00000001.jpg", "airfield/x.jpg", [1, 200, "airfield/x.jpg"]),
+        ("places365_val.txt", "Places365_val_00000050.jpg 4\n", "", ["test", 49, 50]),
     ],
 )
-def test_an_invalid_line_is_named(home: Path, file: str, old: str, new: str, words: str) -> None:
+def test_an_invalid_line_is_named(home: Path, file: str, old: str, new: str, names: list[object]) -> None:
     path = home / file
     assert old in path.read_text()
     path.write_text(path.read_text().replace(old, new))
-    with pytest.raises(DataError, match=words):
+    with raises_naming(DataError, *names):
         read(home, FACTS)
 
 
+@pytest.mark.slow
 def test_the_two_copies_are_different_datasets(home: Path) -> None:
     """Check that neither copy is prepared under the other's name, which is part of the key of every run."""
     (home / "data_large_standard").rename(home / "data_256")
     (home / "val_large").rename(home / "val_256")
-    with pytest.raises(DataError, match=r"holds only the copy of 256 x 256 pixels.*prepare it as places365-small"):
+    with raises_naming(DataError, "val_large.tar", "places365-small"):
         read(home, FACTS)
     assert dataset_facts("places365-small").images("train+valid") == 1_803_460
     write_stand_in(home.parent, FACTS)
     (home / "val_256/Places365_val_00000050.jpg").write_bytes(b"small")
     assert find_reader("places365-small").read(home, FACTS).image(199) == b"small" != read(home, FACTS).image(199)
     shutil.rmtree(home / "data_256")
-    with pytest.raises(DataError, match=r"holds only the large copy.*prepare it as places365$"):
+    with raises_naming(DataError, "val_256.tar", "places365"):
         find_reader("places365-small").read(home, FACTS)

@@ -17,6 +17,7 @@ from harness.data.readers import voc2007, voc2007_boxes, voc2012
 from harness.data.storage.source import SourceDataset
 from harness.data.storage.targets import decode_boxes, decode_labels, decode_mask, encode_mask
 from harness.specs.datasets import dataset_facts
+from tests.support.messages import raises_naming
 
 LABELS, BOXES, MASKS = (dataset_facts(f"{name}-stand-in") for name in ("voc2007", "voc2007-boxes", "voc2012"))
 SIZES = {"train": 120, "valid": 30, "test": 50}
@@ -112,6 +113,7 @@ def archives(made: Path, tmp_path: Path) -> Path:
     return target
 
 
+@pytest.mark.slow
 def test_the_archives_are_unpacked_into_one_folder(made: Path, archives: Path) -> None:
     expected = voc2007_boxes.read(made, BOXES)
     source = voc2007_boxes.read(archives, BOXES)
@@ -121,6 +123,7 @@ def test_the_archives_are_unpacked_into_one_folder(made: Path, archives: Path) -
     assert not (archives / "VOCtest_06-Nov-2007").exists()
 
 
+@pytest.mark.slow
 def test_an_interrupted_move_is_completed(made: Path, archives: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     replace = Path.replace
     left = iter(range(20))
@@ -131,7 +134,7 @@ def test_an_interrupted_move_is_completed(made: Path, archives: Path, monkeypatc
         return replace(path, target)
 
     monkeypatch.setattr(Path, "replace", full)
-    with pytest.raises(DataError, match=r"cannot be moved into .*no space left"):
+    with raises_naming(DataError, "no space left"):
         voc2007_boxes.read(archives, BOXES)
     monkeypatch.undo()
     expected = voc2007_boxes.read(made, BOXES)
@@ -139,19 +142,20 @@ def test_an_interrupted_move_is_completed(made: Path, archives: Path, monkeypatc
     assert [source.target(number) for number in range(200)] == [expected.target(number) for number in range(200)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    ("file", "old", "new", "words"),
+    ("file", "old", "new", "names"),
     [
-        ("ImageSets/Main/bird_val.txt", "000025 -1", "000025  2", r"bird_val.txt, line 1: '000025  2' is not an image"),
-        ("ImageSets/Main/bird_val.txt", "000025 -1\n", "", r"bird_val.txt lacks 1 images of the split, such as 000025"),
-        ("ImageSets/Main/val.txt", "000025\n", "", "valid split in .* has 29 images, not 30"),
+        ("ImageSets/Main/bird_val.txt", "000025 -1", "000025  2", ["bird_val.txt", 1, "000025  2"]),
+        ("ImageSets/Main/bird_val.txt", "000025 -1\n", "", ["bird_val.txt", 1, "000025"]),
+        ("ImageSets/Main/val.txt", "000025\n", "", ["valid", 29, 30]),
     ],
 )
-def test_an_invalid_list_is_named(home: Path, voc: Path, file: str, old: str, new: str, words: str) -> None:
+def test_an_invalid_list_is_named(home: Path, voc: Path, file: str, old: str, new: str, names: list[object]) -> None:
     text = (voc / file).read_text()
     assert old in text
     (voc / file).write_text(text.replace(old, new))
-    with pytest.raises(DataError, match=words):
+    with raises_naming(DataError, *names):
         voc2007.read(home, LABELS)
 
 
@@ -177,7 +181,7 @@ def test_parts_of_objects_are_ignored(home: Path, voc: Path) -> None:
     (voc / "Annotations/000001.xml").write_text("<annotation></annotation>")
     assert decode_boxes(source.target(0)).shape == (0, 6)
     (voc / "Annotations/000001.xml").unlink()
-    with pytest.raises(DataError, match=r"000001.xml cannot be read"):
+    with raises_naming(DataError, "000001.xml", "No such file"):
         source.target(0)
 
 
@@ -208,6 +212,7 @@ def test_masks_equal_torchvisions(made: Path, tmp_path: Path) -> None:
         np.testing.assert_array_equal(decode_mask(source.target(number)), expected[Path(name).stem])
 
 
+@pytest.mark.slow
 def test_both_distributions_of_the_sbd_give_the_same_masks(made: Path, home: Path) -> None:
     expected = voc2012.read(made, MASKS)
     voc, sbd = home / "VOCdevkit/VOC2012", home / "benchmark_RELEASE/dataset"
@@ -224,6 +229,7 @@ def test_both_distributions_of_the_sbd_give_the_same_masks(made: Path, home: Pat
     assert [source.target(number) for number in range(200)] == [expected.target(number) for number in range(200)]
 
 
+@pytest.mark.slow
 def test_missing_and_damaged_masks_are_named(home: Path) -> None:
     source = voc2012.read(home, MASKS)
     voc, sbd = home / "VOCdevkit/VOC2012", home / "benchmark_RELEASE/dataset"
@@ -231,14 +237,15 @@ def test_missing_and_damaged_masks_are_named(home: Path) -> None:
     own_number = source.names.index("JPEGImages/2008_000002.jpg")
     content = (sbd / "cls/2008_000001.mat").read_bytes()
     (sbd / "cls/2008_000001.mat").write_bytes(content[: len(content) // 2])
-    with pytest.raises(DataError, match=r"2008_000001.mat cannot be read"):
+    with raises_naming(DataError, "2008_000001.mat") as damaged:
         source.target(sbd_number)
     (sbd / "cls/2008_000001.mat").unlink()
-    with pytest.raises(DataError, match=r"2008_000001.mat is missing"):
+    with raises_naming(DataError, "2008_000001.mat") as missing:
         source.target(sbd_number)
+    assert str(missing.value) != str(damaged.value)
     (voc / "SegmentationClass/2008_000002.png").write_bytes(b"")
-    with pytest.raises(DataError, match=r"SegmentationClass/2008_000002.png: a mask is not a complete PNG"):
+    with raises_naming(DataError, "SegmentationClass/2008_000002.png", "cannot identify image file"):
         source.target(own_number)
     shutil.rmtree(home / "benchmark_RELEASE")
-    with pytest.raises(DataError, match=r"neither a folder benchmark_RELEASE/dataset nor benchmark.tgz"):
+    with raises_naming(DataError, "benchmark_RELEASE/dataset", "benchmark.tgz"):
         voc2012.read(home, MASKS)

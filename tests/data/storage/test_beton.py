@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import struct
 import zlib
 from collections.abc import Callable
@@ -21,9 +22,12 @@ from harness.data.storage.beton import (
     SAMPLES_OFFSET,
     Beton,
     BetonWriter,
+    DamagedDatasetError,
     Sample,
     write_beton,
 )
+from tests.support.messages import raises_naming
+from tests.support.tiers import soak_except
 
 
 def samples(count: int, largest: int, targets: bool = True, seed: int = 0) -> list[Sample]:
@@ -74,8 +78,9 @@ def test_changed_images_are_named(tmp_path: Path) -> None:
     named = ", ".join(str(wanted[position].index) for position in (3, 17))
     damaged.verify(np.array([0, 1, 2, 4]))
     for _ in range(2):
-        with pytest.raises(DataError, match=rf"a\.beton: these images have changed .*: {named}; if this is a copy"):
+        with raises_naming(DamagedDatasetError, path, named) as raised:
             damaged.verify(np.arange(30))
+        assert len(re.findall(r"\d+", raised.value.problem.replace(str(path), ""))) == 2
 
 
 def test_raw_images_are_returned_as_pixels(tmp_path: Path) -> None:
@@ -100,7 +105,7 @@ def test_no_sample_crosses_the_end_of_a_page(tmp_path: Path, monkeypatch: pytest
 
 def test_a_sample_larger_than_a_page_is_refused(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("harness.data.storage.beton.PAGE_BYTES", 4096)
-    with pytest.raises(DataError, match="image 5 has 4097 bytes"):
+    with raises_naming(DataError, 5, 4097, 4096):
         write_beton(tmp_path / "a.beton", "jpeg", [Sample(bytes(4000), bytes(97), 0, 5, 1, 1)], 1)
 
 
@@ -108,7 +113,7 @@ def test_a_file_may_have_fewer_samples_than_announced(tmp_path: Path) -> None:
     """Check that a file can get fewer samples than planned, since damaged images are skipped, but at least one."""
     write_beton(tmp_path / "a.beton", "jpeg", samples(7, 50), 9)
     assert len(Beton(tmp_path / "a.beton")) == 7
-    with pytest.raises(DataError, match="no sample"):
+    with raises_naming(DataError, tmp_path / "b.beton"):
         write_beton(tmp_path / "b.beton", "jpeg", [], 3)
 
 
@@ -124,7 +129,8 @@ def test_samples_can_be_written_in_any_order(tmp_path: Path) -> None:
 
 @pytest.mark.slow
 @pytest.mark.ffcv
-def test_ffcv_reads_our_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("in_pages", soak_except([False, True], True))
+def test_ffcv_reads_our_files(in_pages: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that FFCV's own loader can read our files, both as a memory map and page by page.
 
     FFCV runs in a separate process, because its loader changes numba's types for all code that its process compiles.
@@ -136,9 +142,8 @@ def test_ffcv_reads_our_files(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -
     assert path.stat().st_size > 2 << 21
     sizes = [(len(one.image), len(one.target)) for one in wanted]
     with ProcessPoolExecutor(1, mp_context=get_context("spawn")) as pool:
-        for in_pages in (False, True):
-            found = pool.submit(stock, path, in_pages, sizes).result()
-            assert found == [(one.image, one.target, one.label, one.index, one.height, one.width) for one in wanted]
+        found = pool.submit(stock, path, in_pages, sizes).result()
+    assert found == [(one.image, one.target, one.label, one.index, one.height, one.width) for one in wanted]
 
 
 def stock(path: Path, in_pages: bool, sizes: list[tuple[int, int]]) -> list[tuple[object, ...]]:
@@ -215,48 +220,60 @@ LAST = SAMPLES_OFFSET + 4 * SAMPLE_DTYPE.itemsize  # the position of the last en
 DATA = SAMPLES_OFFSET + 5 * SAMPLE_DTYPE.itemsize
 
 
+def overlap(start: int) -> Damage:
+    """Return a function that moves the last image to `start`, so that all offsets in the file still agree."""
+
+    def damage(path: Path) -> None:
+        table = int(np.frombuffer(path.read_bytes(), HEADER_DTYPE, 1)["table"][0])
+        overwrite(LAST, start)(path)
+        overwrite(table + 4 * 24 + 8, start)(path)
+
+    return damage
+
+
+def refuse(file: Path, damage: Damage, *names: object) -> BaseException:
+    """Return the error for a damaged file, which must give a remedy, and restore the file."""
+    Beton(file)
+    whole = file.read_bytes()
+    damage(file)
+    with raises_naming(DataError, file, "harness prepare digits", *names) as raised:
+        Beton(file)
+    file.write_bytes(whole)
+    return raised.value
+
+
 @pytest.mark.parametrize(
-    ("damage", "words"),
+    ("damage", "kind", "names"),
     [
-        (truncate(0), "cannot be read"),
-        (truncate(10), "ends after 10 bytes"),
-        (truncate(4000), "ends after 4000 bytes"),
-        (truncate(SAMPLES_OFFSET + 70), "ends after"),
-        (truncate(-24), "allocation table is missing or incomplete"),
-        (truncate(-1), "allocation table is missing or incomplete"),
-        (overwrite(16, 1 << 40), "allocation table is missing or incomplete"),
-        (byte(0, 9), "another version of the harness.*format version is 9"),
-        (byte(2, 3), "another version of the harness.*fields are rgb, target, label"),
-        (byte(2, 0), "another version of the harness.*fields are none"),
-        (byte(HEADER_DTYPE.itemsize, 5), "another version of the harness"),
-        (byte(HEADER_DTYPE.itemsize + 1, ord("x")), "another version of the harness"),
-        (overwrite(8, 0), "contains no samples"),
-        (overwrite(LAST, 3), "does not match its samples"),
-        (overwrite(LAST + 8, 17), "does not match its samples"),
-        (overwrite(LAST + 48, 0), "height 0"),
-        (overwrite(LAST + 56, 70_000), "width 70000"),
-        (overwrite(LAST + 48, 3), "does not match its height and width"),
+        (truncate(0), DataError, ["empty file"]),
+        (truncate(10), DamagedDatasetError, [10]),
+        (truncate(4000), DamagedDatasetError, [4000]),
+        (truncate(SAMPLES_OFFSET + 70), DamagedDatasetError, [SAMPLES_OFFSET + 70]),
+        (byte(0, 9), DataError, [9]),
+        (byte(2, 3), DataError, ["rgb", "target", "label"]),
+        (byte(2, 0), DataError, []),
+        (byte(HEADER_DTYPE.itemsize, 5), DataError, ["rgb"]),
+        (byte(HEADER_DTYPE.itemsize + 1, ord("x")), DataError, ["xgb"]),
+        (overwrite(LAST + 48, 0), DamagedDatasetError, ["height", 0]),
+        (overwrite(LAST + 56, 70_000), DamagedDatasetError, ["width", 70_000]),
     ],
 )
-def test_damaged_files_are_refused(file: Path, damage: Damage, words: str) -> None:
-    """Check that the error for a damaged file gives a remedy; without this error, FFCV would read arbitrary memory."""
-    Beton(file)
-    damage(file)
-    with pytest.raises(DataError, match=words) as error:
-        Beton(file)
-    assert str(file) in str(error.value)
-    assert "harness prepare digits" in str(error.value)
+def test_damaged_files_are_refused(file: Path, damage: Damage, kind: type, names: list[object]) -> None:
+    """Check damaged files and those of other versions; without an error, FFCV would read arbitrary memory."""
+    assert type(refuse(file, damage, *names)) is kind
 
 
-@pytest.mark.parametrize("start", [DATA - 1, DATA + 1, 0])
-def test_overlapping_images_are_detected(file: Path, start: int) -> None:
-    """Check that overlapping images are detected even if all offsets in the file agree with each other."""
-    content = file.read_bytes()
-    table = int(np.frombuffer(content[: HEADER_DTYPE.itemsize], HEADER_DTYPE)["table"][0])
-    overwrite(LAST, start)(file)
-    overwrite(table + 4 * 24 + 8, start)(file)
-    with pytest.raises(DataError, match="overlap or lie outside"):
-        Beton(file)
+def test_each_fault_of_the_layout_has_its_own_error(file: Path) -> None:
+    faults = {
+        "incomplete allocation table": [truncate(-24), truncate(-1), overwrite(16, 1 << 40)],
+        "no samples": [overwrite(8, 0)],
+        "allocation table of other samples": [overwrite(LAST, 3), overwrite(LAST + 8, 17)],
+        "size of another shape": [overwrite(LAST + 48, 3)],
+        "overlapping images": [overlap(DATA - 1), overlap(DATA + 1), overlap(0)],
+        "changed label": [overwrite(LAST + 32, 1)],
+    }
+    errors = {(fault, str(refuse(file, damage))) for fault, damages in faults.items() for damage in damages}
+    assert len(errors) == len({message for _, message in errors}) == len(faults)
 
 
 def fingerprint(path: Path, encoding: str, image: bytes, target: bytes = b"") -> int:

@@ -17,6 +17,7 @@ from harness.data.readers.digits import read_digits
 from harness.data.storage.beton import Beton
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.specs.datasets import dataset_facts
+from tests.support.messages import raises_naming
 
 
 def silent(_line: str) -> None:
@@ -44,16 +45,16 @@ def test_the_prepared_digits_have_the_pixels_and_facts_of_their_source(digits: D
 
 def test_unknown_splits_are_refused(digits: Dataset) -> None:
     for split in ("train+test", "valid+train", "all"):
-        with pytest.raises(DataError, match=r"has no list of images .* train\+valid, train, valid, test"):
+        with raises_naming(DataError, split, "train+valid", "train", "valid", "test"):
             digits.positions(split)
 
 
 def test_a_missing_dataset_names_the_command_that_prepares_it(tmp_path: Path) -> None:
-    with pytest.raises(DataError, match=r"run `harness prepare digits`$"):
+    with raises_naming(DataError, "`harness prepare digits`"):
         open_dataset("digits", tmp_path)
-    with pytest.raises(DataError, match=r"run `harness prepare food101-stand-in`$"):
+    with raises_naming(DataError, "`harness prepare food101-stand-in`"):
         open_dataset("food101-stand-in", tmp_path)
-    with pytest.raises(DataError, match=r"run `harness prepare food101 --download`$"):
+    with raises_naming(DataError, "`harness prepare food101 --download`"):
         open_dataset("food101", tmp_path)
 
 
@@ -64,30 +65,32 @@ def change(directory: Path, **fields: Any) -> None:
 
 
 @pytest.mark.parametrize(
-    ("fields", "words"),
+    ("fields", "names"),
     [
-        ({"version": 99}, "version is 99, not 1"),
-        ({"split_id": "0" * 16}, "split_id is 0000000000000000"),
-        ({"dataset": "cifar10"}, "dataset is cifar10"),
-        ({"classes": ["0", "1"]}, "number of classes is 2, not 10"),
-        ({"store": "original"}, "store is original, not raw"),
-        ({"counts": {"train": 1097, "valid": 200, "test": 499}}, "number of test images is 499, not 500"),
-        ({"format": 3}, "another version of the harness"),
-        ({"files": {"train.beton": {"bytes": 5}, "test.beton": {"bytes": 6}}}, "train.beton has"),
+        ({"version": 99}, [99, 1]),
+        ({"split_id": "0" * 16}, ["split_id", "0" * 16]),
+        ({"dataset": "cifar10"}, ["cifar10"]),
+        ({"classes": ["0", "1"]}, [2, 10]),
+        ({"store": "original"}, ["original", "raw"]),
+        ({"counts": {"train": 1097, "valid": 200, "test": 499}}, ["test", 499, 500]),
+        ({"format": 3}, [3, 2]),
+        ({"files": {"train.beton": {"bytes": 5}, "test.beton": {"bytes": 6}}}, ["train.beton", 5]),
     ],
 )
-def test_a_dataset_with_another_version_or_split_is_refused(copy: Path, fields: dict[str, Any], words: str) -> None:
+def test_a_dataset_with_another_version_or_split_is_refused(
+    copy: Path, fields: dict[str, Any], names: list[object]
+) -> None:
     change(copy, **fields)
-    with pytest.raises(DataError, match=words) as error:
+    with raises_naming(DataError, "harness prepare digits", *names):
         open_dataset("digits", copy)
-    assert "harness prepare digits" in str(error.value)
 
 
+@pytest.mark.slow
 def test_a_dataset_of_the_older_format_is_prepared_again(copy: Path) -> None:
     path = copy / "digits" / "manifest.json"
     content = json.loads(path.read_text())
     path.write_text(json.dumps({"format": 1, **{name: content[name] for name in ("dataset", "version", "counts")}}))
-    with pytest.raises(DataError, match="prepared by another version of the harness"):
+    with raises_naming(DataError, copy / "digits", 1, 2):
         open_dataset("digits", copy)
     prepare_dataset("digits", copy, silent)
     assert len(open_dataset("digits", copy).positions("test")) == 500
@@ -103,16 +106,16 @@ def test_a_damaged_manifest_names_the_command_that_prepares_it_again(copy: Path,
 def test_damaged_files_are_found_on_opening(copy: Path) -> None:
     lists = copy / "digits" / "lists"
     shutil.copy(lists / "valid.npy", lists / "train.npy")
-    with pytest.raises(DataError, match=r"train\.npy has changed since it was written"):
+    with raises_naming(DataError, lists / "train.npy"):
         open_dataset("digits", copy).positions("train")
     path = copy / "digits" / "test.beton"
     content = path.read_bytes()
-    for damaged, words in ((content[:-1], "bytes, not"), (b"\x00" * len(content), "another version")):
+    for damaged, names in ((content[:-1], [len(content) - 1, len(content)]), (bytes(len(content)), [0])):
         path.write_bytes(damaged)
-        with pytest.raises(DataError, match=words):
+        with raises_naming(DataError, path, *names):
             open_dataset("digits", copy)
     path.unlink()
-    with pytest.raises(DataError, match="missing"):
+    with raises_naming(DataError, path):
         open_dataset("digits", copy)
 
 

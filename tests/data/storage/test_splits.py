@@ -19,6 +19,7 @@ from harness.data.storage.splits import (
     hold_out_random,
     read_image_list,
 )
+from tests.support.messages import raises_naming
 
 SETS = st.lists(st.tuples(st.text("ab/é_", min_size=1, max_size=6), st.integers(0, 3)), unique_by=lambda row: row[0])
 NAMES = [f"n{label:02d}/{label}_{number}.JPEG" for label in range(4) for number in range(10 + 5 * label)]
@@ -59,7 +60,8 @@ def test_a_balanced_split_has_equally_many_images_of_each_class(
     everything = np.arange(len(names))
     sizes = np.bincount(labels, minlength=labels.max(initial=-1) + 1)
     if (sizes <= per_class).any():
-        with pytest.raises(DataError, match=rf"salt: class {int((sizes <= per_class).argmax())} has"):
+        label = (sizes <= per_class).argmax()
+        with raises_naming(DataError, "salt", label, sizes[label], per_class):
             hold_out_balanced(names, labels, everything, per_class, "salt")
         return
     rest, chosen = hold_out_balanced(names, labels, everything, per_class, "salt")
@@ -132,17 +134,17 @@ def test_the_published_lists_can_be_read(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("text", "words"),
+    ("text", "names"),
     [
-        ("0_1.JPEG\nsomething.JPEG\n", r"1percent.txt, line 2: 'something.JPEG' is none of the 69 images"),
-        ("0_0.JPEG\n", r"line 1: '0_0.JPEG' is none of the 69"),
-        ("a\n0_1.JPEG\nb\nc\nd\ne\n", r"line 1: 'a', line 3: 'b', line 4: 'c' \(and 2 more\) are none of the 69"),
-        ("0_1.JPEG\n0_2.JPEG\n0_1.JPEG\n", r"line 3: '0_1.JPEG' is already on line 1"),
-        ("\n", r"1percent.txt lists no image"),
+        ("0_1.JPEG\nsomething.JPEG\n", [2, "something.JPEG", 69]),
+        ("0_0.JPEG\n", [1, "0_0.JPEG", 69]),
+        ("a\n0_1.JPEG\nb\nc\nd\ne\n", [1, "'a'", 3, "'b'", 4, "'c'", 2, 69]),
+        ("0_1.JPEG\n0_2.JPEG\n0_1.JPEG\n", [3, "0_1.JPEG", 1]),
+        ("\n", []),
     ],
 )
-def test_an_invalid_list_is_refused(text: str, words: str, tmp_path: Path) -> None:
+def test_an_invalid_list_is_refused(text: str, names: list[object], tmp_path: Path) -> None:
     path = tmp_path / "1percent.txt"
     path.write_text(text)
-    with pytest.raises(DataError, match=words):
+    with raises_naming(DataError, path, *names):
         read_image_list(path, [Path(name).name for name in NAMES], EVERYTHING[1:])

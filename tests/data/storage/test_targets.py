@@ -23,6 +23,7 @@ from harness.data.storage.targets import (
     encode_labels,
     encode_mask,
 )
+from tests.support.messages import raises_naming
 
 SHAPES = array_shapes(min_dims=2, max_dims=2, max_side=20)
 
@@ -64,19 +65,19 @@ def _png(mode: str) -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("decode", "content", "words"),
+    ("decode", "content", "names"),
     [
-        (decode_boxes, b"\0" * 25, "25 bytes"),
-        (decode_mask, b"", "not a complete PNG"),
-        (decode_mask, encode_mask(np.eye(64, dtype=np.uint8))[:-30], "not a complete PNG"),
-        (decode_mask, b"\xff\xd8\xff\xe0 a JPEG", "not a complete PNG"),
-        (decode_mask, _png("RGB"), "mode RGB"),
-        (decode_depth, b"\0" * 7, "takes 8 bytes, not 7"),
-        (decode_depth, struct.pack("<IIf", 1, 2, 0.5), "1 x 2 pixels takes 16 bytes, not 12"),
+        (decode_boxes, b"\0" * 25, [25, 24]),
+        (decode_mask, b"", ["cannot identify image file"]),
+        (decode_mask, encode_mask(np.eye(64, dtype=np.uint8))[:-30], ["truncated"]),
+        (decode_mask, b"\xff\xd8\xff\xe0 a JPEG", ["cannot identify image file"]),
+        (decode_mask, _png("RGB"), ["RGB"]),
+        (decode_depth, b"\0" * 7, [8, 7]),
+        (decode_depth, struct.pack("<IIf", 1, 2, 0.5), ["1 x 2", 16, 12]),
     ],
 )
-def test_invalid_bytes_are_refused(decode: object, content: bytes, words: str) -> None:
-    with pytest.raises(DataError, match=words):
+def test_invalid_bytes_are_refused(decode: object, content: bytes, names: list[object]) -> None:
+    with raises_naming(DataError, *names):
         decode(content)  # type: ignore[operator]
 
 
@@ -101,27 +102,27 @@ def test_valid_targets_are_accepted(record: str, target: bytes) -> None:
 
 
 @pytest.mark.parametrize(
-    ("record", "target", "words"),
+    ("record", "target", "names"),
     [
-        ("class", b"\1", "no target"),
-        ("labels", b"\1" * 4, "4 classes, not 5"),
-        ("labels", b"\1\1\1\1\2", "a label is 2"),
-        ("labels", b"\1\1\1\1\xfe", "a label is -2"),
-        ("boxes", _boxes(0, 0, 41, 30, 0, 0), r"\(41, 30\)"),
-        ("boxes", _boxes(0, 0, 40, 31, 0, 0), r"\(40, 31\)"),
-        ("boxes", _boxes(-1, 0, 40, 30, 0, 0), r"\(-1, 0\)"),
-        ("boxes", _boxes(9, 0, 9, 30, 0, 0), "empty"),
-        ("boxes", _boxes(0, 9, 40, 9, 0, 0), "empty"),
-        ("boxes", _boxes(0, 0, 40, 30, 5, 0), "class 5"),
-        ("boxes", _boxes(0, 0, 40, 30, -1, 0), "class -1"),
-        ("boxes", _boxes(0, 0, 40, 30, 0, 2), "difficult flag is 2"),
-        ("mask", encode_mask(np.full((30, 40), 5, dtype=np.uint8)), "class 5"),
-        ("mask", encode_mask(np.zeros((40, 30), dtype=np.uint8)), "40 x 30 pixels, its image 30 x 40"),
-        ("depth", encode_depth(np.full((30, 40), np.inf, dtype=np.float32)), "inf metres"),
-        ("depth", encode_depth(np.full((30, 40), -1, dtype=np.float32)), "-1.0 metres"),
-        ("depth", encode_depth(np.zeros((30, 41), dtype=np.float32)), "30 x 41 pixels, its image 30 x 40"),
+        ("class", b"\1", [1]),
+        ("labels", b"\1" * 4, [4, 5]),
+        ("labels", b"\1\1\1\1\2", [2]),
+        ("labels", b"\1\1\1\1\xfe", [-2]),
+        ("boxes", _boxes(0, 0, 41, 30, 0, 0), [(41, 30)]),
+        ("boxes", _boxes(0, 0, 40, 31, 0, 0), [(40, 31)]),
+        ("boxes", _boxes(-1, 0, 40, 30, 0, 0), [(-1, 0)]),
+        ("boxes", _boxes(9, 0, 9, 30, 0, 0), [(9, 0), (9, 30)]),
+        ("boxes", _boxes(0, 9, 40, 9, 0, 0), [(0, 9), (40, 9)]),
+        ("boxes", _boxes(0, 0, 40, 30, 5, 0), [5, 4]),
+        ("boxes", _boxes(0, 0, 40, 30, -1, 0), [-1, 4]),
+        ("boxes", _boxes(0, 0, 40, 30, 0, 2), [2]),
+        ("mask", encode_mask(np.full((30, 40), 5, dtype=np.uint8)), [5, 4, VOID]),
+        ("mask", encode_mask(np.zeros((40, 30), dtype=np.uint8)), ["40 x 30", "30 x 40"]),
+        ("depth", encode_depth(np.full((30, 40), np.inf, dtype=np.float32)), ["inf"]),
+        ("depth", encode_depth(np.full((30, 40), -1, dtype=np.float32)), [-1.0]),
+        ("depth", encode_depth(np.zeros((30, 41), dtype=np.float32)), ["30 x 41", "30 x 40"]),
     ],
 )
-def test_invalid_targets_are_refused(record: str, target: bytes, words: str) -> None:
-    with pytest.raises(DataError, match=words):
+def test_invalid_targets_are_refused(record: str, target: bytes, names: list[object]) -> None:
+    with raises_naming(DataError, *names):
         check_target(record, target, classes=5, height=30, width=40)  # type: ignore[arg-type]
