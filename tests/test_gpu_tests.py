@@ -39,11 +39,12 @@ def test_the_stand_in_refuses_what_a_gpu_refuses(stand_in: Path) -> None:
 
 
 @pytest.mark.skipif(torch.cuda.is_available(), reason="they run on this machine's GPU")
-def test_the_tests_marked_gpu_pass(stand_in: Path, tmp_path: Path) -> None:
+@pytest.mark.parametrize("tier", ["not soak", pytest.param("soak", marks=pytest.mark.soak)])
+def test_the_tests_marked_gpu_pass(tier: str, stand_in: Path, tmp_path: Path) -> None:
     # to import all files of tests would take longer than most of these tests
     files = [path for path in sorted(CHECKOUT.glob("tests/*/**/test_*.py")) if "mark.gpu" in path.read_text()]
     report = tmp_path / "report.xml"
-    options = ["-m", "gpu", "--timeout=1200", "-p", "no:cacheprovider"]
+    options = ["-m", f"gpu and {tier}", "--timeout=1200", "--durations=0", "-p", "no:cacheprovider"]
     options += [f"--basetemp={tmp_path / 'temp'}", f"--junit-xml={report}"]
     command = [sys.executable, "-m", "pytest", *options, *files]
     subprocess.run(command, cwd=CHECKOUT, env=os.environ | describe_gpus(stand_in), check=True)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import math
+import re
 from dataclasses import replace
 from importlib.metadata import version
 from pathlib import Path
@@ -19,6 +20,7 @@ from harness.methods.catalogue import build_method
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support import CHECKOUT
+from tests.support.messages import raises_naming
 from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
 from tests.support.runs.small_pretrainings import BYOL, initial_state, noise_views, pretrain_spec
 
@@ -29,6 +31,11 @@ def loss_of(path: Path, first: Tensor, second: Tensor) -> Tensor:
     """Return the loss of a method for the projections of two views."""
     views = first.requires_grad_(), second
     return build_method(custom_method_spec(path), 0, path).compare(*views, *views)
+
+
+def assert_one_line_about_mine(error: BaseException) -> None:
+    (line,) = str(error).splitlines()
+    assert set(re.findall(r"\w+\.py\b", line)) == {"mine.py"}
 
 
 def columns(view: Tensor) -> list[list[float]]:
@@ -102,42 +109,34 @@ def test_byol_as_a_custom_method_makes_the_same_updates(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("result", "problem"),
+    ("result", "named"),
     [
-        (
-            "first",
-            r"mine.py: the loss must be a scalar on cpu with a gradient, not a tensor of shape \(4, 3\) on cpu "
-            "with a gradient",
-        ),
-        ("first.detach().sum()", r"not a tensor of shape \(\) on cpu with no gradient$"),
-        (
-            "first.sum().to('meta')",
-            r"the loss must be a scalar on cpu .* not a tensor of shape \(\) on meta with a gradient$",
-        ),
-        ("1.0", r"mine.py: the loss must be a scalar on cpu with a gradient, not float$"),
-        (
-            "helper(first)",
-            r"mine.py: line 5 \(return helper\(first\)\), line 7 \(.*\): RuntimeError: (mm: )?mat1 and mat2",
-        ),
+        ("first", ["(4, 3)", "cpu"]),
+        ("first.detach().sum()", ["()", "cpu"]),
+        ("first.sum().to('meta')", ["()", "cpu", "meta"]),
+        ("1.0", ["float"]),
+        ("helper(first)", [5, "return helper(first)", 7, "return torch.mm(x, x)", "RuntimeError", "mat1 and mat2"]),
     ],
 )
 @pytest.mark.usefixtures("float64")
-def test_mistakes_at_run_time_name_the_file(result: str, problem: str, tmp_path: Path) -> None:
+def test_mistakes_at_run_time_name_the_file(result: str, named: list, tmp_path: Path) -> None:
     """Check that an error in a method names only the lines of its file, and that a wrong result is one sentence."""
     path = tmp_path / "mine.py"
     path.write_text(f"{HEAD}def mine(first, second):\n    return {result}\ndef helper(x):\n    return torch.mm(x, x)\n")
     spec = custom_method_spec(path)
     method = build_method(replace(spec, model=replace(spec.model, projector=(8, 3))), 0, path)
-    with pytest.raises(ConfigError, match=problem):
+    with raises_naming(ConfigError, *named) as raised:
         method.loss(*torch.randn(2, 4, 3, 16, 16))
+    assert_one_line_about_mine(raised.value)
 
 
 @pytest.mark.usefixtures("float64")
 def test_an_error_at_import_names_its_line(tmp_path: Path) -> None:
     path = tmp_path / "mine.py"
     path.write_text(f"{HEAD}def mine(first, second): ...\ntorch.nn.Dropout(2)\n")
-    with pytest.raises(ConfigError, match=r"^\S+mine.py: line 5 \(torch.nn.Dropout\(2\)\): ValueError: dropout .*$"):
+    with raises_naming(ConfigError, 5, "torch.nn.Dropout(2)", "ValueError", "dropout probability") as raised:
         build_method(custom_method_spec(path), 0, path)
+    assert_one_line_about_mine(raised.value)
 
 
 def importing_yaml(folder: Path, pin: str) -> Path:
@@ -155,18 +154,15 @@ def test_a_pinned_package_can_be_imported(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("pin", "problem"),
-    [
-        ("pyyaml==1.0", r"mine.py: requires pyyaml==1.0, but version \S+ is installed; `pip install pyyaml==1.0`"),
-        ("absent==1.0", r"mine.py: requires absent==1.0, but it is not installed"),
-    ],
+    ("pin", "named"),
+    [("pyyaml==1.0", [version("pyyaml"), "pip install pyyaml==1.0"]), ("absent==1.0", ["absent==1.0"])],
 )
 @pytest.mark.usefixtures("float64")
-def test_other_packages_are_refused(pin: str, problem: str, tmp_path: Path) -> None:
+def test_other_packages_are_refused(pin: str, named: list, tmp_path: Path) -> None:
     """Check that a method is planned without its packages, but not executed with other code than its key names."""
     path = importing_yaml(tmp_path, pin)
     planned = custom_method_spec(path)
-    with pytest.raises(ConfigError, match=problem):
+    with raises_naming(ConfigError, "mine.py", *named):
         build_method(planned, 0, path)
 
 
@@ -240,38 +236,38 @@ def test_a_parameter_group_changes_only_its_part(group: str, rate: float, decay:
 
 
 @pytest.mark.parametrize(
-    ("setup", "result", "problem"),
+    ("setup", "result", "named"),
     [
-        ("1 / 0", "distance", r"mine.py: line 8 \(1 / 0\): ZeroDivisionError"),
-        ("del self.encoder", "distance", r"mine.py: Mine holds no encoder; keep it"),
-        ("self.parameter_groups = {'haed': ParameterGroup()}", "distance", r"Mine: parameter_groups: 'haed' names no"),
-        ("self.offset = 0.5", "distance", r"mine.py: Mine sets `self.offset`, which the training overwrites; choose"),
-        ("self.step = torch.nn.Parameter(torch.zeros(()))", "distance", r"mine.py: Mine sets `self.step`"),
-        ("", "distance + c", r"mine.py: line 12 \(return distance \+ c\): NameError"),
-        ("", "distance, {'term': 1.0}", r"mine.py: beside the loss, return only tensors by name"),
-        ("", "distance, {'projections': a[:2]}", r"mine.py: 'projections' must have a row for each of the 8 images"),
-        ("", "a", r"mine.py: the loss must be a scalar"),
+        ("1 / 0", "distance", ["mine.py", 8, "1 / 0", "ZeroDivisionError"]),
+        ("del self.encoder", "distance", ["mine.py", "Mine", "self.encoder = encoder"]),
+        ("self.parameter_groups = {'haed': ParameterGroup()}", "distance", ["Mine", "parameter_groups", "haed"]),
+        ("self.offset = 0.5", "distance", ["mine.py", "Mine", "self.offset"]),
+        ("self.step = torch.nn.Parameter(torch.zeros(()))", "distance", ["mine.py", "Mine", "self.step"]),
+        ("", "distance + c", ["mine.py", 12, "return distance + c", "NameError"]),
+        ("", "distance, {'term': 1.0}", ["mine.py", "my_term"]),
+        ("", "distance, {'projections': a[:2]}", ["mine.py", "projections", 8, "(2, 4)"]),
+        ("", "a", ["mine.py", "(8, 4)"]),
     ],
 )
 @pytest.mark.usefixtures("float64")
-def test_mistakes_of_a_module_name_its_file(setup: str, result: str, problem: str, tmp_path: Path) -> None:
+def test_mistakes_of_a_module_name_its_file(setup: str, result: str, named: list, tmp_path: Path) -> None:
     """Check that each mistake gives one sentence, at the latest in the first update."""
-    with pytest.raises(ConfigError, match=problem):
+    with raises_naming(ConfigError, *named):
         train_step(start(write(tmp_path, setup, result)), [noise_views(8)])
 
 
 @pytest.mark.parametrize(
-    ("signature", "problem"),
+    ("signature", "named"),
     [
-        ("def loss(self, first)", r"mine.py: TypeError: Mine.loss"),
-        ("def los(self, first, second)", r"mine.py: NotImplementedError: Mine"),
+        ("def loss(self, first)", ["TypeError", "Mine.loss"]),
+        ("def los(self, first, second)", ["NotImplementedError", "Mine"]),
     ],
 )
 @pytest.mark.usefixtures("float64")
-def test_a_loss_that_cannot_be_called_is_a_mistake_of_the_file(signature: str, problem: str, tmp_path: Path) -> None:
+def test_a_loss_that_cannot_be_called_is_a_mistake_of_the_file(signature: str, named: list, tmp_path: Path) -> None:
     path = write(tmp_path)
     path.write_text(path.read_text().replace("def loss(self, first, second)", signature))
-    with pytest.raises(ConfigError, match=problem):
+    with raises_naming(ConfigError, "mine.py", *named):
         train_step(start(path), [noise_views(8)])
 
 
@@ -390,6 +386,7 @@ def test_moco_equals_its_algorithm() -> None:
 
 
 @pytest.mark.usefixtures("float64")
+@pytest.mark.slow
 def test_the_examples_equal_the_losses_of_lightly(monkeypatch: pytest.MonkeyPatch) -> None:
     """Compare SimSiam, MoCo, Barlow Twins and VICReg with another implementation."""
     monkeypatch.setenv("LIGHTLY_DID_VERSION_CHECK", "True")

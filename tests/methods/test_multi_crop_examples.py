@@ -83,6 +83,7 @@ def test_lejepa_is_its_algorithm_2() -> None:
     assert not np.allclose(lejepa.draw_directions(projections), directions)
 
 
+@pytest.mark.slow
 def test_losses_are_those_of_lightly(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check both losses and DINO's centre against another implementation, whose SIGReg has float32 constants."""
     monkeypatch.setenv("LIGHTLY_DID_VERSION_CHECK", "True")

@@ -15,6 +15,7 @@ from harness.models.heads import MLP, EncoderWithProjector, build_classifier, bu
 from harness.models.norm import BatchNorm, update_running_stats
 from harness.specs.pretraining import ModelSpec
 from tests.support import GOLDEN_FOLDER
+from tests.support.tiers import soak_except
 
 MODEL = ModelSpec(encoder="resnet_tiny", width=1, norm="batch", projector=(16, 8), predictor=(16, 8))
 
@@ -99,7 +100,7 @@ def test_the_output_norm_applies_to_projections_only() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("encoder", ["resnet18", "resnet50"])
+@pytest.mark.parametrize("encoder", soak_except(["resnet18", "resnet50"], "resnet18"))
 def test_residuals_can_start_at_zero(encoder: str) -> None:
     """Check that `residual_scale: 0` zeroes the same scales as torchvision's `zero_init_residual`, and no others."""
 

@@ -14,6 +14,8 @@ from harness.models.initialisation import initialise_weights
 from harness.models.norm import BatchNorm
 from harness.models.pass_cost import count_multiply_adds
 from harness.models.resnet import ResNet, build_convolution
+from tests.support.messages import raises_naming
+from tests.support.tiers import soak_except
 
 
 def adopting(encoder: str, theirs: nn.Module, norm: str = "batch") -> ResNet:
@@ -35,12 +37,7 @@ def assert_same_features(ours: nn.Module, theirs: nn.Module) -> None:
 
 @pytest.mark.parametrize(
     "encoder",
-    [
-        "resnet18",
-        "resnet34",
-        "resnet50",
-        *(pytest.param(deep, marks=pytest.mark.soak) for deep in ("resnet101", "resnet152")),
-    ],
+    soak_except(["resnet18", "resnet34", "resnet50", "resnet101", "resnet152"], "resnet18", "resnet50"),
 )
 def test_outputs_equal_torchvisions(encoder: str) -> None:
     """Check names, shapes and outputs against torchvision's ResNets."""
@@ -54,7 +51,7 @@ def test_outputs_equal_torchvisions(encoder: str) -> None:
     assert_same_features(adopting(encoder, theirs), theirs)
 
 
-@pytest.mark.parametrize("encoder", ["resnet18", "resnet50"])
+@pytest.mark.parametrize("encoder", soak_except(["resnet18", "resnet50"], "resnet18"))
 def test_group_norm_equals_torchvisions_layers(encoder: str) -> None:
     theirs = torchvision.models.get_model(encoder, weights=None, norm_layer=lambda width: nn.GroupNorm(16, width))
     with torch.no_grad():
@@ -88,7 +85,9 @@ TABLE_9 = {  # millions of parameters, as printed in the paper
 }
 
 
-@pytest.mark.parametrize(("encoder", "width"), TABLE_9)
+@pytest.mark.parametrize(
+    ("encoder", "width"), soak_except(TABLE_9, ("resnet50", 4), ("resnet101", 1), ("resnet152", 3), ("resnet200", 2))
+)
 def test_the_numbers_of_parameters_are_those_of_the_paper(encoder: str, width: int) -> None:
     """Check the numbers of parameters in Table 9, which count the encoder without a classifier."""
     with torch.device("meta"):
@@ -122,6 +121,7 @@ def test_costs_of_layers_that_were_counted_by_hand() -> None:
     assert net[2].weight.device.type == "cpu"
 
 
+@pytest.mark.slow
 def test_the_stem_for_cifar_equals_the_usual_change_of_torchvisions() -> None:
     """Check `resnet18_cifar` against torchvision's ResNet-18 with a 3x3 convolution of stride 1 and no max-pool."""
     theirs = torchvision.models.resnet18(weights=None)
@@ -130,7 +130,9 @@ def test_the_stem_for_cifar_equals_the_usual_change_of_torchvisions() -> None:
     assert_same_features(adopting("resnet18_cifar", theirs), theirs)
 
 
-@pytest.mark.parametrize("encoder", ["resnet_tiny", "resnet18", "resnet18_cifar", "resnet50"])
+@pytest.mark.parametrize(
+    "encoder", soak_except(["resnet_tiny", "resnet18", "resnet18_cifar", "resnet50"], "resnet_tiny", "resnet18")
+)
 def test_the_maps_average_to_the_representation(encoder: str) -> None:
     net = ResNet(encoder).eval()
     x = torch.randn(1, 3, 2 * net.stride, 3 * net.stride)
@@ -158,7 +160,7 @@ def test_the_initial_weights_are_those_of_haiku() -> None:
 
 def test_an_unknown_encoder_is_refused_with_the_known_names() -> None:
     """Check that the error for an unknown encoder lists the available encoders."""
-    with pytest.raises(ValueError, match=r"resnet35.*resnet18.*resnet200"):
+    with raises_naming(ValueError, "resnet35", "resnet18", "resnet200"):
         ResNet("resnet35")
 
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
-import pytest
 import torch
 from safetensors.torch import save_file
 
 from harness.core.errors import DataError
 from harness.models.tensor_files import load_tensors, save_tensors, tensors_sha256
+from tests.support.messages import raises_naming
 
 
 def test_a_file_with_a_changed_bit_is_refused(tmp_path: Path) -> None:
@@ -28,8 +28,9 @@ def test_a_file_with_a_changed_bit_is_refused(tmp_path: Path) -> None:
         assert found is None or tensors_sha256(found) == tensors_sha256(tensors), f"bit {place % 8} of byte {place}"
     assert refused >= 64 * 4
     path.write_bytes(whole[:-1] + b"x")
-    with pytest.raises(DataError, match=r"encoder\.safetensors has changed since it was written; train it again"):
+    with raises_naming(DataError, path, "train it again") as raised:
         load_tensors(path, "train it again")
+    assert raised.value.__context__ is None, "safetensors reads the file, so only its hash shows the change"
 
 
 def test_files_without_a_hash(tmp_path: Path) -> None:
@@ -39,5 +40,5 @@ def test_files_without_a_hash(tmp_path: Path) -> None:
     save_file(tensors, path)
     assert torch.equal(load_tensors(path, "")["weight"], tensors["weight"])
     assert torch.equal(load_tensors(path, "", tensors_sha256(tensors))["weight"], tensors["weight"])
-    with pytest.raises(DataError, match="has changed since it was written"):
+    with raises_naming(DataError, path):
         load_tensors(path, "", "0" * 64)

@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from harness.training.batch_plan import BatchPlan, BatchPlanError
+from tests.support.messages import raises_naming
 
 
 @st.composite
@@ -51,13 +52,10 @@ def test_offset_is_the_position_in_the_group(plans: list[BatchPlan], update: int
 
 
 @pytest.mark.parametrize(
-    ("update", "statistics", "world", "problem"),
-    [
-        (8, 3, 1, "a statistics batch of 3 does not divide the update batch of 8"),
-        (12, 4, 2, "2 ranks cannot share 3 statistics groups evenly"),
-        (6, 6, 4, "4 ranks cannot share a statistics batch of 6 evenly"),
-    ],
+    ("update", "statistics", "world", "named"),
+    [(8, 3, 1, (3, 8)), (12, 4, 2, (2, 3)), (6, 6, 4, (4, 6))],
+    ids=["groups in an update", "groups among ranks", "one group among ranks"],
 )
-def test_batches_that_cannot_be_shared_are_refused(update: int, statistics: int, world: int, problem: str) -> None:
-    with pytest.raises(BatchPlanError, match=problem):
+def test_batches_that_cannot_be_shared_are_refused(update: int, statistics: int, world: int, named: tuple) -> None:
+    with raises_naming(BatchPlanError, *named):
         BatchPlan(update, statistics, world)

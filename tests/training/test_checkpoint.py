@@ -11,6 +11,7 @@ import pytest
 import torch
 
 from harness.training.checkpoint import Checkpoints
+from tests.support.messages import mentions
 
 
 def names(folder: Path) -> list[str]:
@@ -129,5 +130,5 @@ def test_a_checkpoint_of_another_version_is_not_loaded(tmp_path: Path) -> None:
         torch.save({"step": step, "state": {"networks": []}}, tmp_path / f"checkpoint-{step:09d}.pt")
     warnings: list[str] = []
     assert Checkpoints(tmp_path, warnings.append).latest() is None
-    (line,) = warnings
-    assert line.endswith("checkpoint-000000002.pt was written by another version of the harness; the run starts again")
+    (line,) = warnings  # damaged files would get a warning each
+    assert mentions(line, "checkpoint-000000002.pt")

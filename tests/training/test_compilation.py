@@ -32,10 +32,11 @@ from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support.compilers import use_compiler
 from tests.support.runs.small_pretrainings import BYOL, SUPERVISED, initial_state, noise_views, pretrain_spec
+from tests.support.tiers import soak_except
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("make", [Classifier, FCN, lambda encoder, _: DepthNetwork(encoder, (16, 8))])
+@pytest.mark.parametrize("make", soak_except([Classifier, FCN, lambda encoder, _: DepthNetwork(encoder, (16, 8))], FCN))
 def test_a_compiled_network_gets_the_same_gradients(make: Callable[[ResNet, int], nn.Module]) -> None:
     torch.manual_seed(0)
     network = make(ResNet("resnet_tiny"), 3).train()
@@ -49,7 +50,7 @@ def test_a_compiled_network_gets_the_same_gradients(make: Callable[[ResNet, int]
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("objective", [BYOL, SUPERVISED], ids=["byol", "supervised"])
+@pytest.mark.parametrize("objective", soak_except([BYOL, SUPERVISED], SUPERVISED), ids=["byol", "supervised"])
 def test_nothing_is_compiled_after_the_first_update(objective: dict[str, Any], digits: Dataset) -> None:
     graphs: list[torch.fx.GraphModule] = []
 
@@ -143,6 +144,7 @@ def test_a_short_gradient_is_found_although_rounding_may_turn_it_further() -> No
     assert list(find_faults(differences, "bfloat16")) == ["worst tensor", "length of the gradient"]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_only_joined_views")
 @pytest.mark.parametrize(("sign", "residual_scale"), [(1, 1), (-1, 1), (-1, 0)], ids=["well", "negated", "from zero"])
 def test_negated_gradients_of_norms_are_found_in_bfloat16(sign: int, residual_scale: int) -> None:

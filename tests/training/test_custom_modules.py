@@ -21,6 +21,7 @@ from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support.compilers import compile_correctly, use_compiler
 from tests.support.gpu import GPU, forbid_host_waits
+from tests.support.messages import mentions, raises_naming
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.custom_methods import (
     EXAMPLE_METHODS,
@@ -31,10 +32,11 @@ from tests.support.runs.custom_methods import (
 )
 from tests.support.runs.small_pretrainings import initial_state
 from tests.support.runs.task_checks import bitwise_equal
+from tests.support.tiers import soak_except
 
-examples = pytest.mark.parametrize("name", EXAMPLE_METHODS)
 # the example, the images that share statistics among the 8 of an update, and whether the encoder is a ViT
 SPLITS = [(name, statistics, False) for name in EXAMPLE_METHODS for statistics in (8, 4)] + [("dino", 8, True)]
+SPLITS_IN_CI = [("vicreg", 8, False), ("moco", 4, False), ("dino", 8, True)]
 OWN_NORM = {
     "init": "self.norm = torch.nn.BatchNorm1d(4, affine=False)",
     "loss": "z = self.norm(z).exp(); z = z * self.mean_over_all(z)",
@@ -74,16 +76,19 @@ def train_split(name: str, statistics: int, is_vit: bool) -> dict[str, Tensor]:
     return train(spec, EXAMPLE_METHODS[name])
 
 
+def train_splits(_rank: int, splits: list[tuple[str, int, bool]]) -> dict[Any, dict[str, Tensor]]:
+    return {split: train_split(*split) for split in splits}
+
+
 def train_in_float64(path: Path) -> dict[str, Tensor]:
     return train(custom_method_spec(path, precision="float64"), path)
 
 
 def rank_main(_rank: int, local_centre: Path, own_norm: Path) -> dict[Any, Any]:
-    """Train every example on one of two ranks, a method whose centre follows this rank alone, and one with a norm."""
-    found: dict[Any, Any] = {split: train_split(*split) for split in SPLITS}
+    """Train on one of two ranks: a method whose centre follows this rank alone, and one with a norm."""
     with pytest.raises(invariants.InvariantError) as mistake:
         train(custom_method_spec(local_centre), local_centre)
-    return found | {"local centre": str(mistake.value), "own norm": train_in_float64(own_norm)}
+    return {"local centre": str(mistake.value), "own norm": train_in_float64(own_norm)}
 
 
 @pytest.fixture(scope="module")
@@ -94,12 +99,16 @@ def two(tmp_path_factory: pytest.TempPathFactory) -> list[dict[Any, Any]]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("split", SPLITS, ids=str)
-def test_two_processes_equal_one(split: tuple[str, int, bool], two: list[dict[Any, Any]]) -> None:
+@pytest.mark.parametrize(
+    "splits",
+    [SPLITS_IN_CI, pytest.param([split for split in SPLITS if split not in SPLITS_IN_CI], marks=pytest.mark.soak)],
+    ids=["ci", "others"],
+)
+def test_two_processes_equal_one(splits: list[tuple[str, int, bool]]) -> None:
     """Check that losses, weights, teachers, queues and centres agree to 1e-10, with one and with two groups."""
-    alone = train_split(*split)
-    for found in two:
-        torch.testing.assert_close(found[split], alone, rtol=1e-10, atol=1e-10)
+    alone = train_splits(0, splits)
+    for found in run_on_two_ranks(train_splits, splits):
+        torch.testing.assert_close(found, alone, rtol=1e-10, atol=1e-10)
 
 
 @pytest.mark.slow
@@ -112,8 +121,9 @@ def test_a_batch_norm_of_torch_and_a_mean_over_all(two: list[dict[Any, Any]], tm
 @pytest.mark.slow
 def test_buffers_that_differ_between_processes_end_the_run(two: list[dict[Any, Any]]) -> None:
     """Check that both processes notice a centre that each of them has moved by its own images."""
-    message = "update 1: `self.centre` differs between the processes; change it only from `self.collect(name)`"
-    assert [found["local centre"] for found in two] == [message, message]
+    first, second = (found["local centre"] for found in two)
+    assert first == second
+    assert mentions(first, 1, "self.centre", "self.collect")
 
 
 def test_collect_holds_all_groups_in_order(tmp_path: Path) -> None:
@@ -127,7 +137,7 @@ def test_collect_holds_all_groups_in_order(tmp_path: Path) -> None:
 
 
 @pytest.mark.slow
-@examples
+@pytest.mark.parametrize("name", soak_except(EXAMPLE_METHODS, "moco", "dino"))
 @pytest.mark.gpu
 def test_whole_updates_on_a_gpu(name: str, digits: Dataset) -> None:
     """Check that an example gives the CPU's loss from the loader on, and that the host does not wait for the device."""
@@ -147,7 +157,7 @@ def test_whole_updates_on_a_gpu(name: str, digits: Dataset) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["moco", "dino"])
+@pytest.mark.parametrize("name", soak_except(["moco", "dino"], "moco"))
 @pytest.mark.gpu
 def test_an_overflow_leaves_queue_and_centre_alone(name: str) -> None:
     """Check that outputs that have overflowed in float16 reach no buffer, and that those of good updates do."""
@@ -161,7 +171,7 @@ def test_an_overflow_leaves_queue_and_centre_alone(name: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["moco", "dino"])
+@pytest.mark.parametrize("name", soak_except(["moco", "dino"], "moco"))
 def test_the_comparison_of_compiled_updates(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that a module passes the comparison when its views are joined, and fails if only its buffers go wrong."""
     monkeypatch.setattr(compilation, "COMPILED_BLOCKS", ())
@@ -181,7 +191,7 @@ def test_the_comparison_of_compiled_updates(name: str, monkeypatch: pytest.Monke
     assert list(find_faults(wrong, "float64")) == ["target network"]
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_traced_heads_of_a_module(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(compilation, "COMPILED_BLOCKS", (compilation.MLP,))  # all blocks would take a minute
     spec = example_spec("dino", precision="float64")
@@ -232,5 +242,5 @@ def test_a_module_may_move_its_teacher_itself(tmp_path: Path) -> None:
     path.write_text(path.read_text().replace("@method()", "@method(target='ema')"))
     train(custom_method_spec(path), path)
     write_module_method(tmp_path, "from harness.methods import MovingAverage; self.teacher = MovingAverage(encoder)")
-    with pytest.raises(invariants.InvariantError, match='Mine has a MovingAverage; say so with target="ema"'):
+    with raises_naming(invariants.InvariantError, "Mine", "MovingAverage", 'target="ema"'):
         train(custom_method_spec(path), path)

@@ -17,6 +17,7 @@ from harness.training import diagnostics
 from harness.training.batch_plan import BatchPlanError
 from harness.training.distributed import Ranks, average_gradients
 from harness.training.step import train_step
+from tests.support.messages import mentions
 from tests.support.ranks import pretend_rank0, run_on_two_ranks
 from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
 from tests.support.runs.small_pretrainings import (
@@ -86,16 +87,38 @@ def train_on_labels(spec: PretrainSpec, updates: int) -> dict[str, Any]:
     return {"numbers": torch.tensor(numbers), **state.state_dict()["method"]}
 
 
-def updates_of(case: str) -> int:
-    """Return the number of updates with which a variant is tested."""
-    return FEW if case in MECHANISMS else UPDATES
+def train_cases(_rank: int, cases: list[str]) -> dict[str, dict[str, Any]]:
+    torch.set_default_dtype(torch.float64)
+    results = {}
+    for case in cases:
+        if case in LABELLED:
+            results[case] = train_on_labels(LABELLED[case], UPDATES)
+        else:
+            results[case] = train(CASES[case], FEW if case in MECHANISMS else UPDATES)
+    return results
+
+
+# These cases cover the sharding of a batch, SyncBatchNorm, gathered negatives, and the mean of separate groups.
+QUICK = ["byol, two groups", "simclr, one group"]
+IN_CI = ["byol, one group", "supervised, one group", "batch", "least squares"]
+OTHERS = [case for case in (*CASES, *LABELLED) if case not in QUICK + IN_CI]
+
+
+@pytest.mark.usefixtures("float64")
+@pytest.mark.parametrize(
+    "cases",
+    [QUICK, pytest.param(IN_CI, marks=pytest.mark.slow), pytest.param(OTHERS, marks=pytest.mark.soak)],
+    ids=["quick", "ci", "others"],
+)
+def test_two_ranks_make_the_same_updates_as_one(cases: list[str]) -> None:
+    alone = train_cases(0, cases)
+    for found in run_on_two_ranks(train_cases, cases):
+        torch.testing.assert_close(found, alone, rtol=1e-8, atol=1e-10)
 
 
 def rank_main(rank: int, folder: Path) -> dict[str, Any]:
-    """Execute one rank's part of the training of each variant, and of all other operations on two ranks."""
-    torch.set_default_dtype(torch.float64)
-    result: dict[str, Any] = {name: train(spec, updates_of(name)) for name, spec in CASES.items()}
-    result |= {name: train_on_labels(spec, UPDATES) for name, spec in LABELLED.items()}
+    """Execute one rank's part of the operations other than training."""
+    result: dict[str, Any] = {}
     ranks = Ranks.split(8)
     result["microbatch"] = ranks.plan.microbatch
     shared = folder / "shared"
@@ -120,19 +143,6 @@ def two(tmp_path_factory: pytest.TempPathFactory) -> list[dict[str, Any]]:
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("float64")
-@pytest.mark.parametrize("case", [*CASES, *LABELLED])
-def test_two_ranks_make_the_same_updates_as_one(case: str, two: list[dict[str, Any]]) -> None:
-    labelled = case in LABELLED
-    alone = train_on_labels(LABELLED[case], UPDATES) if labelled else train(CASES[case], updates_of(case))
-    for found in two:
-        assert found[case].keys() == alone.keys()
-        for name, value in alone.items():
-            worst = float((found[case][name] - value).abs().max())
-            assert torch.allclose(found[case][name], value, rtol=1e-8, atol=1e-10), f"{name} differs by {worst}"
-
-
-@pytest.mark.slow
 def test_rank_0_writes_before_others_read(two: list[dict[str, Any]]) -> None:
     assert [found["file there"] for found in two] == [None, True]
 
@@ -148,7 +158,7 @@ def test_ranks_that_read_different_checkpoints_stop(two: list[dict[str, Any]]) -
 def test_a_batch_that_the_ranks_cannot_share_is_refused(two: list[dict[str, Any]]) -> None:
     for found in two:
         assert found["microbatch"] == 4
-        assert found["refused"] == "2 ranks cannot share a batch of 9 evenly"
+        assert mentions(found["refused"], 2, 9)
 
 
 UNREACHED = "0.weight"

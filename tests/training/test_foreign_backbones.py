@@ -20,6 +20,7 @@ from harness.training.pretraining import Pretraining
 from tests.support.compilers import compile_correctly, negate_outputs, use_compiler
 from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
 from tests.support.runs.task_checks import assert_same_on_two_ranks
+from tests.support.tiers import soak_except
 
 ARGUMENTS: dict[str, dict[str, Any]] = {
     # its batch norms contain their activation
@@ -51,7 +52,7 @@ def test_two_processes_share_the_statistics_of_foreign_batch_norms(data: Path, t
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["convnext_atto", "vit_tiny_patch16_224"])
+@pytest.mark.parametrize("name", soak_except(["convnext_atto", "vit_tiny_patch16_224"], "vit_tiny_patch16_224"))
 @pytest.mark.parametrize("compiler", [compile_correctly, negate_outputs])
 def test_the_check_of_compiled_code_is_not_misled_by_stochastic_depth(
     name: str, compiler: Any, runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch

@@ -24,7 +24,9 @@ from harness.training.distributed import Ranks
 from harness.training.pretraining import load_calibration_views
 from harness.training.state import TrainingState
 from harness.training.step import train_step
+from tests.support.messages import raises_naming
 from tests.support.runs.small_pretrainings import BYOL, CPU, SIZE, VIEW, pretrain_spec
+from tests.support.tiers import soak_except
 
 
 def with_local_views(count: int = 3, size: float = 0.5, multiple_of: int = 1) -> PretrainSpec:
@@ -51,7 +53,7 @@ class MultiCrop(Method):
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("float64")
-@pytest.mark.parametrize("way", ["joined", "recomputed", "traced"])
+@pytest.mark.parametrize("way", soak_except(["joined", "recomputed", "traced"], "joined", "recomputed"))
 def test_joined_views_keep_their_own_statistics(way: str) -> None:
     """Check that weights and running statistics after an update are those of passing every view by itself."""
     results = []
@@ -101,7 +103,7 @@ def test_only_views_that_exist_change_the_key() -> None:
 
 
 def test_a_loss_of_two_views_refuses_further_ones() -> None:
-    with pytest.raises(StructureError, match="local: this loss takes no further views"):
+    with raises_naming(StructureError, "data.views.further.local"):
         check_pretrain(with_local_views())
 
 

@@ -21,6 +21,7 @@ from harness.training.invariants import CHECK_EVERY, FirstUpdatesCheck, Invarian
 from harness.training.pretraining import Pretraining
 from harness.training.state import TrainingState
 from harness.training.step import train_step
+from tests.support.messages import mentions, raises_naming
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
 from tests.support.runs.small_pretrainings import (
@@ -36,10 +37,12 @@ from tests.support.runs.small_pretrainings import (
 
 
 def begun(objective: dict[str, Any]) -> tuple[TrainingState, PretrainSpec, torch.Tensor]:
-    """Return a pretraining after one update, with the update's loss."""
+    """Return a pretraining after one update, which has violated no invariant, with the update's loss."""
     spec = pretrain_spec(objective)
     state = initial_state(spec)
-    return state, spec, train_step(state, [noise_views(8)])[0]
+    loss, _ = train_step(state, [noise_views(8)])
+    look(state, spec, loss)
+    return state, spec, loss
 
 
 def loss_range(spec: PretrainSpec) -> tuple[float, float]:
@@ -60,35 +63,33 @@ def test_supervised_runs_are_checked_too() -> None:
     state = initial_state(spec)
     loss, _ = train_step(state, [(noise_views(8)[0], torch.arange(8))])
     look(state, spec, loss)
-    with pytest.raises(InvariantError, match=r"update 1: the loss is 0\.49, but Supervised only allows 0\.50"):
+    with raises_naming(InvariantError, 1, 0.49, "Supervised", f"{state.method.loss_range()[0]:g}"):
         look(state, spec, torch.tensor(0.49))
     state.ranks = Ranks.join(8, 4)
-    with pytest.raises(InvariantError, match="batch statistics are over 4 images, not 8"):
+    with raises_naming(InvariantError, 4, 8):
         look(state, spec, loss)
 
 
 def test_a_target_that_shares_the_online_parameters_is_detected() -> None:
     state, *rest = begun(BYOL)
-    state.method.target.network = state.method.online
-    with pytest.raises(InvariantError, match="update 1: the target shares parameters with the online network"):
+    next(state.method.target.parameters()).data = next(state.method.online.parameters()).data
+    with raises_naming(InvariantError, 1):
         look(state, *rest)
 
 
-@pytest.mark.parametrize(
-    ("objective", "words"), [(BYOL, "needs a network"), (STOP_GRADIENT, "must not have a network")]
-)
-def test_a_missing_or_surplus_target_is_detected(objective: dict[str, Any], words: str) -> None:
+@pytest.mark.parametrize("objective", [BYOL, STOP_GRADIENT])
+def test_a_missing_or_surplus_target_is_detected(objective: dict[str, Any]) -> None:
     state, *rest = begun(objective)
     other, *_ = begun(STOP_GRADIENT if objective is BYOL else BYOL)
     state.method.target = other.method.target
-    with pytest.raises(InvariantError, match=words):
+    with raises_naming(InvariantError, objective["target"]):
         look(state, *rest)
 
 
 def test_a_target_that_receives_gradients_is_detected() -> None:
     state, *rest = begun(BYOL)
     next(state.method.target.network.parameters()).requires_grad_(True)
-    with pytest.raises(InvariantError, match="gradient reaches the target"):
+    with raises_naming(InvariantError, 1):
         look(state, *rest)
 
 
@@ -97,7 +98,7 @@ def test_a_missed_or_surplus_move_of_the_target_is_detected(objective: dict[str,
     """Check that an error is raised unless the target network moves exactly once per update."""
     state, *rest = begun(objective)
     state.method.target.updates += 1
-    with pytest.raises(InvariantError, match="the target was updated"):
+    with raises_naming(InvariantError, state.method.target.updates, state.method.target.updates - 1):
         look(state, *rest)
 
 
@@ -105,7 +106,7 @@ def test_a_missed_or_surplus_move_of_the_target_is_detected(objective: dict[str,
 def test_a_loss_outside_its_range_is_detected(objective: dict[str, Any], loss: float) -> None:
     """Check that a loss outside its possible range is detected, which hints at a wrong factor or normalisation."""
     state, spec, _ = begun(objective)
-    with pytest.raises(InvariantError, match="only allows"):
+    with raises_naming(InvariantError, f"{loss:g}", state.method.name):
         look(state, spec, torch.tensor(loss))
     look(state, spec, torch.tensor(math.nan))  # no error, because the training loop reports NaN as divergence
 
@@ -125,7 +126,7 @@ def test_statistics_over_the_wrong_batch_are_detected() -> None:
     """Check that batch statistics over the wrong number of images are detected; Table 16 varies only this number."""
     state, spec, loss = begun(BYOL)
     state.ranks = Ranks(BatchPlan(8, 4))
-    with pytest.raises(InvariantError, match="statistics are over 4 images, not 8"):
+    with raises_naming(InvariantError, 4, 8):
         look(state, spec, loss)
 
 
@@ -140,10 +141,11 @@ def test_images_that_are_read_twice_are_detected() -> None:
 
     read(9, 5, 7, 2)
     read(9, 9, 5, 2, wanted=np.array([9, 9, 5, 2]))  # image 9 is the last of one epoch and the first of the next
-    with pytest.raises(InvariantError, match="update 1: the ranks read 4 images for an update of 4, 1 of them twice"):
-        read(5, 5, 9, 2)
-    with pytest.raises(InvariantError, match="not the ones that this update must use"):
+    with raises_naming(InvariantError, 1, 4, 2):  # in the first update, 2 of the 4 images are repetitions
+        read(5, 5, 9, 9)
+    with raises_naming(InvariantError, 1, 4) as raised:
         read(5, 9, 2, 8)
+    assert not mentions(raised.value, 0), "no number of repetitions is given if there are none"
 
 
 def test_a_run_stops_if_it_reads_the_wrong_images(digits: Dataset) -> None:
@@ -152,7 +154,7 @@ def test_a_run_stops_if_it_reads_the_wrong_images(digits: Dataset) -> None:
     first = next(feed)
     task.update(0, first)
     task.update(1, TrainingBatch(first.microbatches, first.images, first.labels))
-    with pytest.raises(InvariantError, match=r"update 2: .* not the ones that this update must use"):
+    with raises_naming(InvariantError, 2, 8):
         task.last_metrics()
     task.close()
 
@@ -165,7 +167,7 @@ def test_the_loss_range_of_a_custom_method() -> None:
     )
     for step, loss in enumerate((1e6, -1.0)):
         first.record(step, torch.arange(8), torch.tensor(loss))
-    with pytest.raises(InvariantError, match="update 2: the loss is -1, but vicreg only allows 0 to inf"):
+    with raises_naming(InvariantError, 2, -1, "vicreg", 0, math.inf):
         first.check()
 
 

@@ -22,6 +22,7 @@ from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks
 from harness.training.pretraining import Pretraining
 from tests.support.curves import drop_speed
+from tests.support.messages import raises_naming
 from tests.support.runs.small_pretrainings import BYOL, SIMCLR, pretrain_spec, supervised_spec
 from tests.support.runs.task_checks import bitwise_equal
 
@@ -169,7 +170,7 @@ def test_a_finished_run_makes_no_further_update(tmp_path: Path) -> None:
 def test_a_requested_stop_saves_the_latest_update(tmp_path: Path, stop_at: int) -> None:
     """Check that a requested stop saves the latest update, from which the next attempt resumes."""
     log = Log(stop_at)
-    with pytest.raises(loop.Stopped, match=f"stopped at update {stop_at}") as end:
+    with raises_naming(loop.Stopped, stop_at) as end:
         run(Counting(10), tmp_path, log, every_seconds=1e9)
     assert end.value.step == stop_at
     assert [path.name for path in tmp_path.iterdir()] == [f"checkpoint-{stop_at:09d}.pt"]
@@ -192,7 +193,7 @@ def test_a_stop_requested_while_a_checkpoint_is_written(tmp_path: Path) -> None:
                 log.stop_at = 0
             return super().save(step, state)
 
-    with pytest.raises(loop.Stopped, match="update 6"):
+    with raises_naming(loop.Stopped, 6):
         list(loop.train_on_shared_batches([training(Counting(10), Interrupting(tmp_path), log, seconds=0.0)]))
     assert saved == [1, 2, 3, 4, 5, 6]
 
@@ -290,7 +291,7 @@ def test_trainings_that_share_batches_stop_together(tmp_path: Path) -> None:
     going = [training(task, Checkpoints(tmp_path / str(i)), logs[i], 1e9) for i, task in enumerate(tasks)]
     told = loop.train_on_shared_batches(going)
     assert next(told)[0] == going[1]
-    with pytest.raises(loop.Stopped, match="update 7"):
+    with raises_naming(loop.Stopped, 7):
         next(told)
     assert sorted(str(path.relative_to(tmp_path)) for path in tmp_path.rglob("*.pt")) == [
         "0/checkpoint-000000007.pt",
@@ -331,11 +332,14 @@ def undisturbed(digits: Dataset, tmp_path_factory: pytest.TempPathFactory) -> Ca
     return functools.cache(lambda spec: train(spec, digits, tmp_path_factory.mktemp("undisturbed")))
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("spec", "stops"),
-    [(PLAIN, range(UPDATES)), (pretrain_spec(SIMCLR, **SHAPE), [3]), (supervised_spec(**SHAPE), [1, 4])],
-    ids=["byol", "simclr", "supervised"],
+    [
+        pytest.param(PLAIN, [3], id="byol"),
+        pytest.param(supervised_spec(**SHAPE), [1, 4], id="supervised", marks=pytest.mark.slow),
+        pytest.param(PLAIN, range(UPDATES), id="byol at every step", marks=pytest.mark.soak),
+        pytest.param(pretrain_spec(SIMCLR, **SHAPE), [3], id="simclr", marks=pytest.mark.soak),
+    ],
 )
 def test_an_interrupted_pretraining_gives_the_same_results(
     spec: PretrainSpec,
@@ -376,7 +380,7 @@ def test_a_nan_loss_ends_the_run(digits: Dataset, tmp_path: Path) -> None:
 
     task.update = update  # type: ignore[method-assign]
     log = Log()
-    with pytest.raises(loop.Diverged, match="not finite at update 3") as end:
+    with raises_naming(loop.Diverged, 3) as end:
         run(task, tmp_path, log)
     task.close()
     assert end.value.step == 3
@@ -414,7 +418,7 @@ def test_a_divergence_is_noticed_between_reports_and_dated_across_a_resumption(d
 
 def test_a_schedule_without_an_update_is_refused(digits: Dataset) -> None:
     """Check that a pretraining is refused if its batch is larger than the number of images in all epochs together."""
-    with pytest.raises(ValueError, match="less than one update"):
+    with raises_naming(ValueError, 1297, 2048):
         Pretraining(pretrain_spec(BYOL, update=2048, statistics=2048, epochs=1), digits, Ranks.join(2048, 2048))
 
 
@@ -428,8 +432,6 @@ def test_a_full_gpu_gives_one_sentence(monkeypatch: pytest.MonkeyPatch, tmp_path
 
     task = Counting(3)
     monkeypatch.setattr(task, "update", full)
-    found = (
-        "update 0: a pass of 1 images needs more than the GPU's 80 GB, of which this run used 60 and other processes 8"
-    )
-    with pytest.raises(loop.DeviceFullError, match=found):
+    # the step, the images of a pass, and the gigabytes of the GPU, of this run and of other processes
+    with raises_naming(loop.DeviceFullError, 0, 1, 80, 60, 8):
         run(task, tmp_path, Log())

@@ -39,6 +39,7 @@ from tests.support.runs.small_pretrainings import (
     pretrain_spec,
     supervised_spec,
 )
+from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.gpu
 CPU = torch.device("cpu")
@@ -47,6 +48,7 @@ SPECS = {
     "simclr": pretrain_spec(SIMCLR),
     **{name: mechanism_spec(name) for name in MECHANISMS},
 }
+WITHOUT_WAITS = [name for name in SPECS if name != "least squares"]  # torch waits for its SVD
 
 
 def test_several_arrays_are_copied_in_one_transfer() -> None:
@@ -76,7 +78,7 @@ def trained(spec: PretrainSpec, device: torch.device, updates: int = 2) -> tuple
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", SPECS)
+@pytest.mark.parametrize("name", soak_except(SPECS, "byol", "simclr", "raft", "least squares"))
 def test_updates_equal_those_on_the_cpu(name: str) -> None:
     """Check that every kind of pretraining gives the same numbers on a GPU as on the CPU."""
     (state, losses), (expected, expected_losses) = (trained(SPECS[name], each) for each in (GPU, CPU))
@@ -95,7 +97,7 @@ def as_compiled(state: TrainingState) -> Iterator[None]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", [name for name in SPECS if name != "least squares"])  # torch waits for its SVD
+@pytest.mark.parametrize("name", soak_except(WITHOUT_WAITS, "byol", "simclr"))
 def test_the_host_does_not_wait_for_an_update(name: str, tmp_path: Path) -> None:
     """Check that the CPU never waits for the GPU, not even after resuming from a checkpoint."""
     begun, _ = trained(SPECS[name], GPU, updates=1)

@@ -22,6 +22,7 @@ from harness.training.optimizers import build_optimizer
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support.gpu import GPU, forbid_host_waits
+from tests.support.messages import raises_naming
 from tests.support.runs.small_pretrainings import BYOL, initial_state, noise_views, pretrain_spec
 
 RATE = 0.3
@@ -220,7 +221,7 @@ def test_excluded_parameters_do_not_decay(changes: dict[str, Any], kept: set[str
 
 def test_settings_without_an_effect_are_refused() -> None:
     """Check that a setting that could not have its intended effect is not silently accepted."""
-    with pytest.raises(ConfigError, match="'mix' matches no parameter"):
+    with raises_naming(ConfigError, "optimizer.no_decay", "mix"):
         build_optimizer(spec_with(no_decay=("mix",)).optimizer, Transformer())
     with pytest.raises(ConfigError, match="no_decay"):
         Study(method="byol", set={"optimizer.name": "adam", "optimizer.base_lr": 0.001, "optimizer.no_decay": []})

@@ -30,6 +30,7 @@ from harness.training.pretraining import Pretraining
 from harness.training.state import TrainingState
 from harness.training.step import train_step
 from tests.support.gpu import GPU, forbid_host_waits
+from tests.support.messages import raises_naming
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.small_pretrainings import (
     BYOL,
@@ -41,6 +42,7 @@ from tests.support.runs.small_pretrainings import (
     pretrain_spec,
 )
 from tests.support.runs.task_checks import bitwise_equal
+from tests.support.tiers import soak_except
 
 BFLOAT16_SPECS = {
     "byol": pretrain_spec(BYOL),
@@ -66,7 +68,7 @@ def loss_and_gradient(state: TrainingState) -> tuple[Tensor, Tensor]:
     return loss.detach(), torch.cat([gradient.flatten() for gradient in found if gradient is not None])
 
 
-@pytest.mark.parametrize("name", BFLOAT16_SPECS)
+@pytest.mark.parametrize("name", soak_except(BFLOAT16_SPECS, "byol", "simclr", "least squares", "group norm"))
 def test_bfloat16_stays_near_float32(name: str) -> None:
     """Check that bfloat16 gives nearly the same loss and gradient as float32, for every kind of loss and network."""
     spec = BFLOAT16_SPECS[name]
@@ -106,7 +108,7 @@ def test_only_the_precision_tf32_allows_tf32(name: Precision, rounds: bool) -> N
 
 def test_a_gpu_without_bfloat16_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(torch.cuda, "get_device_capability", lambda _device: (7, 0))
-    with pytest.raises(ConfigError, match="does not support bfloat16; add PRECISION=float16 to `make`"):
+    with raises_naming(ConfigError, "bfloat16", "PRECISION=float16"):
         prepare_device("bfloat16", torch.device("cuda", 0))
 
 
@@ -169,7 +171,7 @@ def test_float16_follows_float32(device: torch.device) -> None:
     assert (flat_weights(half) - flat_weights(single)).norm() < CHANGE * (flat_weights(single) - start).norm()
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_compiled_updates_in_float16(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check that traced updates in float16 undo an overflow, and then follow uncompiled updates in float32."""
     monkeypatch.setattr(compilation, "COMPILED_BLOCKS", (Stem, MLP))  # the residual blocks have no other layers
@@ -199,7 +201,7 @@ def test_small_gradients_are_not_rounded_to_zero(monkeypatch: pytest.MonkeyPatch
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", SPECS)
+@pytest.mark.parametrize("name", soak_except(SPECS, "lars", "adam"))
 def test_an_overflow_changes_nothing_but_the_scale(device: torch.device, name: str) -> None:
     """Check that overflows are undone: in the first backward pass, which creates the moments, and in a forward pass."""
     state = initial_state(SPECS[name], device)
@@ -271,7 +273,7 @@ def test_float16_resumes_exactly(device: torch.device, tmp_path: Path, monkeypat
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", SPECS)
+@pytest.mark.parametrize("name", soak_except(SPECS, "lars", "adam"))
 @pytest.mark.gpu
 def test_the_host_does_not_wait_for_the_decision(name: str) -> None:
     """Check that the CPU does not wait for the device to learn whether an update has overflowed."""

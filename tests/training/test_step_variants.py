@@ -24,6 +24,7 @@ from harness.training.precision import autocast_networks, parameter_dtype
 from harness.training.step import train_step
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.small_pretrainings import BYOL, IMAGES, initial_state, noise_views, pretrain_spec
+from tests.support.tiers import soak_except
 
 CPU = torch.device("cpu")
 UPDATES, BATCH, TOLERANCE = 50, 16, 1e-10
@@ -287,21 +288,14 @@ def assert_near(found: list[Result], statistics: int, precision: Precision) -> N
     assert float(ours @ theirs / theirs.square().sum()) == pytest.approx(1, abs=ALONG)
 
 
-def for_each_way(ways: Sequence[str]) -> pytest.MarkDecorator:
-    """Let a test use every variant of an update with one group of images per update and with two.
-
-    Of the compiled variants, CI tests only the most complicated one with one group, because each compilation takes
-    about 10 s.
-    """
-    cases = []
-    for way, statistics in itertools.product(ways, (BATCH, BATCH // 2)):
-        is_left_to_soak = "compiled" in way and (way, statistics) != (ENDS[1], BATCH)
-        cases.append(pytest.param(way, statistics, marks=[pytest.mark.soak] if is_left_to_soak else []))
-    return pytest.mark.parametrize(("way", "statistics"), cases)
+def for_each_way(ways: Sequence[str], *in_ci: tuple[str, int]) -> pytest.MarkDecorator:
+    """Let a test use every variant of an update with one group of images per update and with two."""
+    cases = itertools.product(ways, (BATCH, BATCH // 2))
+    return pytest.mark.parametrize(("way", "statistics"), soak_except(cases, *in_ci))
 
 
 @pytest.mark.slow
-@for_each_way(WAYS)
+@for_each_way(WAYS, (ENDS[0], BATCH // 2), (ENDS[1], BATCH))
 def test_every_variant_on_one_process(way: str, statistics: int) -> None:
     expected = reference(statistics)[0]
     torch.testing.assert_close(after_all(way, statistics), expected, rtol=TOLERANCE, atol=TOLERANCE)
@@ -315,7 +309,7 @@ def test_generated_kernels() -> None:
 
 
 @pytest.mark.slow
-@for_each_way(["together", *ENDS])
+@for_each_way(["together", *ENDS], ("together", BATCH))
 @pytest.mark.parametrize("precision", ["float32", "bfloat16"])
 def test_variants_in_lower_precision(way: str, precision: Precision, statistics: int) -> None:
     """Check single updates in float32 and bfloat16, each started from a float64 state of the reference."""
@@ -326,15 +320,9 @@ def _work(_rank: int, way: str, shapes: Sequence[tuple[int, int]]) -> list[Tenso
     return [after_all(way, statistics, batch=batch) for batch, statistics in shapes]
 
 
-@pytest.mark.parametrize(
-    ("way", "shapes"),
-    [
-        pytest.param(ENDS[0], SHARED, marks=pytest.mark.slow),
-        # Each shape is compiled for half a minute; test_norm.py compiles a small network on two processes.
-        pytest.param(ENDS[1], SHARED[:1], marks=pytest.mark.soak),
-        pytest.param(ENDS[1], SHARED[1:], marks=pytest.mark.soak),
-    ],
-)
+# CI compares two processes with one in test_distributed.py, and compiles a small network on them in test_norm.py.
+@pytest.mark.soak
+@pytest.mark.parametrize(("way", "shapes"), [(ENDS[0], SHARED), (ENDS[1], SHARED[:1]), (ENDS[1], SHARED[1:])])
 def test_updates_on_two_processes(way: str, shapes: Sequence[tuple[int, int]]) -> None:
     """Check updates on two processes that compute batch-norm statistics together or separately."""
     for found in run_on_two_ranks(_work, way, shapes):
@@ -346,9 +334,10 @@ def _single(_rank: int, way: str, precision: Precision, starts: dict[int, Tensor
     return {statistics: single(way, statistics, precision, start) for statistics, start in starts.items()}
 
 
-@pytest.mark.parametrize("precision", ["float32", "bfloat16"])
+@pytest.mark.slow
 @pytest.mark.parametrize(
-    "way", [pytest.param("apart", marks=pytest.mark.slow), pytest.param("compiled", marks=pytest.mark.soak)]
+    ("way", "precision"),
+    soak_except(itertools.product(["apart", "compiled"], ["float32", "bfloat16"]), ("apart", "bfloat16")),
 )
 def test_updates_on_two_processes_in_lower_precision(way: str, precision: Precision) -> None:
     starts = {statistics: reference(statistics)[1] for statistics in (BATCH, BATCH // 2)}

@@ -76,12 +76,16 @@ def _rounded(value: float) -> float:
     return float(f"{value:.{DIGITS}g}")
 
 
-QUICK = ("5b", "raft1")  # the tables that `make test` checks
+# `make test` checks every cell of Table 5b and these cells of the RAFT paper; CI checks all cells.
+QUICK = ("raft_lp", "byol_prime_lp")
 
 
 @pytest.mark.parametrize(
     ("table", "cell"),
-    [pytest.param(*each, marks=() if each[0] in QUICK else pytest.mark.slow) for each in cells()],
+    [
+        pytest.param(table, cell, marks=() if table == "5b" or cell in QUICK else pytest.mark.slow)
+        for table, cell in cells()
+    ],
 )
 def test_first_updates_equal_the_recorded_ones(table: str, cell: str, digits: Dataset) -> None:
     """Check that the first updates equal the recorded ones, which also tests views, networks, loss and optimizer."""

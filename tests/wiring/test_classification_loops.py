@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import copy
-from pathlib import Path
+from collections.abc import Iterator
 from typing import Any
 
 import numpy as np
@@ -47,19 +47,25 @@ PROBES: dict[str, dict[str, Any]] = {
 }
 
 
-@pytest.fixture
-def small(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> SmallRuns:
-    return SmallRuns(tmp_path, monkeypatch)
+@pytest.fixture(scope="module")
+def small(tmp_path_factory: pytest.TempPathFactory) -> Iterator[SmallRuns]:
+    with pytest.MonkeyPatch.context() as patch:
+        yield SmallRuns(tmp_path_factory.mktemp("small"), patch)
 
 
-@pytest.fixture
+@pytest.fixture(scope="module")
 def flowers(small: SmallRuns) -> Dataset:
     return small.prepare_flowers()
 
 
-@pytest.fixture
-def pretrained(small: SmallRuns, flowers: Dataset) -> tuple[str, ResNet]:
+@pytest.fixture(scope="module")
+def pretrained_once(small: SmallRuns, flowers: Dataset) -> tuple[str, ResNet]:
     return small.pretrain_encoder()
+
+
+@pytest.fixture
+def pretrained(pretrained_once: tuple[str, ResNet]) -> tuple[str, ResNet]:
+    return copy.deepcopy(pretrained_once)
 
 
 def describe_probe(subject: str, optimizer: str, learning_rates: list[float], view: Any = None) -> dict[str, Any]:
@@ -320,6 +326,7 @@ def fit_classifier(features: np.ndarray, labels: np.ndarray, strength: float) ->
     return classifier, losses + strength / 2 * np.square(classifier.coef_).sum()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "precision"),
     [("linear", "bfloat16"), ("linear", "float64"), ("finetune", "bfloat16"), ("knn", "bfloat16")],

@@ -29,6 +29,7 @@ from harness.evaluation.segmentation.spec import SegmentationSpec
 from harness.models.norm import update_running_stats
 from harness.models.resnet import ResNet
 from harness.specs.kinds import parse_spec
+from tests.support.tiers import soak_except
 from tests.wiring.plain_parts import (
     Example,
     PlainOptimizer,
@@ -131,6 +132,7 @@ def stack_crops(crops: list[MaskCrop]) -> tuple[Tensor, Tensor]:
     return torch.cat(images), torch.stack([crop.mask for crop in crops]).long()
 
 
+@pytest.mark.slow
 def test_a_depth_estimation_equals_a_plain_loop(small: SmallRuns, pretrained: tuple[str, ResNet]) -> None:
     key, encoder = pretrained
     rooms = small.prepare_dataset("nyu-depth-stand-in", train_images=11, valid_images=3, test_images=5)
@@ -209,7 +211,8 @@ def augment_frame(spec: DepthSpec, epoch: int, example: Example) -> tuple[Tensor
     return (image - torch.tensor(MEAN)[:, None, None]) / torch.tensor(STD)[:, None, None], depths
 
 
-@pytest.mark.parametrize("frozen", [True, False])
+@pytest.mark.slow
+@pytest.mark.parametrize("frozen", soak_except([True, False], True))
 def test_a_detection_equals_a_plain_loop(frozen: bool, small: SmallRuns, pretrained: tuple[str, ResNet]) -> None:
     key, encoder = pretrained
     scenes = small.prepare_dataset("voc2007-boxes-stand-in", train_images=5, valid_images=5, test_images=5)

@@ -73,7 +73,9 @@ METHODS: dict[str, dict[str, dict[str, Any]]] = {
 }
 
 
-@pytest.mark.parametrize("method", METHODS)
+@pytest.mark.parametrize(
+    "method", [pytest.param(name, marks=() if name == "byol" else pytest.mark.slow) for name in METHODS]
+)
 def test_a_pretraining_equals_a_plain_loop(method: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     small = SmallRuns(tmp_path, monkeypatch)
     flowers = small.prepare_flowers()

@@ -7,7 +7,6 @@ source code of each project.
 from __future__ import annotations
 
 import copy
-import re
 from argparse import Namespace
 from collections.abc import Callable
 from functools import cache
@@ -28,6 +27,8 @@ from harness.evaluation.frozen_encoder import prepare_for_inference
 from harness.execution.encoders import load_encoder
 from harness.launch.site import Site
 from harness.models.interop.checkpoint_layouts import find_encoder
+from tests.support.messages import mentions, raises_naming
+from tests.support.tiers import soak_except
 
 IMAGES = torch.randn(2, 3, 32, 32, generator=torch.Generator().manual_seed(0))
 Check = Callable[..., str]
@@ -150,16 +151,18 @@ LAYOUTS: dict[str, tuple[str, Callable[[nn.Module, nn.Module], Any], str]] = {
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("project", list(LAYOUTS))
+@pytest.mark.parametrize("project", soak_except(LAYOUTS, "lightly's examples", "solo-learn", "MoCo v1 and v2", "VISSL"))
 def test_the_resnet_of_each_project(project: str, check: Check, tmp_path: Path) -> None:
     """Check checkpoints built to each project's layout; MoCo's has the format before torch 1.6, like its release."""
     file, layout, part = LAYOUTS[project]
-    path = saved(tmp_path / file, layout(resnet(0), resnet(1)), _use_new_zipfile_serialization="v1" not in project)
-    assert re.search(rf"took the encoder {part}(;|$)", check(path, resnet(0)), re.MULTILINE)
+    checkpoint = layout(resnet(0), resnet(1))
+    path = saved(tmp_path / file, checkpoint, _use_new_zipfile_serialization="v1" not in project)
+    assert find_encoder(checkpoint).part == part
+    assert mentions(check(path, resnet(0)), part)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("block", [BasicBlock, Bottleneck])
+@pytest.mark.parametrize("block", soak_except([BasicBlock, Bottleneck], BasicBlock))
 def test_the_stem_for_cifar(block: Any, check: Check, tmp_path: Path) -> None:
     """Check solo-learn's stem with padding 2 and the usual one with padding 1, whose shapes are the same (built)."""
     network = ResNet(block, [2, 2, 2, 2] if block is BasicBlock else [1, 1, 1, 1])
@@ -168,11 +171,11 @@ def test_the_stem_for_cifar(block: Any, check: Check, tmp_path: Path) -> None:
     network.fc = nn.Identity()
     network = shaken(network, 0)
     solo = {"state_dict": under("backbone.", network) | under("classifier.", nn.Linear(2, 2))}
-    assert "padding 2, as in solo-learn" in check(saved(tmp_path / "solo.ckpt", solo), network)
+    assert mentions(check(saved(tmp_path / "solo.ckpt", solo), network), "--architecture stem_padding=1")
     plain = saved(tmp_path / "plain.pth", network.state_dict())
-    assert "assumed that the first" not in check(plain, network, architecture="stem_padding=2")
+    assert "stem_padding" not in check(plain, network, architecture="stem_padding=2")
     network.conv1.padding = (1, 1)
-    assert "padding 1, as usual; --architecture stem_padding=2" in check(plain, network)
+    assert mentions(check(plain, network), "--architecture stem_padding=2")
 
 
 def test_the_vit_of_dino_and_its_parts(check: Check, tmp_path: Path) -> None:
@@ -181,15 +184,16 @@ def test_the_vit_of_dino_and_its_parts(check: Check, tmp_path: Path) -> None:
     student = vit(1)
     path = saved(tmp_path / "checkpoint.pth", dino(teacher, student))
     said = check(path, teacher)
-    assert "checkpoint.pth: vit with 128 features for 32 px" in said
-    assert "took the encoder teacher.backbone; --part chooses another: student.module.backbone" in said
-    assert "assumed --architecture num_heads=2,global_pool=token" in said
+    assert mentions(said, "checkpoint.pth", "vit", 128, 32)
+    assert mentions(said, "teacher.backbone", "--part", "student.module.backbone")
+    assert mentions(said, "--architecture num_heads=2,global_pool=token")
     check(path, student, part="student")
-    for part, count in (("backbone", 2), ("online", "no")):
-        with pytest.raises(ConfigError, match=rf"{count} encoders that fit --part {part}; choose one of teacher\.b"):
+    for part, fitting in (("backbone", [2]), ("online", [])):
+        with raises_naming(ConfigError, f"--part {part}", *fitting, "teacher.backbone", "student.module.backbone"):
             find_encoder(dino(teacher, student), part)
 
 
+@pytest.mark.slow
 def test_the_heads_of_a_vit(check: Check, tmp_path: Path) -> None:
     network = vit(0, 384, 12)
     moco = beside("module.base_encoder.", "module.momentum_encoder.", "module.base_encoder.head.")(network, network)
@@ -226,10 +230,8 @@ def test_any_network_of_timm(check: Check, tmp_path: Path) -> None:
     path = saved(
         tmp_path / "last.ckpt", {"state_dict": under("net.", network) | under("net.head.fc.", nn.Linear(2, 2))}
     )
-    keys = r"state_dict\.net\.stem\.\*, state_dict\.net\.stages\.\*, state_dict\.net\.head\.\*"
-    with pytest.raises(
-        ConfigError, match=rf"last\.ckpt holds no ResNet or ViT, but the tensors {keys}; .*--architecture"
-    ):
+    keys = [f"state_dict.net.{module}.*" for module in ("stem", "stages", "head")]
+    with raises_naming(ConfigError, "last.ckpt", *keys, "--architecture"):
         check(path, network)
     check(path, network, architecture="test_convnext")
 
@@ -237,7 +239,7 @@ def test_any_network_of_timm(check: Check, tmp_path: Path) -> None:
 @pytest.mark.parametrize("zipped", [True, False], ids=["zip", "before 1.6"])
 def test_a_whole_model_is_explained(zipped: bool, check: Check, tmp_path: Path) -> None:
     path = saved(tmp_path / "whole.pth", nn.Linear(1, 1), _use_new_zipfile_serialization=zipped)
-    with pytest.raises(ConfigError, match=r"whole\.pth holds .*; save the model's state_dict"):
+    with raises_naming(ConfigError, "whole.pth", "state_dict()"):
         check(path, resnet(0))
 
 
@@ -245,25 +247,28 @@ def test_what_cannot_be_an_encoder_is_explained() -> None:
     """Check the sentence for each wrong option and unusable content, and that foreign keys are escaped."""
     state = dict(resnet(0).state_dict())
     without_relu = nn.Sequential(*(resnet(0).get_submodule(name) for name in ("conv1", "bn1", "layer1", "layer2")))
-    for checkpoint, architecture, message in (
-        ({"\x1b[2J\n": torch.ones(1)}, None, r"but the tensors \\x1b\[2J\\n;"),
-        ({"epoch": 3, "state_dict": {}}, None, "but the keys epoch, state_dict without named tensors"),
-        ([torch.zeros(1)], None, "but no named tensors"),
-        ({name: tensor.to("meta") for name, tensor in state.items()}, None, "without named tensors"),
-        ({"layer1.0.conv1.weight": torch.ones(1).to_sparse()}, None, "without named tensors"),
-        ({f"w{i}": torch.ones(1) for i in range(99)}, None, "w10, w11 and more;"),
-        (under("backbone.", without_relu), None, "without a ReLU before its first stage; build it in a .py file"),
-        (state, "convnext_tny", "which timm does not have; try convnext_tiny"),
-        (state, "hf-hub:timm/resnet18", "which timm does not have"),
-        (state, "test_convnext", "holds no test_convnext of timm, but the tensors conv1.weight"),
-        (state, "heads=3", "--architecture heads=3; give a name in timm, num_heads=N"),
-        (state, "num_heads=3", "which has no num_heads"),
-        (dict(vit(0).state_dict()), "num_heads=3", "128 channels, which 3 heads cannot share"),
+    for checkpoint, architecture, *named in (
+        ({"\x1b[2J\n": torch.ones(1)}, None, r"\x1b[2J\n"),
+        ({"epoch": 3, "state_dict": {}}, None, "epoch", "state_dict"),
+        ([torch.zeros(1)], None, "ResNet", "ViT"),
+        ({name: tensor.to("meta") for name, tensor in state.items()}, None, "ViT", "layer1.0.conv1.weight"),
+        ({"layer1.0.conv1.weight": torch.ones(1).to_sparse()}, None, "ViT", "layer1.0.conv1.weight"),
+        (under("backbone.", without_relu), None, "ReLU", ".py"),
+        (state, "convnext_tny", "convnext_tny", "convnext_tiny"),
+        (state, "hf-hub:timm/resnet18", "hf-hub:timm/resnet18", "timm.list_models()"),
+        (state, "test_convnext", "test_convnext", "conv1.weight"),
+        (state, "heads=3", "--architecture heads=3", "num_heads=N"),
+        (state, "num_heads=3", "ResNet", "num_heads"),
+        (dict(vit(0).state_dict()), "num_heads=3", 128, 3),
     ):
-        with pytest.raises(ConfigError, match=message):
+        with raises_naming(ConfigError, *named):
             find_encoder(checkpoint, architecture=architecture)
+    with raises_naming(ConfigError, "w0", "w11") as raised:
+        find_encoder({f"w{i}": torch.ones(1) for i in range(99)})
+    assert not mentions(raised.value, "w12")
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore")
 def test_checkpoints_of_the_real_lightly_and_lightning(
     check: Check, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
@@ -302,5 +307,5 @@ def test_checkpoints_of_the_real_lightly_and_lightning(
         trainer.fit(model, torch.utils.data.DataLoader(IMAGES, batch_size=2))
         path = Path(trainer.checkpoint_callback.best_model_path).rename(tmp_path / f"{name}.ckpt")
         assert b"omegaconf" in path.read_bytes()
-        assert "--part chooses another: state_dict.backbone_momentum" in check(path, model.backbone)
+        assert mentions(check(path, model.backbone), "--part", "state_dict.backbone_momentum")
         check(path, model.backbone_momentum, part="momentum")

@@ -27,6 +27,7 @@ from harness.models.interop.torch_files import read_checkpoint
 from harness.specs.datasets import IMAGENET_MEAN, IMAGENET_STD
 from harness.specs.run_key import run_key
 from tests.support import GOLDEN_FOLDER
+from tests.support.messages import raises_naming
 
 CHECKPOINTS = GOLDEN_FOLDER / "checkpoints"
 V1, V2 = CHECKPOINTS / "simclr_tiny_v1.pth", CHECKPOINTS / "simclr_tiny_v2.pth"
@@ -70,7 +71,7 @@ def test_an_export_keeps_the_conventions_or_is_refused(
 ) -> None:
     key, _ = imported(V1, simclr=True)
     assert imported(exported(key, "safetensors", tmp_path / "out.safetensors"), "back")[0] == key
-    with pytest.raises(ConfigError, match="torchvision has no model"):
+    with raises_naming(ConfigError, "torchvision", "--format"):
         exported(key, "torchvision", tmp_path / "out.pth")
 
 

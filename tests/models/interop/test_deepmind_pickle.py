@@ -14,6 +14,7 @@ import pytest
 import torch
 from torch import Tensor
 
+from harness.core.restricted_pickle import ForbiddenPickleError, PickleError
 from harness.models.heads import MLP
 from harness.models.interop.deepmind_pickle import (
     DeepMindCheckpointError,
@@ -22,6 +23,7 @@ from harness.models.interop.deepmind_pickle import (
 )
 from harness.models.interop.resnets import DEEPMIND_CONVENTIONS, build_imported_encoder, match_resnet
 from tests.support import GOLDEN_FOLDER
+from tests.support.messages import raises_naming
 
 CHECKPOINTS = GOLDEN_FOLDER / "checkpoints"
 RELEASED = {"tiny": "basic-64-1x8-1x8-1x8-1x8", "small": "bottleneck-64-2x4-2x8-2x16-2x32"}
@@ -106,8 +108,9 @@ class Asks:
 def test_a_pickle_that_calls_a_function_is_refused(function: Any, protocol: int, tmp_path: Path) -> None:
     path = tmp_path / "evil.pkl"
     path.write_bytes(pickle.dumps({"experiment_state": Asks(function, f"touch {tmp_path}/ran")}, protocol))
-    with pytest.raises(DeepMindCheckpointError, match=rf"evil\.pkl asks for \w+\.{function.__name__},.*refused"):
+    with raises_naming(DeepMindCheckpointError, "evil.pkl", f".{function.__name__}") as raised:
         read_deepmind_checkpoint(path)
+    assert type(raised.value.__context__) is ForbiddenPickleError
     assert not (tmp_path / "ran").exists()
 
 
@@ -115,35 +118,38 @@ def test_damaged_pickles(tmp_path: Path) -> None:
     """Check that truncated, empty and unrelated files give a one-sentence error."""
     whole = (CHECKPOINTS / "byol_tiny_checkpoint.pkl").read_bytes()
     path = tmp_path / "broken.pkl"
-    for size in (0, 1, 30, 1000, 100_000, len(whole) - 1):
-        path.write_bytes(whole[:size])
-        with pytest.raises(DeepMindCheckpointError, match=r"broken\.pkl is cut off or not a pickle"):
+    cut_off = [whole[:size] for size in (0, 1, 30, 1000, 100_000, len(whole) - 1)]
+    for content in (*cut_off, b"version https://git-lfs.github.com/spec/v1\n"):
+        path.write_bytes(content)
+        with raises_naming(DeepMindCheckpointError, "broken.pkl") as raised:
             read_deepmind_checkpoint(path)
-    path.write_bytes(b"version https://git-lfs.github.com/spec/v1\n")
-    with pytest.raises(DeepMindCheckpointError, match="cut off or not a pickle"):
-        read_deepmind_checkpoint(path)
+        assert type(raised.value.__context__) is PickleError
     path.write_bytes(pickle.dumps({"params": {}}))
-    with pytest.raises(DeepMindCheckpointError, match="holds no experiment_state with online_params"):
+    with raises_naming(DeepMindCheckpointError, "experiment_state", "online_params"):
         read_deepmind_checkpoint(path)
 
 
 @pytest.mark.parametrize(
-    ("parameters", "message"),
+    ("parameters", "named"),
     [
-        ({"mlp/~/linear": {"w": np.zeros((2, 2), "f4")}}, "module mlp/~/linear does not belong to a ResNet"),
-        ({"net/~/initial_conv": {"b": np.zeros(2, "f4")}}, "net/~/initial_conv has no w"),
-        ({"net/~/initial_conv": {"w": np.zeros((2, 2), "f4")}}, "w has 2 dimensions, not 4"),
-        ({"net/~/initial_conv": {"w": np.zeros((2, 2, 2, 2), "i4")}}, "an array has the wrong type"),
-        ({"net/~/initial_conv": {"w": "weights"}}, "dimensions"),
-        ({"net/~/initial_conv": ["w"]}, "holds no ResNet"),
-        (["net/~/initial_conv"], "holds no ResNet"),
-        (None, "holds no ResNet"),
+        ({"mlp/~/linear": {"w": np.zeros((2, 2), "f4")}}, ["mlp/~/linear"]),
+        ({"net/~/initial_conv": {"b": np.zeros(2, "f4")}}, ["net/~/initial_conv", "w"]),
+        ({"net/~/initial_conv": {"w": np.zeros((2, 2), "f4")}}, ["w", 2, 4]),
+        ({"net/~/initial_conv": {"w": np.zeros((2, 2, 2, 2), "i4")}}, []),
+        ({"net/~/initial_conv": {"w": "weights"}}, ["w", 4]),
+        ({"net/~/initial_conv": ["w"]}, []),
+        (["net/~/initial_conv"], []),
+        (None, []),
     ],
 )
-def test_checkpoints_of_other_networks(parameters: Any, message: str, tmp_path: Path) -> None:
+def test_checkpoints_of_other_networks(parameters: Any, named: list, tmp_path: Path) -> None:
     """Check that checkpoints of other networks give a one-sentence error."""
-    path = tmp_path / "broken.pkl"
-    state = {"online_params": parameters, "online_state": {}}
-    path.write_bytes(pickle.dumps({"experiment_state": state}, protocol=4))
-    with pytest.raises(DeepMindCheckpointError, match=message):
-        read_deepmind_checkpoint(path)
+
+    def read(parameters: Any) -> dict[str, Tensor]:
+        state = {"online_params": parameters, "online_state": {}}
+        (tmp_path / "other.pkl").write_bytes(pickle.dumps({"experiment_state": state}, protocol=4))
+        return read_deepmind_checkpoint(tmp_path / "other.pkl")
+
+    assert list(read({"net/~/initial_conv": {"w": np.zeros((2, 2, 2, 2), "f4")}})) == ["conv1.weight"]
+    with raises_naming(DeepMindCheckpointError, "other.pkl", "ResNet", *named):
+        read(parameters)

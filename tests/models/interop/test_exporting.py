@@ -26,6 +26,8 @@ from harness.specs.run_key import run_key
 from harness.tracking.attempts import Attempt
 from harness.tracking.records import RunsFolder, write_spec
 from tests.support import GOLDEN_FOLDER
+from tests.support.messages import raises_naming
+from tests.support.tiers import soak_except
 
 GOLDEN = GOLDEN_FOLDER / "checkpoints"
 Tiny = tuple[PretrainSpec, LinearSpec]
@@ -35,7 +37,8 @@ def silent(_: str) -> None:
     """Accept a message without printing it."""
 
 
-@pytest.mark.parametrize("form", ["torchvision", "timm"])
+@pytest.mark.slow
+@pytest.mark.parametrize("form", soak_except(["torchvision", "timm"], "torchvision"))
 def test_an_export_loads_into_torchvision(
     form: str, imported: Callable[..., tuple[str, list[str]]], exported: Callable[..., Path], tmp_path: Path
 ) -> None:
@@ -81,7 +84,7 @@ def test_a_trained_encoder_is_exported(
     The metadata of the file must contain the settings of the pretraining, from which its run key can be computed.
     """
     key = write_spec(runs, tiny[0])
-    with pytest.raises(ConfigError, match=r"encoder\.safetensors does not exist"):
+    with raises_naming(ConfigError, "encoder.safetensors", "harness status"):
         export_encoder(key, "safetensors", None, here.runs, silent)
     hold(key)
     state = {name: tensor.contiguous() for name, tensor in ResNet("resnet_tiny").state_dict().items()}
@@ -94,7 +97,7 @@ def test_a_trained_encoder_is_exported(
     back = load_file(f"resnet_tiny-{key}.safetensors")
     assert set(back) == set(state)
     assert all(torch.equal(back[name], state[name]) for name in state)
-    with pytest.raises(ConfigError, match=r"is a resnet_tiny of width 1.*, which torchvision has no model for"):
+    with raises_naming(ConfigError, "resnet_tiny", "torchvision", "--format"):
         export_encoder(key, "torchvision", None, here.runs, silent)
 
 
@@ -102,17 +105,17 @@ def test_runs_that_cannot_be_exported(
     runs: RunsFolder, tiny: Tiny, here: Site, imported: Callable[..., tuple[str, list[str]]]
 ) -> None:
     """Check that an export is refused if timm or torchvision has no equivalent network, or if there is no encoder."""
-    with pytest.raises(ConfigError, match="there is no run nonsense"):
+    with raises_naming(ConfigError, "nonsense", "harness status"):
         export_encoder("nonsense", "timm", None, here.runs, silent)
-    with pytest.raises(ConfigError, match=f"is an evaluation; export the encoder it measures, {tiny[1].subject}"):
+    with raises_naming(ConfigError, run_key(tiny[1]), tiny[1].subject):
         export_encoder(write_spec(runs, tiny[1]), "timm", None, here.runs, silent)
     key, _ = imported(GOLDEN / "byol_tiny_checkpoint.pkl")
-    with pytest.raises(ConfigError, match="same padding and normalised inputs, which timm has no model for"):
+    with raises_naming(ConfigError, "same", "timm", "--format"):
         export_encoder(key, "timm", None, here.runs, silent)
-    with pytest.raises(ConfigError, match="cannot be written"):
+    with raises_naming(ConfigError, "checkout", "--out"):
         export_encoder(key, "safetensors", Path("checkout"), here.runs, silent)
     group = replace(tiny[0], model=replace(tiny[0].model, encoder="resnet18", norm="group"))
     key = write_spec(runs, group)
     (runs.attempt_folder(key) / "encoder.safetensors").write_bytes(b"")
-    with pytest.raises(ConfigError, match=r"group norm, torch padding .*, which torchvision has no model for"):
+    with raises_naming(ConfigError, "group", "torchvision", "--format"):
         export_encoder(key, "torchvision", None, here.runs, silent)

@@ -38,6 +38,7 @@ from harness.tracking.cleanup import find_garbage
 from harness.tracking.records import RunsFolder, read_spec, write_spec
 from tests.support import CHECKOUT, GOLDEN_FOLDER
 from tests.support.memory_store import MemoryStore
+from tests.support.messages import mentions, raises_naming
 from tests.support.table_notes import note_lines
 
 GOLDEN = GOLDEN_FOLDER / "checkpoints"
@@ -86,11 +87,12 @@ def test_the_key_depends_on_the_tensors_only(imported: Callable[..., tuple[str, 
     assert imported(tmp_path / "b.safetensors", "same_weights")[0] == first
     state["layer4.1.conv2.weight"][0, 0, 0, 0] += 1
     torch.save(state, tmp_path / "a.pth")
-    with pytest.raises(ConfigError, match=r"theirs\.yaml already names another encoder"):
+    with raises_naming(ConfigError, "theirs.yaml"):
         imported(tmp_path / "a.pth")
     assert imported(tmp_path / "a.pth", "other")[0] != first
 
 
+@pytest.mark.slow
 def test_an_imported_encoder_is_evaluated_like_ours(
     runs: RunsFolder, place: RunContext, tiny: Tiny, imported: Callable[..., tuple[str, list[str]]], tmp_path: Path
 ) -> None:
@@ -135,7 +137,7 @@ def test_a_table_cell_names_an_import(
     assert list(find_garbage(runs, tmp_path / "ray")) == [], (
         "an imported encoder must not be deleted, because no run can replace it"
     )
-    with pytest.raises(ConfigError, match=r"theirs.*imported encoder is not in .*harness import"):
+    with raises_naming(ConfigError, "theirs", tmp_path / "another", "harness import"):
         check_imported_encoders(plan, RunsFolder(tmp_path / "another"))
     layout = TableLayout(
         table="theirs",
@@ -147,17 +149,21 @@ def test_a_table_cell_names_an_import(
         source="nobody",
     )
     table = build_table(layout, expansion, MemoryStore())
-    assert "theirs is an imported encoder, not trained by this harness." in note_lines(table)
+    (note,) = set(note_lines(table)) - set(note_lines(replace(table, imported_cells=())))
+    assert mentions(note, "theirs")
 
 
-def test_an_imported_cell_cannot_change_settings(here: Site, tmp_path: Path) -> None:
+def test_an_imported_cell_cannot_change_settings(imported: Callable[..., object], tmp_path: Path) -> None:
     shutil.copytree(CHECKOUT / "experiments", tmp_path / "checkout" / "experiments", dirs_exist_ok=True)
     path = tmp_path / "checkout" / "experiments" / "tables" / "tabletheirs.yaml"
-    path.write_text(TABLE.replace("imported: theirs}", "imported: theirs, set: {model.width: 2}}"))
-    with pytest.raises(ConfigError, match=r"tabletheirs\.yaml:9: an imported encoder has no settings"):
-        expand_table("theirs", "laptop")
     path.write_text(TABLE)
-    with pytest.raises(ConfigError, match=r"unknown imported encoder 'theirs'"):
+    with raises_naming(ConfigError, "theirs"):
+        expand_table("theirs", "laptop")
+    imported(GOLDEN / "byol_tiny_checkpoint.pkl")
+    expand_table("theirs", "laptop")
+
+    path.write_text(TABLE.replace("imported: theirs}", "imported: theirs, set: {model.width: 2}}"))
+    with raises_naming(ConfigError, "tabletheirs.yaml:9"):
         expand_table("theirs", "laptop")
 
 
@@ -166,14 +172,14 @@ def test_files_that_cannot_be_imported(
 ) -> None:
     torch.save({"conv1.weight": torch.zeros(64, 3, 7, 7)}, tmp_path / "other.pth")
     (tmp_path / "weights.h5").write_bytes(b"")
-    for file, name, message in (
-        (GOLDEN / "byol_tiny_checkpoint.pkl", "../x", r"--as \.\./x: may contain only"),
-        (tmp_path / "nowhere.pth", "x", r"nowhere\.pth cannot be read: No such file"),
-        (tmp_path / "weights.h5", "x", r"weights\.h5 is not a file of torch\.save, a safetensors"),
-        (tmp_path, "x", "is a folder without config.json; name a folder that timm or transformers has saved"),
-        (tmp_path / "other.pth", "x", r"other\.pth holds no ResNet or ViT, but the tensors conv1\.weight;"),
+    for file, name, *named in (
+        (GOLDEN / "byol_tiny_checkpoint.pkl", "../x", "--as ../x"),
+        (tmp_path / "nowhere.pth", "x", "nowhere.pth", "No such file"),
+        (tmp_path / "weights.h5", "x", "weights.h5", "torch.save", "b''"),
+        (tmp_path, "x", tmp_path, "config.json"),
+        (tmp_path / "other.pth", "x", "other.pth", "conv1.weight", "--architecture"),
     ):
-        with pytest.raises(ConfigError, match=message):
+        with raises_naming(ConfigError, *named):
             imported(file, name)
     assert not here.runs.path.exists()
     assert not Path("checkout/experiments/imported").exists()

@@ -24,6 +24,7 @@ from harness.execution.encoders import build_encoder, load_encoder
 from harness.execution.exporting import export_encoder
 from harness.execution.importing import import_encoder
 from harness.launch.site import Site
+from harness.models.interop.hub import not_for_images
 from harness.models.interop.import_options import ImportOptions
 from harness.models.resnet import ResNet
 from harness.specs.run_key import run_key
@@ -38,6 +39,7 @@ from tests.support.foreign_encoders import (
     write_timm_folder,
     write_transformers_folder,
 )
+from tests.support.messages import mentions, raises_naming
 
 Import = Callable[..., tuple[str, list[str]]]
 FOLDER = Path("model")
@@ -85,6 +87,7 @@ def test_features_are_timms(family: str, here: Site, imported: Import) -> None:
     assert isinstance(load_encoder(here.runs, key), ResNet) == (family == "resnet")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("family", "theirs"),
     [
@@ -179,30 +182,30 @@ def test_an_export_is_imported_as_the_same_encoder(
 def test_the_code_in_an_export_is_not_executed(imported: Import, exported: Callable[..., Path]) -> None:
     """Check the export of a Python file's encoder, which contains that file."""
     key, _ = imported(write_python_encoder(Path("mine.py")))
-    with pytest.raises(ConfigError, match="which is never executed"):
+    with raises_naming(ConfigError, "out.safetensors", "load_weights"):
         imported(exported(key, "safetensors", Path("out.safetensors")), "back")
-    with pytest.raises(ConfigError, match=r"is a Sequential \(python\), which timm has no model for"):
+    with raises_naming(ConfigError, "Sequential", "timm", "--format"):
         exported(key, "timm", Path("out.pth"))
 
 
 @pytest.mark.parametrize(
-    ("more", "expected"),
+    ("more", "named"),
     [
-        ("", ["2 of its tensors are random, such as 0.weight"]),
-        ("def load_weights(net): nn.init.ones_(net[0].weight)", ["1 of its tensors are random, such as 0.bias"]),
+        ("", [2, "0.weight"]),
+        ("def load_weights(net): nn.init.ones_(net[0].weight)", [1, "0.bias"]),
         ("def load_weights(net): [nn.init.ones_(tensor) for tensor in net.parameters()]", []),
         (
             "def build_encoder(build=build_encoder): return build().apply("
             "lambda part: [nn.init.ones_(tensor) for tensor in part.parameters()])",
-            ["build_encoder() seems to load weights"],
+            ["build_encoder()"],
         ),
     ],
 )
-def test_weights_that_a_python_file_leaves_random_are_named(more: str, expected: list[str], imported: Import) -> None:
+def test_weights_that_a_python_file_leaves_random_are_named(more: str, named: list, imported: Import) -> None:
     """Check a file that loads no weights, some, or all, and one whose every run would have to load them."""
     _, said = imported(write_python_encoder(Path("mine.py"), PYTHON_ENCODER + more))
-    notes = [line.removeprefix("mine.py: ").partition(";")[0] for line in said if "load_weights" in line]
-    assert notes == expected
+    notes = [line for line in said if "load_weights" in line]
+    assert [mentions(note, *named) for note in notes] == ([True] if named else [])
 
 
 def test_a_python_file_needs_only_its_run_afterwards(here: Site, imported: Import) -> None:
@@ -217,35 +220,38 @@ def test_a_python_file_needs_only_its_run_afterwards(here: Site, imported: Impor
     assert_same_features(here, key, model, {"mean": HALF, "std": HALF})
     assert_usable_like_ours(here, key)
     (here.runs.attempt_folder(key) / "network.py").write_text("raise SystemExit")
-    with pytest.raises(DataError, match=r"network\.py is missing, or has changed"):
+    with raises_naming(DataError, "network.py"):
         load_encoder(here.runs, key)
 
 
-def assert_refused(here: Site, imported: Import, path: Path, message: str) -> None:
-    with pytest.raises(ConfigError, match=message) as raised:
+def assert_refused(here: Site, imported: Import, path: Path, *named: object) -> None:
+    """Check that an import is refused by one of our checks, or because of an exception whose type is in `named`."""
+    with raises_naming(ConfigError, *named) as raised:
         imported(path)
+    cause = raised.value.__cause__
+    assert cause is None or type(cause).__name__ in named
     assert "\n" not in str(raised.value)
     assert not here.runs.path.exists()
     assert not experiment_file_names("imported")
 
 
 @pytest.mark.parametrize(
-    ("source", "message"),
+    ("source", "named"),
     [
-        (PYTHON_ENCODER.replace(", nn.Flatten()", ""), r"returns the shape \(2, 12, 1, 1\) for 2 images"),
-        (PYTHON_ENCODER.replace("nn.ReLU()", "nn.Threshold(9, float('nan'))"), "returns NaN"),
-        (PYTHON_ENCODER.replace("Conv2d(3", "Conv2d(1"), "RuntimeError.*must take images of 32 px"),
-        (PYTHON_ENCODER + "STD = 0\n", "its std must be"),
-        (PYTHON_ENCODER + "def load_weights(net): net[1].eps = 1.0\n", "other features when it is built again"),
-        ("\nimport nothing_of_this_name\n", r"mine\.py:2: ModuleNotFoundError"),
-        ("def build_encoder(): return 1\n", "must return a torch.nn.Module, not int"),
-        ("raise SystemExit(0)", r"mine\.py:1: SystemExit"),
-        ("", r"has no function build_encoder\(\)"),
+        (PYTHON_ENCODER.replace(", nn.Flatten()", ""), ["(2, 12, 1, 1)"]),
+        (PYTHON_ENCODER.replace("nn.ReLU()", "nn.Threshold(9, float('nan'))"), ["NaN"]),
+        (PYTHON_ENCODER.replace("Conv2d(3", "Conv2d(1"), ["RuntimeError", 32, "--image-size"]),
+        (PYTHON_ENCODER + "STD = 0\n", ["std", 0]),
+        (PYTHON_ENCODER + "def load_weights(net): net[1].eps = 1.0\n", ["state_dict"]),
+        ("\nimport nothing_of_this_name\n", ["mine.py:2", "ModuleNotFoundError"]),
+        ("def build_encoder(): return 1\n", ["torch.nn.Module", "int"]),
+        ("raise SystemExit(0)", ["mine.py:1", "SystemExit"]),
+        ("", ["build_encoder()"]),
     ],
 )
-def test_python_files_that_are_refused(source: str, message: str, here: Site, imported: Import) -> None:
+def test_python_files_that_are_refused(source: str, named: list, here: Site, imported: Import) -> None:
     """Check that each mistake gives one sentence, and that nothing is stored."""
-    assert_refused(here, imported, write_python_encoder(Path("mine.py"), source), message)
+    assert_refused(here, imported, write_python_encoder(Path("mine.py"), source), *named)
 
 
 def change_weights(**changes: Tensor | None) -> None:
@@ -254,45 +260,67 @@ def change_weights(**changes: Tensor | None) -> None:
 
 
 @pytest.mark.parametrize(
-    ("damage", "message"),
+    ("damage", "named"),
     [
-        (lambda: change_config(auto_map={"AutoModel": "code.Model"}), "needs code from its repository"),
-        (lambda: change_config(architecture="hf-hub:some/model"), "unknown architecture"),
-        (lambda: change_config(architecture="vit_tiny_patch16_225"), "did you mean 'vit_tiny_patch16_224'"),
-        (lambda: change_config(model_args={"checkpoint_path": "x.pth"}), "would read another file"),
-        (lambda: change_config(pretrained_cfg=3), "AttributeError"),
-        (lambda: (FOLDER / "config.json").write_text("{"), "its config.json cannot be read"),
-        (lambda: (FOLDER / "config.json").write_text('{"model_type": "bert", "vocab_size": 9}'), "takes no images"),
-        ((FOLDER / "model.safetensors").unlink, "has no weights"),
-        ((FOLDER / "config.json").unlink, "is a folder without config.json; .*such as model/model.safetensors"),
-        (lambda: (file := FOLDER / "model.safetensors").write_bytes(file.read_bytes()[:-9]), "is truncated"),
-        (lambda: change_weights(cls_token=None), "lacks 1 of the tensors .* cls_token"),
-        (lambda: change_weights(extra=torch.ones(1)), "has the tensor extra"),
-        (lambda: change_weights(cls_token=torch.full((1, 1, 24), torch.nan)), "returns NaN"),
+        (lambda: change_config(architecture="hf-hub:some/model"), ["hf-hub:some/model"]),
+        (lambda: change_config(architecture="vit_tiny_patch16_225"), ["vit_tiny_patch16_224"]),
+        (lambda: change_config(model_args={"checkpoint_path": "x.pth"}), ["model_args", "checkpoint_path"]),
+        (lambda: change_config(pretrained_cfg=3), ["AttributeError"]),
+        (lambda: (FOLDER / "config.json").write_text("{"), ["config.json", "Expecting property name"]),
+        (
+            lambda: (FOLDER / "config.json").write_text('{"model_type": "bert", "vocab_size": 9}'),
+            [not_for_images("model", "bert")],
+        ),
+        ((FOLDER / "model.safetensors").unlink, ["model.safetensors", "pytorch_model.bin"]),
+        ((FOLDER / "config.json").unlink, ["config.json", "model/model.safetensors"]),
+        (
+            lambda: (file := FOLDER / "model.safetensors").write_bytes(file.read_bytes()[:-9]),
+            ["model.safetensors", "header"],
+        ),
+        (lambda: change_weights(cls_token=None), [1, "cls_token"]),
+        (lambda: change_weights(extra=torch.ones(1)), ["extra"]),
+        (lambda: change_weights(cls_token=torch.full((1, 1, 24), torch.nan)), ["NaN"]),
     ],
 )
-def test_folders_that_are_refused(damage: Callable[[], object], message: str, here: Site, imported: Import) -> None:
+def test_folders_that_are_refused(damage: Callable[[], object], named: list, here: Site, imported: Import) -> None:
     """Check that each fault gives one sentence, and that nothing is stored."""
     write_timm_folder(FOLDER, "vit")
     damage()
-    assert_refused(here, imported, FOLDER, message)
+    assert_refused(here, imported, FOLDER, *named)
+
+
+def test_a_model_that_needs_code_from_its_repository_is_refused(here: Site, imported: Import) -> None:
+    write_timm_folder(FOLDER, "vit")
+    config = (FOLDER / "config.json").read_text()
+    change_config(auto_map={"AutoModel": "code.Model"})
+    assert_refused(here, imported, FOLDER, FOLDER)
+    (FOLDER / "config.json").write_text(config)
+    imported(FOLDER)
 
 
 @pytest.mark.parametrize(
-    "settings",
+    ("name", "settings"),
     [
-        {"attribute_map": {"kernel": "_attn_implementation_internal"}, "kernel": "some/kernel"},
-        {"model_type": "timm_wrapper", "model_args": {"checkpoint_path": "other.pth"}},
-        {"model_type": "llava", "vision_config": {"model_type": "timm_wrapper", "architecture": "hf-hub:some/model"}},
-        {"model_type": "llava", "vision_config": {"model_type": "dpt", "backbone": "some/model"}},
+        ("attribute_map", {"attribute_map": {"kernel": "_attn_implementation_internal"}, "kernel": "some/kernel"}),
+        ("model_args", {"model_type": "timm_wrapper", "model_args": {"checkpoint_path": "other.pth"}}),
+        (
+            "architecture",
+            {
+                "model_type": "llava",
+                "vision_config": {"model_type": "timm_wrapper", "architecture": "hf-hub:some/model"},
+            },
+        ),
+        ("backbone", {"model_type": "llava", "vision_config": {"model_type": "dpt", "backbone": "some/model"}}),
     ],
 )
-def test_settings_that_would_load_something_are_refused(settings: dict[str, Any], here: Site, imported: Import) -> None:
+def test_settings_that_would_load_something_are_refused(
+    name: str, settings: dict[str, Any], here: Site, imported: Import
+) -> None:
     """Check a kernel that is named through an alias, and models inside other models."""
     FOLDER.mkdir()
     (FOLDER / "config.json").write_text(json.dumps({"model_type": "vit", **settings}))
     save_file({}, FOLDER / "model.safetensors")
-    assert_refused(here, imported, FOLDER, "by which transformers could load other files or code")
+    assert_refused(here, imported, FOLDER, name)
 
 
 @pytest.mark.slow
@@ -308,7 +336,7 @@ def test_a_resnet_with_finite_weights_may_still_return_nan(here: Site, imported:
     """Check the checkpoint of a training that was about to diverge."""
     tensors = write_timm_folder(FOLDER, "resnet").state_dict()
     torch.save({name: t * 1e20 if "conv" in name else t for name, t in tensors.items()}, "last.pth")
-    assert_refused(here, imported, Path("last.pth"), "returns NaN or infinity")
+    assert_refused(here, imported, Path("last.pth"), "NaN")
 
 
 @pytest.mark.slow
@@ -316,6 +344,6 @@ def test_transformers_never_fills_in_random_weights(here: Site, imported: Import
     """Check a model that lacks a tensor, which transformers itself would only warn of, and a model for text."""
     write_transformers_folder(FOLDER, "dinov2")
     change_weights(**{"embeddings.cls_token": None})
-    assert_refused(here, imported, FOLDER, "lacks 1 of the tensors of dinov2")
+    assert_refused(here, imported, FOLDER, 1, "dinov2", "embeddings.cls_token")
     write_transformers_folder(Path("text"), "text")
-    assert_refused(here, imported, Path("text"), "is a bert model, which takes no images")
+    assert_refused(here, imported, Path("text"), not_for_images("text", "bert"))

@@ -15,11 +15,13 @@ from harness.models.interop.resnets import (
     match_resnet,
     use_same_padding,
 )
+from tests.support.messages import raises_naming
+from tests.support.tiers import soak_except
 
 
 @pytest.mark.parametrize(
     ("encoder", "width"),
-    [("resnet_tiny", 1), ("resnet18_cifar", 1), ("resnet34", 2), ("resnet200", 2), ("resnet50", 4)],
+    [("resnet_tiny", 1), ("resnet18_cifar", 1), ("resnet50", 4), *soak_except([("resnet34", 2), ("resnet200", 2)])],
 )
 def test_depth_and_width_are_inferred_from_shapes(encoder: str, width: int) -> None:
     with torch.device("meta"):
@@ -36,51 +38,51 @@ def test_an_encoder_can_be_built_from_the_text_of_its_shape() -> None:
     assert net.features == 16
 
 
-def changed(**changes: Tensor | None) -> dict[str, Tensor]:
-    """Return the tensors of a ResNet-18, some of which are replaced or removed."""
+def changed(name: str, tensor: Tensor | None) -> dict[str, Tensor]:
+    """Return the tensors of a ResNet-18, one of which is replaced, added or removed."""
     with torch.device("meta"):
         tensors = dict(build_imported_encoder("resnet18", 1).state_dict())
-    for name, value in changes.items():
-        if value is None:
-            del tensors[name]
-        else:
-            tensors[name] = value
+    if tensor is None:
+        del tensors[name]
+    else:
+        tensors[name] = tensor
     return tensors
 
 
 @pytest.mark.parametrize(
-    ("changes", "message"),
+    ("name", "tensor", "named"),
     [
-        ({"layer2.0.conv2.weight": torch.zeros(128, 4, 3, 3)}, r"layer2\.0\.conv2\.weight: found 128x4x3x3.*128x128x3"),
-        ({"layer4.1.bn2.bias": None}, r"layer4\.1\.bn2\.bias is missing; resnet18 of width 1 needs 512"),
-        ({"bn1.running_var": torch.zeros(64).long()}, r"bn1\.running_var: found 64 of int64.*64 of float32"),
-        (
-            {"layer1.0.se.fc1.weight": torch.zeros(4, 64)},
-            r"layer1\.0\.se\.fc1\.weight: found 4x64; resnet18.*no tensor",
-        ),
-        ({"conv1.weight": None}, r"conv1\.weight is missing; every ResNet"),
-        ({"conv1.weight": torch.zeros(64)}, r"conv1\.weight: found 64; a ResNet needs outputs"),
-        ({"conv1.weight": torch.zeros(64, 3, 5, 5)}, r"conv1\.weight: found 64x3x5x5.*needs 64x3x7x7"),
-        ({"layer1.0.conv1.weight": None}, r"layer1\.0\.conv1\.weight is missing"),
-        ({"layer5.0.conv1.weight": torch.zeros(64, 3, 3, 3)}, r"layer5 is the last of 5 stages; a ResNet has 4"),
+        ("layer2.0.conv2.weight", torch.zeros(128, 4, 3, 3), ["128x4x3x3", "128x128x3x3"]),
+        ("layer4.1.bn2.bias", None, ["resnet18", 512]),
+        ("bn1.running_var", torch.zeros(64).long(), [64, "int64", "float32"]),
+        ("layer1.0.se.fc1.weight", torch.zeros(4, 64), ["4x64", "resnet18"]),
+        ("conv1.weight", None, []),
+        ("conv1.weight", torch.zeros(64), [64]),
+        ("conv1.weight", torch.zeros(64, 3, 5, 5), ["64x3x5x5", "64x3x7x7"]),
+        ("layer1.0.conv1.weight", None, []),
     ],
 )
-def test_the_first_wrong_tensor_is_named(changes: dict[str, Tensor | None], message: str) -> None:
-    with pytest.raises(ArchitectureMismatchError, match=message):
-        match_resnet(changed(**changes))
+def test_the_first_wrong_tensor_is_named(name: str, tensor: Tensor | None, named: list) -> None:
+    with raises_naming(ArchitectureMismatchError, name, *named):
+        match_resnet(changed(name, tensor))
+
+
+def test_a_fifth_stage_is_refused() -> None:
+    with raises_naming(ArchitectureMismatchError, "layer5", 5, 4):
+        match_resnet(changed("layer5.0.conv1.weight", torch.zeros(64, 3, 3, 3)))
 
 
 def test_wide_and_grouped_resnets_are_refused() -> None:
     for name, tensor in (("wide_resnet50_2", "layer1.0.conv3.weight"), ("resnext50_32x4d", "layer1.0.conv2.weight")):
         with torch.device("meta"):
             state = torchvision.models.get_model(name, weights=None).state_dict()
-        with pytest.raises(ArchitectureMismatchError, match=f"{tensor}: found"):
+        with raises_naming(ArchitectureMismatchError, tensor, "x".join(map(str, state[tensor].shape))):
             match_resnet(state)
 
 
 @pytest.mark.parametrize("shape", [(1 << 50, 0, 7, 7), (0, 3, 7, 7), (64, 3, 7)])
 def test_a_first_convolution_without_weights_is_refused(shape: tuple[int, ...]) -> None:
-    with pytest.raises(ArchitectureMismatchError, match=r"conv1\.weight: found"):
+    with raises_naming(ArchitectureMismatchError, "conv1.weight", "x".join(map(str, shape))):
         match_resnet({"conv1.weight": torch.empty(shape)})
 
 

@@ -22,9 +22,14 @@ from torch import nn
 from harness.core.errors import ConfigError
 from harness.models.interop.resnets import TORCH_CONVENTIONS, build_imported_encoder, match_resnet
 from harness.models.interop.torch_files import Skipped, read_checkpoint, read_safetensors, read_state_dict
+from tests.support.messages import mentions, raises_naming
 
 
-@pytest.mark.parametrize(("encoder", "form"), [("resnet18", "safetensors"), ("resnet50", "pth")])
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("encoder", "form"),
+    [("resnet18", "safetensors"), ("resnet18", "pth"), pytest.param("resnet50", "pth", marks=pytest.mark.soak)],
+)
 def test_torchvisions_weights_give_its_outputs(encoder: str, form: str, tmp_path: Path) -> None:
     theirs = torchvision.models.get_model(encoder, weights=None)
     with torch.no_grad():
@@ -75,6 +80,14 @@ class Settings(dict[str, Any]):
 
 def is_skipped(value: Any) -> bool:
     return isinstance(value, Skipped) or (isinstance(value, type) and issubclass(value, Skipped))
+
+
+def assert_refused_as_damaged(path: Path) -> None:
+    """Check for the error about damage, which unlike the refusal of a file's content has a cause, and names it."""
+    with pytest.raises(ConfigError) as raised:
+        read_checkpoint(path)
+    assert raised.value.__cause__ is not None
+    assert mentions(raised.value, path, type(raised.value.__cause__).__name__)
 
 
 FORMATS = pytest.mark.parametrize("zipped", [True, False], ids=["zip", "before 1.6"])
@@ -153,8 +166,7 @@ def test_a_file_that_is_cut_anywhere_is_refused(zipped: bool, tmp_path: Path) ->
     whole = path.read_bytes()
     for size in range(len(whole) - 1, 0, -7):
         path.write_bytes(whole[:size])
-        with pytest.raises(ConfigError, match=r"cut\.ckpt is truncated or not a file of torch\.save"):
-            read_checkpoint(path)
+        assert_refused_as_damaged(path)
 
 
 def test_a_changed_weight_is_noticed(tmp_path: Path) -> None:
@@ -162,15 +174,14 @@ def test_a_changed_weight_is_noticed(tmp_path: Path) -> None:
     weights = torch.full([9], 7.0)
     torch.save({"w": weights}, path)
     path.write_bytes(path.read_bytes().replace(weights.numpy().tobytes(), bytes(weights.nbytes)))
-    with pytest.raises(ConfigError, match=r"changed\.pth .*fetch it again"):
-        read_checkpoint(path)
+    assert_refused_as_damaged(path)
 
 
 def test_torchscript_is_not_called_damage(tmp_path: Path) -> None:
     torch.save({}, tmp_path / "x.pt")
     with zipfile.ZipFile(tmp_path / "x.pt", "a") as archive:
         archive.writestr("x/constants.pkl", pickle.dumps(()))
-    with pytest.raises(ConfigError, match=r"x\.pt .*state_dict"):
+    with raises_naming(ConfigError, "x.pt", "state_dict"):
         read_checkpoint(tmp_path / "x.pt")
 
 
@@ -187,22 +198,20 @@ def test_damaged_torch_and_safetensors_files(tmp_path: Path) -> None:
     torch.save(OrderedDict(w=torch.zeros(1000)), whole)
     for size in (0, 10, 2000):
         path.write_bytes(whole.read_bytes()[:size])
-        with pytest.raises(ConfigError, match=r"broken\.pth is truncated or not a file of torch\.save"):
-            read_checkpoint(path)
+        assert_refused_as_damaged(path)
         as_safetensors = path.with_suffix(".safetensors")
         as_safetensors.write_bytes(whole.read_bytes()[:size])
-        with pytest.raises(ConfigError, match=r"broken\.safetensors is truncated or not a safetensors file"):
+        with raises_naming(ConfigError, "broken.safetensors", "deserializing header"):
             read_safetensors(as_safetensors)
     torch.save({"w": Asks(os.system, f"touch {tmp_path}/ran")}, path)
-    with pytest.raises(
-        ConfigError, match=rf"broken\.pth asks for {os.name}\.system, which no checkpoint needs; refused"
-    ):
+    with raises_naming(ConfigError, "broken.pth", f"{os.name}.system"):
         read_checkpoint(path)
     assert not (tmp_path / "ran").exists()
     for odd in ([torch.zeros(1)], {"epoch": 3, "state_dict": {}}, {1: torch.zeros(1)}):
         torch.save(odd, path)
-        with pytest.raises(ConfigError, match="is not a plain state dict"):
+        read_checkpoint(path)
+        with raises_naming(ConfigError, "broken.pth", "state_dict"):
             read_state_dict(path)
     save_file({"w": torch.zeros(1)}, as_safetensors, {"padding": "reflect", "format": "pt"})
-    with pytest.raises(ConfigError, match=r"broken\.safetensors: its metadata: padding: .*same_pool.*'reflect'"):
+    with raises_naming(ConfigError, "broken.safetensors", "padding", "same_pool", "reflect"):
         read_safetensors(as_safetensors)
