@@ -231,21 +231,13 @@ def written_out(scores: list[float], flags: list[int]) -> Fraction | None:
     return sum(best, Fraction(0)) / 11
 
 
-def drawn(draw: st.DrawFn) -> tuple[Tensor, Tensor]:
-    """Generate flags and logits with few distinct values, so that many scores are equal."""
-    images = draw(st.integers(1, 24))
-    classes = draw(st.integers(1, 4))
-    logits = draw(st.lists(st.integers(-3, 3), min_size=images * classes, max_size=images * classes))
-    flags = draw(st.lists(st.sampled_from([ABSENT, DIFFICULT, PRESENT]), min_size=len(logits), max_size=len(logits)))
-    shape = (images, classes)
-    return torch.tensor(logits).double().view(shape), torch.tensor(flags, dtype=torch.int8).view(shape)
-
-
 @settings(max_examples=200, deadline=None)
-@given(st.composite(drawn)())
-def test_average_precision_equals_vocs(case: tuple[Tensor, Tensor]) -> None:
+@given(st.integers(0, 10_000), st.integers(1, 24), st.integers(1, 4))
+def test_average_precision_equals_vocs(seed: int, images: int, classes: int) -> None:
     """Check VOC's mean average precision, also for equal scores, difficult objects and classes without an image."""
-    logits, flags = case
+    generator = np.random.default_rng(seed)
+    logits = torch.from_numpy(generator.integers(-3, 4, (images, classes))).double()  # many scores are equal
+    flags = torch.from_numpy(generator.choice([ABSENT, DIFFICULT, PRESENT], (images, classes))).to(torch.int8)
     each = [written_out(logits[:, c].tolist(), flags[:, c].tolist()) for c in range(flags.shape[1])]
     known = [one for one in each if one is not None]
     assume(known)
@@ -260,5 +252,8 @@ def test_a_recall_of_3_in_10_reaches_the_level() -> None:
 
 def test_flags_without_a_positive_are_an_error() -> None:
     """Check that labels without any positive image are an error, since there is nothing to average."""
-    with pytest.raises(DataError, match="no image shows any class"):
-        classification.map11(torch.zeros(3, 2), torch.full((3, 2), ABSENT, dtype=torch.int8))
+    flags = torch.full((3, 2), ABSENT, dtype=torch.int8)
+    with pytest.raises(DataError):
+        classification.map11(torch.zeros(3, 2), flags)
+    flags[0, 0] = PRESENT
+    assert classification.map11(torch.zeros(3, 2), flags) > 0

@@ -38,6 +38,7 @@ from harness.specs.datasets import dataset_facts
 from harness.training.distributed import Ranks
 from tests.support.runs.recorded_run import run_and_record
 from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_on_two_ranks, results_after_two_updates
+from tests.support.tiers import soak_except
 
 CPU = torch.device("cpu")
 STAND_IN = "nyu-depth-stand-in"
@@ -104,7 +105,7 @@ def test_first_updates_equal_plain_torch(nyu: Dataset, spec: DepthSpec) -> None:
 
     Pixels without a measured depth do not count in the loss.
     """
-    task = begun(replace(spec, weight_decay=1e-2), nyu)
+    task = begun(replace(spec, weight_decay=1e-2, batch=2), nyu)
     network = copy.deepcopy(task.network)
     weights = [p for p in network.parameters() if p.ndim > 1]
     others = [p for p in network.parameters() if p.ndim <= 1]
@@ -134,7 +135,7 @@ def declared(profile: str) -> DepthSpec:
     return evaluation
 
 
-@pytest.mark.parametrize("profile", profile_names())
+@pytest.mark.parametrize("profile", soak_except(profile_names(), "laptop", "imagenet"))
 def test_every_profile_warms_up_and_decays(profile: str, task: DepthTraining) -> None:
     """Check that the learning rate rises from 0 for a twentieth of the updates, and then follows torch's cosine."""
     task.spec = declared(profile)
@@ -149,7 +150,7 @@ def test_every_profile_warms_up_and_decays(profile: str, task: DepthTraining) ->
     np.testing.assert_allclose([task.learning_rate(step) for step in range(steps)], expected, rtol=1e-6)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_last_updates_hardly_change_the_score(nyu: Dataset, spec: DepthSpec) -> None:
     """Check that the score at `laptop` does not depend on exactly when the training ends.
 
@@ -233,10 +234,10 @@ def test_the_score_of_the_test_split(nyu: Dataset, task: DepthTraining, tmp_path
     assert network.training is False
     recorded = json.loads((tmp_path / "selection.json").read_text())
     assert recorded == scores.selection
-    assert recorded["candidates"] == ["as printed"]
+    assert recorded["candidates"] == [recorded["chosen"]]
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_resumed_training_gives_the_same_results(spec: DepthSpec, nyu: Dataset, tmp_path: Path) -> None:
     """Check that a training resumed after any update ends bitwise equal to an undisturbed training."""
     assert_resumes_exactly(lambda: begun(spec, nyu), on_the_test, tmp_path, (1, 4))
@@ -264,7 +265,7 @@ def shared(spec: DepthSpec, nyu: Dataset, folder: Path) -> dict[str, Any]:
     return results_after_two_updates(begun(spec, nyu), lambda task: on_the_test(task, folder), gaps)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.usefixtures("float64")
 def test_two_ranks_make_the_same_updates_as_one(nyu: Dataset, spec: DepthSpec, tmp_path: Path) -> None:
     assert_same_on_two_ranks(shared, tmp_path, spec, nyu)
@@ -402,5 +403,5 @@ def test_predictions_that_are_not_finite_have_infinite_errors(value: float) -> N
 def test_pixels_without_a_depth_are_ignored() -> None:
     depth = torch.tensor([1.0, 0.0, torch.nan, -1.0])
     assert scored(torch.tensor([1.0, 5.0, torch.nan, 5.0]), depth) == scored(torch.ones(1), torch.ones(1))
-    with pytest.raises(DataError, match="no pixel has a depth"):
-        scored(torch.ones(3), depth[1:])
+    with pytest.raises(DataError):  # the same pixels, without the only one that has a depth
+        scored(torch.tensor([5.0, torch.nan, 5.0]), depth[1:])

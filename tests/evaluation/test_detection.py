@@ -37,7 +37,9 @@ from harness.specs.base import DenseData
 from harness.specs.datasets import dataset_facts
 from harness.training import loop
 from harness.training.distributed import Ranks
+from tests.support.messages import raises_naming
 from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_on_two_ranks, results_after_two_updates
+from tests.support.tiers import soak_except
 
 CPU = torch.device("cpu")
 NAME = "voc2007-boxes-stand-in"
@@ -138,7 +140,7 @@ def test_updates_equal_plain_torch(spec: DetectionSpec, scenes: Dataset, limit: 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(5))
+@pytest.mark.parametrize("seed", soak_except(range(5), 0))
 def test_the_laptop_profile_survives_large_activations(scenes: Dataset, seed: int) -> None:
     """Check that the loss falls although the encoder's stored statistics are too small for the images.
 
@@ -232,8 +234,9 @@ def test_a_nan_loss_ends_the_training(task: DetectionTraining) -> None:
     task.last_metrics()
     task.network.encoder.conv1.weight.data.fill_(torch.nan)
     task.update(1, next(feed))
-    with pytest.raises(loop.Diverged, match="not finite at update 2"):
+    with raises_naming(loop.Diverged, 2) as end:
         task.last_metrics()
+    assert (end.type, end.value.step) == (loop.Diverged, 2)
 
 
 def truths(scenes: Dataset) -> list[tuple[tuple[int, ...], Tensor]]:
@@ -260,7 +263,7 @@ def test_perfect_predictions_score_100(
     monkeypatch.setattr(task.network, "detections", said)
     scores = task.score(Seal(tmp_path))
     assert scores.results == {"detection.ap50": pytest.approx(100)}
-    assert scores.selection["chosen"] == "as printed"
+    assert scores.selection["candidates"] == [scores.selection["chosen"]]
     assert next(left, None) is None
 
 

@@ -167,7 +167,8 @@ def test_no_detections_and_no_objects() -> None:
     assert scored([([], easy)], 2) == 0
     assert scored([([(ONE, 0.9, 0), (ONE, 0.9, 1)], easy + hard)], 2) == pytest.approx(100)
     for objects in ([], hard):
-        with pytest.raises(DataError, match="no image has an object that is not difficult"):
+        assert scored([([(FAR, 0.9, 1)], objects + easy)], 2) == 0
+        with pytest.raises(DataError):
             scored([([(FAR, 0.9, 1)], objects)], 2)
 
 
@@ -276,6 +277,7 @@ def pages(difficulties: list[int]) -> st.SearchStrategy[list[Image]]:
     return some.filter(lambda images: any(not hard for _, objects in images for *_, hard in objects))
 
 
+@pytest.mark.soak
 @settings(max_examples=150, deadline=None)
 @given(pages([0]))
 def test_ap50_equals_coco(images: list[Image]) -> None:
@@ -295,6 +297,7 @@ def crowded(box: Box, hard: Box) -> bool:
     return 2 * max(width, 0) * max(height, 0) >= area(box)
 
 
+@pytest.mark.soak
 @settings(max_examples=100, deadline=None)
 @given(pages([0, 1]))
 def test_difficult_objects_equal_crowds(images: list[Image]) -> None:
@@ -313,6 +316,7 @@ def test_difficult_objects_equal_crowds(images: list[Image]) -> None:
     assert coco(undisputed, crowds=True) == pytest.approx(scored(undisputed, CLASSES), rel=1e-9, abs=1e-9)
 
 
+@pytest.mark.soak
 @settings(max_examples=100, deadline=None)
 @given(pages([0, 1]))
 def test_difficult_objects_equal_ignored_ones(images: list[Image]) -> None:

@@ -115,7 +115,7 @@ def test_regions_are_pooled_from_the_right_positions() -> None:
     torch.testing.assert_close(pooled.mean((2, 3)), (regions[:, :2] + regions[:, 2:]) / 2)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_detector_learns_two_objects() -> None:
     torch.manual_seed(0)
     net = FasterRCNN(ResNet("resnet_tiny"), 3, anchors=(24,), sampled=64).train()

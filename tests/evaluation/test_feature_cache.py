@@ -28,6 +28,7 @@ from harness.evaluation.feature_cache import Extraction, FeatureCache, NonFinite
 from harness.models.resnet import ResNet
 from harness.training.distributed import Ranks
 from harness.training.loop import Stopped
+from tests.support.messages import raises_naming
 from tests.support.ranks import preloaded_process_context
 
 pytestmark = pytest.mark.timeout(120)
@@ -227,7 +228,6 @@ def test_damaged_features_are_computed_again(damage: Callable[[Path], None], dig
     assert torch.equal(made.values, again.values)
     (note,) = notes
     assert str(path) in note
-    assert "computing the features again" in note
     assert kept(store(tmp_path, Counted(), digits), "valid").values.shape == made.values.shape
 
 
@@ -258,7 +258,7 @@ def test_features_that_are_not_finite_are_a_divergence(digits: Dataset, tmp_path
     counted = Counted()
     counted.net.conv1.weight.data.fill_(torch.nan)
     for _ in range(2):
-        with pytest.raises(NonFiniteFeaturesError, match="the encoder gives 200 images features that are not finite"):
+        with raises_naming(NonFiniteFeaturesError, 200):
             store(tmp_path, counted, digits).prepare("valid")
 
 

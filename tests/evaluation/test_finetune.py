@@ -23,7 +23,7 @@ from harness.data.augmentation import augment
 from harness.data.augmentation.random_params import ViewParams, centre_crop_params
 from harness.data.loading.loader import Loader
 from harness.data.preparation.prepare import add_image_list
-from harness.data.storage.beton import Beton
+from harness.data.storage.beton import Beton, DamagedDatasetError
 from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT, decode_labels
 from harness.evaluation.classification import Scorer, chance_score, check_every_class_occurs
@@ -35,6 +35,7 @@ from harness.models.resnet import ResNet
 from harness.specs.datasets import dataset_facts
 from harness.training import loop
 from harness.training.distributed import Ranks
+from tests.support.messages import raises_naming
 from tests.support.runs.recorded_run import run_and_record
 from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_on_two_ranks, results_after_two_updates
 
@@ -229,15 +230,17 @@ def test_a_nan_loss_ends_the_fine_tuning(task: Finetuning) -> None:
     task.last_metrics()
     task.network.classifier.weight.data.fill_(torch.nan)
     task.update(1, next(feed))
-    with pytest.raises(loop.Diverged, match="not finite at update 2"):
+    with raises_naming(loop.Diverged, 2) as end:
         task.last_metrics()
+    assert (end.type, end.value.step) == (loop.Diverged, 2)
 
 
 @pytest.mark.slow
 def test_a_candidate_near_chance_level_ends_early(spec: FinetuneSpec, digits: Dataset, tmp_path: Path) -> None:
     useless = replace(spec, learning_rate=1e-9, hopeless_points=30.0)
-    with pytest.raises(NearChanceError, match=r"ended at update 3: \d+\.\d on validation images, where chance is 10.0"):
+    with raises_naming(NearChanceError, 3, "10.0") as end:
         run_and_record(begun(useless, digits), tmp_path / "useless")
+    assert end.value.step == 3
     never_requested = begun(replace(useless, hopeless_points=None), digits)
     run_and_record(never_requested, tmp_path / "unasked")
     assert never_requested.results()[selection_metric(spec)] < 40
@@ -256,7 +259,7 @@ def test_the_chance_level_on_voc_2007(voc: Dataset) -> None:
 
 
 def test_a_dataset_too_small_for_an_update_is_refused(spec: FinetuneSpec, digits: Dataset) -> None:
-    with pytest.raises(ValueError, match="1 epochs of 110 images with a batch of 256 are less than one update"):
+    with raises_naming(ValueError, 1, 110, 256):
         begun(replace(spec, epochs=1, batch=256), digits)
 
 
@@ -278,7 +281,7 @@ def listed(digits: Dataset, tmp_path: Path) -> Callable[[Iterable[int]], Dataset
 def test_a_list_without_some_classes_is_refused(digits: Dataset, listed: Callable[[Iterable[int]], Dataset]) -> None:
     stored = Beton(digits.beton_path("train"))
     own = listed(stored.indices[np.isin(stored.labels, (0, 1, 2, 3, 4, 6))])
-    with pytest.raises(DataError, match=r"the list own-10 has no image of 4 of the 10 classes \(5, 7, 8, \.\.\.\)"):
+    with raises_naming(DataError, "own-10", 4, 10, "5, 7, 8, ..."):
         check_every_class_occurs(own, "own-10")
     check_every_class_occurs(digits, "balanced-1")
 
@@ -296,7 +299,7 @@ def test_a_class_with_only_difficult_images_is_missing(voc: Dataset, monkeypatch
 
     monkeypatch.setattr("harness.evaluation.classification.decode_labels", decode)
     named = ", ".join(voc.manifest.classes[number] for number in (1, 3))
-    with pytest.raises(DataError, match=f"the list train has no image of 2 of the 5 classes \\({named}\\)"):
+    with raises_naming(DataError, "train", 2, 5, named):
         check_every_class_occurs(voc, "train")
 
 
@@ -325,7 +328,7 @@ def test_validation_images_in_the_training_list_are_not_scored(
 def test_a_list_with_all_validation_images_is_refused(
     digits: Dataset, listed: Callable[[Iterable[int]], Dataset]
 ) -> None:
-    with pytest.raises(DataError, match="every image of valid is in own-10 too; none is left to score"):
+    with raises_naming(DataError, "valid", "own-10"):
         scored(listed(digits.image_numbers("valid")))
 
 
@@ -334,7 +337,7 @@ def shared(spec: FinetuneSpec, digits: Dataset, _folder: Path) -> dict[str, Any]
     return results_after_two_updates(begun(spec, digits), Finetuning.results)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.usefixtures("float64")
 def test_two_ranks_make_the_same_updates_as_one(digits: Dataset, spec: FinetuneSpec, tmp_path: Path) -> None:
     assert_same_on_two_ranks(shared, tmp_path, spec, digits)
@@ -345,5 +348,5 @@ def test_changed_labels_are_noticed(voc: Dataset, tmp_path: Path) -> None:
     content = bytearray(voc.beton_path("valid").read_bytes())
     content[Beton(voc.beton_path("valid"))._target_starts[voc.positions("valid")[0]]] ^= 1
     (tmp_path / "train.beton").write_bytes(content)
-    with pytest.raises(DataError, match="have changed since they were written"):
+    with raises_naming(DamagedDatasetError, tmp_path / "train.beton"):
         chance_score(replace(voc, local_copy=lambda _: tmp_path / "train.beton"), "valid")

@@ -25,6 +25,7 @@ from harness.training.compilation import compile_networks
 from harness.training.distributed import Ranks, world_and_rank
 from tests.support.compilers import compile_correctly
 from tests.support.gpu import GPU
+from tests.support.messages import raises_naming
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_on_two_ranks, results_after_two_updates
 
@@ -108,7 +109,7 @@ def test_a_batch_norm_that_computes_something_else_is_refused(spec: FinetuneSpec
         def forward(self, x: Tensor) -> Tensor:
             return 2 * super().forward(x)
 
-    with pytest.raises(ConfigError, match=r"blocks\.0\.norm' has a forward method of its own"):
+    with raises_naming(ConfigError, "blocks.0.norm"):
         begun(spec, digits, Foreign(first_norm=Doubling(8)))
 
 
@@ -162,7 +163,7 @@ def test_updates_on_a_gpu(spec: FinetuneSpec, digits: Dataset) -> None:
     torch.testing.assert_close({name: value.cpu() for name, value in there.items()}, here, rtol=1e-4, atol=1e-5)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_blocks_of_a_foreign_network_are_compiled(spec: FinetuneSpec, digits: Dataset) -> None:
     backend = Mock(side_effect=compile_correctly)
     torch.compiler.reset()

@@ -39,7 +39,7 @@ def trained(name: str = "resnet_tiny", norm: Norm = "batch") -> ResNet:
 @pytest.mark.parametrize(
     ("name", "norm", "conventions"),
     [
-        ("resnet50", "batch", DEEPMIND_CONVENTIONS),
+        pytest.param("resnet50", "batch", DEEPMIND_CONVENTIONS, marks=pytest.mark.slow),
         ("resnet_tiny", "batch", SIMCLR_CONVENTIONS),
         ("resnet_tiny", "group", TORCH_CONVENTIONS),
     ],

@@ -86,7 +86,6 @@ def test_votes_equal_scikit_learns(chunk: int, monkeypatch: pytest.MonkeyPatch) 
         np.testing.assert_allclose(votes / votes.sum(1, keepdim=True), expected, rtol=1e-9, atol=1e-12)
 
 
-@pytest.mark.slow
 def test_the_best_number_of_neighbours_is_tested(digits: Dataset, tmp_path: Path) -> None:
     """Check all validation scores, the choice and the test accuracy against scikit-learn's, for the same features."""
     seen = {split: reference_features(split, digits, encoder(), 16) for split in ("train", "valid", "test")}
@@ -122,7 +121,7 @@ def rank_main(_rank: int, digits: Dataset, folder: Path) -> EvaluationResult:
     return scored(digits, folder)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_two_ranks_give_the_same_result_as_one(digits: Dataset, tmp_path: Path) -> None:
     """Check that two ranks, each of which computes half of the features, find the same scores as one."""
     first, second = run_on_two_ranks(rank_main, digits, tmp_path / "two")
@@ -136,7 +135,7 @@ SPEC = pretrain_spec(BYOL, epochs=1)
 ONE = Ranks.join(8, 8)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_online_measurements_do_not_change_the_training(digits: Dataset, tmp_path: Path) -> None:
     """Check that losses, networks and random numbers are identical, bit for bit, with and without ten measurements."""
     few = replace(digits, rehearsal_images=80)  # 80 images of each of the two splits are 20 updates

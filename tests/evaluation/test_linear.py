@@ -185,6 +185,7 @@ def test_the_probes_of_other_methods(spec: LinearSpec, digits: Dataset, name: An
     torch.testing.assert_close(task.heads[0].state_dict(), alone.state_dict(), rtol=1e-10, atol=1e-12)
 
 
+@pytest.mark.soak
 def test_heads_reach_the_accuracy_of_logistic_regression(spec: LinearSpec, digits: Dataset) -> None:
     """Check that classifiers trained on pixels are at most 0.5 percentage points less accurate than scikit-learn's."""
     task = begun(replace(spec, epochs=80), digits)

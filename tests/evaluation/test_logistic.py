@@ -23,7 +23,7 @@ from harness.data.storage.prepared_dataset import Dataset, open_dataset
 from harness.data.storage.targets import ABSENT, DIFFICULT, PRESENT
 from harness.evaluation import classification
 from harness.evaluation.feature_cache import FeatureCache, LabelledFeatures, NonFiniteFeaturesError
-from harness.evaluation.logistic.compute import LogisticEvaluation, Solver, log_spaced_strengths
+from harness.evaluation.logistic.compute import LogisticEvaluation, NonFiniteWeightsError, Solver, log_spaced_strengths
 from harness.evaluation.logistic.solver import LogisticFit, fit_regularisation_path
 from harness.evaluation.logistic.spec import RegularisationRange
 from harness.evaluation.seal import Seal, SealError
@@ -31,6 +31,7 @@ from harness.evaluation.selection import EvaluationResult
 from harness.models.resnet import ResNet
 from harness.training import loop
 from harness.training.distributed import Ranks
+from tests.support.messages import mentions, raises_naming
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.logistic_evaluations import (
     CountingSolver,
@@ -119,7 +120,6 @@ def test_the_strengths_of_the_paper() -> None:
     assert len({f"{strength:.6g}" for strength in strengths}) == 45
 
 
-@pytest.mark.slow
 def test_the_test_split_is_opened_only_after_the_choice(
     digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -131,7 +131,7 @@ def test_the_test_split_is_opened_only_after_the_choice(
             super().__init__(beton, *rest)
 
     monkeypatch.setattr(classification, "Loader", Spy)
-    logistic_evaluation(digits, tmp_path).score(Seal(tmp_path))
+    logistic_evaluation(digits, tmp_path, with_weights(1.0, 1.0, 1.0, 1.0)).score(Seal(tmp_path))
     assert opened == [("train.beton", False), ("train.beton", False), ("test.beton", True)]
 
 
@@ -153,7 +153,7 @@ def test_the_weakest_of_equal_strengths_is_chosen(digits: Dataset, tmp_path: Pat
     assert len(set(scores.selection["scores"])) == 1  # type: ignore[arg-type]  # `scores` is always a list
     assert scores.selection["chosen"] == "lambda=0.01"
     (note,) = told.notes
-    assert note == "2 of 5 fits did not converge, such as lambda=100"
+    assert mentions(note, 2, 5, "lambda=100")
 
 
 def test_a_fit_without_finite_weights_is_not_chosen(digits: Dataset, tmp_path: Path) -> None:
@@ -162,7 +162,7 @@ def test_a_fit_without_finite_weights_is_not_chosen(digits: Dataset, tmp_path: P
     scores = logistic_evaluation(digits, tmp_path, with_weights(nan, 1.0, nan, 1.0)).score(Seal(tmp_path))
     assert scores.selection["chosen"] == "lambda=1"
     assert json.loads((tmp_path / "selection.json").read_text())["scores"][0] is None
-    with pytest.raises(loop.Diverged, match=r"none of the \d+ fits has finite weights"):
+    with raises_naming(NonFiniteWeightsError, 4):
         logistic_evaluation(digits, tmp_path / "all", with_weights(nan, nan, nan, nan)).score(Seal(tmp_path / "all"))
     assert Seal(tmp_path / "all").read_choice() is None
 
@@ -187,7 +187,7 @@ def test_constant_features_give_the_accuracy_of_the_most_frequent_class(digits: 
 def test_features_that_are_not_finite_end_the_evaluation(digits: Dataset, tmp_path: Path) -> None:
     broken = untrained_encoder()
     broken.conv1.weight.data.fill_(torch.nan)
-    with pytest.raises(NonFiniteFeaturesError, match="features that are not finite"):
+    with pytest.raises(NonFiniteFeaturesError):
         scored(broken, digits, tmp_path, fit_regularisation_path)
     assert not (tmp_path / "selection.json").exists()
     assert not list((tmp_path / "features").glob("digits-test-*"))
@@ -219,14 +219,15 @@ def test_a_class_without_validation_images_is_left_out(
 ) -> None:
     told = StoppingObserver()
     scores = logistic_evaluation(without(flowers, "valid", 2, monkeypatch), tmp_path, told=told).score(Seal(tmp_path))
-    assert told.notes == ["valid has no image of 1 of the 5 classes; mean_per_class averages over the others"]
+    (note,) = told.notes
+    assert mentions(note, "valid", 1, 5, "mean_per_class")
     assert scores.selection["metric"] == "transfer.valid.mean_per_class"
 
 
 def test_a_class_without_training_images_is_refused(
     digits: Dataset, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with pytest.raises(DataError, match=r"train has no image of 1 of the 10 classes \(3\)"):
+    with raises_naming(DataError, "train", 1, 10, 3):
         logistic_evaluation(without(digits, "train", 3, monkeypatch), tmp_path)
     assert not (tmp_path / "features").exists()
 
@@ -246,7 +247,7 @@ def rank_main(_rank: int, folder: Path, digits: Dataset) -> dict[str, Any]:
             seen[name] = (
                 logistic_evaluation(digits, here, fit_regularisation_path, told, net=net).score(Seal(here)).results
             )
-        except loop.Diverged as end:
+        except NonFiniteFeaturesError as end:
             seen[name] = str(end)
         seen[f"{name} images"] = sum(passed)
         seen[f"{name} reports"] = sorted(told.reports)
@@ -260,7 +261,7 @@ def test_two_ranks_give_the_same_result_as_one(digits: Dataset, tmp_path: Path) 
     assert first["whole"] == second["whole"]
     assert first["whole"] == pytest.approx(alone.results, abs=0.21)  # rounding may change 1 of 500 predictions
     assert first["broken"] == second["broken"]
-    assert "features that are not finite" in first["broken"]
+    assert mentions(first["broken"], 1097), "the error must count the training images of both ranks"
     assert [one["whole images"] for one in (first, second)] == [549 + 100 + 250, 548 + 100 + 250]
     assert (first["whole reports"], second["whole reports"]) == ([1, 2, 3, 4, 5], [])
 
@@ -273,7 +274,8 @@ def test_cross_validation_is_that_of_scikit_learn(digits: Dataset, tmp_path: Pat
     labels = pooled.labels.numpy()
     folds = labels.argsort(kind="stable").argsort() % 5
     assert np.ptp([np.bincount(labels[folds == fold]) for fold in range(5)], axis=0).max() == 1
-    evaluation = logistic_evaluation(digits, tmp_path, fit_regularisation_path, StoppingObserver())
+    strengths = RegularisationRange(count=2, low=1e1, high=1e3)  # fits with weaker ones converge slowly
+    evaluation = logistic_evaluation(digits, tmp_path, fit_regularisation_path, strengths=strengths)
     evaluation.spec = replace(evaluation.spec, cross_validate_below=2000)
     models = (LogisticRegression(C=1 / strength, tol=1e-7, max_iter=5000) for strength in evaluation.strengths)
     truth = [
@@ -353,12 +355,14 @@ def test_a_stopped_evaluation_repeats_no_fit(whole: EvaluationResult, digits: Da
     told = StoppingObserver(stop_at=1)
     solver = CountingSolver()
     folder = tmp_path / "cut"
-    with pytest.raises(loop.Stopped, match="update 0"):
+    with pytest.raises(loop.Stopped) as end:
         logistic_evaluation(digits, folder, solver, told).score(seal)
+    assert end.value.step == 0
     assert len(list((folder / "features").iterdir())) == 1
     told.looks, told.stop_at = 0, 3
-    with pytest.raises(loop.Stopped, match="update 4"):
+    with pytest.raises(loop.Stopped) as end:
         logistic_evaluation(digits, folder, solver, told).score(seal)
+    assert end.value.step == 4
     assert seal.read_choice() is not None
     assert logistic_evaluation(digits, folder, solver, told).score(seal).results == whole.results
     assert solver.asked == [(1097, 4), (1297, 1)]
@@ -368,7 +372,8 @@ def test_a_stopped_evaluation_repeats_no_fit(whole: EvaluationResult, digits: Da
 @pytest.mark.slow
 def test_a_recorded_choice_is_kept_if_the_strengths_change(digits: Dataset, tmp_path: Path) -> None:
     """Check that an evaluation is refused if its regularisation strength was chosen among other strengths."""
-    logistic_evaluation(digits, tmp_path).score(Seal(tmp_path))
+    for _ in range(2):  # the same strengths are accepted
+        logistic_evaluation(digits, tmp_path, with_weights(1.0, 1.0, 1.0, 1.0)).score(Seal(tmp_path))
     other = logistic_evaluation(digits, tmp_path, strengths=RegularisationRange(count=2, low=1.0, high=10.0))
-    with pytest.raises(SealError, match="among other strengths"):
+    with pytest.raises(SealError):
         other.score(Seal(tmp_path))

@@ -20,7 +20,9 @@ from harness.evaluation.logistic.solver import (
     SoftmaxLoss,
     fit_regularisation_path,
 )
+from tests.support.messages import raises_naming
 from tests.support.sklearn_solver import fit_path_sklearn
+from tests.support.tiers import soak_except
 
 STRENGTHS = (1e3, 1.0, 1e-2, 1e-6)
 
@@ -58,7 +60,9 @@ def gradients(features: Tensor, labels: Tensor, fit: LogisticFit) -> list[Tensor
     return list(torch.autograd.grad(objective(features, labels, fit.strength, *parameters), parameters))
 
 
-@pytest.mark.parametrize("kind", ["two classes", "classes", "flags", "few images"])
+@pytest.mark.parametrize(
+    "kind", ["two classes", pytest.param("classes", marks=pytest.mark.soak), "flags", "few images"]
+)
 def test_the_fits_equal_scikit_learns(kind: str) -> None:
     classes = 2 if kind == "two classes" else 5
     features, labels = drawn(20 if kind == "few images" else 200, 30, classes)
@@ -157,7 +161,8 @@ def test_constant_features_give_the_class_frequencies() -> None:
                 assert fit.converged
 
 
-@pytest.mark.parametrize("decades", [2, 6])
+@pytest.mark.slow
+@pytest.mark.parametrize("decades", soak_except([2, 6], 2))
 def test_features_of_very_different_scales(decades: int) -> None:
     """Check that for features of very different scales, the objective is correct and as low as scikit-learn's.
 
@@ -221,22 +226,24 @@ def test_a_fit_that_does_not_converge_is_marked() -> None:
 def test_features_that_are_not_finite_are_refused(value: float) -> None:
     """Check that features that are not finite, as from a diverged encoder, are refused."""
     features, labels = drawn(10, 4, 2)
+    fit_regularisation_path(features, labels, 2, [1.0])
     features[3, 1] = value
-    with pytest.raises(ValueError, match="features are not finite"):
+    with raises_naming(ValueError):
         fit_regularisation_path(features, labels, 2, [1.0])
 
 
 @pytest.mark.parametrize(
-    ("labels", "strength", "message"),
+    ("labels", "strength", "numbers"),
     [
-        (torch.tensor([0, 1, 2]), 1.0, "not among the 2 classes"),
-        (torch.tensor([0, 1, -1]), 1.0, "not among the 2 classes"),
-        (torch.ones(3, 4, dtype=torch.int8), 1.0, "4 flags, but there are 2 classes"),
-        (torch.tensor([0, 1, 1]), 0.0, "above 0"),
+        (torch.tensor([0, 1, 2]), 1.0, [2]),
+        (torch.tensor([0, 1, -1]), 1.0, [2]),
+        (torch.ones(3, 4, dtype=torch.int8), 1.0, [4, 2]),
+        (torch.tensor([0, 1, 1]), 0.0, [0]),
     ],
 )
-def test_invalid_labels_and_strengths_are_refused(labels: Tensor, strength: float, message: str) -> None:
-    with pytest.raises(ValueError, match=message):
+def test_invalid_labels_and_strengths_are_refused(labels: Tensor, strength: float, numbers: list[int]) -> None:
+    fit_regularisation_path(torch.ones(3, 2), torch.tensor([0, 1, 1]), 2, [1.0])
+    with raises_naming(ValueError, *numbers):
         fit_regularisation_path(torch.ones(3, 2), labels, 2, [strength])
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from harness.evaluation.seal import Seal, SealError, Selection
+from tests.support.messages import raises_naming
 
 CHOICE = Selection(metric="valid.top1", candidates=("a", "b", "c"), scores=(50.0, 70.0, 60.0))
 
@@ -29,9 +30,11 @@ class Test:
 def test_the_test_split_is_closed_without_a_record(tmp_path: Path) -> None:
     """Check that the test split stays closed until it is recorded which candidate was chosen."""
     test = Test()
-    with pytest.raises(SealError, match="closed until"):
+    with pytest.raises(SealError):
         Seal(tmp_path).open("b", test)
     assert test.looks == 0
+    Seal(tmp_path).record(CHOICE)
+    assert Seal(tmp_path).open("b", test) == "opened"
 
 
 def test_the_recorded_choice_opens_the_test_split_again(tmp_path: Path) -> None:
@@ -58,10 +61,10 @@ def test_a_choice_is_kept_on_another_device(tmp_path: Path) -> None:
 def test_a_second_choice_is_refused(tmp_path: Path) -> None:
     test = Test()
     Seal(tmp_path).record(CHOICE)
-    with pytest.raises(SealError, match="only for the choice b"):
+    with raises_naming(SealError, "b"):
         Seal(tmp_path).open("a", test)
     for other in (replace(CHOICE, candidates=("a", "x", "c")), replace(CHOICE, metric="valid.top5")):
-        with pytest.raises(SealError, match=r"among other candidates \(b\)"):
+        with raises_naming(SealError, "selection.json", "b"):
             Seal(tmp_path).record(other)
     assert test.looks == 0
     assert json.loads((tmp_path / "selection.json").read_text())["scores"] == [50.0, 70.0, 60.0]

@@ -34,6 +34,7 @@ from harness.specs.base import DenseData
 from harness.specs.datasets import dataset_facts
 from harness.training import invariants
 from harness.training.distributed import Ranks
+from tests.support.messages import raises_naming
 from tests.support.runs.recorded_run import run_and_record
 from tests.support.runs.task_checks import assert_resumes_exactly, assert_same_on_two_ranks, results_after_two_updates
 
@@ -161,7 +162,7 @@ def test_a_short_training_beats_the_trivial_baseline(voc2012: Dataset) -> None:
     assert learning.scores("test")["miou"] > constant + 15
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_resumed_training_gives_the_same_results(voc2012: Dataset, tmp_path: Path) -> None:
     """Check that a training resumed after any update ends bitwise equal to an undisturbed training."""
     assert_resumes_exactly(lambda: begun(voc2012), lambda task, _: task.results(), tmp_path, (1, 6))
@@ -180,9 +181,11 @@ def test_the_seed_changes_the_evaluation_but_not_the_encoder(voc2012: Dataset) -
 
 def test_an_update_with_other_images_is_refused(task: SegmentationTraining) -> None:
     feed = task.feed(0)
-    next(feed)
     task.update(0, next(feed))
-    with pytest.raises(invariants.InvariantError, match="not the ones that this update must use"):
+    task.last_metrics()
+    next(feed)
+    task.update(1, next(feed))
+    with raises_naming(invariants.InvariantError, 2, SPEC.batch):
         task.last_metrics()
 
 
@@ -191,7 +194,7 @@ def shared(voc2012: Dataset, _folder: Path) -> dict[str, Any]:
     return results_after_two_updates(begun(voc2012), SegmentationTraining.results)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.usefixtures("float64")
 def test_two_ranks_make_the_same_updates_as_one(voc2012: Dataset, tmp_path: Path) -> None:
     assert_same_on_two_ranks(shared, tmp_path, voc2012)
@@ -298,5 +301,6 @@ def test_logits_that_are_not_finite_score_0(value: float) -> None:
 
 def test_masks_without_a_class_are_an_error() -> None:
     """Check that masks with only void pixels are an error, since there is nothing to average."""
-    with pytest.raises(DataError, match="no pixel of the masks has a class"):
+    assert scored(torch.zeros(1, 3, 2, 2), torch.zeros(1, 2, 2, dtype=torch.uint8)) == 100
+    with pytest.raises(DataError):
         scored(torch.zeros(1, 3, 2, 2), torch.full((1, 2, 2), VOID, dtype=torch.uint8))

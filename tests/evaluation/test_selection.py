@@ -27,6 +27,7 @@ from harness.specs.base import DenseData
 from harness.specs.choice import ChoiceSpec
 from harness.specs.datasets import dataset_facts
 from harness.training.distributed import Ranks
+from tests.support.messages import mentions, raises_naming
 
 
 def _specs() -> tuple[ChoiceSpec, FinetuneSpec]:
@@ -100,13 +101,15 @@ def test_the_first_of_the_best_candidates_is_chosen(scores: list[float | None]) 
     order = sorted(range(len(scores)), key=lambda i: (scores[i] is None, -(scores[i] or 0.0)))  # a stable sort
     selection = compare_candidates(SPEC, tried(*scores))
     assert selection.chosen == order[0]
-    assert selection.candidates[order[0]] == f"learning_rate={order[0]}, run key{order[0]}"
+    assert mentions(selection.candidates[order[0]], f"learning_rate={order[0]}", f"key{order[0]}")
 
 
 def test_the_chosen_network_is_tested_once(tmp_path: Path) -> None:
     results, tests = chosen(tried(50.0, None, 70.0, 60.0), tmp_path)
     assert results == {"semi.top1": 70.0, "semi.top5": 90.0}
-    assert tests.ready == [("key2", "learning_rate=2, run key2")]
+    ((prepared, recorded),) = tests.ready
+    assert prepared == "key2"
+    assert mentions(recorded, "learning_rate=2", "key2")
     assert tests.opened == ["key2"]
     assert json.loads((tmp_path / "selection.json").read_text())["scores"] == [50.0, None, 70.0, 60.0]
 
@@ -117,7 +120,7 @@ def test_a_recorded_choice_can_be_tested_again(tmp_path: Path) -> None:
         again, tests = chosen(tried(*scores), tmp_path)
         assert (again, tests.opened) == (first, ["key1"])
     tests = Tests(tmp_path)
-    with pytest.raises(SealError, match="among other candidates"):
+    with raises_naming(SealError, "selection.json", "key1"):
         choose_and_test(SPEC, tried(50.0, 70.0, 60.0), tests, Seal(tmp_path), Ranks.split(1))
     assert tests.ready == tests.opened == []
 

@@ -20,6 +20,7 @@ from harness.tracking.results import Results
 from harness.tracking.results_file import ResultsFile, write_results_file
 from tests.data.test_custom_images import FILES, by_hash
 from tests.support import CHECKOUT
+from tests.support.messages import mentions
 from tests.support.table_notes import note_lines
 
 pytestmark = [
@@ -50,8 +51,8 @@ def pretrain(options: str) -> None:
     assert main(["run", str(CHECKOUT / "examples" / "photographs.yaml"), *SHORT.split(), *options.split()]) == 0
 
 
-def find_notes(experiment: str, words: str) -> list[str]:
-    """Return the notes with these words, which must be the same from the home, a results file and MLflow."""
+def find_notes(experiment: str, *names: str) -> list[str]:
+    """Return the notes on caveats with these names; the runs folder, a results file and MLflow must give the same."""
     found = []
     site = read_site()
     selection = Study(experiment).selection
@@ -61,33 +62,35 @@ def find_notes(experiment: str, words: str) -> list[str]:
     mlflow.select([experiment])
     for results in (home, ResultsFile(file), mlflow.results):
         (table,) = build_tables(selection, results, PreparedDatasets()).values()
-        found.append([line for line in note_lines(table) if words in line])
+        caveats = [caveat for of_cell in table.caveats.values() for caveat in of_cell if mentions(caveat, *names)]
+        found.append([line for line in note_lines(table) if any(caveat in line for caveat in caveats)])
     assert found[0] == found[1] == found[2]
     return found[0]
 
 
+@pytest.mark.soak
 def test_assumed_heads_are_noted_until_they_are_given() -> None:
     """Check the row of an imported ViT, that of a training which continues from it, and that of a copy of this."""
     torch.save(VisionTransformer(16, 8, num_classes=0, embed_dim=16, depth=1, num_heads=1).state_dict(), "vit.pth")
     pretrain("--data garden --set precision=float32 --set model.weights=vit.pth --name mine")
-    before, after = sorted(find_notes("mine", "num_heads"), key=str.lower)
-    assert before.startswith("Before: vit.pth: assumed --architecture num_heads=1,")
-    assert after.startswith("BYOL: for its first weights, assumed --architecture num_heads=1,")
+    before, after = sorted(find_notes("mine", "num_heads"), key=lambda note: mentions(note, "BYOL"))
+    assert mentions(before, "vit.pth", "--architecture", "num_heads=1")
+    assert mentions(after, "BYOL", "--architecture", "num_heads=1")
     execute("import vit.pth --as sure --architecture num_heads=1")
     execute("evaluate mine sure --data garden --name later")
     assert find_notes("later", "num_heads") == [after.replace("BYOL", "mine")]
 
 
+@pytest.mark.soak
 def test_updates_that_float16_skipped_are_noted(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check a training whose scale never overflows, and one whose scale overflows in all its updates."""
-    for name, scale, expected in (
-        ("low", 2.0**-8, []),
-        ("high", 2.0**60, ["BYOL: float16 skipped up to 100 % of the updates of the pretraining, which overflowed."]),
-    ):
+    for name, scale, rate in (("low", 2.0**-8, 0.2), ("high", 2.0**60, 0.1)):
         monkeypatch.setattr("harness.training.precision.INITIAL_SCALE", scale)
-        settings = f"--set precision=float16 --set optimizer.base_lr={0.1 if expected else 0.2}"
+        settings = f"--set precision=float16 --set optimizer.base_lr={rate}"
         pretrain(f"--data garden --evaluate none --set model.encoder=resnet_tiny {settings} --name {name}")
-        assert find_notes(name, "skipped") == expected
+    assert find_notes("low") == []
+    (note,) = find_notes("high")
+    assert mentions(note, "BYOL", "float16", 100)
 
 
 def test_test_images_that_the_encoder_has_seen_are_noted() -> None:
@@ -98,17 +101,19 @@ def test_test_images_that_the_encoder_has_seen_are_noted() -> None:
     execute("prepare small --imagefolder photos --no-labels --longest-side 40")
     execute("prepare medium --imagefolder garden --longest-side 50")
     pretrain(f"--data small {TINY} --evaluate-on medium --name mine")
-    note = f"{len(seen)} of the {len(seen) + 1} test images of {{}} are also in small, on which it was pretrained."
-    assert find_notes("mine", "test images") == [f"BYOL: {note.format('medium')}"]
+    counts = len(seen), len(seen) + 1
+    (note,) = find_notes("mine")
+    assert mentions(note, "BYOL", "medium", "small", *counts)
 
     pretrain(f"--data medium {TINY} --name clean")
     pretrain("--data medium --evaluate none --set precision=float32 --set model.weights=mine --name continued")
     execute("evaluate mine clean continued --data garden --name later")
-    ((names, said),) = (line.split(": ") for line in find_notes("later", "test images"))
-    assert (set(names.split("; ")), said) == ({"mine", "continued"}, note.format("garden"))
+    (note,) = find_notes("later")
+    assert mentions(note, "mine", "continued", "garden", "small", *counts)
+    assert not mentions(note, "clean")
 
     shutil.rmtree(read_site().data / "small")
     execute("evaluate mine --data medium --name last")
-    assert find_notes("last", "test images") == [
-        "mine: the test images were not compared with small, on which it was pretrained, because that was not at hand."
-    ]
+    (note,) = find_notes("last")
+    assert mentions(note, "mine", "small")
+    assert not any(mentions(note, count) for count in counts)

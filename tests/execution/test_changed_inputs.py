@@ -36,6 +36,7 @@ from harness.training.checkpoint import save_encoder
 from harness.training.loop import Stopped
 from harness.training.pretraining import Pretraining
 from tests.execution.evaluations.test_choice_finetune import candidates
+from tests.support.messages import mentions, raises_naming
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 Execute = Callable[..., Record]
@@ -125,9 +126,10 @@ def test_an_evaluation_does_not_resume_with_another_encoder(
     assert (resumed.results, resumed.selection["scores"]) == (undisturbed.results, undisturbed.selection["scores"])
 
 
+@pytest.mark.slow
 def test_a_replaced_encoder_file_is_refused(runs: RunsFolder, short: Tiny, execute: Execute) -> None:
     save_encoder(runs.attempt_folder(execute(short[0]).key) / "encoder.safetensors", ResNet(*short[0].architecture))
-    with pytest.raises(DataError, match="has changed since it was written"):
+    with raises_naming(DataError, "encoder.safetensors", f"harness clean --retire {short[1].subject}"):
         execute(short[1])
 
 
@@ -227,7 +229,7 @@ def test_an_outdated_encoder_is_not_handed_out_silently(
     def count_warnings() -> int:
         assert main(["export", key, "--out", str(tmp_path / "encoder.safetensors")]) == 0
         harness.load_encoder(key)
-        return capsys.readouterr().err.count(f"{key} is outdated")
+        return sum(mentions(line, key) for line in capsys.readouterr().err.splitlines())
 
     assert count_warnings() == 0
     prepare_digits(tmp_path / "data", shift=1)
@@ -246,9 +248,11 @@ def test_a_dataset_that_is_replaced_during_a_run_fails_it(
         return record
 
     monkeypatch.setattr(run_module, "pretrain", disturbed)
-    with pytest.raises(DataError, match="digits was prepared again after this run had begun; repeat the command"):
+    with raises_naming(DataError, tmp_path / "data" / "digits"):
         execute(short[0])
     assert read_status(runs, run_key(short[0]), short[0]) == "failed"
+    monkeypatch.setattr(run_module, "pretrain", pretrain)
+    assert execute(short[0]).state == "done"
 
 
 @pytest.mark.slow
@@ -269,7 +273,7 @@ def test_a_run_refuses_other_images_than_its_key_names(
     spec = replace(short[0], data=data, schedule=replace(short[0].schedule, update_batch=32, statistics_batch=32))
     finished = execute(spec)
     prepare_images(100)
-    with pytest.raises(DataError, match=f"own is not the dataset .* its split_id is .*, not {data.split_id}; prepare"):
+    with raises_naming(DataError, tmp_path / "data" / "own", "split_id", data.split_id):
         execute(replace(spec, seed=1))
     assert execute(spec).results == finished.results
     assert read_status(runs, finished.key, spec) == "done"

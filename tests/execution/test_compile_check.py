@@ -35,6 +35,7 @@ from tests.support.gpu import GPU
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.custom_methods import example_spec
 from tests.support.runs.small_pretrainings import BYOL, MECHANISMS, mechanism_spec, pretrain_spec, supervised_spec
+from tests.support.tiers import soak_except
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 
@@ -66,6 +67,7 @@ def write_evaluation(runs: RunsFolder, table: str, kind: str, **settings: Any) -
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("few_images")
 def test_runs_compile_after_a_check_and_compare_nothing(
     runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -82,6 +84,7 @@ def test_runs_compile_after_a_check_and_compare_nothing(
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("few_images")
 def test_wrong_numbers_are_reported_by_every_check_and_run(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     key = write_spec(runs, tiny[0])
     note = check(key, place, negate_outputs)
@@ -95,7 +98,12 @@ def test_wrong_numbers_are_reported_by_every_check_and_run(runs: RunsFolder, pla
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    ("table", "kind"), [("5b", "linear"), ("2a", "finetune"), ("4a", "segmentation"), ("4b", "depth")]
+    ("table", "kind"),
+    soak_except(
+        [("5b", "linear"), ("2a", "finetune"), ("4a", "segmentation"), ("4b", "depth")],
+        ("5b", "linear"),
+        ("2a", "finetune"),
+    ),
 )
 def test_evaluations_are_checked_before_their_encoder_is_trained(
     table: str, kind: str, runs: RunsFolder, place: RunContext
@@ -141,7 +149,7 @@ def test_one_wrong_bias_is_found_in_fine_tuning(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["least squares", *(name for name in MECHANISMS if name != "least squares")])
+@pytest.mark.parametrize("name", soak_except(MECHANISMS, "least squares", "raft"))
 def test_no_loss_or_learning_rate_spoils_the_verdict(
     name: str, runs: RunsFolder, place: RunContext, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -155,7 +163,7 @@ def test_no_loss_or_learning_rate_spoils_the_verdict(
 @pytest.mark.slow
 @pytest.mark.parametrize(
     "build",
-    [supervised_spec, lambda: example_spec("dino")],
+    [supervised_spec, pytest.param(lambda: example_spec("dino"), marks=pytest.mark.soak)],
     ids=["supervised", "dino"],
 )
 def test_other_pretrainings_pass_only_with_a_correct_compiler(
@@ -168,6 +176,7 @@ def test_other_pretrainings_pass_only_with_a_correct_compiler(
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("few_images")
 def test_a_failing_compiler_is_an_error_and_no_verdict(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     key = write_spec(runs, tiny[0])
     with pytest.raises(ConfigError, match="HARNESS_COMPILE=0"):
@@ -231,7 +240,7 @@ def test_a_gpu_without_a_c_compiler_is_named_and_not_checked(
     monkeypatch.setattr(compile_check, "can_compile_kernels", devices.can_compile_kernels)
     place = replace(place, device="cuda:0")
     note = check(write_spec(runs, tiny[0]), place)
-    assert "gcc" in note
+    assert devices.COMPILER_REMEDY in note
     assert decide_compilation(tiny[0], place) == (False, note)
     assert list_verdicts(runs) == []
 
@@ -251,7 +260,7 @@ def test_no_rank_compiles_if_one_cannot(place: RunContext) -> None:
     assert run_on_two_ranks(_decide_without_compiler_on_rank_1, place) == [(False, "no gcc")] * 2
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_process_compiles_for_any_number_of_runs(
     runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:

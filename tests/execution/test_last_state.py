@@ -26,6 +26,7 @@ from harness.tracking.records import STATE_FILE, RunsFolder, write_spec
 from harness.training.pretraining import Pretraining
 from tests.support.runs.custom_methods import custom_method_spec, write_module_method
 from tests.support.runs.small_pretrainings import BYOL, SIMCLR, SUPERVISED, pretrain_spec
+from tests.support.tiers import soak_except
 
 Train = Callable[[PretrainSpec], str]
 # tied weights, a batch norm of torch, and a constant that is drawn but not saved
@@ -65,7 +66,7 @@ def with_model(spec: PretrainSpec, **changes: Any) -> PretrainSpec:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["byol", "simclr", "supervised", "custom", "timm"])
+@pytest.mark.parametrize("name", soak_except(["byol", "simclr", "supervised", "custom", "timm"], "byol", "custom"))
 def test_a_loaded_method_has_the_loss_of_the_trained_one(
     name: str, train: Train, trained: list[Method], tmp_path: Path
 ) -> None:
@@ -107,6 +108,7 @@ def test_a_run_that_is_killed_at_its_end_keeps_the_same_state(
         assert torch.equal(loaded[name], tensor), name
 
 
+@pytest.mark.slow
 def test_a_changed_state_is_refused_and_executes_nothing(train: Train, runs: RunsFolder, tmp_path: Path) -> None:
     class Attack:
         def __reduce__(self) -> tuple[Any, ...]:

@@ -16,6 +16,7 @@ from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import METHOD_CHECKS_FOLDER, RunsFolder, write_spec
+from tests.support.messages import mentions, raises_naming
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.custom_methods import (
     EXAMPLE_METHODS,
@@ -26,24 +27,25 @@ from tests.support.runs.custom_methods import (
     write_module_method,
 )
 
-NOT_HELD = "Mine {} other numbers after an interruption, because no checkpoint holds {}; keep it in a buffer"
-# for each fault: the lines of `write_module_method`, and the message
+NOT_SAVED = ("Mine", method_check.STATE_REMEDY)
+CHANGED_BY_LOSS = ("Mine", "after_update", "self.collect")
+# for each fault: the lines of `write_module_method`, and the names in the message
 FAULTS = {
     "attribute": (
         {"init": "self.mean = 0.0", "loss": "z = z - self.mean", "after": "self.mean = self.collect('z').mean(0)"},
-        NOT_HELD.format("gives", "`self.mean`"),
+        (*NOT_SAVED, "self.mean"),
     ),
     "schedule in an attribute": (
         {"init": "self.factor = 1.0", "loss": "z = z * self.factor", "after": "self.factor = 1 + step / total"},
-        NOT_HELD.format("gives", "`self.factor`"),
+        (*NOT_SAVED, "self.factor"),
     ),
     "counter that acts later": (
         {"init": "self.calls = 0", "loss": "z = z * (1 + (self.calls > 1000))", "after": "self.calls += 1"},
-        NOT_HELD.format("may give", "`self.calls`"),
+        (*NOT_SAVED, "self.calls"),
     ),
     "attribute of the class": (
         {"init": "Mine.seen = []", "after": "Mine.seen.append(step)"},
-        NOT_HELD.format("may give", "the class `Mine`"),
+        (*NOT_SAVED, "`Mine`"),
     ),
     "unsaved buffer": (
         {
@@ -51,30 +53,26 @@ FAULTS = {
             "loss": "z = z + self.shift",
             "after": "self.shift += 1",
         },
-        NOT_HELD.format("gives", "the buffer `self.shift` with persistent=False"),
+        (*NOT_SAVED, "self.shift", "persistent=False"),
     ),
     "own generator": (
         {"init": "self.dice = torch.Generator()", "loss": "z = z + torch.rand((), generator=self.dice)"},
-        NOT_HELD.format("gives", "`self.dice`"),
-    ),
-    "random numbers of Python": (
-        {"loss": "import random; z = z + random.random()"},
-        "Mine gives other numbers when an update is repeated from a checkpoint; use no clock",
+        (*NOT_SAVED, "self.dice"),
     ),
     "growing buffer": (
         {"after": "self.centre = torch.cat([self.centre.view(-1, 1, 4), self.centre.view(-1, 1, 4)])"},
-        r"Mine cannot load its own checkpoint \(size mismatch for centre: .*\); create every parameter and buffer in",
+        ("Mine", "size mismatch for centre", "__init__"),
     ),
     "buffer changed by the loss": (
         {"loss": "self.centre.lerp_(z.detach().mean(0), 0.1)"},
-        "the `loss` of Mine changes `self.centre`, so its results would depend on the number of GPUs; return",
+        (*CHANGED_BY_LOSS, "self.centre"),
     ),
     "buffer changed by the loss, and used for a choice": (
         {
             "init": "self.register_buffer('means', torch.randn(2, 4))",
             "loss": "self.means[0] = z[0].detach(); z = z * (2 + self.means.sum(1).sign().nan_to_num().prod())",
         },
-        "the `loss` of Mine changes `self.means`",
+        (*CHANGED_BY_LOSS, "self.means"),
     ),
     "buffer changed by the loss, and used after the update": (
         {
@@ -82,20 +80,20 @@ FAULTS = {
             "loss": "self.mean.lerp_(z.detach().mean(0), 0.1)",
             "after": "self.centre.copy_(self.mean)",
         },
-        "the `loss` of Mine changes `self.mean`",
+        (*CHANGED_BY_LOSS, "self.mean"),
     ),
     "unused layer": (
         {"init": "self.spare = torch.nn.Linear(2, 2)"},
-        "no gradient of the loss of Mine reaches `self.spare.weight`, `self.spare.bias`; look for a `detach`",
+        ("Mine", "self.spare.weight", "self.spare.bias", "detach"),
     ),
     "detached encoder": (
         {"loss": "z = self.head(y.detach())"},
-        r"no gradient of the loss of Mine reaches `self.backbone.conv1.weight`, .* and \d+ more; look",
+        ("Mine", "self.backbone.conv1.weight", "detach"),
     ),
-    "more images than the run has": ({"loss": "z.topk(9, dim=0)"}, "out of range"),
+    "more images than the run has": ({"loss": "z.topk(9, dim=0)"}, ("out of range",)),
     "fault behind a need for more images": (
         {"loss": "z.topk(5, dim=0); self.centre.add_(1)"},
-        "the `loss` of Mine changes `self.centre`",
+        (*CHANGED_BY_LOSS, "self.centre"),
     ),
 }
 
@@ -110,10 +108,29 @@ def check(path: Path, spec: PretrainSpec | None = None, home: Path | None = None
 
 @pytest.mark.parametrize("fault", FAULTS)
 def test_faults_are_refused_with_their_cause(fault: str, tmp_path: Path) -> None:
-    lines, message = FAULTS[fault]
-    with pytest.raises(ConfigError, match=message) as refusal:
+    lines, names = FAULTS[fault]
+    with raises_naming(ConfigError, *names) as refusal:
         check(write_module_method(tmp_path, **lines))
     assert "\n" not in str(refusal.value)
+    assert str(refusal.value).count("self.backbone") <= method_check.NAMED_AT_MOST
+
+
+def test_random_numbers_of_python_are_refused(tmp_path: Path) -> None:
+    check(write_module_method(tmp_path, loss="import random; z = z + 0 * random.random()"))
+    with raises_naming(MethodRefusedError, "Mine") as refusal:
+        check(write_module_method(tmp_path, loss="import random; z = z + random.random()"))
+    assert refusal.value.remedy != method_check.STATE_REMEDY
+
+
+@pytest.mark.slow
+def test_a_refusal_tells_a_certain_difference_from_a_possible_one(tmp_path: Path) -> None:
+    messages = set()
+    for limit in (0, 1000):
+        loss = f"z = z * (1 + (self.calls > {limit}))"
+        with raises_naming(MethodRefusedError, *NOT_SAVED, "self.calls") as refusal:
+            check(write_module_method(tmp_path, "self.calls = 0", loss, "self.calls += 1"))
+        messages.add(str(refusal.value))
+    assert len(messages) == 2
 
 
 def test_harmless_habits_pass(tmp_path: Path) -> None:
@@ -146,12 +163,12 @@ def test_a_run_refuses_a_queue_in_a_global(runs: RunsFolder, place: RunContext, 
     path.write_text(GLOBAL_QUEUE)
     key = write_spec(runs, custom_method_spec(path))
     after_update = Mock(return_value=True)
-    with pytest.raises(MethodRefusedError, match=r"^moco gives other numbers .* holds the global `QUEUE`; keep"):
+    with raises_naming(MethodRefusedError, "moco", "QUEUE", method_check.STATE_REMEDY):
         execute_run(key, place, stop_requested=after_update)
     after_update.assert_not_called()
     record = runs.read(key)
     assert record is not None
-    assert (record.state, "the global `QUEUE`" in str(record.error)) == ("failed", True)
+    assert (record.state, mentions(record.error, "QUEUE")) == ("failed", True)
 
 
 def test_a_method_is_checked_once_unless_it_was_edited_or_refused(
@@ -180,7 +197,7 @@ def _refusal_of_a_rank(_rank: int, path: Path) -> str:
 def test_all_processes_learn_of_a_refusal(tmp_path: Path) -> None:
     path = tmp_path / "moco.py"
     path.write_text(GLOBAL_QUEUE)
-    assert ["the global `QUEUE`" in said for said in run_on_two_ranks(_refusal_of_a_rank, path)] == [True, True]
+    assert [mentions(said, "QUEUE") for said in run_on_two_ranks(_refusal_of_a_rank, path)] == [True, True]
 
 
 @pytest.mark.parametrize(
@@ -220,7 +237,7 @@ NOISE = "z = z + 0.1 * torch.randn_like(z); "
 def test_a_loss_that_depends_on_the_processes_is_refused(loss: str, runs: RunsFolder, tmp_path: Path) -> None:
     path = write_module_method(tmp_path, loss=loss)
     check(path)  # one process may train it
-    with pytest.raises(MethodRefusedError, match="depends on the number of processes"):
+    with raises_naming(MethodRefusedError, "self.gather", "HARNESS_WORKERS=1"):
         method_check.check_shared_batch(custom_method_spec(path), path, runs, pytest.fail)
 
 
@@ -260,7 +277,7 @@ def test_a_loss_that_is_no_number_is_not_passed_in_silence(runs: RunsFolder, tmp
     [
         ("pass", None),
         ("float(z.detach().sum())", None),
-        ("z @ torch.ones(5)", "line 15"),
+        ("z @ torch.ones(5)", "15"),  # the number of the line
         ("zz", "NameError"),
     ],
 )
@@ -269,7 +286,7 @@ def test_a_batch_beyond_a_cpu_is_checked_for_its_shapes(
 ) -> None:
     path = write_module_method(tmp_path, loss=f"assert len(z) == 2**14; {line}")
     spec = custom_method_spec(path, update=2**14, statistics=2**14)
-    with pytest.raises(CustomCodeError, match=refusal) if refusal else nullcontext():
+    with raises_naming(CustomCodeError, refusal) if refusal else nullcontext():
         method_check.check_at_first_use(spec, path, runs, warn := Mock())
     assert warn.call_count == (refusal is None)
     assert not list(runs.path.parent.glob(f"{METHOD_CHECKS_FOLDER}/*"))
@@ -283,7 +300,7 @@ def _end_of_a_rank(_rank: int, key: str, place: RunContext) -> str:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("statistics", "end"), [(256, "refused"), (128, "done")])
+@pytest.mark.parametrize(("statistics", "end"), [(256, "refused"), pytest.param(128, "done", marks=pytest.mark.soak)])
 def test_local_negatives_are_refused_unless_each_process_has_whole_groups(
     statistics: int, end: str, runs: RunsFolder, place: RunContext, tmp_path: Path
 ) -> None:

@@ -26,8 +26,9 @@ from harness.tracking.records import RunsFolder, write_spec
 from harness.training.loop import Stopped
 from tests.support.gpu import check_against_cpu
 from tests.support.ranks import run_on_two_ranks
+from tests.support.tiers import soak_except
 
-pytestmark = [pytest.mark.gpu, pytest.mark.slow, pytest.mark.timeout(1800)]  # fixtures execute all kinds of runs
+pytestmark = [pytest.mark.gpu, pytest.mark.slow, pytest.mark.timeout(1800)]  # fixtures execute many runs
 
 PRETRAININGS = ("byol", "simclr", "constant target", "stop-gradient target", "raft", "batch-normalised", "supervised")
 SUBJECT = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
@@ -46,6 +47,7 @@ CELLS = {  # the pretrainings of these table cells cover every objective and eve
     "detection": ("4a", "byol_detection"),
     "depth": ("4b", "byol"),
 }
+KINDS = soak_except(CELLS, "byol", "simclr", "linear", "logistic", "finetune", "segmentation")
 
 
 def small(spec: Spec) -> Spec:
@@ -73,12 +75,12 @@ def runs_of(kind: str) -> list[Spec]:
     return [*tried, chosen]
 
 
-def write_runs(folder: Path, data: Path) -> list[str]:
-    """Prepare the runs of all kinds, and return their keys in the order of their execution."""
+def write_runs(folder: Path, data: Path, kinds: list[str]) -> list[str]:
+    """Prepare the runs of these kinds, and return their keys in the order of their execution."""
     runs = RunsFolder(folder)
     write_spec(runs, SUBJECT)
     keys = []
-    for kind in CELLS:
+    for kind in kinds:
         for spec in runs_of(kind):
             prepare_dataset(spec.data.dataset, data, lambda _: None)  # type: ignore[union-attr]
             keys.append(write_spec(runs, spec))
@@ -103,18 +105,25 @@ def _compiler_for_other_tests() -> Iterator[None]:
 
 
 @pytest.fixture(scope="module")
-def on_cpu(tmp_path_factory: pytest.TempPathFactory, data: Path) -> RunsFolder:
+def kinds(request: pytest.FixtureRequest) -> list[str]:
+    """Return the kinds of runs that the selected tests of this file need, so that no other run is executed."""
+    cases = [item.callspec for item in request.session.items if item.path == request.path and hasattr(item, "callspec")]
+    return list(dict.fromkeys(case.params["kind"] for case in cases))
+
+
+@pytest.fixture(scope="module")
+def on_cpu(tmp_path_factory: pytest.TempPathFactory, data: Path, kinds: list[str]) -> RunsFolder:
     folder = tmp_path_factory.mktemp("cpu") / "runs"
-    execute_runs(folder, data, write_runs(folder, data), "cpu")
+    execute_runs(folder, data, write_runs(folder, data, kinds), "cpu")
     return RunsFolder(folder)
 
 
 @pytest.fixture(scope="module")
-def on_one_gpu(tmp_path_factory: pytest.TempPathFactory, data: Path) -> RunsFolder:
-    """Return the runs of all kinds, each of which was stopped after its first update and resumed."""
+def on_one_gpu(tmp_path_factory: pytest.TempPathFactory, data: Path, kinds: list[str]) -> RunsFolder:
+    """Return the runs, each of which was stopped after its first update and resumed."""
     folder = tmp_path_factory.mktemp("one") / "runs"
     context = RunContext(runs=str(folder), data=str(data), commit="test", device="cuda:0", compiles=False)
-    for key in write_runs(folder, data):
+    for key in write_runs(folder, data, kinds):
         with suppress(Stopped):
             execute_run(key, context, stop_requested=lambda: True)
         execute_run(key, context)
@@ -122,9 +131,9 @@ def on_one_gpu(tmp_path_factory: pytest.TempPathFactory, data: Path) -> RunsFold
 
 
 @pytest.fixture(scope="module")
-def on_two_gpus(tmp_path_factory: pytest.TempPathFactory, data: Path) -> RunsFolder:
+def on_two_gpus(tmp_path_factory: pytest.TempPathFactory, data: Path, kinds: list[str]) -> RunsFolder:
     folder = tmp_path_factory.mktemp("two") / "runs"
-    run_on_two_ranks(execute_runs_as_rank, folder, data, write_runs(folder, data), on_gpus=True)
+    run_on_two_ranks(execute_runs_as_rank, folder, data, write_runs(folder, data, kinds), on_gpus=True)
     return RunsFolder(folder)
 
 
@@ -138,7 +147,7 @@ def check_run(spec: Spec, runs: RunsFolder, on_cpu: RunsFolder, world: int) -> N
         check_against_cpu(record.key, runs, on_cpu)
 
 
-@pytest.mark.parametrize("kind", CELLS)
+@pytest.mark.parametrize("kind", KINDS)
 def test_a_resumed_run_on_one_gpu_equals_the_cpu(kind: str, on_one_gpu: RunsFolder, on_cpu: RunsFolder) -> None:
     for spec in runs_of(kind):
         check_run(spec, on_one_gpu, on_cpu, world=1)
@@ -147,14 +156,15 @@ def test_a_resumed_run_on_one_gpu_equals_the_cpu(kind: str, on_one_gpu: RunsFold
         assert on_one_gpu.attempt_folder(run_key(spec)).name == ("attempt-1" if only_tests else "attempt-2")
 
 
-@pytest.mark.parametrize("kind", CELLS)
+@pytest.mark.parametrize("kind", KINDS)
 def test_a_run_on_two_gpus_equals_the_cpu(kind: str, on_two_gpus: RunsFolder, on_cpu: RunsFolder) -> None:
     for spec in runs_of(kind):
         check_run(spec, on_two_gpus, on_cpu, world=2)
 
 
-def test_an_exported_encoder_needs_no_gpu(on_one_gpu: RunsFolder, tmp_path: Path) -> None:
-    (spec,) = runs_of("byol")
+@pytest.mark.parametrize("kind", ["byol"])
+def test_an_exported_encoder_needs_no_gpu(kind: str, on_one_gpu: RunsFolder, tmp_path: Path) -> None:
+    (spec,) = runs_of(kind)
     assert isinstance(spec, PretrainSpec)
     export_encoder(run_key(spec), "safetensors", tmp_path / "encoder.safetensors", on_one_gpu, lambda _: None)
     ResNet(spec.model.encoder, spec.model.width).load_state_dict(load_file(tmp_path / "encoder.safetensors"))

@@ -69,7 +69,8 @@ def test_only_custom_pretrainings_get_a_picture(
     lay_out.side_effect = torch.OutOfMemoryError("out of memory")
     failed, _ = train(place, tmp_path / "failed")
     assert (failed.state, failed.output) == ("done", plain.output)
-    assert failed.notes == ("the picture of nearest neighbours was not drawn: out of memory",)
+    (note,) = failed.notes
+    assert str(lay_out.side_effect) in note
 
 
 @pytest.mark.slow
@@ -88,7 +89,6 @@ def test_the_knn_accuracy_is_logged_from_the_start_and_moves_no_result(
         assert (watched.output, watched.results, watched.flags) == (plain.output, plain.results, plain.flags)
 
 
-@pytest.mark.slow
 def test_the_online_classifier_learns_and_is_scored_on_the_test_images(
     runs: RunsFolder, place: RunContext, digits: Dataset, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -105,9 +105,12 @@ def test_the_online_classifier_learns_and_is_scored_on_the_test_images(
     record = execute_run(write_spec(runs, spec), place)
 
     (task,) = tasks
-    features, labels = reference_features("test", digits, task.state.method.encoder, spec.data.image_size)
-    predicted = task.classifier.layer(features).argmax(1)
-    assert record.results["pretrain.online_top1"] == pytest.approx(100 * accuracy_score(labels, predicted))
+    top1 = {}
+    for split in ("valid", "test"):
+        features, labels = reference_features(split, digits, task.state.method.encoder, spec.data.image_size)
+        top1[split] = 100 * accuracy_score(labels, task.classifier.layer(features).argmax(1))
+    assert top1["valid"] != pytest.approx(top1["test"]), "equal accuracies would not show which split was scored"
+    assert record.results["pretrain.online_top1"] == pytest.approx(top1["test"])
     assert record.results["pretrain.online_top1"] > 20, "guessing gives 10"
 
 

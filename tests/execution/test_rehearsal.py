@@ -28,6 +28,7 @@ from harness.training.batches import TrainingBatch, ViewFeed
 from harness.training.loop import Stopped, TrainingProgress
 from harness.training.pretraining import Pretraining
 from harness.training.schedules import total_updates
+from tests.support.messages import raises_naming
 from tests.support.ranks import pretend_rank0
 
 Tiny = tuple[PretrainSpec, LinearSpec]
@@ -139,6 +140,7 @@ def test_several_workers_are_not_started_again(runs: RunsFolder) -> None:
     assert stops_after_an_update()
 
 
+@pytest.mark.slow
 def test_a_copy_to_the_node_is_not_interrupted(
     runs: RunsFolder, rehearsal: RunContext, tiny: Tiny, tmp_path: Path
 ) -> None:
@@ -162,6 +164,7 @@ def test_a_rehearsed_choice_finds_the_network_of_its_candidate(runs: RunsFolder,
     assert records[0].cost["updates"] == REHEARSED_UPDATES
 
 
+@pytest.mark.slow
 def test_a_missing_checkpoint_shows_that_nodes_share_no_home(
     runs: RunsFolder, rehearsal: RunContext, tiny: Tiny
 ) -> None:
@@ -170,14 +173,15 @@ def test_a_missing_checkpoint_shows_that_nodes_share_no_home(
         execute_run(key, rehearsal)
     for checkpoint in (runs.attempt_folder(key) / "checkpoints").iterdir():
         checkpoint.unlink()
-    with pytest.raises(CheckpointLostError, match="HARNESS_HOME must be the same folder on every node"):
+    with pytest.raises(CheckpointLostError, match="HARNESS_HOME"):
         execute_run(key, rehearsal)
 
 
+@pytest.mark.slow
 def test_a_disk_too_small_for_checkpoints_is_found(
     runs: RunsFolder, rehearsal: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     full = OSError(errno.ENOSPC, "No space left on device")
     monkeypatch.setattr(Pretraining, "state_dict", Mock(side_effect=full))
-    with pytest.raises(DiskFullError, match="no space is left for"):
+    with raises_naming(DiskFullError, runs.path):
         execute_run(write_spec(runs, tiny[0]), rehearsal)

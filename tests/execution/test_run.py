@@ -38,8 +38,10 @@ from harness.tracking.code_version import code_digest
 from harness.tracking.records import MetricLog, RunsFolder, write_spec
 from harness.training.loop import DeviceFullError, Stopped
 from harness.training.pretraining import Pretraining
+from tests.support.messages import mentions, raises_naming
 from tests.support.runs.custom_methods import EXAMPLE_METHODS, custom_method_spec
 from tests.support.runs.small_pretrainings import initial_state
+from tests.support.tiers import soak_except
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 PRETRAINING_RESULTS = {"loss", "spread", "effective_rank", "projection_norm", "align", "uniform", "online_top1"}
@@ -132,7 +134,7 @@ def test_the_better_fine_tuning_is_chosen_on_validation_and_tested(runs: RunsFol
     choice = replace(replicate.evaluation, subject=run_key(encoder), candidates=keys)
     key = write_spec(runs, choice)
     write_spec(runs, first)
-    with pytest.raises(RuntimeError, match=f"candidate {keys[0]} has not finished"):
+    with raises_naming(RuntimeError, keys[0]):
         execute_run(key, place)
     found = [execute_run(write_spec(runs, one), place) for one in (first, second)]
     assert [record.state for record in found] == ["done", "done"]
@@ -173,12 +175,13 @@ def test_a_diverged_candidate_is_never_chosen(runs: RunsFolder, place: RunContex
     assert record.selection["scores"][0] is None
     assert keys[1] in str(record.selection["chosen"])
     none = execute_run(write_spec(runs, replace(replicate.evaluation, candidates=keys[:1])), place)
-    assert (none.state, none.error, none.results) == ("diverged", "all 1 candidates diverged", {})
+    assert (none.state, none.results) == ("diverged", {})
+    assert mentions(none.error, 1), "the error must give the number of candidates"
     assert not (runs.attempt_folder(none.key) / "selection.json").exists()
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("kept_checkpoints")
+@pytest.mark.usefixtures("kept_checkpoints", "few_images")
 def test_the_saved_encoder_is_the_online_encoder(runs: RunsFolder, place: RunContext, tiny: Tiny) -> None:
     key = write_spec(runs, tiny[0])
     execute_run(key, place)
@@ -206,7 +209,7 @@ def test_an_error_is_recorded_and_raised(runs: RunsFolder, place: RunContext, ti
     record = runs.read(key)
     assert record is not None
     assert record.state == "failed"
-    assert str(record.error).startswith("DataError: digits has not been prepared")
+    assert mentions(record.error, "DataError", tmp_path / "nowhere" / "digits", "harness prepare digits")
     assert record.ended_unix_s is not None
     assert "in open_dataset" in runs.log_file(key).read_text(), "the traceback must name the place of the error"
 
@@ -228,7 +231,7 @@ def test_a_diverged_run_is_recorded(
     record = execute_run(key, place)
     assert record == runs.read(key)
     assert record.state == "diverged"
-    assert f"update {broken}" in str(record.error)
+    assert mentions(record.error, broken)
     assert ("optimizer.base_lr" in str(record.error)) == is_mistake
     assert str(record.error) in record.caveats[-1]
     assert record.results["pretrain.updates"] == broken
@@ -242,12 +245,12 @@ def test_a_full_gpu_outside_an_update_is_explained(
 ) -> None:
     monkeypatch.setattr(torch.cuda, "mem_get_info", lambda: (10**9, 80 * 10**9))
     monkeypatch.setattr(augment, "make_views", Mock(side_effect=torch.OutOfMemoryError("CUDA out of memory")))
-    with pytest.raises(DeviceFullError, match="needs more than the GPU's 80 GB"):
+    with raises_naming(DeviceFullError, "80 GB"):
         execute_run(write_spec(runs, tiny[0]), place)
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("name", ["vicreg", "moco"])
+@pytest.mark.parametrize("name", soak_except(["vicreg", "moco"], "moco"))
 def test_a_run_trains_the_copy_of_its_method_unless_it_was_edited(
     name: str, tiny: tuple[PretrainSpec, LinearSpec], runs: RunsFolder, place: RunContext
 ) -> None:
@@ -259,7 +262,7 @@ def test_a_run_trains_the_copy_of_its_method_unless_it_was_edited(
     assert copy.read_bytes() == source
 
     copy.write_text("x = 1")
-    with pytest.raises(ConfigError, match=r"method.py is not the file with which this run was planned"):
+    with raises_naming(ConfigError, copy):
         execute_run(key, place)
 
     copy.write_bytes(source)

@@ -5,8 +5,8 @@ from __future__ import annotations
 import fcntl
 import hashlib
 import os
-import re
 import shutil
+import socket
 import subprocess
 import sys
 import tempfile
@@ -20,6 +20,7 @@ from typing import Any
 import pytest
 
 from harness.core.errors import ConfigError, DataError
+from harness.data.storage.beton import DamagedDatasetError
 from harness.data.storage.prepared_dataset import Dataset
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution import run_dataset
@@ -30,6 +31,7 @@ from harness.execution.run_observer import RunObserver
 from harness.launch.site import read_site
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import RunsFolder, write_spec
+from tests.support.messages import mentions, raises_naming
 
 
 @pytest.fixture
@@ -106,7 +108,7 @@ def test_a_run_gives_the_same_results_from_a_copy_and_replaces_a_damaged_one(
     change(next(scratch.rglob("train.beton")), 1000)
     key = write_spec(elsewhere[1], spec)
     again = replace(place, runs=str(elsewhere[1].path))
-    with pytest.raises(DataError, match=r"train\.beton: these images have changed .*; if this is a copy"):
+    with raises_naming(DamagedDatasetError, scratch, "train.beton", "HARNESS_SCRATCH"):
         execute_run(key, again)
     assert execute_run(key, again).results == record.results
 
@@ -155,7 +157,7 @@ def test_a_process_that_is_overtaken_uses_the_folder_of_the_other(
     assert copies(scratch) == ["train.beton"]
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_two_processes_share_one_copy(shared: Path, scratch: Path, tmp_path: Path) -> None:
     program = f"""
 import pathlib, time
@@ -220,9 +222,7 @@ def test_a_damaged_dataset_is_detected_while_copying(
     opened: Callable[..., Dataset], shared: Path, scratch: Path
 ) -> None:
     change(shared / "digits" / "train.beton", 1)
-    with pytest.raises(
-        DataError, match=r"train.beton has changed since it was written.*harness prepare digits --check"
-    ):
+    with raises_naming(DataError, shared / "digits" / "train.beton", "harness prepare digits --check"):
         opened().beton_path("train")
     assert copies(scratch) == []
 
@@ -245,14 +245,14 @@ def filled_meanwhile(monkeypatch: pytest.MonkeyPatch, _scratch: Path) -> None:
 @pytest.mark.parametrize(
     ("trouble", "why"),
     [
-        (full, r"it needs 2\.4 MB, and only 0\.0 MB are free there"),
-        (absent, "there is no such folder"),
-        (filled_meanwhile, "No space left on device"),
+        (full, ["2.4 MB", "0.0 MB"]),
+        (absent, []),
+        (filled_meanwhile, ["No space left on device"]),
     ],
 )
 def test_a_run_reads_the_shared_file_if_copying_fails(
     trouble: Callable[..., None],
-    why: str,
+    why: list[str],
     opened: Callable[..., Dataset],
     shared: Path,
     scratch: Path,
@@ -264,8 +264,7 @@ def test_a_run_reads_the_shared_file_if_copying_fails(
     for _ in range(2):
         assert dataset.beton_path("train") == shared / "digits" / "train.beton"
     (note,) = observer.notes
-    assert f"HARNESS_SCRATCH={scratch} on " in note
-    assert re.search(why, note)
+    assert mentions(note, f"HARNESS_SCRATCH={scratch}", socket.gethostname(), *why)
     assert copies(scratch) == []
 
 
@@ -278,7 +277,7 @@ def test_only_small_files_are_copied_into_memory(
         assert dataset.beton_path("train") == shared / "digits" / "train.beton"
         assert dataset.beton_path("test").is_relative_to(memory)
     (note,) = observer.notes
-    assert "tmpfs" in note
+    assert mentions(note, "train.beton", f"HARNESS_SCRATCH={memory}", "2.4 MB")
 
 
 def test_large_files_are_copied_to_a_disk(
@@ -389,5 +388,5 @@ def test_the_scratch_folder_must_be_absolute(monkeypatch: pytest.MonkeyPatch, tm
         monkeypatch.setenv("HARNESS_SCRATCH", text)
         assert read_site().scratch == wanted
     monkeypatch.setenv("HARNESS_SCRATCH", "scratch")
-    with pytest.raises(ConfigError, match="HARNESS_SCRATCH=scratch: must be the absolute path"):
+    with raises_naming(ConfigError, "HARNESS_SCRATCH=scratch"):
         read_site()

@@ -15,6 +15,8 @@ import torch
 from safetensors.torch import load_file
 
 from harness.config.expand import expand_table
+from harness.data.storage.prepared_dataset import Dataset, open_dataset
+from harness.execution import run_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.specs.base import ENCODER_FILE
@@ -24,7 +26,8 @@ from harness.training.loop import Training
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.small_pretrainings import BYOL, SIMCLR, pretrain_spec
 
-BATCH = 256
+BATCH = 32
+IMAGES = 99  # of each split; the number is odd, so that two processes score different numbers of images
 PRETRAININGS = {
     "byol": pretrain_spec(BYOL, update=BATCH, statistics=BATCH, epochs=1, precision="float64"),
     "simclr": pretrain_spec(SIMCLR, update=BATCH, statistics=BATCH, epochs=1, precision="float64"),
@@ -41,6 +44,10 @@ SPECS = PRETRAININGS | {"probe": PROBE, "probe with batch norm": replace(PROBE, 
 Homes = tuple[RunsFolder, RunsFolder]
 
 
+def open_excerpt(*where: Any) -> Dataset:
+    return replace(open_dataset(*where), rehearsal_images=IMAGES)
+
+
 def execute_with_a_resume(_rank: int, context: RunContext) -> None:
     """Let each run fail in its second update on both ranks, and then continue from its checkpoint."""
     update = Training.update
@@ -54,11 +61,12 @@ def execute_with_a_resume(_rank: int, context: RunContext) -> None:
         assert training.done, "the run has started again"
         update(training, batch)
 
-    for spec in SPECS.values():
-        with patch.object(Training, "update", update_once), pytest.raises(InterruptedError):
-            execute_run(run_key(spec), context)
-        with patch.object(Training, "update", update_further):
-            execute_run(run_key(spec), context)
+    with patch.object(run_dataset, "open_dataset", open_excerpt):
+        for spec in SPECS.values():
+            with patch.object(Training, "update", update_once), pytest.raises(InterruptedError):
+                execute_run(run_key(spec), context)
+            with patch.object(Training, "update", update_further):
+                execute_run(run_key(spec), context)
 
 
 def make_context(runs: RunsFolder, data: Path) -> RunContext:
@@ -70,9 +78,10 @@ def homes(tmp_path_factory: pytest.TempPathFactory, data: Path) -> Homes:
     """Return the runs of two processes, and those of one."""
     two = RunsFolder(tmp_path_factory.mktemp("two") / "runs")
     one = RunsFolder(tmp_path_factory.mktemp("one") / "runs")
-    for spec in SPECS.values():
-        write_spec(two, spec)
-        execute_run(write_spec(one, spec), make_context(one, data))
+    with patch.object(run_dataset, "open_dataset", open_excerpt):
+        for spec in SPECS.values():
+            write_spec(two, spec)
+            execute_run(write_spec(one, spec), make_context(one, data))
     run_on_two_ranks(execute_with_a_resume, make_context(two, data))
     return two, one
 

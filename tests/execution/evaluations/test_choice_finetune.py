@@ -6,6 +6,7 @@ import math
 import shutil
 from collections.abc import Callable
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -27,7 +28,9 @@ from harness.specs.encoders import UntrainedEncoderSpec
 from harness.tracking.records import Record, RunsFolder, read_spec, write_spec
 from harness.training.distributed import Ranks
 from tests.support.curves import read_curve
+from tests.support.messages import mentions
 from tests.support.ranks import run_on_two_ranks
+from tests.support.tiers import soak_except
 
 CPU = torch.device("cpu")
 SUBJECT = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=3)
@@ -112,26 +115,26 @@ def prepared(folder: Path, data: Path, dataset: str) -> Cell:
 
 
 @pytest.fixture(scope="module")
-def ready(several: Path, tmp_path_factory: pytest.TempPathFactory) -> dict[str, Cell]:
-    """Return, for each dataset, a folder with finished fine-tunings and the key of the run that selects the best."""
+def ready(several: Path, tmp_path_factory: pytest.TempPathFactory) -> Callable[[str], Cell]:
+    """Return a function that gives the finished fine-tunings on a dataset, which it trains at its first call."""
     folder = tmp_path_factory.mktemp("ready")
-    return {name: prepared(folder / name, several, name) for name in (*CLASSES, FLAGS)}
+    return cache(lambda name: prepared(folder / name, several, name))
 
 
 @pytest.fixture
-def cell(ready: dict[str, Cell], tmp_path: Path) -> Callable[[str], Cell]:
+def cell(ready: Callable[[str], Cell], tmp_path: Path) -> Callable[[str], Cell]:
     """Return a function that copies the finished fine-tunings on a dataset, so that each test can select the best."""
 
     def copy(dataset: str = "digits") -> Cell:
         attempt = len(list(tmp_path.iterdir()))
-        shutil.copytree(ready[dataset].runs.path, tmp_path / f"{dataset}{attempt}")
-        return Cell(RunsFolder(tmp_path / f"{dataset}{attempt}"), ready[dataset].choice)
+        shutil.copytree(ready(dataset).runs.path, tmp_path / f"{dataset}{attempt}")
+        return Cell(RunsFolder(tmp_path / f"{dataset}{attempt}"), ready(dataset).choice)
 
     return copy
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("dataset", [*CLASSES, FLAGS])
+@pytest.mark.parametrize("dataset", soak_except([*CLASSES, FLAGS], "digits"))
 def test_the_best_candidate_is_retrained_and_tested(cell: Callable[[str], Cell], several: Path, dataset: str) -> None:
     """Check that the best candidate is trained again, on train and validation data together, and then tested.
 
@@ -199,17 +202,17 @@ def _kill_test(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture(scope="module")
-def whole(ready: dict[str, Cell], several: Path, tmp_path_factory: pytest.TempPathFactory) -> Cell:
+def whole(ready: Callable[[str], Cell], several: Path, tmp_path_factory: pytest.TempPathFactory) -> Cell:
     """Return the fine-tunings on digits, the best of which was selected, retrained and tested without interruption."""
     folder = tmp_path_factory.mktemp("whole") / "digits"
-    shutil.copytree(ready["digits"].runs.path, folder)
-    made = Cell(RunsFolder(folder), ready["digits"].choice)
+    shutil.copytree(ready("digits").runs.path, folder)
+    made = Cell(RunsFolder(folder), ready("digits").choice)
     made.choose(several)
     return made
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("where", [0, 5, "test"])
+@pytest.mark.parametrize("where", soak_except([0, 5, "test"], 5))
 def test_a_killed_choice_gives_the_same_results(
     cell: Callable[[], Cell], whole: Cell, several: Path, where: int | str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -243,7 +246,7 @@ def test_a_retraining_that_diverges_reads_no_test_images(
     record = cell().choose(several)
     assert (record.state, record.results) == ("diverged", {})
     chosen = record.selection["chosen"]
-    assert record.error == f"trained anew on train+valid, {chosen}: the loss is not finite at update 5"
+    assert mentions(record.error, "train+valid", chosen, 5)
 
 
 def choose(_rank: int, here: Cell, data: Path) -> dict[str, float]:
@@ -251,7 +254,7 @@ def choose(_rank: int, here: Cell, data: Path) -> dict[str, float]:
     return dict(here.choose(data).results)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_choice_on_two_ranks_agrees_with_one_rank(cell: Callable[[], Cell], several: Path) -> None:
     one = cell()
     two = cell()
@@ -263,7 +266,7 @@ def test_a_choice_on_two_ranks_agrees_with_one_rank(cell: Callable[[], Cell], se
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("retrain", [None, "train+valid"])
+@pytest.mark.parametrize("retrain", soak_except([None, "train+valid"], None))
 def test_a_choice_tells_of_skipped_updates(
     retrain: Any, several: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -274,7 +277,8 @@ def test_a_choice_tells_of_skipped_updates(
     one = one if retrain else replace(one, steps=None, epochs=1, batch=256)
     monkeypatch.setattr("harness.training.precision.INITIAL_SCALE", 2.0**60)
     tried = execute_run(write_spec(runs, one), place)
-    assert tried.caveats == ("float16 skipped up to 100 % of the updates of the evaluation, which overflowed",)
+    (caveat,) = tried.caveats
+    assert mentions(caveat, "float16", 100)
     monkeypatch.setattr("harness.training.precision.INITIAL_SCALE", 1.0)
     choice = ChoiceSpec(
         kind="choice",

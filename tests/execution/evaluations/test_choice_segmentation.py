@@ -21,6 +21,7 @@ from harness.specs.datasets import dataset_facts
 from harness.specs.encoders import UntrainedEncoderSpec
 from harness.tracking.records import RunsFolder, read_spec, write_spec
 from harness.training.distributed import Ranks
+from tests.support.messages import mentions
 
 NAME = "voc2012-stand-in"
 STEPS, BATCH = 4, 4
@@ -97,7 +98,7 @@ def plainly(runs: RunsFolder, masks: Path, key: str) -> dict[str, float]:
     return task.scores("test")
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_the_best_candidate_is_retrained_and_tested(ready: tuple[Path, str], runs: RunsFolder, masks: Path) -> None:
     record = execute_run(ready[1], place(runs, masks))
     spec = read_spec(runs, ready[1])
@@ -109,7 +110,9 @@ def test_the_best_candidate_is_retrained_and_tested(ready: tuple[Path, str], run
     assert record.selection["scores"] == scores
     assert record.selection["metric"] == "segmentation.valid.miou"
     best = max((score, -number) for number, score in enumerate(scores) if score is not None)[1]
-    assert str(record.selection["chosen"]).startswith(f"learning_rate={RATES[-best]}, steps={STEPS}, run ")
+    assert mentions(
+        record.selection["chosen"], f"learning_rate={RATES[-best]}", f"steps={STEPS}", spec.candidates[-best]
+    )
     found = plainly(runs, masks, spec.candidates[-best])
     assert record.results == {f"segmentation.{name}": value for name, value in found.items()}
     assert set(found) == {"miou"}

@@ -26,6 +26,7 @@ from harness.specs.encoders import UntrainedEncoderSpec
 from harness.specs.run_key import run_key
 from harness.tracking.records import Record, RunsFolder, write_spec
 from tests.execution.evaluations.test_progress import short_evaluation
+from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.timeout(180)
 SUBJECT = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
@@ -59,7 +60,7 @@ def check_tested_once(runs: RunsFolder, record: Record, spec: DetectionSpec | De
     folder = runs.attempt_folder(record.key)
     assert (record.state, record.kind, record.cost["updates"]) == ("done", spec.kind, 3)
     assert record.selection == json.loads((folder / "selection.json").read_text())
-    assert record.selection["chosen"] == "as printed"
+    assert record.selection["candidates"] == [record.selection["chosen"]]
     assert not (folder / "checkpoints").exists()
 
 
@@ -67,7 +68,7 @@ def check_tested_once(runs: RunsFolder, record: Record, spec: DetectionSpec | De
 def test_a_detection_reports_the_metric_of_table_4a(runs: RunsFolder, place: RunContext, data: Path) -> None:
     spec = expand_table("4a", "laptop", 1, "byol_detection").replicates[0].evaluation
     assert isinstance(spec, DetectionSpec)
-    small = replace(spec, **SMALL, samples=8, warmup_steps=0)
+    small = replace(spec, **SMALL, samples=8, warmup_steps=0, test_edge=32)
     record = ended(runs, place, data, small)
     check_tested_once(runs, record, small)
     assert set(record.results) == printed("4a", "byol_detection")
@@ -105,7 +106,7 @@ def test_candidates_are_planned_before_their_choices(runs: RunsFolder) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("shape", RESNETS)
+@pytest.mark.parametrize("shape", soak_except(RESNETS, "bottleneck-20-1x5-1x7-2x9-1x11"))
 @pytest.mark.parametrize("kind", ["segmentation", "depth", "detection"])
 def test_a_dense_task_ends_with_finite_scores(
     kind: str, shape: str, runs: RunsFolder, place: RunContext, data: Path, monkeypatch: pytest.MonkeyPatch

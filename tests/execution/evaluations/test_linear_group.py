@@ -20,7 +20,7 @@ from harness.config.expand import expand_table
 from harness.evaluation import frozen_encoder
 from harness.evaluation.linear.compute import LinearProbe
 from harness.evaluation.linear.spec import LinearSpec
-from harness.evaluation.seal import Seal, Selection
+from harness.evaluation.seal import Seal, SealError, Selection
 from harness.execution import active_run, evaluate, run_observer
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
@@ -33,8 +33,10 @@ from harness.specs.run_key import run_key
 from harness.tracking.attempts import begin_attempt
 from harness.tracking.records import Record, RunsFolder, write_spec
 from tests.support.curves import read_curve
+from tests.support.messages import mentions, raises_naming
 from tests.support.ranks import run_on_two_ranks
 from tests.support.runs.task_checks import bitwise_equal
+from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("kept_checkpoints")
 UPDATES, BATCH = 17, 64
@@ -142,6 +144,7 @@ def test_two_evaluations_together_equal_separate_runs(
     assert execute_run(second, place) == runs.read(second), "a finished evaluation must not be repeated"
 
 
+@pytest.mark.slow
 def test_the_shared_encoder_is_compiled_once(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -177,7 +180,7 @@ def rank_main(_rank: int, place: RunContext, specs: list[LinearSpec]) -> None:
             execute_run(key, replace(place, runs=str(Path(place.runs).with_name("alone"))))
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_three_evaluations_on_two_ranks_equal_separate_runs(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec
 ) -> None:
@@ -250,7 +253,7 @@ def interrupted(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("leader", [0, 1])
+@pytest.mark.parametrize("leader", soak_except([0, 1], 1))
 def test_evaluations_that_were_killed_together_resume_together(
     runs: RunsFolder,
     place: RunContext,
@@ -269,7 +272,7 @@ def test_evaluations_that_were_killed_together_resume_together(
         check(runs, spec, alone)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_each_interrupted_evaluation_can_resume_alone(
     runs: RunsFolder,
     place: RunContext,
@@ -314,16 +317,17 @@ def test_an_evaluation_killed_before_its_record_is_scored_from_its_checkpoint(
         check(runs, spec, alone)
 
 
+@pytest.mark.slow
 def test_an_error_in_scoring_fails_one_evaluation_only(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec
 ) -> None:
     keys = [put(runs, spec) for spec in (plain, clipped)]
     Seal(runs.attempt_folder(keys[1])).record(Selection(metric="m", candidates=("x",), scores=(1.0,)))
-    with pytest.raises(RuntimeError, match="among other candidates"):
+    with raises_naming(SealError, "selection.json"):
         execute_run(keys[0], place, keys[1:])
     records = [runs.read(key) for key in keys]
     assert [getattr(record, "state", None) for record in records] == ["done", "failed"]
-    assert "among other candidates" in str(getattr(records[1], "error", None))
+    assert mentions(getattr(records[1], "error", None), "SealError", "selection.json")
     assert execute_run(keys[0], place, keys[1:]) == records[0], "a retry must find the other evaluation done"
 
 
@@ -390,7 +394,7 @@ def test_an_evaluation_with_other_views_is_left_alone(runs: RunsFolder, place: R
     assert runs.read(keys[1]) is None
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_retired_companion_starts_from_scratch(
     runs: RunsFolder, place: RunContext, plain: LinearSpec, clipped: LinearSpec, alone: Callable[[LinearSpec], Record]
 ) -> None:

@@ -30,8 +30,10 @@ from harness.tracking.attempts import find_busy_attempts
 from harness.tracking.cleanup import retire_runs
 from harness.tracking.records import FEATURES_FOLDER, MetricLog, Record, RunsFolder, write_spec
 from tests.support import CHECKOUT
+from tests.support.messages import mentions
 from tests.support.processes import Child
 from tests.support.runs.logistic_evaluations import logistic_spec
+from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.timeout(180)
 SUBJECT = UntrainedEncoderSpec(kind="random", encoder="resnet_tiny", width=1, norm="batch", seed=0)
@@ -74,6 +76,7 @@ def test_voc_2007_is_scored_by_mean_average_precision(runs: RunsFolder, place: R
     assert 0 < record.results["transfer.map11"] <= 100
 
 
+@pytest.mark.slow
 def test_a_retired_evaluation_leaves_no_features(runs: RunsFolder, place: RunContext) -> None:
     """Check that its repetition cannot use features that may be the reason why it was retired."""
     key = ended(runs, place, logistic()).key
@@ -83,7 +86,7 @@ def test_a_retired_evaluation_leaves_no_features(runs: RunsFolder, place: RunCon
     assert list(folder.iterdir()) == [other]
 
 
-@pytest.mark.parametrize("knn_first", [False, True])
+@pytest.mark.parametrize("knn_first", soak_except([False, True], False))
 def test_nearest_neighbours_share_the_features(knn_first: bool, runs: RunsFolder, place: RunContext) -> None:
     fits = logistic()
     shared: dict[str, Any] = {"evaluation_version": 1, "subject": fits.subject, "data": fits.data, "crop": "largest"}
@@ -122,7 +125,7 @@ def test_damaged_features_are_computed_again(runs: RunsFolder, place: RunContext
     again = ended(runs, place, logistic())
     assert again.results == first.results
     (note,) = again.notes
-    assert note.startswith(str(train))
+    assert mentions(note, train)
 
 
 def test_an_encoder_with_nan_weights_has_diverged(
@@ -134,11 +137,11 @@ def test_an_encoder_with_nan_weights_has_diverged(
     save_file(state, runs.attempt_folder(subject) / "encoder.safetensors")
     record = execute_run(write_spec(runs, logistic(subject=subject)), place)
     assert record.state == "diverged"
-    assert "features that are not finite" in str(record.error)
+    assert mentions(record.error, 1097, runs.attempt_folder(subject) / FEATURES_FOLDER)  # all training images
     assert record.results == {}
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_killed_evaluation_resumes(runs: RunsFolder, place: RunContext, data: Path, tmp_path: Path) -> None:
     spec = logistic(count=60)
     undisturbed = ended(runs, place, spec)

@@ -20,15 +20,14 @@ from harness.specs.run_key import run_key
 from harness.tracking.records import RunsFolder, write_spec
 from tests.execution.evaluations.test_logistic import SUBJECT, logistic
 
-FEATURES = ["features of train", "features of valid", "features of test"]
-PHASES = {
-    "logistic": FEATURES,
-    "knn": [*FEATURES[:2], "neighbours of valid", FEATURES[2], "neighbours of test"],
-    "linear": ["scores on valid", "scores on test"],
-    "finetune": ["scores on valid"],
-    "segmentation": ["scores on valid"],
-    "depth": ["scores on test"],
-    "detection": ["scores on test"],
+PHASES = {  # the split that each phase reads
+    "logistic": ["train", "valid", "test"],
+    "knn": ["train", "valid", "valid", "test", "test"],  # the features of a split, and then its neighbours
+    "linear": ["valid", "test"],
+    "finetune": ["valid"],
+    "segmentation": ["valid"],
+    "depth": ["test"],
+    "detection": ["test"],
 }
 
 
@@ -47,7 +46,7 @@ def short_evaluation(kind: str) -> Any:
         "finetune": ("3", "finetune_byol_pets", few),
         "segmentation": ("4a", "byol_segmentation", few | {"crop": 17}),
         "depth": ("4b", "byol", few),
-        "detection": ("4a", "byol_detection", few | {"samples": 8, "warmup_steps": 0}),
+        "detection": ("4a", "byol_detection", few | {"samples": 8, "warmup_steps": 0, "test_edge": 32}),
     }[kind]
     replicate = expand_table(table, "laptop", 1, cell).replicates[0]
     spec: Any = replicate.candidates[0] if replicate.candidates else replicate.evaluation
@@ -75,7 +74,9 @@ def test_every_phase_counts_its_images(
     assert execute_run(write_spec(runs, spec), place).state == "done"
     phases = [progress.phase for progress in written if progress.phase is not None]
     dataset = open_dataset(spec.data.dataset, data)
-    sizes = [(name, len(dataset.positions(name.split()[-1]))) for name in PHASES[kind]]
+    splits = dict(zip(dict.fromkeys(phase.name for phase in phases), PHASES[kind], strict=True))
+    assert all(split in name for name, split in splits.items())
+    sizes = [(name, len(dataset.positions(split))) for name, split in splits.items()]
     assert [(phase.name, phase.total) for phase in phases if phase.done == 0] == sizes
     assert [(phase.name, phase.done) for phase in phases if phase.done == phase.total] == sizes
     shares = [progress.share for progress in written if progress.share is not None]

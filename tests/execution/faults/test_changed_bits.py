@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 import shutil
 from collections.abc import Callable
 from dataclasses import replace
@@ -12,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from harness.core.errors import DataError
-from harness.data.storage.beton import Beton
+from harness.data.storage.beton import Beton, DamagedDatasetError
 from harness.evaluation.linear.spec import LinearSpec
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
@@ -20,6 +19,7 @@ from harness.models.resnet import ResNet
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import Record, RunsFolder, write_spec
 from harness.training.checkpoint import save_encoder
+from tests.support.messages import raises_naming
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 
@@ -46,7 +46,7 @@ def flip(path: Path, place: int) -> None:
 def test_a_changed_encoder_fails_its_evaluation(runs: RunsFolder, place: RunContext, tiny: Tiny, encoder: Path) -> None:
     flip(encoder, encoder.stat().st_size // 2)
     key = write_spec(runs, tiny[1])
-    with pytest.raises(DataError, match=re.escape(f"{encoder} has changed since it was written")):
+    with raises_naming(DataError, encoder):
         execute_run(key, place)
     record = runs.read(key)
     assert record is not None
@@ -64,5 +64,5 @@ def test_each_run_of_a_process_checks_the_images(
     place = replace(place, data=str(tmp_path))
     assert execute_run(write_spec(runs, tiny[1]), place).state == "done"
     flip(file, int(Beton(file).starts[0]))
-    with pytest.raises(DataError, match=r"train\.beton: these images have changed"):
+    with raises_naming(DamagedDatasetError, file):
         execute_run(write_spec(runs, replace(tiny[1], epochs=2)), place)

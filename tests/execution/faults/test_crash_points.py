@@ -35,6 +35,7 @@ from harness.tracking.records import RunsFolder, write_spec
 from tests.support.curves import read_curve
 from tests.support.ranks import preloaded_process_context
 from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
+from tests.support.tiers import soak_except
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 OPERATIONS = ("fsync", "replace", "rename", "link", "unlink", "mkdir", "rmdir")
@@ -154,7 +155,7 @@ def process() -> Iterator[Pool]:
         pytest.param(1, marks=[pytest.mark.soak, pytest.mark.timeout(1800)], id="all"),
     ],
 )
-@pytest.mark.parametrize("how", MOMENTS)
+@pytest.mark.parametrize("how", soak_except(MOMENTS, "torn"))
 def test_no_crash_changes_a_result(how: str, stride: int, tiny: Tiny, place: RunContext, process: Pool) -> None:
     subject = pretrain_spec(BYOL, update=2 * BATCH, statistics=2 * BATCH, epochs=1)
     specs = subject, replace(tiny[1], subject=run_key(subject), batch=BATCH)

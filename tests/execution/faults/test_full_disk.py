@@ -20,7 +20,9 @@ from harness.launch.site import check_site_writable, read_site
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import Record, RunsFolder, write_spec
 from harness.training.checkpoint import Checkpoints
+from tests.support.messages import raises_naming
 from tests.support.small_disk import mount_small_disk
+from tests.support.tiers import soak_except
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 
@@ -46,7 +48,7 @@ def undisturbed(data: Path, tiny: Tiny, tmp_path_factory: pytest.TempPathFactory
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("where", ["checkpoint", "spool", "record"])
+@pytest.mark.parametrize("where", soak_except(["checkpoint", "spool", "record"], "checkpoint"))
 def test_a_full_disk_is_reported_and_the_run_resumes_with_the_same_results(
     where: str, small: Path, place: RunContext, tiny: Tiny, undisturbed: Record, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -70,7 +72,7 @@ def test_a_full_disk_is_reported_and_the_run_resumes_with_the_same_results(
         full_before(RunObserver, "report", lambda _, step, __: step == 12)
     else:
         full_before(pretrain, "replace", lambda *_: True)  # the disk is full when the final record is written
-    with pytest.raises(DiskFullError, match="no space is left"):
+    with raises_naming(DiskFullError, there.path):
         execute_run(key, place)
     monkeypatch.undo()
     assert not list((small / "runs").rglob("*lease*"))
@@ -84,5 +86,5 @@ def test_a_full_disk_is_reported_and_the_run_resumes_with_the_same_results(
 def test_a_read_only_home_is_named_before_any_training(small: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     subprocess.run(["mount", "-o", "remount,ro", str(small)], check=True)
     monkeypatch.setenv("HARNESS_HOME", str(small / "home"))
-    with pytest.raises(ConfigError, match=r"HARNESS_HOME=.* cannot be written \(Read-only file system\)"):
+    with raises_naming(ConfigError, f"HARNESS_HOME={small / 'home'}", "Read-only file system"):
         check_site_writable(read_site())

@@ -20,6 +20,7 @@ Tiny = tuple[PretrainSpec, LinearSpec]
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("few_images")
 def test_a_run_of_another_process_is_left_alone(
     runs: RunsFolder, place: RunContext, tiny: Tiny, hold: Callable[[str], Attempt]
 ) -> None:
@@ -33,6 +34,7 @@ def test_a_run_of_another_process_is_left_alone(
     assert not list(runs.run_folder(key).rglob("*lease*")), "the lease must be released"
 
 
+@pytest.mark.slow
 def test_a_process_stops_when_another_has_taken_over_its_run(
     runs: RunsFolder, place: RunContext, tiny: Tiny, monkeypatch: pytest.MonkeyPatch, hold: Callable[[str], Attempt]
 ) -> None:

@@ -28,12 +28,13 @@ from harness.training.checkpoint import Checkpoints
 from harness.training.distributed import Ranks
 from harness.training.loop import Stopped
 from tests.support.failing_storage import LIST, OPEN, STAT, failing
+from tests.support.messages import mentions
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 
 
 @pytest.fixture
-def key(runs: RunsFolder, place: RunContext, tiny: Tiny) -> str:
+def key(runs: RunsFolder, place: RunContext, tiny: Tiny, few_images: None) -> str:
     """Return the key of a pretraining that was stopped after a few updates."""
     key = write_spec(runs, tiny[0])
     asked = count()
@@ -59,15 +60,16 @@ def test_passing_errors_cost_no_update(files: str, key: str, runs: RunsFolder, p
     assert runs.metric_log(key).read()[: len(before)] == before, "repeated updates would have other times"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("files", "calls", "code"),
     [
         ("*.pt", OPEN, errno.EIO),
-        ("*.pt", OPEN, errno.EACCES),  # a ticket of Kerberos has expired
+        pytest.param("*.pt", OPEN, errno.EACCES, marks=pytest.mark.soak),  # a ticket of Kerberos has expired
         ("*/attempt-1/checkpoints", LIST, errno.EACCES),
-        ("*/progress.json", OPEN, errno.ESTALE),
+        pytest.param("*/progress.json", OPEN, errno.ESTALE, marks=pytest.mark.soak),
         ("*/manifest.json", OPEN, errno.EIO),
-        ("*.npy", OPEN, errno.EIO),
+        pytest.param("*.npy", OPEN, errno.EIO, marks=pytest.mark.soak),
     ],
 )
 def test_a_lasting_error_fails_the_run_and_deletes_nothing(
@@ -97,14 +99,15 @@ def test_a_finished_run_does_not_seem_unfinished(key: str, runs: RunsFolder, pla
         assert runs.read(key) == done
     with failing("*/record.json", calls=STAT):
         assert runs.read_all([key], said.append) == {}
-    assert said == [f"{runs.record_file(key)} cannot be read at the moment (Input/output error); its run is left out"]
+    (warning,) = said
+    assert mentions(warning, runs.record_file(key), "Input/output error")
 
 
 def test_a_curve_is_not_left_out_silently(runs: RunsFolder, capsys: pytest.CaptureFixture[str]) -> None:
     runs.metric_log("key").append(1, {"loss": 0.5})
     with failing("*/spool.jsonl"):
         assert Results(runs).curve("key") == []
-    assert "spool.jsonl cannot be read at the moment" in capsys.readouterr().err
+    assert mentions(capsys.readouterr().err, "spool.jsonl", "Input/output error")
 
 
 def test_a_choice_is_not_forgotten(tmp_path: Path) -> None:

@@ -16,8 +16,10 @@ import torch
 import torch.multiprocessing
 
 from harness.config.expand import expand_table
+from harness.data.storage.prepared_dataset import open_dataset
 from harness.evaluation.linear.compute import LinearProbe
 from harness.evaluation.linear.spec import LinearSpec
+from harness.execution import run_dataset
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.launch.plan import read_status
@@ -32,6 +34,9 @@ from tests.support.curves import read_curve
 from tests.support.processes import Child
 from tests.support.ranks import preloaded_process_context, run_on_two_ranks
 from tests.support.runs.custom_methods import example_spec, with_tiny_vit
+from tests.support.runs.small_pretrainings import BYOL, pretrain_spec
+from tests.support.runs.task_checks import bitwise_equal
+from tests.support.tiers import soak_except
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 UPDATES, SEEN = 40, 5
@@ -39,6 +44,30 @@ UPDATES, SEEN = 40, 5
 
 def checkpoints(folder: Path) -> list[str]:
     return sorted(path.name for path in (folder / "checkpoints").iterdir())
+
+
+@pytest.mark.usefixtures("kept_checkpoints")
+def test_a_resumed_pretraining_and_its_resumed_evaluation_are_bit_identical_to_uninterrupted_ones(
+    runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Stop each run after 3 of its 8 steps, inside the first of two epochs; compare results, curves and all state."""
+    monkeypatch.setattr(run_dataset, "open_dataset", lambda *where: replace(open_dataset(*where), rehearsal_images=16))
+    pretraining = pretrain_spec(BYOL, update=8, statistics=8, epochs=2)
+    whole = RunsFolder(tmp_path / "uninterrupted")
+    for spec in (pretraining, replace(tiny[1], subject=run_key(pretraining), batch=4, epochs=2)):
+        expected = execute_run(write_spec(whole, spec), replace(place, runs=str(whole.path)))
+        key = write_spec(runs, spec)
+        with pytest.raises(Stopped) as end:
+            execute_run(key, place, stop_requested=Mock(side_effect=[False, False, True]))
+        before = runs.metric_log(key).read()
+        resumed = execute_run(key, place)
+
+        assert (end.value.step, resumed.cost["updates"]) == (3, 8)
+        assert runs.metric_log(key).read()[: len(before)] == before, "repeated steps would have other times"
+        assert (resumed.state, resumed.output, resumed.results) == ("done", expected.output, expected.results)
+        folders = [each.attempt_folder(key) for each in (runs, whole)]
+        assert read_curve(folders[0]) == read_curve(folders[1])
+        assert bitwise_equal(*(torch.load(max((folder / "checkpoints").iterdir())) for folder in folders))
 
 
 @pytest.mark.slow
@@ -74,6 +103,7 @@ def test_sigterm_saves_a_training_which_then_ends_as_if_undisturbed(
 
 
 @pytest.mark.slow
+@pytest.mark.usefixtures("few_images")
 def test_a_stop_file_ends_a_run(runs: RunsFolder, place: RunContext, tiny: Tiny, tmp_path: Path) -> None:
     key = write_spec(runs, tiny[0])
     stop = tmp_path / "stop"
@@ -141,8 +171,9 @@ def test_companions_stop_together(
     for each in (runs, other):
         write_spec(each, encoder)
     keys = [write_spec(runs, spec) for spec in both]
-    with pytest.raises(Stopped, match="update 12"):
+    with pytest.raises(Stopped) as end:
         execute_run(keys[0], place, keys[1:], lambda: asked[0])
+    assert end.value.step == 12
     for key, spec in zip(keys, both, strict=True):
         assert checkpoints(runs.attempt_folder(key))[-1] == "checkpoint-000000012.pt"
         assert read_status(runs, key, spec) == "interrupted"
@@ -174,7 +205,9 @@ def run_until_killed(key: str, place: RunContext) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("name", "is_vit"), [("moco", False), ("dino", False), ("dino", True)])
+@pytest.mark.parametrize(
+    ("name", "is_vit"), soak_except([("moco", False), ("dino", False), ("dino", True)], ("dino", True))
+)
 def test_killed_and_resumed_equals_undisturbed(name: str, is_vit: bool, data: Path, tmp_path: Path) -> None:
     """Check the encoder and all results after SIGKILL; the ViT has dropout and stochastic depth."""
     spec = example_spec(name, update=256, statistics=256, epochs=1)
