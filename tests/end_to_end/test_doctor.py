@@ -19,6 +19,7 @@ from harness.cli import main
 from harness.data.preparation.prepare import prepare_dataset
 from harness.launch.cluster import connect_to_ray
 from harness.launch.doctor import workers
+from tests.support.messages import mentions
 from tests.support.ray_settings import RAY_HEAD_OPTIONS
 
 pytestmark = [pytest.mark.slow, pytest.mark.ray, pytest.mark.timeout(900)]
@@ -55,11 +56,12 @@ def test_every_subject_is_checked_and_no_file_is_left(
         ("storage", "ok"),
         ("storage", "warn"),
     ], findings
-    assert re.match(r"[1-9][\d,]* images/s", loader["found"]), loader
-    assert (network["state"], network["where"]) == ("ok", "2 nodes")
+    assert re.search(r"\b[1-9][\d,]* images/s", loader["found"]), loader
+    assert (network["state"], mentions(network["where"], 2)) == ("ok", True)
     assert sorted(elsewhere.rglob("*")) == before
 
 
+@pytest.mark.soak
 def test_a_worker_that_dies_or_hangs_gives_one_line_and_is_not_asked_again(
     address: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

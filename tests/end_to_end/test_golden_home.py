@@ -6,23 +6,11 @@ tests/golden/home/small.tar.gz holds two finished runs of Table 5b, a pretrainin
 
 from __future__ import annotations
 
-from pathlib import Path
-
-import pytest
-
-from tests.support.checkout import Checkout, checkout_with_golden_home, csv_matches_golden
-
-REPORT = ("report", "table5b", "--seeds", "1")
-
-
-@pytest.fixture
-def checkout(tmp_path: Path) -> Checkout:
-    """Return a copy of the current YAML files, together with the results folder that the earlier version wrote."""
-    return checkout_with_golden_home(tmp_path)
+from harness.cli import main
+from tests.support.checkout import Checkout, csv_matches_golden
 
 
 def test_finished_runs_of_earlier_code_give_the_same_table(checkout: Checkout) -> None:
+    assert main(["report", "table5b", "--seeds", "1"]) == 0
     built = checkout.root / "tables" / "built" / "laptop" / "table5b.details.csv"
-    reported = checkout.harness(*REPORT)
-    assert reported.returncode == 0, reported.stderr
     assert csv_matches_golden(built, checkout.home / "table5b.csv")

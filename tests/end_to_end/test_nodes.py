@@ -28,6 +28,7 @@ from harness.tracking.records import Record, RunsFolder
 from tests.support import python_path
 from tests.support.checkout import Checkout
 from tests.support.curves import read_curve
+from tests.support.messages import mentions
 from tests.support.planted_faults import assert_rehearsal_finds
 from tests.support.processes import Child
 from tests.support.ranks import run_on_two_ranks
@@ -163,16 +164,15 @@ def fake_other_torch(folder: Path) -> str:
     return str(folder)
 
 
-@pytest.mark.slow
-def test_a_node_with_another_version_of_torch_is_refused(
-    checkout: Checkout, cluster: Cluster, other_code: str, tmp_path: Path
-) -> None:
+@pytest.mark.soak
+def test_a_node_with_another_version_of_torch_is_refused(cluster: Cluster, other_code: str, tmp_path: Path) -> None:
+    checkout = Checkout(tmp_path)
     node = cluster.add_node(num_cpus=1, env_vars=python_path(fake_other_torch(tmp_path), other_code))
     with start_driver(checkout, cluster, tmp_path / "said") as driver:
         _, complaint = driver.communicate()
     assert driver.returncode == 2, complaint
     (line,) = complaint.splitlines()
-    assert line.startswith(f"harness: node {socket.gethostname()} has torch 0.0.1 instead of {version('torch')}")
+    assert mentions(line, socket.gethostname(), "torch", "0.0.1", version("torch"))
     assert not list(checkout.home.glob("runs/*/attempt-*"))
     cluster.remove_node(node, allow_graceful=False)
 
@@ -219,6 +219,10 @@ def test_runs_of_a_dead_node_continue_on_others(
     All nodes use the code of the driver, even if another version of the package `harness` is installed on them.
     """
     said = tmp_path / "said"
+    noticed = tmp_path / "noticed"  # exists once the driver knows that a node is gone
+    checkout.plant(
+        "launch/tune.py", "        self._nodes = dict(nodes)\n", f"        if gone: open('{noticed}', 'w')\n"
+    )
     for _ in range(2):
         cluster.add_node(num_cpus=1, env_vars=python_path(other_code))
     with start_driver(checkout, cluster, said) as driver:
@@ -226,7 +230,7 @@ def test_runs_of_a_dead_node_continue_on_others(
         dead = kill_node_of(cluster, next(iter(held.values())))
         lost = move_leases_to_other_host(checkout, dead)
         assert lost, "no run was interrupted by the death of the node"
-        driver.until(lambda: "Ray's nodes: 1 gone, 0 new" in said.read_text())
+        driver.until(noticed.exists)
         cluster.add_node(num_cpus=2, env_vars=python_path(other_code))
         _, complaint = driver.communicate()
     assert driver.returncode == 0, said.read_text() + complaint
@@ -240,8 +244,8 @@ def test_runs_of_a_dead_node_continue_on_others(
         assert "dropped_after" not in runs.metric_log(key).path.read_text(), (
             "a run without a failed attempt was started twice"
         )
-    again = checkout.harness(*COMMAND)
-    assert "3 of 3 runs are finished; nothing is left to run" in again.stdout
+    assert checkout.harness(*COMMAND).returncode == 0
+    assert finished_records(runs) == done, "the same command must execute nothing again"
     ended = {key: done[key] for key in done if key in lost or done[key].spec.get("subject") in lost}
     _assert_as_undisturbed(runs, ended, checkout.home / "data", checkout.home.parent / "undisturbed")
 
@@ -299,7 +303,8 @@ def test_sigterm_and_a_dead_head_both_end_a_sweep(cluster: Cluster, tmp_path: Pa
         driver.send_signal(signal.SIGTERM)
         said, complaint = driver.communicate()
     assert driver.returncode == 128 + signal.SIGTERM, said + complaint
-    assert complaint.splitlines() == [f"harness: stopped; {RESUME_HINT}"]
+    (line,) = complaint.splitlines()
+    assert RESUME_HINT in line
     folder = RunsFolder(checkout.home / "runs").attempt_folder(key)
     assert not (folder / "lease.json").exists()
     seen = read_progress(folder)

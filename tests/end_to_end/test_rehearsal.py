@@ -7,8 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from harness.core.errors import PROCESS_DIED
+from harness.data.storage.manifest import FORMAT_VERSION
 from harness.tracking.records import RunsFolder
 from tests.support.checkout import Checkout
+from tests.support.messages import mentions
 from tests.support.planted_faults import CELLS, assert_rehearsal_finds, problems_by_row
 
 pytestmark = [pytest.mark.ray, pytest.mark.slow, pytest.mark.timeout(1200)]
@@ -38,7 +41,7 @@ def test_a_rank_that_dies_or_hangs_at_the_end_is_found(tmp_path: Path) -> None:
     ended = checkout.harness("rehearse", "table5b", HARNESS_WORKERS="2")
     assert ended.returncode == 1, ended.stdout + ended.stderr
     found = problems_by_row(ended)
-    assert "its process died" in found["dying"]
+    assert PROCESS_DIED in found["dying"]
     assert "Timed out" in found["hanging"]
     assert not list(checkout.home.glob("rehearsal/runs/*/attempt-3")), "a rehearsal tries a run again only once"
 
@@ -53,14 +56,15 @@ def test_a_sound_table_is_trained_killed_resumed_and_timed(tmp_path: Path) -> No
     checkout = Checkout(tmp_path)
     ended = checkout.harness("rehearse", "table5b", HARNESS_WORKERS="2")
     assert ended.returncode == 0, ended.stdout + ended.stderr
-    assert "0 problems in 4 forms of run" in ended.stdout
     runs = RunsFolder(checkout.home / "rehearsal" / "runs")
     records = [record for record in map(runs.read, runs.keys()) if record]
+    assert [record.state for record in records] == ["done"] * 4
     pretrainings = [record for record in records if record.kind == "pretrain"]
     assert {record.environment["world"] for record in pretrainings} == {2}
     assert all(record.cost["update_s"] > 0 for record in pretrainings)
     assert (checkout.home / "rehearsal" / "killed").exists()
-    assert "(measured on" in checkout.harness("plan", "table5b").stdout
+    plan = json.loads(checkout.harness("plan", "table5b", "--json").stdout)
+    assert any(speed["measured_runs"] for speed in plan["speeds"])
 
 
 @pytest.mark.soak
@@ -77,8 +81,7 @@ def test_an_incompatible_dataset_is_reported_at_once(tmp_path: Path) -> None:
     checkout = Checkout(tmp_path)
     folder = checkout.home / "data" / "imagenet"
     folder.mkdir(parents=True)
-    (folder / "manifest.json").write_text(json.dumps({"format": 1}))
+    (folder / "manifest.json").write_text(json.dumps({"format": 77}))
     ended = checkout.harness("rehearse", "table5b", "--profile", "imagenet")
     assert ended.returncode == 2
-    assert "it was prepared by another version of the harness (format 1, not 2)" in ended.stderr
-    assert "run `harness prepare imagenet --source FOLDER`" in ended.stderr
+    assert mentions(ended.stderr, 77, FORMAT_VERSION, "harness prepare imagenet --source")

@@ -90,6 +90,7 @@ def test_a_table_from_jpegs_on_two_gpus_survives_a_kill(stand_in: Path, tmp_path
         check_against_cpu(record.key, RunsFolder(checkout.home / "runs"), on_cpu, within=1e-4)
 
 
+@pytest.mark.soak
 def test_the_doctor_checks_gpus_loader_and_nccl(stand_in: Path, tmp_path: Path) -> None:
     checkout = prepare_jpeg_table(tmp_path)
     findings = json.loads(succeed(checkout, "doctor", *TABLE, "--json", **describe_gpus(stand_in)))
@@ -98,6 +99,7 @@ def test_the_doctor_checks_gpus_loader_and_nccl(stand_in: Path, tmp_path: Path) 
     assert "loader" in states
 
 
+@pytest.mark.soak
 def test_a_rehearsal_in_bfloat16(stand_in: Path, tmp_path: Path) -> None:
     checkout = make_bfloat16_checkout(tmp_path)
     succeed(checkout, "rehearse", *TABLE, **describe_gpus(stand_in, count=1))
@@ -106,6 +108,7 @@ def test_a_rehearsal_in_bfloat16(stand_in: Path, tmp_path: Path) -> None:
     assert {(record.state, record.spec["precision"]) for record in found.values()} == {("done", "bfloat16")}
 
 
+@pytest.mark.soak
 def test_a_custom_method_with_a_timm_backbone_compiled_in_float16(stand_in: Path, tmp_path: Path) -> None:
     """Check the advice for a T4, which has no bfloat16; the CPU's run is not compiled."""
     checkout = make_bfloat16_checkout(tmp_path)

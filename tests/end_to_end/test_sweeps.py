@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import signal
 import subprocess
 from itertools import pairwise
@@ -9,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from harness.core.driver_shutdown import RESUME_HINT
 from harness.execution.context import RunContext
 from harness.execution.run import execute_run
 from harness.tracking.records import Record, RunsFolder, read_spec, write_spec
@@ -22,7 +24,7 @@ pytestmark = [pytest.mark.ray, pytest.mark.timeout(1200)]
 ONE_GPU = '{"GPU": 1}'
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_ctrl_c_ends_a_sweep_and_keeps_its_runs(tmp_path: Path) -> None:
     checkout = Checkout(tmp_path)
     pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
@@ -32,10 +34,9 @@ def test_ctrl_c_ends_a_sweep_and_keeps_its_runs(tmp_path: Path) -> None:
         process.send_signal(signal.SIGINT)
         said, complaint = process.communicate()
     assert process.returncode == 130, said + complaint
-    assert "digits: ready in" in said
-    assert "to do: 1 pretraining and 1 evaluation" in said
-    assert complaint.splitlines()[-1].startswith("harness: stopped; finished runs are kept")
-    begun = checkout.harness("status", *one_cell).stdout
+    assert (checkout.home / "data/digits/manifest.json").exists(), "the command must prepare the digits itself"
+    assert RESUME_HINT in complaint.splitlines()[-1]
+    begun = {run["state"] for run in json.loads(checkout.harness("status", *one_cell, "--json").stdout)}
     assert "missing" in begun, "the sweep must have been stopped before it finished"
     assert "interrupted" in begun or "done" in begun
 
@@ -54,8 +55,8 @@ def test_two_sweeps_train_each_run_once_and_print_the_same_table(isolation: tupl
     with Child(**told, **pipes) as one, Child(**{**told, "args": [*isolation, *told["args"]]}, **pipes) as other:
         said = [one.communicate(), other.communicate()]
     assert [one.returncode, other.returncode] == [0, 0], said
-    tables = [out[out.index("**Table 5b.**") : out.index("written:")] for out, _ in said]
-    assert tables[0] == tables[1]
+    tables = [[line for line in out.splitlines() if line.startswith("|")] for out, _ in said]
+    assert tables[0] == tables[1] != []
     runs = RunsFolder(checkout.home / "runs")
     alone = RunsFolder(checkout.home.parent / "alone")
     specs = {path.parent.name: read_spec(runs, path.parent.name) for path in runs.path.glob("*/spec.json")}

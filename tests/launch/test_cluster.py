@@ -11,7 +11,8 @@ import pytest
 
 from harness.core.errors import ConfigError
 from harness.launch.gpus import Resources
-from tests.support.old_driver import OLD_DRIVER_MESSAGE, install_old_driver
+from tests.support.messages import mentions, raises_naming
+from tests.support.old_driver import OLD_DRIVER_NAMES, install_old_driver
 
 pytest.importorskip("ray")
 from ray.exceptions import RayTaskError, WorkerCrashedError
@@ -26,7 +27,7 @@ def test_a_closed_port_is_reported_at_once(monkeypatch: pytest.MonkeyPatch) -> N
     with socket.socket() as free:
         free.bind(("127.0.0.1", 0))
         address = f"127.0.0.1:{free.getsockname()[1]}"  # the port is taken, but nobody listens there
-        with pytest.raises(ConfigError, match="no Ray answers there"), connect_to_ray(address):
+        with raises_naming(ConfigError, "RAY_ADDRESS", address, "Connection refused"), connect_to_ray(address):
             pass
 
 
@@ -42,8 +43,9 @@ def test_another_service_than_ray_is_reported_at_once(said: bytes, monkeypatch: 
 
         threading.Thread(target=answer, daemon=True).start()
         address = f"127.0.0.1:{server.getsockname()[1]}"
-        with pytest.raises(ConfigError, match="no Ray answers there"), connect_to_ray(address):
+        with raises_naming(ConfigError, "RAY_ADDRESS", address) as raised, connect_to_ray(address):
             pass
+    assert isinstance(raised.value.__context__, OSError)
 
 
 def test_an_address_that_does_not_answer_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -54,10 +56,7 @@ def test_an_address_that_does_not_answer_is_given_up(monkeypatch: pytest.MonkeyP
         raise TimeoutError("timed out")
 
     monkeypatch.setattr(cluster.socket, "create_connection", swallowed)
-    with (
-        pytest.raises(ConfigError, match=r"RAY_ADDRESS=head:6379: no Ray answers there"),
-        connect_to_ray("head:6379"),
-    ):
+    with raises_naming(ConfigError, "RAY_ADDRESS", "head:6379", "timed out"), connect_to_ray("head:6379"):
         pass
     assert tried == [(("head", 6379), cluster.CONNECT_TIMEOUT_S)]
     assert cluster.CONNECT_TIMEOUT_S <= 6
@@ -65,14 +64,14 @@ def test_an_address_that_does_not_answer_is_given_up(monkeypatch: pytest.MonkeyP
 
 @pytest.mark.parametrize("address", ["head", "head:", ":6379", "head:port", "head:99999"])
 def test_a_malformed_address_is_refused(address: str) -> None:
-    with pytest.raises(ConfigError, match="must be host:port"), connect_to_ray(address):
+    with raises_naming(ConfigError, "RAY_ADDRESS", address) as raised, connect_to_ray(address):
         pass
+    assert raised.value.__context__ is None, "no connection may be tried"
 
 
 def test_the_ray_client_is_refused() -> None:
     """Check that ray:// addresses are refused: the sweep would run without this process's terminal and signals."""
-    refusal = r"ray://\*\*\*@head:10001: ray:// addresses are not supported; use host:6379"
-    with pytest.raises(ConfigError, match=refusal), connect_to_ray("ray://user:secret@head:10001"):
+    with raises_naming(ConfigError, "ray://***@head:10001", 6379), connect_to_ray("ray://user:secret@head:10001"):
         pass
 
 
@@ -88,7 +87,7 @@ def test_a_slow_start_of_ray_is_retried(busy: int, monkeypatch: pytest.MonkeyPat
     monkeypatch.setattr(cluster.ray, "init", init)
     monkeypatch.setattr(cluster.ray, "shutdown", lambda: None)
     if busy == cluster.START_ATTEMPTS:
-        with pytest.raises(ConfigError, match="too busy; run the same command again"), connect_to_ray(None):
+        with raises_naming(ConfigError, cluster.START_ATTEMPTS), connect_to_ray(None):
             pass
     else:
         with connect_to_ray(None):
@@ -107,7 +106,7 @@ def test_a_driver_that_is_too_old_is_refused_before_any_run(tmp_path: Path, monk
     monkeypatch.setattr(cluster, "ray", Mock(get=ask_node))
     monkeypatch.setattr(cluster, "pin_to_node", str)
     monkeypatch.setattr(cluster, "list_nodes", lambda: {"a1": {"GPU": 1.0}})
-    with pytest.raises(ConfigError, match=OLD_DRIVER_MESSAGE):
+    with raises_naming(ConfigError, *OLD_DRIVER_NAMES):
         cluster.node_resources()
     cluster.ray.get = Mock(side_effect=WorkerCrashedError)
     assert cluster.node_resources() == [{"GPU": 1.0}], "a lost process says nothing about the GPU"
@@ -121,11 +120,11 @@ def test_a_driver_that_is_too_old_is_refused_before_any_run(tmp_path: Path, monk
 def test_a_run_is_refused_if_its_workers_fit_on_no_nodes(cpus: int, gpu: float, places: int) -> None:
     nodes = [{"CPU": 16, "GPU": 2}, {"CPU": 14, "GPU": 4}, {"CPU": 10}]
     cluster.check_resources_fit(nodes, [Resources(workers=places, cpus=cpus, gpu=gpu)])
-    with pytest.raises(ConfigError, match=f"room for {places}"):
+    with raises_naming(ConfigError, places, places + 1, "HARNESS_WORKERS"):
         cluster.check_resources_fit(nodes, [Resources(workers=places + 1, cpus=cpus, gpu=gpu)])
 
 
 def test_gpus_without_cores_are_named() -> None:
     nodes = [{"CPU": 16, "GPU": 8}]
     assert cluster.describe_idle_gpus(nodes, threads=2) is None
-    assert "4 of 8 GPUs" in cluster.describe_idle_gpus(nodes, threads=4)[0]
+    assert mentions(cluster.describe_idle_gpus(nodes, threads=7)[0], 6, 8), "6 of the 8 GPUs get no cores"

@@ -39,6 +39,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key, to_json_value
 from harness.tracking.records import REHEARSAL_FOLDER, Record, RunsFolder, write_spec
 from tests.support.runs.small_pretrainings import initial_state
+from tests.support.tiers import soak_except
 
 MACHINE = Machine(device="device", reported=("A Device",), peak_tflops={"float32": 2.0 / OF_CPU_PEAK})
 SCALE = MachineSpeeds(MACHINE)
@@ -204,6 +205,7 @@ def test_a_pretraining_needs_two_checkpoints_and_keeps_its_encoder_and_last_stat
     assert found.kept_bytes == pytest.approx(4 * (encoder + online + target), rel=0.1)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
 def test_unlisted_encoders_are_counted(monkeypatch: pytest.MonkeyPatch) -> None:
     spec = pretraining("byol")
@@ -236,6 +238,7 @@ def test_the_cost_assumes_as_many_regions_as_the_detector_proposes() -> None:
         assert FasterRCNN(ResNet("resnet_tiny"), 20).eval().proposals.post_nms_top_n() == TEST_REGIONS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("profile", profile_names())
 @pytest.mark.parametrize("table", ["4a", "4b", "detection"])
 def test_every_profile_has_costs_of_dense_tasks(table: str, profile: str) -> None:
@@ -288,7 +291,10 @@ def test_a_detection_costs_the_sum_over_its_images_and_regions() -> None:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
-@pytest.mark.parametrize(("table", "cell"), [("4b", "byol"), ("4a", "byol_segmentation"), ("4a", "byol_detection")])
+@pytest.mark.parametrize(
+    ("table", "cell"),
+    soak_except([("4b", "byol"), ("4a", "byol_segmentation"), ("4a", "byol_detection")], ("4b", "byol")),
+)
 def test_dense_tasks_of_any_resnet_have_a_cost(table: str, cell: str) -> None:
     replicate = expand_table(table, "laptop", 1, cell).replicates[0]
     spec = (*replicate.candidates, replicate.evaluation)[0]

@@ -26,6 +26,7 @@ from harness.models.encoder import Encoder
 from harness.specs.costs import WorkloadShape
 from harness.specs.encoders import Backbone, ImportedEncoderSpec
 from harness.tracking.records import RunsFolder, write_spec
+from tests.support.messages import raises_naming
 
 WIDTH, PATCH = 32, 8
 SPEC = ImportedEncoderSpec(
@@ -73,7 +74,7 @@ def test_attention_is_counted(reads_values: bool, runs: RunsFolder, monkeypatch:
 
 
 def test_images_that_are_smaller_than_a_patch_are_refused(runs: RunsFolder) -> None:
-    with pytest.raises(ConfigError, match=r"vit_x9 cannot be computed for images of 4 px .*evaluate\.data"):
+    with raises_naming(ConfigError, "vit_x9", "4 px", "evaluate.data.image_size"):
         cost_counter.count_encoder(runs, SPEC, 4)
 
 
@@ -109,7 +110,7 @@ def test_an_encoder_with_a_foreign_batch_norm_is_only_evaluated_frozen(
 
     def build(_backbone: Backbone, _runs: RunsFolder) -> Attention:
         encoder = Attention()
-        encoder.add_module("norm", nn.BatchNorm2d(3, track_running_stats=False))
+        encoder.add_module("untracked_norm", nn.BatchNorm2d(3, track_running_stats=False))
         return encoder
 
     monkeypatch.setattr(cost_counter, "build_backbone", build)
@@ -118,5 +119,5 @@ def test_an_encoder_with_a_foreign_batch_norm_is_only_evaluated_frozen(
     )
     costs = read_network_costs.__wrapped__()
     assert frozen.evaluation.workload(costs, {frozen.encoder_key: SPEC}).flops > 0
-    with pytest.raises(ConfigError, match=r"vit_x9@\w+ cannot be trained, because its batch norm 'norm' keeps no"):
+    with raises_naming(ConfigError, "vit_x9", "untracked_norm"):
         trained.candidates[0].workload(costs, {trained.encoder_key: SPEC})

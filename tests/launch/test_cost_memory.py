@@ -22,6 +22,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.training.compilation import compile_networks
 from harness.training.step import train_step
 from tests.support.runs.small_pretrainings import initial_state
+from tests.support.tiers import soak_except
 
 BYOL = expand_table("5b", "imagenet", seeds=1, cell="byol").replicates[0].encoder
 LARGE = pytest.mark.calibrate
@@ -75,7 +76,7 @@ def counted(spec: PretrainSpec, recomputes: bool = False) -> float:
 @pytest.mark.parametrize(
     ("encoder", "width", "size", "images", "precision"),
     [
-        ("resnet18", 1, 96, 64, "float32"),
+        pytest.param("resnet18", 1, 96, 64, "float32", marks=pytest.mark.soak),
         ("resnet18", 1, 96, 64, "bfloat16"),
         pytest.param("resnet50", 1, 224, 512, "bfloat16", marks=LARGE),
         *(
@@ -102,6 +103,7 @@ def test_the_memory_with_activation_checkpointing_is_what_torch_counts(encoder: 
     assert needed == pytest.approx(counted(spec, recomputes=True), rel=0.1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("encoder", "width"), [("resnet18", 1), pytest.param("resnet50", 2, marks=LARGE)])
 def test_the_memory_of_a_frozen_encoder_is_what_torch_counts(encoder: str, width: int) -> None:
     from bench.step_cost import leave_shapes  # noqa: PLC0415  # takes seconds to import
@@ -125,7 +127,7 @@ def test_the_memory_of_a_frozen_encoder_is_what_torch_counts(encoder: str, width
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("dataset", ["food101", "birdsnap"])
+@pytest.mark.parametrize("dataset", soak_except(["food101", "birdsnap"], "food101"))
 def test_memory_of_a_transfer_evaluation(dataset: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Check the predicted memory of a transfer evaluation against torch's count for smaller logistic regressions.
 

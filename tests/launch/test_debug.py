@@ -11,6 +11,7 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -30,6 +31,7 @@ from harness.specs.pretraining import PretrainSpec
 from harness.specs.run_key import run_key
 from harness.tracking.attempts import Attempt
 from harness.tracking.records import RunsFolder
+from tests.support.messages import mentions
 from tests.support.runs.custom_methods import custom_method_spec, write_module_method
 
 Planning = Callable[..., Plan]
@@ -68,6 +70,16 @@ def plan_cell(
     return plan
 
 
+@pytest.mark.parametrize(("gpus", "device"), [([], "cpu"), ([("NVIDIA H200", 141 * 10**9, True)], "cuda:0")])
+def test_runs_train_on_the_gpu_if_there_is_one(
+    gpus: list[tuple[str, int, bool]], device: str, plan_cell: Planning, site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(debug, "list_local_gpus", lambda: gpus)
+    monkeypatch.setattr(debug, "execute_run", execute := Mock(return_value=Mock(state="done")))
+    execute_in_process(plan_cell(), site, print)
+    assert [call.args[1].device for call in execute.call_args_list] == [device, device]
+
+
 @pytest.mark.slow
 def test_ctrl_c_changes_no_number(plan_cell: Planning, site: Site, place: RunContext) -> None:
     with pytest.MonkeyPatch.context() as patch:
@@ -79,7 +91,7 @@ def test_ctrl_c_changes_no_number(plan_cell: Planning, site: Site, place: RunCon
     assert [run.status for run in plan.runs] == ["interrupted", "missing"]
     outcome = execute_in_process(plan, site, said.append)
     assert outcome.statuses == {run.key: "done" for run in plan.runs}
-    assert sum(line.startswith("done: ") for line in said) == 2
+    assert [sum(mentions(line, "done", run.kind) for line in said) for run in plan.runs] == [1, 1]
     write_specs(plan, alone := RunsFolder(site.home / "alone"))
     for key, record in site.runs.read_all(run.key for run in plan.runs).items():
         expected = execute_run(key, replace(place, runs=str(alone.path)))
@@ -92,12 +104,12 @@ def test_a_mistake_is_executed_once(plan_cell: Planning, site: Site, capsys: pyt
     training, probe = plan.runs
     outcome = execute_in_process(plan, site, print)
     assert outcome.statuses == {training.key: "failed", probe.key: "skipped"}
-    assert "method.py: line 15" in outcome.errors[training.key]
+    assert re.search(r"method\.py\D+15\b", outcome.errors[training.key])
     assert re.findall(r"^rows: (\d+)", capsys.readouterr().out, re.MULTILINE) == ["4", "64"], "few images, then all"
     assert "rows: 64\nTraceback" in site.runs.log_file(training.key).read_text()
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_busy_run_is_continued_once_it_is_free(
     plan_cell: Planning, site: Site, hold: Callable[[str], Attempt], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -109,7 +121,7 @@ def test_a_busy_run_is_continued_once_it_is_free(
     assert not plan_cell().missing
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_pdb_shows_the_method(plan_cell: Planning, site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PYTHONBREAKPOINT", "ray.util.rpdb._driver_set_trace")  # as after a run with Ray
     plan = plan_cell("if len(z) == 64: breakpoint()")

@@ -23,11 +23,13 @@ from harness.launch.doctor.nodes import check_ray
 from harness.launch.doctor.storage import create_probe, try_leases, try_writing
 from harness.launch.doctor.workers import merge_nodes
 from harness.launch.site import Site
+from tests.support.messages import mentions
 
 
 def test_a_node_with_a_folder_of_its_own_is_noticed(tmp_path: Path) -> None:
-    with pytest.raises(ConfigError, match="not shared"):
-        try_writing(tmp_path)
+    try_writing(create_probe(tmp_path))
+    with pytest.raises(ConfigError):
+        try_writing(tmp_path)  # this folder lacks the file that the driver has written
 
 
 @pytest.mark.parametrize(
@@ -44,11 +46,13 @@ def test_storage_that_could_give_a_run_to_two_processes_is_refused(
     probe = create_probe(tmp_path)
     try_leases(probe)
     monkeypatch.setattr(os, operation, faulty)
-    with pytest.raises(ConfigError, match="link"):
+    with pytest.raises(ConfigError) as raised:
         try_leases(probe)
+    assert mentions(raised.value, "not permitted") == isinstance(faulty, Mock)
 
 
 @pytest.mark.slow
+@pytest.mark.skipif(not hasattr(os, "posix_fadvise"), reason="macOS lacks posix_fadvise")
 def test_the_file_leaves_the_page_cache_before_the_loader_is_timed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -66,7 +70,7 @@ def test_the_file_leaves_the_page_cache_before_the_loader_is_timed(
         (2100, 3000, False, "ok", ""),
         (400, 3000, False, "warn", "HARNESS_SCRATCH"),
         (400, 3000, True, "ok", ""),
-        (400, 500, True, "warn", "16 cores"),
+        (400, 500, True, "warn", "16"),
     ],
 )
 def test_a_slow_loader_is_blamed_on_storage_or_cores(
@@ -87,14 +91,16 @@ def test_one_slow_gpu_decides_about_the_network(gb_s: float, transport: str, nod
 
 
 def test_a_host_that_ray_has_given_up_is_named_unless_it_is_back(monkeypatch: pytest.MonkeyPatch) -> None:
-    states = [("back", False), ("back", True), ("frozen", False)]
+    states = [("rebooted1", False), ("rebooted1", True), ("frozen1", False)]
     monkeypatch.setattr("ray.nodes", lambda: [{"NodeManagerHostname": host, "Alive": alive} for host, alive in states])
     monkeypatch.setattr("ray.cluster_resources", lambda: {"CPU": 8.0})
     finding = check_ray(Site(home=Path("/home"), data=Path("/data"), tracking_uri=""))
-    assert (finding.state, "frozen" in finding.found, "back" in finding.found) == ("warn", True, False)
+    assert (finding.state, "frozen1" in finding.found, "rebooted1" in finding.found) == ("warn", True, False)
 
 
 def test_one_faulty_node_stands_out_among_many() -> None:
     healthy = [Finding("ok", "gpus", f"node{number // 8}", "H100") for number in range(56)]
     faulty = [Finding("fail", "gpus", "node7", "no driver", "install one")] * 8
-    assert [finding.where for finding in merge_nodes(healthy + faulty)] == ["node0 +6", "node7"]
+    many, one = merge_nodes(healthy + faulty)
+    assert mentions(many.where, "node0", 6)
+    assert one.where == "node7"

@@ -27,6 +27,7 @@ from harness.launch.plan import Plan, PlannedRun
 from harness.launch.rehearse import RehearsedRuns
 from harness.launch.site import Site, read_site
 from harness.tracking.records import Record
+from tests.support.messages import raises_naming
 
 Planner = Callable[..., Plan]
 
@@ -82,7 +83,7 @@ def test_a_pretraining_gets_the_fewest_gpus_on_which_it_fits(
 
 def test_with_harness_workers_a_lack_of_memory_is_only_a_warning(table5b: Plan, site: Site) -> None:
     gpus = ClusterGpus(8, 24)
-    with pytest.raises(ConfigError, match=r"table5b:byol .* 25 GB .* 24 GB.*HARNESS_WORKERS=8"):
+    with raises_naming(ConfigError, "table5b:byol", "25 GB", "24 GB", "HARNESS_WORKERS=8"):
         predict_resources(table5b, site, gpus)
     resources = predict_resources(table5b, replace(site, workers=8), gpus)
     assert resources[table5b.runs[0].key] == Resources(workers=8, cpus=1, gpu=1.0, recomputes=True)
@@ -185,7 +186,7 @@ def test_invalid_gpu_shares_are_refused(monkeypatch: pytest.MonkeyPatch, text: s
     monkeypatch.setenv("HARNESS_GPU_SHARE", "0.5")
     assert read_site().gpu_share == 0.5
     monkeypatch.setenv("HARNESS_GPU_SHARE", text)
-    with pytest.raises(ConfigError, match=f"^HARNESS_GPU_SHARE={text}: "):
+    with raises_naming(ConfigError, f"HARNESS_GPU_SHARE={text}"):
         read_site()
 
 

@@ -12,6 +12,7 @@ from harness.config.profile import read_profile
 from harness.core.errors import ConfigError
 from harness.core.paths import project_root
 from harness.launch.machines import find_machine
+from tests.support.messages import mentions, raises_naming
 
 
 @pytest.fixture
@@ -48,22 +49,23 @@ def test_every_profile_names_a_machine() -> None:
 
 
 def test_an_unknown_machine_is_named_beside_the_known_ones() -> None:
-    with pytest.raises(ConfigError, match=r"^--gpu: .*'h10'.* h100,"):
+    with raises_naming(ConfigError, "--gpu", "h10", "h100"):
         find_machine("h10", "--gpu")
 
 
 @pytest.mark.parametrize(
-    ("old", "new", "problem"),
+    ("old", "new", "names"),
     [
-        ("memory_tb_s: 2.04", "memory_tb_s: 0", r"peak_tflops and memory_tb_s must be above 0"),
-        ("reported: [NVIDIA H200]", "reported: [NVIDIA L4]", r"'NVIDIA L4' is listed twice"),
-        ("{float32: 15.7,", "{tf32: 15.7,", r"v100.peak_tflops: has no float32"),
-        ("{float32: 15.7,", "{float16: 15.7,", r"v100.peak_tflops: must be one of float32, tf32, bf16"),
+        ("memory_tb_s: 2.04", "memory_tb_s: 0", ["machines.a100", "memory_tb_s", "0"]),
+        ("reported: [NVIDIA H200]", "reported: [NVIDIA L4]", ["reported", "NVIDIA L4"]),
+        ("{float32: 15.7,", "{tf32: 15.7,", ["machines.v100.peak_tflops", "float32"]),
+        ("{float32: 15.7,", "{float16: 15.7,", ["machines.v100.peak_tflops", "float32", "tf32", "bf16"]),
     ],
 )
-def test_an_invalid_entry_is_refused_with_its_line(file: Path, old: str, new: str, problem: str) -> None:
+def test_an_invalid_entry_is_refused_with_its_line(file: Path, old: str, new: str, names: list[str]) -> None:
     text = file.read_text(encoding="utf-8")
     assert text.count(old) == 1
     file.write_text(text.replace(old, new), encoding="utf-8")
-    with pytest.raises(ConfigError, match=rf"machines\.yaml:\d+: machines\..*{problem}"):
+    with pytest.raises(ConfigError, match=r"machines\.yaml:\d+") as raised:
         find_machine("cpu", "here")
+    assert mentions(raised.value, *names)

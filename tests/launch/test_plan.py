@@ -256,6 +256,15 @@ def check(names: Collection[str], plan: Plan, graph: Graph) -> None:
     assert before == todo
 
 
+@pytest.mark.slow
+def test_a_plan_of_tables_that_share_runs_equals_a_simple_count() -> None:
+    names = ["5b", "19", "2a"]
+    expansions = [expand_table(name, "imagenet", seeds=1) for name in names]
+    states = dict(zip(Graph(expansions).specs, ["done", "failed", "diverged"], strict=False))
+    graph = Graph(expansions, states)
+    check(names, make_plan(expansions, Remembered(graph), SCALE), graph)
+
+
 @st.composite
 def situations(draw: st.DrawFn) -> tuple[list[str], dict[str, str]]:
     """Draw random tables, and random states for some of their runs, such as finished, failed or retired."""
@@ -268,7 +277,7 @@ def situations(draw: st.DrawFn) -> tuple[list[str], dict[str, str]]:
     return names, states
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 @settings(max_examples=15, deadline=None)
 @given(situation=situations())
 def test_a_plan_of_any_tables_equals_a_simple_count(situation: tuple[list[str], dict[str, str]]) -> None:

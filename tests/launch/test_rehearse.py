@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -13,6 +14,7 @@ from harness.launch.gpus import Resources
 from harness.launch.plan import PlannedRun
 from harness.launch.rehearse import assign_images, describe_duration
 from harness.launch.site import Site
+from tests.support.messages import mentions
 
 
 @pytest.fixture
@@ -32,7 +34,7 @@ def test_the_duration_counts_starts_in_a_row(short_runs: tuple[PlannedRun, ...])
     """Check the prediction against a count by hand: ten starts of 2 to 4 minutes, in a row or three after another."""
     demands = {run.key: Resources(workers=8, cpus=12, gpu=1.0) for run in short_runs}
     one_node = describe_duration(short_runs, demands, 8)
-    least, most, starts = (int(word) for word in one_node.split() if word.isdigit())
+    starts, least, most = sorted(map(int, re.findall(r"\d+", one_node)))
     assert (most - least, starts) == (20, 10)
     assert 20 < least < 30, "512 updates of 4,096 images take minutes on eight GPUs"
-    assert describe_duration(short_runs, demands, 800).startswith("predicted 6 to 12 minutes")
+    assert mentions(describe_duration(short_runs, demands, 800), 6, 12)

@@ -24,6 +24,8 @@ from harness.launch.simulation import SYNC_OVERHEAD_IMAGES, kept_disk_bytes, pre
 from harness.launch.site import Site
 from harness.specs.costs import WorkloadShape
 from harness.tracking.records import RunsFolder
+from tests.support.messages import raises_naming
+from tests.support.tiers import soak_except
 
 MEMBER = expand_table("5b", "imagenet", seeds=1, cell="byol").replicates[0]
 
@@ -126,7 +128,7 @@ def test_a_run_gets_all_its_devices_at_once() -> None:
     alone = [wall_hours(todo[:1], devices, devices) for devices in (2, 11, 2)]
     mixed = simulate_schedule(todo, 11, {"a": on_gpus(2), "b": on_gpus(11), "c": on_gpus(2)})
     assert mixed.wall_hours == sum(alone), "b needs all GPUs, and c does not overtake it"
-    with pytest.raises(ConfigError, match=r"--gpus 3: each run uses 4, set by HARNESS_WORKERS"):
+    with raises_naming(ConfigError, "--gpus", 3, 4, "HARNESS_WORKERS"):
         wall_hours(todo, 3, 4)
 
 
@@ -159,7 +161,7 @@ def on_disk(todo: Sequence[PlannedRun], times: dict[str, tuple[float, float]], n
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("gpus", [1, 7, 64])
+@pytest.mark.parametrize("gpus", soak_except([1, 7, 64], 7))
 def test_the_largest_disk_space(planned: Callable[..., Plan], gpus: int) -> None:
     todo = planned(
         expand_table("2a", "imagenet"),

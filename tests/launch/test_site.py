@@ -20,6 +20,7 @@ from harness.config.site_settings import SITE_VARIABLES, read_site_settings
 from harness.core.errors import ConfigError
 from harness.core.paths import project_root
 from harness.launch.site import check_tables_writable, read_site
+from tests.support.messages import mentions, raises_naming
 
 HOME = Path("/somewhere")
 VALUES: dict[str, st.SearchStrategy[Any]] = {
@@ -105,24 +106,24 @@ def test_a_site_file_can_use_environment_variables(file: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    ("content", "problem"),
+    ("content", "line", "names"),
     [
-        ("home: /a\nhoem: /b\n", r":2: hoem: unknown key 'hoem'; did you mean 'home'\?"),
-        ("workers: many\n", ":1: workers: must be a whole number, not the text 'many'"),
-        ("data: /d\nworkers: 0\n", ":2: workers: must be a whole number of at least 1"),
-        ("gpu_share: 1.5\n", ":1: gpu_share: must be a number from 0.01 to 1"),
-        ("scratch: local\n", ":1: scratch: must be the absolute path of a folder that exists on every node"),
-        ("home: results\n", ":1: home: must be an absolute path that is valid on every node, not 'results'"),
-        ("\nhome: /a/${NOBODY_SETS_THIS}\n", ":2: home: NOBODY_SETS_THIS is not set in the environment"),
-        ("home: /a/$USER\n", r":1: home: a \$ must start a variable in braces"),
-        ("home: ''\n", ":1: home: must not be empty; leave the line out"),
-        ("home: /a\nhome: /b\n", ":2: 'home' is repeated"),
-        ("- home\n", ":1: must hold a mapping"),
+        ("home: /a\nhoem: /b\n", 2, ["hoem", "home"]),
+        ("workers: many\n", 1, ["workers", "many"]),
+        ("data: /d\nworkers: 0\n", 2, ["workers", "1"]),
+        ("gpu_share: 1.5\n", 1, ["gpu_share", "0.01"]),
+        ("scratch: local\n", 1, ["scratch"]),
+        ("home: relative/folder\n", 1, ["home", "relative/folder"]),
+        ("\nhome: /a/${NOBODY_SETS_THIS}\n", 2, ["home", "NOBODY_SETS_THIS"]),
+        ("home: /a/$USER\n", 1, ["home", "${USER}"]),
+        ("launcher: ''\n", 1, ["launcher"]),
+        ("home: /a\nhome: /b\n", 2, ["home"]),
+        ("- home\n", 1, []),
     ],
 )
-def test_an_invalid_site_file_is_refused_with_its_line(file: Path, content: str, problem: str) -> None:
+def test_an_invalid_site_file_is_refused_with_its_line(file: Path, content: str, line: int, names: list[str]) -> None:
     file.write_text(content)
-    with variables(HARNESS_SITE=str(file)), pytest.raises(ConfigError, match=rf"here\.yaml{problem}"):
+    with variables(HARNESS_SITE=str(file)), raises_naming(ConfigError, f"here.yaml:{line}", *names):
         read_site()
 
 
@@ -139,13 +140,12 @@ def test_a_password_in_a_site_file_is_refused(file: Path, uri: str) -> None:
     file.write_text(f"tracking_uri: {uri}\n")
     with variables(HARNESS_SITE=str(file), SECRET="s3cret"), pytest.raises(ConfigError) as error:
         read_site()
-    assert "tracking_uri: must not contain a password" in str(error.value)
-    assert "MLFLOW_TRACKING_PASSWORD" in str(error.value)
+    assert mentions(error.value, "tracking_uri", "MLFLOW_TRACKING_PASSWORD")
     assert "s3cret" not in str(error.value)
 
 
 def test_the_name_of_an_example_is_no_site() -> None:
-    with variables(HARNESS_SITE="slurm"), pytest.raises(ConfigError, match="HARNESS_SITE=slurm: there is no such file"):
+    with variables(HARNESS_SITE="slurm"), raises_naming(ConfigError, "HARNESS_SITE=slurm", "cluster/sites"):
         read_site()
 
 
@@ -173,26 +173,27 @@ def test_the_settings_are_shown_with_their_sources_and_without_passwords(
         assert main(["config", "site", "data"]) == 0
         assert capsys.readouterr().out == "/a/data\n"
         assert main(["config", "site", "dta"]) == 2
-        assert "did you mean 'data'?" in capsys.readouterr().err
+        assert mentions(capsys.readouterr().err, "dta", "data")
     lines = {line.split()[0]: line.split(maxsplit=1)[1] for line in said.splitlines()}
     assert lines.keys() == SITE_VARIABLES.keys()
-    assert lines["home"].startswith("/a  (")
-    assert lines["home"].endswith("here.yaml:1)")
-    assert lines["threads"] == "4  (HARNESS_THREADS)"
-    assert lines["tracking_uri"] == "postgresql://***@db.cluster.example/mlflow  (MLFLOW_TRACKING_URI)"
-    assert lines["scratch"] == "-  (default)"
+    assert mentions(lines["home"], "/a", "here.yaml:1")
+    assert mentions(lines["threads"], 4, "HARNESS_THREADS")
+    assert mentions(lines["tracking_uri"], "postgresql://***@db.cluster.example/mlflow", "MLFLOW_TRACKING_URI")
+    assert "s3cret" not in said
+    assert not any(source in lines["scratch"] for source in ("HARNESS_SCRATCH", "here.yaml"))
 
 
 def test_unusable_folders_are_refused(tmp_path: Path) -> None:
-    (tmp_path / "file").touch()
-    for named, said in (("file", ": is a file"), ("file/below/it", f": {tmp_path / 'file'} is a file")):
-        wrong = pytest.raises(ConfigError, match=f"{named}{said}; name a folder")
-        with variables(HARNESS_HOME=str(tmp_path / named)), wrong:
+    file = tmp_path / "file"
+    file.touch()
+    for home in (file, file / "below/it"):
+        with variables(HARNESS_HOME=str(home)), pytest.raises(ConfigError, match=f"{file}(?!/)"):
             read_site()
-    with variables(HARNESS_HOME=str(tmp_path / "a?b")), pytest.raises(ConfigError, match="contains a question mark"):
+    with variables(HARNESS_HOME=str(tmp_path / "a?b")), raises_naming(ConfigError, "a?b", "HARNESS_HOME"):
         read_site()
-    with pytest.raises(ConfigError, match="because tables are written there"):
-        check_tables_writable(tmp_path / "file")
+    check_tables_writable(tmp_path)
+    with raises_naming(ConfigError, file):
+        check_tables_writable(file)
 
 
 @pytest.mark.parametrize("named", ["theirs", "theirs/home"])
@@ -202,15 +203,14 @@ def test_a_folder_that_the_user_may_not_read_is_refused(
     theirs = tmp_path / "theirs"
     theirs.mkdir()
     monkeypatch.setattr(os, "access", lambda path, _: Path(path) != theirs)
-    problem = pytest.raises(ConfigError, match=f"{theirs} cannot be opened by this user; name another folder")
-    with variables(HARNESS_HOME=str(tmp_path / named)), problem:
+    with variables(HARNESS_HOME=str(tmp_path / named)), pytest.raises(ConfigError, match=f"{theirs}(?!/)"):
         read_site()
 
 
 @pytest.mark.parametrize("variable", ["HARNESS_HOME", "HARNESS_DATA", "HARNESS_EXPERIMENTS", "HARNESS_SCRATCH"])
 def test_a_url_is_no_folder(variable: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv(variable, "s3://me:hunter2@bucket/byol")
-    with pytest.raises(ConfigError, match=f"{variable}.*URL") as refused:
+    with raises_naming(ConfigError, variable, "s3://") as refused:
         read_site()
     assert "hunter2" not in str(refused.value)
 

@@ -2,25 +2,30 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import asdict, replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
+import torch
 from torch.distributed import DistNetworkError
 
 from harness.core.errors import PROCESS_DIED, ConfigError
 from harness.evaluation.linear.spec import LinearSpec
+from harness.execution.active_run import assign_ranks
 from harness.execution.context import RunContext
 from harness.launch.driver import TrialSetup
 from harness.launch.gpus import Resources
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.attempts import Attempt
 from harness.tracking.code_version import current_commit
-from harness.tracking.records import MetricLog, RunsFolder, write_spec
-from tests.support.old_driver import OLD_DRIVER_MESSAGE, install_old_driver
+from harness.tracking.records import MetricLog, RunsFolder, read_spec, write_spec
+from tests.support.messages import mentions, raises_naming
+from tests.support.old_driver import OLD_DRIVER_NAMES, install_old_driver
 
 pytest.importorskip("ray.tune")
 from ray.exceptions import ActorDiedError
@@ -92,7 +97,7 @@ def test_a_breakpoint_fails_without_a_retry(
     monkeypatch.setattr(trial, "execute_run", lambda *_: exec(compile(line, "mine.py", "exec")))
     trial.run_trial(config, setup)
     assert reports[-1]["state"] == "failed"
-    assert "mine.py: line 1" in reports[-1]["error"]
+    assert re.search(r"mine\.py\D+1\b", reports[-1]["error"])
 
 
 def test_any_other_error_ends_the_process(
@@ -119,12 +124,38 @@ def test_no_run_starts_on_a_node_that_differs_from_the_driver(
         assert named in reports[-1]["error"]
 
 
+def fake_trainer(work: Callable[..., Any], train_loop_config: Any, scaling_config: Any, **_options: Any) -> Mock:
+    """Replace Ray Train by its second worker, which has a GPU only if the run has asked for one."""
+    has_gpu = scaling_config.use_gpu and scaling_config.resources_per_worker.get("GPU")
+    with patch("ray.train.torch.get_device", lambda: torch.device("cuda:1" if has_gpu else "cpu")):
+        return Mock(fit=Mock(return_value=SimpleNamespace(return_value=work(train_loop_config))))
+
+
+@pytest.mark.parametrize(
+    ("workers", "gpu", "device"),
+    [(1, 1.0, "cuda:0"), (1, 0.5, "cuda:0"), (1, 0, "cpu"), (2, 1.0, "cuda:1"), (2, 0, "cpu")],
+)
+@pytest.mark.usefixtures("reports")
+def test_a_run_trains_on_the_device_that_it_was_given(
+    workers: int, gpu: float, device: str, config: dict[str, Any], setup: TrialSetup, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    config |= {"resources": asdict(Resources(workers=workers, cpus=1, gpu=gpu)), "one_node": True, "avoided_nodes": []}
+    monkeypatch.setattr("ray.train.torch.TorchTrainer", fake_trainer)
+    monkeypatch.setattr(trial.tune, "get_context", lambda: Mock(get_trial_id=lambda: "trial"))
+    monkeypatch.setattr(trial, "gc", Mock())  # collecting all garbage takes long
+    monkeypatch.setattr(trial, "require_gpu", Mock())
+    monkeypatch.setattr(trial, "execute_run", execute := Mock(return_value=Mock(validation_score={})))
+    trial.run_trial(config, setup)
+    key, context, *_ = execute.call_args.args
+    assert assign_ranks(read_spec(RunsFolder(Path(context.runs)), key), context).device == torch.device(device)
+
+
 @pytest.mark.parametrize("device", ["cuda:0", "cpu"], ids=["alone", "as Ray Train names it"])
-def test_a_run_that_was_given_a_gpu_never_trains_on_the_cpu(
+def test_a_run_whose_gpu_is_unusable_is_refused(
     device: str, setup: TrialSetup, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     install_old_driver(tmp_path, monkeypatch)
-    with pytest.raises(ConfigError, match=OLD_DRIVER_MESSAGE):
+    with raises_naming(ConfigError, *OLD_DRIVER_NAMES):
         trial.check_worker(Resources(workers=1, cpus=1, gpu=1.0), setup, device)
 
 
@@ -132,6 +163,7 @@ def test_broken_connections_do_not_hide_the_cause_of_a_failure() -> None:
     broken = {0: DistNetworkError("reset"), 1: RuntimeError("[gloo/transport/tcp/pair.cc] Connection closed")}
     nodes = ["a", "b", "c"]
     assert find_cause(broken | {2: ValueError("a batch of 3")}, nodes).args == ("ValueError: a batch of 3", ["c"])
-    assert find_cause(broken | {2: ActorDiedError()}, nodes).args == (f"rank 2: {PROCESS_DIED}", ["c"])
+    reason, blamed = find_cause(broken | {2: ActorDiedError()}, nodes).args
+    assert (mentions(reason, 2, PROCESS_DIED), blamed) == (True, ["c"])
     assert find_cause(broken, nodes).args == ("DistNetworkError: reset", nodes)
     assert isinstance(find_cause(broken | {2: RunInterruptedError()}, nodes), RunInterruptedError)

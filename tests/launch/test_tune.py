@@ -22,7 +22,7 @@ import pytest
 from harness import Study
 from harness.config.expand import expand_table
 from harness.config.expanded_table import ExpandedTable
-from harness.core.errors import ConfigError
+from harness.core.errors import PROCESS_DIED, ConfigError
 from harness.core.lease import read_lease
 from harness.execution.context import RunContext
 from harness.launch.driver import TrialSetup
@@ -34,6 +34,7 @@ from harness.specs.base import find_encoder_key
 from harness.tracking.attempts import Attempt, begin_attempt, end_idle_run
 from harness.tracking.records import Record, RunsFolder
 from harness.training.distributed import gather_objects
+from tests.support.messages import mentions, raises_naming
 from tests.support.ray_settings import RAY_HEAD_OPTIONS
 
 pytest.importorskip("ray.tune")
@@ -160,6 +161,7 @@ def test_a_run_that_fits_on_no_node_waits_for_a_new_one(
     assert trials.searcher.suggest("trial") is None
     nodes["c"] = NODE
     assert trials.start() == [0]
+    assert mentions(trials.said[-1], 1, 2), "1 node is new, and 2 are in use"
 
 
 @pytest.mark.parametrize(("width", "is_requeued"), [(8, False), (16, True)])
@@ -298,7 +300,7 @@ def test_compiled_code_is_checked_on_another_node_as_long_as_there_is_one(
     tune._check_compiled_code(["key"], place, ClusterGpus(16), said.append)
     assert said[-1] == "a note"
     answers["b"] = NodeError("no compiler", ["b"])
-    with pytest.raises(ConfigError, match=r"host-b.*no compiler"):
+    with raises_naming(ConfigError, "host-b", "no compiler"):
         tune._check_compiled_code(["key"], place, ClusterGpus(16), said.append)
 
 
@@ -349,7 +351,7 @@ def test_asha_compares_each_method_with_itself_and_a_stopped_trial_stays_stopped
 
 
 @pytest.mark.ray
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.timeout(1200)
 def test_runs_that_always_fail_do_not_hold_up_the_others(
     tmp_path: Path,
@@ -379,7 +381,7 @@ def test_runs_that_always_fail_do_not_hold_up_the_others(
 
     assert sorted(outcome.statuses.values()) == ["done", "failed", "failed", "skipped", "skipped"]
     assert len(killed) == 2
-    assert "its process died" in outcome.errors[dying.key]
+    assert PROCESS_DIED in outcome.errors[dying.key]
     assert "IsADirectoryError" in outcome.errors[raising.key]
     assert runs.read(dying.key).error == outcome.errors[dying.key]
     assert not list((tmp_path / "ray").iterdir()), "Ray's temporary files must be deleted"
@@ -417,7 +419,7 @@ def replace_training(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.ray
-@pytest.mark.slow
+@pytest.mark.soak
 @pytest.mark.timeout(1200)
 def test_trials_reuse_processes(
     tmp_path: Path, runs: RunsFolder, planned: Planning, monkeypatch: pytest.MonkeyPatch

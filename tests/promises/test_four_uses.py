@@ -129,6 +129,7 @@ def test_a_comparison_gives_the_paired_difference_from_simclr_to_the_table_and_i
         assert f"{{barlow}}{{{cell}}}{{top1}}{{{scores[cell].mean():.1f}}}" in macros
 
 
+@pytest.mark.soak
 @pytest.mark.browser
 @needs_pdflatex
 def test_a_paper_typesets_the_table_the_figure_and_a_number() -> None:

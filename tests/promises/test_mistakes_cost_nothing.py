@@ -12,6 +12,8 @@ from pathlib import Path
 import pytest
 
 from harness.cli import main
+from tests.support.messages import mentions
+from tests.support.tiers import soak_except
 
 GRID = "--grid objective.tau_base=0.9,0.99"
 METHOD = """from harness.methods import method
@@ -62,8 +64,7 @@ def refuse(project: Path, capsys: pytest.CaptureFixture[str]) -> Callable[[str],
     ],
 )
 def test_a_wrong_option_is_named(options: str, named: list[str], refuse: Callable[[str], str]) -> None:
-    words = re.findall(r"[\w.-]+", refuse(f"sweep {options}"))
-    assert set(named) <= set(words)
+    assert mentions(refuse(f"sweep {options}"), *named)
 
 
 def test_a_mistake_in_a_recipe_is_located_from_the_table_that_uses_it(refuse: Callable[[str], str]) -> None:
@@ -92,7 +93,8 @@ ADAMW_FILES = {
 }
 
 
-@pytest.mark.parametrize("profile", ["laptop", "imagenet"])
+@pytest.mark.slow
+@pytest.mark.parametrize("profile", soak_except(["laptop", "imagenet"], "laptop"))
 @pytest.mark.parametrize(
     ("options", "place"),
     [

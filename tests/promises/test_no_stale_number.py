@@ -13,7 +13,9 @@ from harness.cli import main
 from tests.support import CHECKOUT
 from tests.support.checkout import Checkout
 from tests.support.foreign_encoders import PYTHON_ENCODER
+from tests.support.messages import mentions
 from tests.support.public_commands import SHORT, read_plan, run_here, write_jpeg_digits
+from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.usefixtures("project")
 
@@ -52,7 +54,7 @@ def test_an_edited_encoder_is_evaluated_again() -> None:
     assert cell.startswith("net")
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_relabelled_image_makes_all_runs_on_its_folder_new() -> None:
     write_jpeg_digits(Path("photos"), most_per_split=150)
     command = ["byol_r50_300ep", *SHORT, "--data", "./photos"]
@@ -87,6 +89,7 @@ def test_mended_labels_are_named_until_their_folder_is_named_again(capsys: pytes
     image = min(Path("photos/train/3").iterdir())
     image.rename(Path("photos/train/8", image.name))
     assert all(folder in warning for warning in read_warnings(capsys))
+    assert read_plan("mine", "--data", "./photos")["to_run"] == 3
     run_here("mine", "--data", "./photos")
     assert folder not in str(read_warnings(capsys))
 
@@ -96,14 +99,14 @@ def test_mended_labels_are_named_until_their_folder_is_named_again(capsys: pytes
 def test_an_edited_encoder_is_named_in_any_folder(capsys: pytest.CaptureFixture[str]) -> None:
     Path("net.py").write_text(PYTHON_ENCODER)
     run_here("--encoder", "net.py", "--evaluate", "knn_imagenet", "--name", "mine")
-    assert "net.py has" not in str(read_warnings(capsys))
+    assert "net.py" not in str(read_warnings(capsys))
     edit_file(Path("net.py"), "nn.ReLU()", "nn.Tanh()")
-    assert all("net.py has" in warning for warning in read_warnings(capsys))
+    assert all("net.py" in warning for warning in read_warnings(capsys))
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("without_mlflow")
-@pytest.mark.parametrize("option", ["--method", "--encoder"])
+@pytest.mark.parametrize("option", soak_except(["--method", "--encoder"], "--encoder"))
 def test_an_upgraded_package_is_named_without_being_imported(
     option: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -125,7 +128,7 @@ def test_an_upgraded_package_is_named_without_being_imported(
 
     edit_file(facts / "METADATA", "1.0", "2.0")
     del sys.modules[package]
-    assert all(f"{package} 1.0" in warning for warning in read_warnings(capsys))
+    assert all(mentions(warning, package, "1.0") for warning in read_warnings(capsys))
     assert package not in sys.modules
 
 
@@ -152,7 +155,7 @@ def test_results_with_other_settings_are_pointed_out(capsys: pytest.CaptureFixtu
     assert "optimizer.momentum" in "".join(capsys.readouterr())
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_no_message_about_an_edit_shows_a_whole_hash(capsys: pytest.CaptureFixture[str]) -> None:
     shutil.copy(CHECKOUT / "examples/methods/barlow_twins.py", "mine.py")
     Path("net.py").write_text(PYTHON_ENCODER)

@@ -35,6 +35,7 @@ def test_the_published_runs_are_still_found() -> None:
     assert means[["byol", "simclr", "untrained"]].round(1).tolist() == [96.3, 97.4, 80.4]  # as in docs/quickstart.md
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("words", "pretrainings"),
     [
@@ -49,6 +50,7 @@ def test_a_laptop_runs_one_seed_unless_more_are_asked_for(words: str, pretrainin
     assert kinds.count("pretrain") == pretrainings
 
 
+@pytest.mark.slow
 def test_a_table_shows_further_seeds_only_if_all_its_cells_have_them() -> None:
     recorded = CHECKOUT / "docs/results/laptop.json.gz"
     assert set(harness.results("table5b", source=recorded)["seed"]) == {0, 1, 2}

@@ -41,6 +41,7 @@ class CallCounter(TorchDispatchMode):
         return operator(*args, **(kwargs or {}))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("project")
 def test_an_update_of_a_real_run_computes_no_more_than_lightlys() -> None:
     study = harness.Study("byol_r50_300ep", set=SETTINGS, evaluate="none")
