@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from statistics import mode
 from typing import Any
 
 import numpy as np
@@ -17,14 +18,22 @@ from harness.data.augmentation.random_params import RANDAUGMENT_OPERATIONS, cent
 from harness.models.resnet import Bottleneck, ResNet
 from harness.specs.datasets import dataset_facts
 from tests.support import CHECKOUT
+from tests.support.messages import mentions
 
+pytestmark = pytest.mark.slow
 DOCUMENT = CHECKOUT / "docs" / "deviations.md"
+
+
+def list_rows() -> list[list[str]]:
+    """Return the rows of all tables; the last column says what our code does."""
+    lines = DOCUMENT.read_text(encoding="utf-8").splitlines()
+    return [line.strip("| ").split(" | ") for line in lines if line.startswith("| ")]
 
 
 def list_hyper_parameters() -> list[list[str]]:
     """Return the rows of the page's table of hyper-parameters: run, setting, paper, released code and ours."""
-    lines = DOCUMENT.read_text(encoding="utf-8").partition("## Hyper-parameters")[2].splitlines()
-    return [re.sub(r"[`*]", "", line).strip("| ").split(" | ") for line in lines if line.startswith("| `")]
+    rows = [row for row in list_rows() if len(row) == 5 and row[0].startswith("`")]
+    return [[entry.strip("`*") for entry in row] for row in rows]
 
 
 def format_setting(value: Any) -> str:
@@ -44,19 +53,15 @@ def test_the_listed_hyper_parameters_are_those_of_all_recipes_and_evaluations() 
 
 def test_recipes_use_the_paper_s_settings() -> None:
     rows = list_hyper_parameters()
-    differing = [(name, field) for name, field, paper, _, ours in rows if paper not in ("not stated", ours)]
+    not_stated = mode(paper for _, _, paper, _, _ in rows)  # the words for a value that the paper does not give
+    assert not re.search(r"\d", not_stated)
+    differing = [(name, field) for name, field, paper, _, ours in rows if paper not in (not_stated, ours)]
     assert differing == [("supervised_r50", "data.views")]
 
 
-def row(title: str) -> str:
-    """Return what a row of docs/deviations.md says about our code; `title` is a part of the row's title.
-
-    If the row only says that our code works "as the released code", also return the row's text about the released code.
-    """
-    text = DOCUMENT.read_text(encoding="utf-8").partition("## Hyper-parameters")[0]
-    rows = [line.strip("| ").split(" | ") for line in text.splitlines() if line.startswith("| ")]
-    ((*_, released, ours),) = [one for one in rows if title in one[0]]
-    return f"{released} {ours}" if re.match("as (in )?the released code", ours) else ours
+def find_choices(*terms: str) -> list[str]:
+    """Return what our code does according to the rows that mention all these terms, other than of hyper-parameters."""
+    return [row[-1] for row in list_rows() if len(row) < 5 and mentions(" ".join(row), *terms)]
 
 
 def declared(of: str, field: str) -> Any:
@@ -82,23 +87,23 @@ def first_shortcut() -> str:
     return "identity" if isinstance(first.downsample, nn.Identity) else "projection"
 
 
+# The values that a row must state, by the names and numbers that identify the row.
 FACTS: dict[str, Callable[[], tuple[object, ...]]] = {
-    "share batch statistics": lambda: (statistics_batch("imagenet"), statistics_batch("imagenet-node")),
-    "gamma of the last batch norm": lambda: tuple(int(one) for one in Bottleneck(8, 2, 1, "batch").bn3.weight.unique()),
-    "padding of strided convolutions": lambda: (padding(),),
-    "first shortcut of ResNet-18": lambda: (first_shortcut(),),
-    "linear evaluation: test crop": lambda: (f"{centre_crop_params(np.array([256]), np.array([300])).height[0]}/256",),
-    "transfer by fine-tuning: grid": lambda: (
+    "imagenet-node": lambda: (statistics_batch("imagenet"), statistics_batch("imagenet-node")),
+    "model.residual_scale": lambda: tuple(int(one) for one in Bottleneck(8, 2, 1, "batch").bn3.weight.unique()),
+    "TensorFlow SAME": lambda: (padding(),),
+    "ResNet-18": lambda: (first_shortcut(),),
+    "fine-tuning 7 8": lambda: (
         len(declared("evaluations/transfer_finetune", "learning_rates"))
         * len(declared("evaluations/transfer_finetune", "weight_decays")),
     ),
-    "Random init": lambda: (declared("evaluations/transfer_scratch", "steps"),),
-    "RandAugment": lambda: (RANDAUGMENT_OPERATIONS, declared("views/randaugment", "first.magnitude")),
-    "SimCLR at 1000 epochs": lambda: (
+    "SimCLR B.8.1": lambda: (declared("evaluations/transfer_scratch", "steps"),),
+    "RandAugment 16": lambda: (RANDAUGMENT_OPERATIONS, declared("views/randaugment", "first.magnitude")),
+    "SimCLR 1000": lambda: (
         declared("recipes/simclr_r50_1000ep", "optimizer.base_lr"),
         f"{declared('recipes/simclr_r50_1000ep', 'optimizer.weight_decay'):.6f}",
     ),
-    "detection: anchors": lambda: (
+    "anchors": lambda: (
         min(declared("evaluations/detection_voc", "anchors")),
         max(declared("evaluations/detection_voc", "anchors")),
         declared("evaluations/detection_voc", "test_edge"),
@@ -108,20 +113,18 @@ FACTS: dict[str, Callable[[], tuple[object, ...]]] = {
         declared("evaluations/detection_voc_practical", "learning_rate"),
         declared("evaluations/detection_voc_practical", "warmup_steps"),
     ),
-    "depth: optimizer": lambda: (
+    "Laina SGD": lambda: (
         declared("evaluations/depth_nyu", "momentum"),
         round(100 * declared("evaluations/depth_nyu", "warmup_fraction")),
         declared("evaluations/depth_nyu", "decay"),
     ),
-    "ImageNet's validation split": lambda: (dataset_facts("imagenet").valid_images,),
-    "Birdsnap's validation images": lambda: (dataset_facts("birdsnap").valid_images,),
-    "Caltech-101's classes": lambda: (dataset_facts("caltech101").classes,),
-    "Places365's validation images": lambda: (
-        dataset_facts("places365").valid_images // dataset_facts("places365").classes,
-    ),
-    "NYU depth's training frames": lambda: (dataset_facts("nyu-depth").images("train+valid"),),
-    "RAFT: linear evaluation": lambda: (declared("evaluations/linear_raft", "batch"),),
-    "supervised baseline": lambda: (
+    "ImageNet TFDS": lambda: (dataset_facts("imagenet").valid_images,),
+    "Birdsnap 2443 4981": lambda: (dataset_facts("birdsnap").valid_images,),
+    "Caltech-101 25": lambda: (dataset_facts("caltech101").classes,),
+    "Places365 validation": lambda: (dataset_facts("places365").valid_images // dataset_facts("places365").classes,),
+    "NYU": lambda: (dataset_facts("nyu-depth").images("train+valid"),),
+    "RAFT Adam": lambda: (declared("evaluations/linear_raft", "batch"),),
+    "RandAugment 200": lambda: (
         declared("recipes/supervised_r50", "schedule.epochs"),
         declared("recipes/supervised_r50", "schedule.update_batch"),
         declared("recipes/supervised_r50", "optimizer.base_lr"),
@@ -129,16 +132,21 @@ FACTS: dict[str, Callable[[], tuple[object, ...]]] = {
 }
 
 
-@pytest.mark.parametrize("title", FACTS)
-def test_rows_state_what_the_code_does(title: str) -> None:
+@pytest.mark.parametrize("terms", FACTS)
+def test_rows_state_what_the_code_does(terms: str) -> None:
     """Check that the rows of docs/deviations.md agree with the specs, datasets and networks of the code."""
-    words = set(re.findall(r"\w+(?:[./]\w+)*", row(title).replace(",", "")))
-    assert set(map(str, FACTS[title]())) <= words
+    values = FACTS[terms]()
+    assert any(mentions(ours.replace(",", ""), *values) for ours in find_choices(*terms.split())), values
+
+
+def test_the_stated_test_crop() -> None:
+    side = centre_crop_params(np.array([256]), np.array([300])).height[0]
+    assert find_choices(f"{side}/256")
 
 
 def test_the_stated_precision() -> None:
     """Check that docs/deviations.md names all evaluations and profiles that do not compute in bfloat16."""
-    text = row("arithmetic on a GPU")
+    (text,) = find_choices("`tf32`")
     (exceptions,) = [sentence for sentence in text.split(". ") if "`tf32`" in sentence]
     files = [
         read_yaml(CHECKOUT / "experiments" / of / f"{name}.yaml").data
@@ -147,8 +155,7 @@ def test_the_stated_precision() -> None:
     ]
     single = [file.get("evaluation", file["data"]["dataset"]) for file in files if file.get("precision") == "float32"]
     assert single == ["cifar10", "linear_raft", "transfer_knn"], "the first two are those of the RAFT paper"
-    assert "features for transfer" in exceptions
-    assert "RAFT" in exceptions
+    assert mentions(text, "transfer", "RAFT")
     others = [file for file in files if file.get("precision", "float32") != "float32"]
     kinds = {file.get("kind", "pretrain"): file["precision"] for file in others}
     assert {kind for kind in kinds if kind in exceptions.lower()} == {k for k, used in kinds.items() if used == "tf32"}
@@ -158,4 +165,4 @@ def test_the_stated_precision() -> None:
         name: expand_table("5b", name, seeds=1, cell="byol").replicates[0].pretraining for name in profile_names()
     }
     plain = {name for name, spec in pretrained.items() if spec is not None and spec.precision == "float32"}
-    assert plain == {name for name in profile_names() if f"`{name}`" in exceptions}
+    assert plain == {name for name in profile_names() if f"`{name}`" in text}

@@ -17,6 +17,7 @@ import pytest
 from harness.cli import main, parse_arguments
 from tests.support import CHECKOUT, copy_declarations
 from tests.support.foreign_encoders import write_timm_folder
+from tests.support.tiers import soak_except
 from tests.support.yaml_files import edit_yaml
 from tools.site.catalogue import compose_catalogue
 
@@ -64,9 +65,11 @@ def clone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.usefixtures("clone", "only_public_datasets", "without_ray")
 @pytest.mark.parametrize("page", ["quickstart.md", "encoders.md"])
 def test_a_page_can_be_followed(page: str, capsys: pytest.CaptureFixture[str]) -> None:
-    without_datasets, _ = (DOCS / page).read_text().split("\n## At the real scale\n")
+    """Follow a page up to its first command at the paper's scale, which needs datasets."""
     printed = ""
-    for language, block in BLOCK.findall(without_datasets):
+    for language, block in BLOCK.findall((DOCS / page).read_text()):
+        if "--profile imagenet" in block:
+            break
         if language == "python":
             Path(block.splitlines()[0].removeprefix("# ")).write_text(block)
         elif language == "bash":
@@ -88,8 +91,9 @@ def test_all_commands_have_only_options_that_exist() -> None:
         parse_arguments(split_command(command))
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("own_checkout")
-@pytest.mark.parametrize("profile", ["laptop", "imagenet100", "imagenet"])
+@pytest.mark.parametrize("profile", soak_except(["laptop", "imagenet100", "imagenet"], "laptop"))
 def test_the_sweeps_beside_the_papers_tables_can_be_planned(profile: str) -> None:
     commands = re.findall(r"\| `harness sweep (.+)` \|", (DOCS / "sweeps.md").read_text())
     assert len(commands) >= 6
@@ -99,6 +103,7 @@ def test_the_sweeps_beside_the_papers_tables_can_be_planned(profile: str) -> Non
 
 def test_every_page_that_messages_and_comments_name_exists() -> None:
     command = ["git", "grep", "-I", "-h", "--only-matching", "--perl-regexp", r"(?<![\w/.])docs/[\w/-]+\.md"]
+    command += ["--", ":!tests/tools"]  # the tests of the site's tools invent pages
     pages = subprocess.run(command, cwd=CHECKOUT, capture_output=True, text=True, check=True).stdout.split()
     assert not [page for page in pages if not (CHECKOUT / page).is_file()]
 
@@ -118,7 +123,8 @@ def test_the_catalogue_is_up_to_date() -> None:
 
 
 def test_the_shown_profile_reads_smaller_images(own_checkout: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    profile = (DOCS / "profiles.md").read_text().partition("```yaml\n")[2].partition("```")[0]
+    blocks = BLOCK.findall((DOCS / "profiles.md").read_text())
+    (profile,) = (block for language, block in blocks if language == "yaml" and "imagenet-400px" in block)
     (own_checkout / "experiments" / "profiles" / "imagenet-400px.yaml").write_text(profile)
     assert main(["plan", "5b", "--profile", "imagenet-400px", "--seeds", "1"]) == 0
     assert "harness prepare imagenet-400px --source" in capsys.readouterr().err

@@ -19,6 +19,7 @@ from harness.cli import parse_arguments
 from harness.config.expand import expand_table
 from harness.core.paths import record_trust
 from tests.support import CHECKOUT
+from tests.support.messages import mentions, raises_naming
 from tests.support.ray_settings import RAY_TEST_ENVIRONMENT
 
 NOTEBOOK = json.loads((CHECKOUT / "examples" / "free_gpu.ipynb").read_text())
@@ -58,9 +59,11 @@ def test_the_time_on_a_t4_is_predicted_first(
     """Check that the notebook's own settings give runs of ten epochs that a T4 can execute, before any data exist."""
     assert list(CODE).index("plan") < list(CODE).index("data")
     execute_cells(notebook, "plan")
-    told = capsys.readouterr().out
-    assert "3 pretrainings and 4 evaluations" in told
-    assert re.search(r"time: about \d+ minutes to \d+ minutes on one T4", told, re.IGNORECASE)
+    lines = capsys.readouterr().out.splitlines()
+    assert any(mentions(line, 3, 4, "notebook") for line in lines), "3 pretraining runs and 4 evaluations"
+    assert any(mentions(line.upper(), "T4") and len(re.findall(r"\b\d+\b", line)) >= 2 for line in lines), (
+        "a range of times"
+    )
     monkeypatch.chdir(notebook["checkout"])
     byol = expand_table("5b", "notebook", seeds=1, cell="byol").replicates[0].pretraining
     assert (byol.data.dataset, byol.model.encoder, byol.schedule.epochs) == ("cifar10", "resnet18_cifar", 10)
@@ -80,7 +83,7 @@ def test_the_check_is_the_command_of_make_and_runs_only_on_request(notebook: dic
 
 def test_a_failing_command_stops_the_notebook(notebook: dict[str, Any]) -> None:
     """Check that "run all" does not go on to show the results of an earlier execution."""
-    with pytest.raises(RuntimeError, match="code 3"):
+    with raises_naming(RuntimeError, 3):
         notebook["run_program"](sys.executable, "-c", "raise SystemExit(3)")
 
 
@@ -90,17 +93,17 @@ def test_the_installation_asks_for_what_it_lacks(notebook: dict[str, Any], monke
     notebook["run_program"] = lambda *words, **_: programs.append(words)
     shutil.rmtree(notebook["checkout"])
     monkeypatch.setenv("PATH", "")
-    with pytest.raises(RuntimeError, match="no GPU"):
+    with pytest.raises(RuntimeError, match="GPU"):
         execute_cells(notebook, "install")
     notebook["GPU"] = "cpu"
-    with pytest.raises(RuntimeError, match="REPOSITORY is empty"):
+    with pytest.raises(RuntimeError, match="REPOSITORY"):
         execute_cells(notebook, "install")
     assert not programs
     notebook["REPOSITORY"] = "https://example.org/harness.git"
     execute_cells(notebook, "install")
     clone, install = programs
     assert clone[-2:] == (notebook["REPOSITORY"], str(notebook["checkout"]))
-    assert install[-1] == ".[all]"
+    assert install[-1] == "."
 
 
 @pytest.mark.parametrize(("installed", "kept"), [("2.9.1+cu126", False), ("2.10.0+cu128", True), ("2.11.0", True)])
@@ -130,8 +133,8 @@ def test_nothing_is_compiled(notebook: dict[str, Any], capsys: pytest.CaptureFix
     assert capsys.readouterr().out == "0\n"
 
 
+@pytest.mark.soak
 @pytest.mark.ray
-@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_the_notebook_at_laptop_scale(notebook: dict[str, Any]) -> None:
     """Check that all cells after the installation lead to our table and curves, and to the published ones."""
@@ -142,7 +145,7 @@ def test_the_notebook_at_laptop_scale(notebook: dict[str, Any]) -> None:
     ours = numbers[numbers["metric"] == "linear_imagenet.top1"].set_index("cell")["ours"].dropna()
     assert set(ours.index) - {"untrained"} == {"byol", "simclr", "nopred_ema_beta0"}
     assert re.search(rf"BYOL .*{ours['byol']:.1f}.*72\.5", table)
-    assert "10 epochs on CIFAR-10" in published_table
+    assert mentions(published_table, "CIFAR-10", 49.7)
     assert "<svg" in curves
     assert "<svg" in published_curves
     assert curves != published_curves

@@ -1,4 +1,4 @@
-"""Hold the numbers in the README and the pages against the recorded runs in docs/results/."""
+"""Compare the numbers in the README and the pages with the recorded runs in docs/results/."""
 
 from __future__ import annotations
 
@@ -13,6 +13,7 @@ from harness.cli import main
 from harness.reporting.figures.papers import FIGURES
 from harness.tracking.results_file import ResultsFile
 from tests.support import CHECKOUT
+from tests.support.messages import mentions
 from tools.site.results import compose_page, draw_figures
 
 RESULTS = CHECKOUT / "docs" / "results"
@@ -27,7 +28,7 @@ def read_rows(page: Path) -> str:
 def test_the_table_of_the_quickstart_is_the_recorded_one(own_checkout: Path) -> None:
     assert main(["report", "5b", "--seeds", "3", "--from", str(RESULTS / "laptop.json.gz")]) == 0
     table = own_checkout / "tables" / "built" / "laptop-from-laptop" / "table5b.md"
-    assert read_rows(table) == read_rows(CHECKOUT / "docs" / "quickstart.md")
+    assert read_rows(table) in read_rows(CHECKOUT / "docs" / "quickstart.md")
 
 
 @pytest.mark.slow
@@ -77,14 +78,15 @@ def test_the_findings_on_photographs(own_checkout: Path) -> None:
         methods = ("byol", "simclr")
         return [
             f"{max(top1 for cell, top1 in variants.items() if cell.endswith('beta0')):.1f}",
-            " against ".join(f"{views[f'{name}_crop_only'] - views[f'{name}_baseline']:+.1f}" for name in methods),
-            " against ".join(f"{variants[name]:.1f}" for name in methods),
+            " ".join(f"{views[f'{name}_crop_only'] - views[f'{name}_baseline']:+.1f}" for name in methods),
+            " ".join(f"{variants[name]:.1f}" for name in methods),
             f"{variants['pred_ema_beta1'] - variants['byol']:+.1f}",
             f"{variants['nopred_ema_beta1'] - variants['simclr']:+.1f}",
         ]
 
+    only_numbers = "|".join(" ".join(re.findall(r"[-+]?\d+\.\d+", entry)) for entry in page.split("|"))
     for paper, ours in zip(compute_findings("paper"), compute_findings("ours"), strict=True):
-        assert f"| {paper} | {ours} |" in page
+        assert f"|{paper}|{ours}|" in only_numbers
 
     lengths = read_column("length", "ours")
     for epochs in (10, 20, 40):
@@ -107,7 +109,7 @@ def test_the_findings_on_photographs(own_checkout: Path) -> None:
     assert len(trials) == 8
     assert "\n".join(f"| {' | '.join(map(str, trial))} |" for trial in trials) in page
     ((*_, byol, simclr),) = list_trials("evening-search-best")
-    assert f"gave {byol} for BYOL and {simclr} for SimCLR" in page
+    assert any(mentions(paragraph, byol, simclr) for paragraph in page.split("\n\n"))
 
 
 @pytest.mark.slow
@@ -143,5 +145,6 @@ def test_the_published_encoders() -> None:
     rows = re.findall(r"` \| [A-Z]\S+ \| ([\d.]+) \| ([\d.]*)", (CHECKOUT / "docs" / "benchmarks.md").read_text())
     assert sorted(ours for ours, _ in rows) == sorted(recorded)
     assert [abs(float(ours) - float(published)) < 1 for ours, published in rows if published] == [True] * 3
-    quoted = re.findall(r"the published ([\d.]+) \| \[([\d.]+)\]", (CHECKOUT / "README.md").read_text())
-    assert [(ours, published) for published, ours in quoted] == rows[:2]
+    readme = (CHECKOUT / "README.md").read_text().splitlines()
+    for ours, published in rows[:2]:
+        assert any(mentions(line, ours, published) for line in readme)

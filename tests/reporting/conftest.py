@@ -7,6 +7,7 @@ import math
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 from functools import cache
+from typing import Any
 
 import pytest
 
@@ -15,10 +16,12 @@ from harness.config.expanded_table import ExpandedTable
 from harness.config.experiment import table_ids
 from harness.config.resolve import list_metric_names
 from harness.reporting.layouts.table_layout import TableLayout, read_table_layout
+from harness.reporting.statistics import CellNumber, Place
 from harness.reporting.table import Table, build_table
 from harness.specs.kinds import get_metric
 from harness.tracking.results import Results
 from tests.support.memory_store import MemoryStore, make_record
+from tests.support.table_notes import note_lines
 
 TOP1 = "linear_imagenet.top1"
 
@@ -80,13 +83,34 @@ FATES = {
 
 
 @cache
-def expanded(table: str, profile: str) -> ExpandedTable:
-    return readable(expand_table(table, profile))
+def expanded(table: str, profile: str, **chosen: Any) -> ExpandedTable:
+    return readable(expand_table(table, profile, **chosen))
 
 
 @cache
 def layout_of(table: str) -> TableLayout:
     return read_table_layout(table, declared_cell_ids(table) if table in table_ids() else ())
+
+
+def named_cells(table: Table, text: str) -> set[str]:
+    """Return the cells whose names a text contains; `BYOL + negatives` does not name BYOL."""
+    named = set()
+    for cell, name in sorted(table.layout.cell_names().items(), key=lambda item: -len(item[1])):
+        if name in text:
+            named.add(cell)
+            text = text.replace(name, "")
+    return named
+
+
+def notes_lost(table: Table, **changes: Any) -> list[str]:
+    """Return the notes that a table would lose if these of its fields were changed."""
+    remaining = note_lines(replace(table, **changes))
+    return [line for line in note_lines(table) if line not in remaining]
+
+
+def change_numbers(table: Table, **changes: Any) -> dict[Place, CellNumber]:
+    """Return the numbers of a table, with these changes in all that are not quoted from other work."""
+    return table.numbers | {(one.cell, one.metric): replace(one, **changes) for one in table.expected_numbers}
 
 
 def made_up(cell: str, metric: str, seed: int) -> float:
@@ -129,8 +153,11 @@ def example() -> Callable[..., Table]:
 def table() -> Callable[..., Table]:
     """Return a function that builds Table 5b for any profile, from RESULTS or from other results."""
 
+    @cache
+    def build_once(profile: str, results: tuple[tuple[str, tuple[str, ...]], ...], **chosen: object) -> Table:
+        return build_table(layout_of("5b"), expanded("5b", profile, **chosen), filled(dict(results)))
+
     def build(profile: str = "imagenet", results: Mapping[str, tuple[str, ...]] = RESULTS, **chosen: object) -> Table:
-        expansion = readable(expand_table("5b", profile, **chosen))  # type: ignore[arg-type]
-        return build_table(read_table_layout("5b", declared_cell_ids("5b")), expansion, filled(results))
+        return build_once(profile, tuple(results.items()), **chosen)
 
     return build

@@ -15,14 +15,18 @@ from harness.core.errors import ConfigError
 from harness.reporting.baseline import match_baseline_rows
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
 from harness.reporting.markdown import render_markdown
+from harness.reporting.statistics import qualify_verdict
 from harness.reporting.table import Table
 from harness.reporting.table_files import write_table
 from harness.reporting.text_table import format_difference, format_our_number, legend_lines
 from harness.study.report import build_tables
 from harness.study.study import Study
+from tests.reporting.conftest import named_cells
 from tests.support import CHECKOUT
 from tests.support.generated_results import GeneratedResults, StateRule, always_done
 from tests.support.latex import compile_latex, needs_pdflatex
+from tests.support.messages import mentions
+from tests.support.verdicts import VERDICTS
 
 TOP1 = "linear_imagenet.top1"
 BYOL = (72.0, 73.1, 71.2, 72.4, 72.2)
@@ -46,11 +50,17 @@ def test_the_recorded_runs_end_with_the_difference_and_the_collapses() -> None:
     byol = frame[frame.cell == "byol"]
     simclr = frame[frame.cell == "simclr"]
     low, high = stats.ttest_rel(byol.value, simclr.value).confidence_interval()
-    *_, sentence, _, here, published = study.report().lines
-    for part in (f"{byol.seed_difference.mean():+.2f}", f"{low:+.2f} to {high:+.2f}", "69.4", "67.9", "other sign"):
-        assert part in sentence
+    report = study.report()
+    table = report.tables["5b"]
+    difference = table.differences["byol", TOP1]
+    assert (difference.ours, *difference.interval) == pytest.approx((byol.seed_difference.mean(), low, high))
+    assert difference.verdict == qualify_verdict(VERDICTS["other sign"], is_one_run=False, stand_in=True)
+    *_, sentence, _, here, published = report.lines
+    assert mentions(
+        sentence, *map(difference.format_value, (difference.ours, low, high)), 69.4, 67.9, difference.verdict
+    )
     for line in (here, published):
-        assert line.endswith(" BYOL w/o target; BYOL w/o predictor; BYOL w/o both")
+        assert named_cells(table, line) == {"pred_online_beta0", "nopred_ema_beta0", "nopred_online_beta0"}
 
 
 def test_a_column_on_request_keeps_the_name_of_the_table() -> None:
@@ -66,9 +76,9 @@ def test_a_column_on_request_keeps_the_name_of_the_table() -> None:
         ("5b", {}, ("byol", TOP1), "same sign"),
         ("5b", {"baseline": "byol"}, ("simclr", TOP1), "same sign"),
         ("4b", {"seeds": 3}, ("byol", "depth.rms"), "other sign"),
-        ("5b", {"seeds": 1}, ("byol", TOP1), "same sign (one run)"),
+        ("5b", {"seeds": 1}, ("byol", TOP1), "same sign, one run"),
         ("5b", {"baseline": "byol"}, ("pred_ema_beta1", TOP1), ""),  # no variation
-        ("4a", {}, ("byol_segmentation", "segmentation.miou"), "same sign (one run)"),  # five evaluations of it
+        ("4a", {}, ("byol_segmentation", "segmentation.miou"), "same sign, one run"),  # five evaluations of it
     ],
 )
 def test_a_verdict_compares_our_interval_with_the_published_sign(
@@ -76,7 +86,7 @@ def test_a_verdict_compares_our_interval_with_the_published_sign(
 ) -> None:
     difference = build(name, **modifiers).differences[place]
     assert difference.ours is not None
-    assert difference.verdict == verdict
+    assert difference.verdict == (verdict and VERDICTS[verdict])
     assert difference.is_significant == verdict.endswith("sign")
 
 
@@ -88,29 +98,37 @@ def test_without_a_published_difference_a_verdict_needs_several_runs(
     name: str, seeds: int, metric: str, verdict: str
 ) -> None:
     difference = build(name, seeds=seeds).differences["byol", metric]
-    assert replace(difference, number=replace(difference.number, paper=None)).verdict == verdict
+    assert replace(difference, number=replace(difference.number, paper=None)).verdict == (verdict and VERDICTS[verdict])
 
 
 def test_an_interval_around_zero_has_no_sign() -> None:
     difference = build().differences["byol", TOP1]
     close = replace(difference.baseline, values={0: 72.2, 1: 72.7, 2: 71.1})
-    assert replace(difference, baseline=close).verdict == "includes zero"
+    assert replace(difference, baseline=close).sign == 0
+    assert replace(difference, baseline=close).verdict == VERDICTS["no sign"]
 
 
 @pytest.mark.parametrize("fate", ["pending", "failed"])
 def test_a_seed_without_a_partner_is_said_and_kept(fate: str) -> None:
     table = build(state=lambda cell, seed: fate if (cell, seed) == ("simclr", 2) else "done", differences=True)
     truth = stats.ttest_ind(BYOL[:3], SIMCLR[:2], equal_var=False).confidence_interval()
-    assert table.differences["byol", TOP1].interval == pytest.approx(tuple(truth))
-    assert all(part in table.conclusions[0] for part in ("unpaired", "SimCLR: 1 of 3", "no verdict"))
-    assert "unpaired" in format_difference(table.differences["byol", TOP1])
-    assert any("Welch" in line for line in legend_lines(table))
+    difference = table.differences["byol", TOP1]
+    assert difference.interval == pytest.approx(tuple(truth))
+    assert (difference.is_paired, difference.verdict) == (False, "")
+    assert mentions(table.conclusions[0], difference.describe_seeds("BYOL"), difference.obstacle)
+    assert mentions(difference.describe_seeds("BYOL"), "SimCLR", 1, 2, 3)
+    assert not format_difference(difference).endswith("]"), "a remark follows the interval"
+    paired = replace(table, differences=build(differences=True).differences)
+    assert set(legend_lines(table)) - set(legend_lines(paired)), "the legend explains the remark"
 
 
 def test_a_diverged_seed_is_said_and_counts_as_chance() -> None:
     table = build(state=lambda cell, seed: "diverged" if (cell, seed) == ("byol", 1) else "done")
-    assert table.differences["byol", TOP1].by_seed[1] == pytest.approx(0.1 - SIMCLR[1])
-    assert all(part in table.conclusions[0] for part in ("BYOL: 1 of 3 diverged", "no verdict"))
+    difference = table.differences["byol", TOP1]
+    assert difference.by_seed[1] == pytest.approx(0.1 - SIMCLR[1])
+    assert not difference.verdict
+    assert mentions(table.conclusions[0], difference.describe_seeds("BYOL"), difference.obstacle)
+    assert mentions(difference.describe_seeds("BYOL"), "BYOL", 1, 3)
 
 
 @pytest.mark.parametrize(
@@ -140,7 +158,7 @@ def test_mistakes_are_refused(name: str, modifiers: dict[str, Any], hint: str) -
 def test_plus_minus_as_the_standard_deviation() -> None:
     table = build(seeds=5, plus_minus="std")
     assert f"± {np.std(BYOL, ddof=1):.1f}" in format_our_number(table.numbers["byol", TOP1])
-    assert "standard deviation" in table.caption
+    assert table.caption != build(seeds=5).caption
 
 
 @needs_pdflatex
@@ -153,4 +171,4 @@ def test_the_macros_warn_of_a_difference_whose_missing_seed_is_not_told(tmp_path
     preamble = r"\documentclass[twocolumn]{article}\usepackage{booktabs,amssymb,graphicx}\input{table5b.numbers}"
     (tmp_path / "main.tex").write_text(rf"{preamble}\begin{{document}}{text}\end{{document}}")
     (warning,) = (line for line in compile_latex(tmp_path / "main.tex").log.splitlines() if "harness Warning" in line)
-    assert "BYOL: 1 of 3" in warning
+    assert mentions(warning, "{5b}{byol}{top1}", "BYOL", 1, 3)

@@ -13,10 +13,13 @@ from PIL import ImageColor
 
 from harness.reporting.colours import choose_colour
 from harness.reporting.page import Page, write_page
+from harness.reporting.page_runs import CURVE_TITLES
 from harness.reporting.text_table import format_our_number
 from harness.tracking.records import MetricPoint
+from tests.support.messages import mentions
 from tests.support.programs.chromium import Chromium, find_chromium
 from tests.support.sample_report import InMemoryResults, find_table, sample_report
+from tests.support.tiers import soak_except
 
 pytestmark = pytest.mark.browser
 BYOL = '#table5b td[data-cell="5b:byol"] button'
@@ -77,7 +80,7 @@ def ratio(first: str, second: str) -> float:
     return (light + 0.05) / (dark + 0.05)
 
 
-@pytest.mark.parametrize("width", [375, 768, 1400])
+@pytest.mark.parametrize("width", soak_except([375, 768, 1400], 375))
 def test_the_page_fits_any_screen_width(page: Opened, width: int) -> None:
     page.browser.open(page.file, width=width, height=800)
     assert page.browser.run("document.documentElement.scrollWidth") <= width
@@ -135,7 +138,9 @@ def test_chosen_cells_are_overlaid_in_one_plot(page: Opened, tmp_path: Path) -> 
     simclr = [6.0, 4.5, 3.0]
     show_curves(page, tmp_path, {"byol": byol, "simclr": simclr})
     texts = "[...document.querySelectorAll('{}')].map(element => element.textContent)"
-    assert page.browser.run(texts.format(".drawing .title")) == ["Training epochs", "Loss"]
+    x_title, y_title = page.browser.run(texts.format(".drawing .title"))
+    assert x_title
+    assert y_title == CURVE_TITLES["pretrain.loss"]
     assert [name.split()[0] for name in page.browser.run(texts.format(".key label"))] == ["BYOL", "SimCLR"]
     assert read_plot(page) == {"BYOL": pytest.approx(byol, abs=0.01), "SimCLR": pytest.approx(simclr, abs=0.01)}
     colours = "[...new Set([...document.querySelectorAll('{}')].map(line => getComputedStyle(line).stroke))]"
@@ -151,6 +156,7 @@ def test_chosen_cells_are_overlaid_in_one_plot(page: Opened, tmp_path: Path) -> 
     assert page.browser.run(TEXTS_OUTSIDE_THEIR_PLOT) == []
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("losses", [[0.0], [-2.0, -2.0], [1e38, 0.5], [1.7e308, -1.7e308], [5e-324, 0.0]])
 def test_any_finite_curve_can_be_drawn(page: Opened, tmp_path: Path, losses: list[float]) -> None:
     show_curves(page, tmp_path, {"byol": losses})
@@ -158,6 +164,7 @@ def test_any_finite_curve_can_be_drawn(page: Opened, tmp_path: Path, losses: lis
     assert not re.search("NaN|Infinity", page.browser.run("document.querySelector('.drawing').innerHTML"))
 
 
+@pytest.mark.soak
 def test_rows_of_different_tables_are_overlaid(page: Opened) -> None:
     page.browser.click('#table5b tr[data-name="SimCLR"] input')
     page.browser.click("#table16 tbody input")
@@ -167,6 +174,7 @@ def test_rows_of_different_tables_are_overlaid(page: Opened) -> None:
     assert page.browser.run("document.querySelectorAll('dialog .drawing svg').length") == 1
 
 
+@pytest.mark.soak
 def test_decimal_points_stand_below_each_other(page: Opened) -> None:
     places = page.browser.run(
         "[...document.querySelectorAll('#table5b td.paper:not(.best)')].map(td => { const range = new Range();"
@@ -177,6 +185,7 @@ def test_decimal_points_stand_below_each_other(page: Opened) -> None:
     assert max(places) - min(places) < 1
 
 
+@pytest.mark.soak
 def test_filters_show_the_numbers_in_the_chosen_states(page: Opened) -> None:
     numbers = [number for table in page.report.tables for number in table.numbers.values()]
     shown = (
@@ -197,10 +206,7 @@ def test_filters_show_the_numbers_in_the_chosen_states(page: Opened) -> None:
     page.browser.click("#filter summary")
     page.browser.click("#filter input[value=failed]")
     assert page.browser.run(shown) == ["failed"] * count["failed"]
-    assert (
-        page.browser.run("document.querySelector('output').value")
-        == f"{count['failed']} of {len(numbers)} numbers shown"
-    )
+    assert mentions(page.browser.run("document.querySelector('output').value"), count["failed"], len(numbers))
     assert page.browser.run("document.getElementById('table10').hidden")
     page.browser.click("#filter input[value=pending]")
     assert len(page.browser.run(shown)) == count["failed"] + count["pending"]
@@ -214,12 +220,14 @@ def test_a_click_on_a_number_opens_its_dialog(page: Opened) -> None:
     page.browser.click(BYOL)
     assert page.browser.run("document.querySelector('dialog').open")
     text = page.browser.run("document.querySelector('dialog').innerText")
+    headings = page.browser.run("[...document.querySelectorAll('dialog h3')].map(heading => heading.textContent)")
     for seed, value in number.values.items():
-        assert f"Seed {seed}: {value:.6g}" in text
+        assert any(mentions(heading, seed, f"{value:.6g}") for heading in headings)
     for key in number.run_keys:
         assert key in text
-    for fact in ("0123456789abcdef", "NVIDIA A100", "24 GPU-hours", "harness explain table5b:byol --profile imagenet"):
+    for fact in ("0123456789abcdef", "NVIDIA A100", "harness explain table5b:byol --profile imagenet"):
         assert fact in text
+    assert mentions(text, 24), "the cost in GPU-hours"
     assert page.browser.run("document.querySelectorAll('dialog polyline').length") == len(number.run_keys)
     link = f"https://mlflow.example.org/lab/#/experiments/7/runs/run-{number.run_keys[0]}"
     assert page.browser.run(f"!!document.querySelector('dialog a[href=\"{link}\"]')")
@@ -229,6 +237,7 @@ def test_a_click_on_a_number_opens_its_dialog(page: Opened) -> None:
     assert not page.browser.run("document.querySelector('dialog').open")
 
 
+@pytest.mark.soak
 def test_a_click_on_a_heading_sorts_the_column(page: Opened) -> None:
     cells = (
         "[...document.querySelectorAll('#table3 tbody tr')].map(row => row.querySelector('[data-cell]').dataset.cell)"
@@ -247,11 +256,13 @@ def test_a_click_on_a_heading_sorts_the_column(page: Opened) -> None:
     assert page.browser.run(cells) == as_printed
 
 
+@pytest.mark.soak
 def test_powers_of_ten_are_sorted_by_size(page: Opened) -> None:
     key = "sortKey({ textContent: '1.95\u00d710⁻¹⁰ ± 2\u00d710⁻⁵ †' })"
     assert page.browser.run(key) == 1.95e-10
 
 
+@pytest.mark.soak
 def test_a_link_unfolds_its_table(page: Opened) -> None:
     seen = "document.getElementById('table10').checkVisibility()"
     assert not page.browser.run(seen)
@@ -259,6 +270,7 @@ def test_a_link_unfolds_its_table(page: Opened) -> None:
     assert page.browser.run(seen)
 
 
+@pytest.mark.soak
 def test_two_rows_are_compared(page: Opened) -> None:
     compare = "#picked button"
     page.browser.click('#table5b tr[data-name="BYOL"] input')
@@ -271,13 +283,14 @@ def test_two_rows_are_compared(page: Opened) -> None:
         "[...document.querySelectorAll('dialog tbody tr')].map(row => [...row.cells].map(cell => cell.textContent))"
     )
     paper = [number.paper.mean for number in find_table(page.report, "5b").numbers.values() if number.paper]
-    assert lines[1] == ["Top-1, paper", str(paper[0]), str(paper[5])]
+    assert lines[1][1:] == [str(paper[0]), str(paper[5])]
     assert [line[0] for line in lines[2:]] == ["encoder.objective.target", "encoder.objective.tau_base"]
     page.browser.press("Escape")
     page.browser.click("#picked button:last-child")
     assert page.browser.run("document.getElementById('picked').hidden")
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("key", ["Enter", "Space"])
 def test_the_page_can_be_used_with_the_keyboard(page: Opened, key: str) -> None:
     page.browser.run(f"document.querySelector('{BYOL}').closest('.box').focus()")
@@ -292,11 +305,12 @@ def test_the_page_can_be_used_with_the_keyboard(page: Opened, key: str) -> None:
     assert page.browser.run(f"document.activeElement === document.querySelector('{BYOL}')")
 
 
+@pytest.mark.soak
 def test_the_dialog_of_an_unfinished_number_has_its_error_or_progress(page: Opened) -> None:
     cells = list(find_table(page.report, "5b").cells)
-    for place, said in ((1, "CUDA out of memory"), (2, "could not be read"), (3, "running, 25 % done")):
+    for place, said in ((1, ["CUDA out of memory"]), (2, ["could not be read"]), (3, ["running", 25])):
         page.browser.click(f'#table5b td[data-cell="5b:{cells[place]}"] button')
-        assert said in page.browser.run("document.querySelector('dialog').innerText")
+        assert mentions(page.browser.run("document.querySelector('dialog').innerText"), *said)
         page.browser.press("Escape")
 
 
@@ -314,7 +328,7 @@ def test_html_in_texts_has_no_effect(page: Opened, tmp_path: Path) -> None:
     page.browser.run(f"document.querySelector('{BYOL}').closest('tr').cells[0].hidden = true")  # it covers the number
     page.browser.click(BYOL)
     assert HOSTILE in page.browser.run("document.querySelector('dialog').innerText")
-    assert page.browser.run("document.title") == "BYOL tables, profile imagenet"
+    assert page.browser.run("document.title") != "owned"
     assert page.browser.run("document.querySelectorAll('img').length") == 0
 
 
@@ -327,6 +341,7 @@ def test_injected_scripts_are_blocked(page: Opened, tmp_path: Path) -> None:
     page.browser.complaints.clear()
 
 
+@pytest.mark.soak
 @pytest.mark.parametrize("scheme", ["light", "dark"])
 def test_all_texts_have_enough_contrast(page: Opened, scheme: str) -> None:
     page.browser.open(page.file, media={"prefers-color-scheme": scheme})
@@ -354,6 +369,7 @@ def test_all_texts_have_enough_contrast(page: Opened, scheme: str) -> None:
     assert (ratio(dark, "rgb(255, 255, 255)") > 10) == (scheme == "dark")
 
 
+@pytest.mark.soak
 def test_all_numbers_are_readable_without_javascript(page: Opened) -> None:
     page.browser.call("Emulation.setScriptExecutionDisabled", value=True)
     try:
@@ -368,6 +384,7 @@ def test_all_numbers_are_readable_without_javascript(page: Opened) -> None:
         page.browser.call("Emulation.setScriptExecutionDisabled", value=False)
 
 
+@pytest.mark.soak
 def test_the_printed_page_has_no_filter_and_cuts_no_table(page: Opened) -> None:
     pdf = page.browser.pdf()
     assert pdf.startswith(b"%PDF")

@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from harness.config.labels import FILE_TITLES
+from harness.config.labels import FILE_TITLES, UNTRAINED_TITLE
 from harness.reporting.colours import choose_colour
 
-OF_THE_PAPER = ("BYOL", "SimCLR", "Supervised", "Untrained encoder")
+OF_THE_PAPER = ("BYOL", "SimCLR", "Supervised", UNTRAINED_TITLE)
 
 
 def test_the_methods_that_come_with_the_project_differ_in_colour() -> None:

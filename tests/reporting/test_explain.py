@@ -11,6 +11,7 @@ from harness.reporting.explain import explain_cell, format_explanation
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import read_results
 from tests.support.memory_store import MemoryStore, make_record
+from tests.support.messages import mentions
 
 
 def test_a_partly_finished_cell_is_explained_as_json_and_as_text(tmp_path: Path) -> None:
@@ -49,13 +50,11 @@ def test_a_partly_finished_cell_is_explained_as_json_and_as_text(tmp_path: Path)
     assert unfinished["key"] == expansion.replicates[1].encoder_key
     assert "state" not in unfinished
     text = "\n".join(format_explanation(facts))
-    for part in ("table5b:byol at profile laptop", done.encoder_key, "linear_imagenet.top1: 90", "tau_base: 0.9515"):
-        assert part in text
-    assert "seed 1: pending" in text
-    assert text.splitlines()[1:3] == [
-        f"  seed 0, run {done.evaluation_key}: linear_imagenet.top1 90",
-        f"  seed 1, run {expansion.replicates[1].evaluation_key}: pending",
-    ], "the number comes first"
+    title, finished, pending, *_ = text.splitlines()  # the numbers come first
+    assert mentions(title, "table5b:byol", "laptop")
+    assert mentions(finished, 0, done.evaluation_key, "linear_imagenet.top1", 90)
+    assert mentions(pending, 1, expansion.replicates[1].evaluation_key, "pending")
+    assert mentions(text, done.encoder_key, "linear_imagenet.top1: 90", "tau_base: 0.9515")
 
 
 def test_a_supervised_training_has_no_separate_evaluation(tmp_path: Path) -> None:
@@ -68,4 +67,5 @@ def test_a_supervised_training_has_no_separate_evaluation(tmp_path: Path) -> Non
     assert seed["state"] == "done"
     assert list(seed["runs"]) == ["encoder"]
     assert seed["runs"]["encoder"]["results"] == {"pretrain.top1": 99.0}
-    assert "evaluation" not in "\n".join(format_explanation(facts))
+    assert "evaluation" not in facts
+    assert "\n".join(format_explanation(facts)).count("pretrain.top1: 99") == 1

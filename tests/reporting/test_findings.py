@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import csv
+import json
+import os
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -10,17 +12,23 @@ import pytest
 from scipy import stats
 
 from harness.cli import main
+from harness.core.errors import ConfigError
 from harness.reporting.findings import Judgement, judge_findings, read_findings
 from harness.reporting.layouts.protocol_tables import PreparedDatasets
+from harness.reporting.notes import MEANINGS
+from harness.reporting.statistics import qualify_verdict
 from harness.reporting.table import Table
 from harness.study.report import build_tables
 from harness.study.selection import Selection
 from harness.study.study import Study
 from tests.support import CHECKOUT
+from tests.support.messages import mentions
 from tests.support.reproduction import Reproduction
+from tests.support.verdicts import VERDICTS
 
 TOP1 = "linear_imagenet.top1"
 ONE_PRETRAINING = {"1a", "2a", "3", "4a", "9"}
+UNMARKED = [words for kind, words in VERDICTS.items() if not kind.endswith("one run")]
 
 
 @pytest.fixture(scope="module")
@@ -32,18 +40,34 @@ def reproduce(selection: Selection, means: Mapping[str, float] | None = None) ->
     return build_tables(selection, Reproduction(selection, means=means), PreparedDatasets())
 
 
-def judge(tables: Mapping[str, Table]) -> dict[str, Judgement]:
-    return {judgement.finding.text: judgement for judgement in judge_findings(tables)}
+@pytest.fixture(scope="module")
+def perfect(selection: Selection) -> dict[str, Table]:
+    return reproduce(selection)
 
 
-def test_a_perfect_reproduction_agrees_with_every_finding_and_marks_single_runs(selection: Selection) -> None:
-    judgements = judge_findings(reproduce(selection))
+def judge(tables: Mapping[str, Table]) -> dict[tuple[str, ...], Judgement]:
+    """Return the judgements by the table and the cells of their findings."""
+    return {(one.finding.table, *one.finding.cells): one for one in judge_findings(tables)}
+
+
+def test_golden_verdicts() -> None:
+    """Check the words of each kind of verdict; test_markdown.py says how to write them again."""
+    path = Path(__file__).with_name("golden_verdicts.json")
+    if os.environ.get("HARNESS_WRITE_GOLDEN"):
+        path.write_text(json.dumps(VERDICTS, indent=2) + "\n")
+    assert len(set(VERDICTS.values()) - {""}) == len(VERDICTS)
+    assert json.loads(path.read_text()) == VERDICTS
+
+
+def test_a_perfect_reproduction_agrees_with_every_finding_and_marks_single_runs(perfect: dict[str, Table]) -> None:
+    judgements = judge_findings(perfect)
     assert len(judgements) == len(read_findings()), "a finding names a cell or metric that its table lacks"
     for one in judgements:
         if one.difference is None:
-            assert one.verdict == "same outcome", one
+            assert one.verdict == VERDICTS["same outcome"], one
         elif one.finding.above:
-            assert one.verdict == ("same sign (one run)" if one.finding.table in ONE_PRETRAINING else "same sign"), one
+            kind = "same sign, one run" if one.finding.table in ONE_PRETRAINING else "same sign"
+            assert one.verdict == VERDICTS[kind], one
             assert one.difference.paper is not None
             assert one.difference.paper > 0, "the published numbers contradict the finding"
             # the paper prints both 5.5 and 0.3 for the run of this cell
@@ -54,45 +78,45 @@ def test_a_perfect_reproduction_agrees_with_every_finding_and_marks_single_runs(
 def test_reversed_findings_are_said_to_differ(selection: Selection) -> None:
     means = {"5b:simclr": 75.0, "5b:nopred_ema_beta0": 60.0, "17:simclr_crop_only": 65.0, "1a:simclr": 75.0}
     judgements = judge(reproduce(selection, means))
-    assert {text: one.verdict for text, one in judgements.items() if one.verdict.startswith("other")} == {
-        "BYOL beats SimCLR after 300 epochs": "other sign",
-        "BYOL beats SimCLR after 1000 epochs": "other sign (one run)",
-        "A target network improves SimCLR": "other sign",
-        "BYOL collapses without its predictor": "other outcome",
-        "Crops alone cost SimCLR more than BYOL": "other sign",
+    contrary = {words: kind for kind, words in VERDICTS.items() if kind.startswith("other")}
+    assert {cells: contrary[one.verdict] for cells, one in judgements.items() if one.verdict in contrary} == {
+        ("5b", "byol", "simclr"): "other sign",
+        ("1a", "byol", "simclr"): "other sign, one run",
+        ("5b", "nopred_ema_beta1", "simclr"): "other sign",
+        ("5b", "nopred_ema_beta0"): "other outcome",
+        ("17", "simclr_baseline", "simclr_crop_only", "byol_baseline", "byol_crop_only"): "other sign",
     }
 
 
+@pytest.mark.slow
 def test_a_tie_and_a_collapse_of_some_seeds_take_no_side(selection: Selection) -> None:
     judgements = judge(reproduce(selection, {"5a:tau_0.9": 72.5, "5a:stop_gradient": 6.0}))
-    assert judgements["τ = 0.99 beats the faster target of τ = 0.9"].verdict == "includes zero"
-    mixed = judgements["BYOL collapses with τ = 0"]
+    assert judgements["5a", "tau_0.99", "tau_0.9"].verdict == VERDICTS["no sign"]
+    mixed = judgements["5a", "stop_gradient"]
     assert mixed.collapsed in (1, 2)
-    assert mixed.verdict == "seeds disagree"
+    assert mixed.verdict == VERDICTS["mixed outcome"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("top1", "verdict"), [(68, "close"), (75, "different"), (60, "different")])
 def test_a_gap_of_either_sign_speaks_against_a_match(selection: Selection, top1: float, verdict: str) -> None:
     judgements = judge_findings(reproduce(selection, {"raft1:tanraft_lp": top1}))
     assert [one.verdict for one in judgements if "tanraft_lp" in one.finding.matches] == [verdict]
 
 
-def test_a_finding_compares_cells_of_two_tables_or_two_metrics(selection: Selection) -> None:
-    published = {
-        one.finding.cells: one.difference.paper for one in judge_findings(reproduce(selection)) if one.difference
-    }
+def test_a_finding_compares_cells_of_two_tables_or_two_metrics(perfect: dict[str, Table]) -> None:
+    published = {one.finding.cells: one.difference.paper for one in judge_findings(perfect) if one.difference}
     assert published["constant", "extras:random_encoder"] == pytest.approx(18.8 - 1.4)
     assert published["supervised_50x1", "byol_50x1"] == pytest.approx(76.4 - 74.3)
 
 
-def test_a_difference_of_differences_has_the_interval_of_the_paired_t_test(selection: Selection) -> None:
-    tables = reproduce(selection)
+def test_a_difference_of_differences_has_the_interval_of_the_paired_t_test(perfect: dict[str, Table]) -> None:
     losses = []
     for method in ("simclr", "byol"):
-        large = tables["16"].numbers[f"{method}_4096", TOP1].values
-        small = tables["16"].numbers[f"{method}_512", TOP1].values
+        large = perfect["16"].numbers[f"{method}_4096", TOP1].values
+        small = perfect["16"].numbers[f"{method}_512", TOP1].values
         losses.append([large[seed] - small[seed] for seed in large])
-    difference = judge(tables)["Batch 512 costs SimCLR more than BYOL"].difference
+    difference = judge(perfect)["16", "simclr_4096", "simclr_512", "byol_4096", "byol_512"].difference
     assert difference
     assert difference.paper == pytest.approx((67.9 - 66.5) - (72.5 - 72.2))
     assert difference.interval == pytest.approx(tuple(stats.ttest_rel(*losses).confidence_interval()))
@@ -108,12 +132,19 @@ def test_one_recorded_seed_gives_verdicts_that_are_marked_as_one_run(
     assert {path.name for path in folder.iterdir()} == {"findings.csv", "findings.md", "findings.tex"}
     first, *others = csv.DictReader((folder / "findings.csv").read_text().splitlines())
     assert float(first["ours"]) == pytest.approx(-8.18)
-    assert (first["published"], first["low"], first["verdict"]) == ("3.1", "", "other sign (one run)")
-    for row in others:
-        assert row["verdict"].endswith(("one run)", "one run", "not run", "at this profile")), row
-    assert "Warning (table5b)" in capsys.readouterr().out, "a judged probe has chosen the edge of its grid"
+    assert (first["published"], first["low"], first["verdict"]) == ("3.1", "", VERDICTS["other sign, one run"])
+    marked = {qualify_verdict(words, is_one_run=True, stand_in=False) for words in VERDICTS.values()}
+    assert {row["verdict"] for row in others if row["collapsed"]} <= marked
+    assert not {row["verdict"] for row in others} & {"close", "different", *UNMARKED}
+    lines = capsys.readouterr().out.splitlines()
+    assert any(mentions(line, "table5b", MEANINGS["grid_edge"]) for line in lines), (
+        "a judged probe chose its grid's edge"
+    )
 
 
-def test_changed_settings_are_refused(capsys: pytest.CaptureFixture[str]) -> None:
+def test_changed_settings_are_refused() -> None:
+    changed = {"objective.tau_base": 0.9}
+    assert Study("5b", set=changed).selection
+    with pytest.raises(ConfigError):
+        Study("findings", set=changed)
     assert main(["report", "findings", "--set", "objective.tau_base=0.9"]) == 2
-    assert "findings" in capsys.readouterr().err

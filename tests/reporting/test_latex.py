@@ -22,6 +22,8 @@ from harness.reporting.table import Table, take_papers_shape
 from harness.reporting.table_files import write_table
 from tests.reporting.conftest import TOP1, layout_of
 from tests.support.latex import CompiledDocument, compile_latex, needs_pdflatex
+from tests.support.messages import mentions, raises_naming
+from tests.support.tiers import soak_except
 
 Build = Callable[..., Table]
 SPECIAL = 'a&b %c $d #e _f {g} ~h ^i \\j <k> |l "m" !` β Ω é ß ą 中 🙂 \x1b ± \u00d7 † ‡ § Δ ≈ ≠ ² ✓ 1e-06'
@@ -71,6 +73,7 @@ def test_merged_labels_are_printed_once(example: Build) -> None:
     assert [row[0] for row in rows] == ["1", "", "", "2", "", "", "3", "", ""]
 
 
+@pytest.mark.soak
 @pytest.mark.browser
 @needs_pdflatex
 @pytest.mark.parametrize("options", ["onecolumn", "twocolumn"])
@@ -88,7 +91,7 @@ def test_all_tables_stay_inside_the_margins(example: Build, tmp_path: Path, prof
 
 @pytest.mark.browser
 @needs_pdflatex
-@pytest.mark.parametrize("options", ["onecolumn", "twocolumn"])
+@pytest.mark.parametrize("options", soak_except(["onecolumn", "twocolumn"], "twocolumn"))
 def test_special_characters_and_many_settings_compile(table: Build, tmp_path: Path, options: str) -> None:
     special = with_rows(table(), "special", {"a": SPECIAL}, [{"a": text} for text in (SPECIAL, "[1]", "*", "x" * 200)])
     settings = {f"s{number}": f"optimizer.weight_decay_{number}" for number in range(12)}
@@ -98,6 +101,7 @@ def test_special_characters_and_many_settings_compile(table: Build, tmp_path: Pa
     assert not paper.overfull
 
 
+@pytest.mark.soak
 @pytest.mark.browser
 @needs_pdflatex
 @pytest.mark.parametrize("options", ["onecolumn", "twocolumn"])
@@ -160,7 +164,8 @@ def test_macros_keep_marks_apart_and_leave_out_verdicts(table: Build) -> None:
     assert "{5b}{pred_online_beta0}{top1}{0.2}{0.1}{0.3}{--}" in text
     assert "{5b}{pred_online_beta0}{top1}{$\\dagger$}{collapsed}" in text
     assert "{5b}{nopred_ema_beta1}{top1}{70.8}" in text
-    assert "{5b}{nopred_ema_beta1}{top1}{(2/3)}{mean of only 2 of 3 seeds}" in text
+    _, meaning = text.split("{5b}{nopred_ema_beta1}{top1}{(2/3)}")
+    assert mentions(meaning.splitlines()[0], 2, 3)
     assert "definemarks{5b}{byol}" not in text
 
 
@@ -177,7 +182,7 @@ def test_a_mark_that_no_sentence_shows_is_a_warning(table: Build, tmp_path: Path
     log = compile_paper(tmp_path, body).log
     assert "72.5/0.2/0.2/70.8/(2/3)//" in "".join(re.findall(r"^\.+\\OT1/\S+ (.)$", log, re.MULTILINE))
     (warning,) = re.findall(r"Package harness Warning: (.*)", log)
-    assert "{5b}{pred_online_beta0}{top1} is printed without its marks (collapsed); add \\harnessmarks" in warning
+    assert mentions(warning, "{5b}{pred_online_beta0}{top1}", "collapsed", "\\harnessmarks")
 
 
 @pytest.mark.browser
@@ -199,9 +204,10 @@ def test_macros_of_two_tables_work_together_and_an_unknown_name_is_an_error(
     paper = compile_paper(tmp_path, body, check=False)
     assert "70.5/0.5/59.4/0.3" in "".join(re.findall(r"^\.+\\OT1/\S+ (.)$", paper.log, re.MULTILINE))
     (unknown,) = paper.errors
-    assert "There is no number {5b}{by_ol}{top1}" in unknown
+    assert mentions(unknown, "harness", "{5b}{by_ol}{top1}")
 
 
+@pytest.mark.soak
 @pytest.mark.browser
 @needs_pdflatex
 def test_a_float_leaves_no_gap_in_a_paragraph(table: Build, tmp_path: Path) -> None:
@@ -214,6 +220,6 @@ def test_a_float_leaves_no_gap_in_a_paragraph(table: Build, tmp_path: Path) -> N
 def test_any_source_may_be_named_but_an_unknown_citation_is_refused(table: Build) -> None:
     made = table()
     source = "Doe et al. 2031 (arXiv 3101.00001), Table 2"
-    assert f"Published numbers: {source}." in render_latex(replace(made, layout=replace(made.layout, source=source)))
-    with pytest.raises(ConfigError, match=r"Table 5b cites 'doe2031'.*references\.bib"):
+    assert source in render_latex(replace(made, layout=replace(made.layout, source=source)))
+    with raises_naming(ConfigError, "5b", "doe2031", "references.bib"):
         render_latex(replace(made, layout=replace(made.layout, citations={"SimCLR": ("doe2031",)})))

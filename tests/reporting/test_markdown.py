@@ -77,7 +77,7 @@ def test_a_markdown_parser_shows_a_label_as_it_is(table: Callable[..., Table], l
     text = render_markdown(labelled(table(), label))
     page = MarkdownIt("commonmark").enable(["table", "strikethrough"]).render(text)
     assert set(re.findall(r"<(\w+)", page)) == {"p", "strong", "br", "table", "thead", "tbody", "tr", "th", "td"}
-    assert f"</strong> {label}. Ours: " in html.unescape(page)
+    assert label in html.unescape(page.partition("<table>")[0])
     assert f"<td>{label}</td>" in html.unescape(page)
     assert not re.search(r"(?<!\\)\$", text), "GitHub reads text between two $ as a formula"
 

@@ -10,21 +10,33 @@ from importlib.metadata import version
 import pytest
 
 from harness.config.expand import expand_table
-from harness.reporting.notes import compare_collapses, list_warnings, note_sections
+from harness.reporting.notes import MEANINGS, compare_collapses, list_warnings
+from harness.reporting.statistics import MAX_HIDDEN_HALF_RANGE
 from harness.reporting.table import Table, build_table
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import Results, read_results
+from tests.reporting.conftest import change_numbers, named_cells, notes_lost
+from tests.support.messages import mentions
 from tests.support.table_notes import note_lines
 
 Build = Callable[..., Table]
 
 
+def notes_on_missing_results(table: Table) -> list[str]:
+    return notes_lost(table, numbers=change_numbers(table, status="complete"))
+
+
+def notes_on_verdicts(table: Table) -> list[str]:
+    return notes_lost(table, numbers=change_numbers(table, at_paper_scale=False))
+
+
 def test_float16_is_named_with_the_profile(table: Build, monkeypatch: pytest.MonkeyPatch) -> None:
     layout = table().layout
     monkeypatch.setenv("HARNESS_PRECISION", "float16")
-    for profile, beginning in (("gpu-day", "Profile gpu-day in float16."), ("laptop", "Profile laptop.")):
+    for profile, in_float16 in (("gpu-day", True), ("laptop", False)):
         built = build_table(layout, expand_table("5b", profile, seeds=1, cell="byol"), Results())
-        assert note_lines(built)[0].startswith(beginning)
+        assert mentions(note_lines(built)[0], profile)
+        assert mentions(note_lines(built)[0], "float16") == in_float16
 
 
 def test_seeds_with_different_packages_are_noted(table: Build, runs: RunsFolder, write: Callable[..., Record]) -> None:
@@ -34,32 +46,40 @@ def test_seeds_with_different_packages_are_noted(table: Build, runs: RunsFolder,
         write(replicate.encoder, "done", environment={"packages": packages})
     collected = read_results(runs, (), warn=pytest.fail)
     lines = note_lines(build_table(table().layout, expansion, collected))
-    assert "Made with different versions of einops (0.0 and 0.1): BYOL." in lines
+    assert any(mentions(line, "einops", "0.0", "0.1", "BYOL") for line in lines)
     assert "numpy" not in str(lines)
 
 
 def test_cells_that_all_have_one_state_get_one_line(example: Build) -> None:
-    assert note_sections(example("17", "none"))["Missing results"] == ["Pending, 0 of 3 seeds finished: every cell."]
-    assert note_sections(example("10", "none"))["Missing results"] == ["Data not prepared here: every cell."]
-    assert not [line for line in note_lines(example("17", "complete")) if "finished" in line]
+    (pending,) = notes_on_missing_results(example("17", "none"))
+    (unprepared,) = notes_on_missing_results(example("10", "none"))
+    assert mentions(pending.lower(), "pending", 0, 3)
+    assert not mentions(unprepared, 0), "this table has no seeds"
+    for name, line in (("17", pending), ("10", unprepared)):
+        layout = example(name, "none").layout
+        assert not any(layout.row_name(row) in line for row in layout.rows)
+    assert not any(mentions(line.lower(), "complete") for line in note_lines(example("17", "complete")))
 
 
 def test_metrics_of_one_cell_in_different_states_are_named(example: Build) -> None:
-    lines = note_lines(example("raft1", "partial"))
-    assert "Diverged, 3 of 3 seeds finished: RAFT (Top-1); TanBYOL-LP (Top-1)." in lines
-    assert "Diverged, 2 of 3 seeds finished: RAFT (Align, Uniform); TanBYOL-LP (Align, Uniform)." in lines
+    lines = notes_on_missing_results(example("raft1", "partial"))
+    losses, accuracy = (line for line in lines if mentions(line.lower(), "diverged", "raft", "tanbyol-lp"))
+    assert mentions(accuracy, "Top-1", 3)
+    assert not mentions(accuracy, "Align")
+    assert mentions(losses, "Align", "Uniform", 2, 3)
+    assert not mentions(losses, "Top-1")
 
 
 def test_fewer_seeds_than_declared_are_noted(table: Build) -> None:
-    lines = note_lines(table(seeds=1, cell="nopred_ema_beta1"))
-    assert [line for line in lines if "seeds" in line and "paper" not in line.lower()] == [
-        "Our numbers use 1 of 3 seeds."
-    ]
-    assert not any("Our numbers use" in line for line in note_lines(table()))
+    (line,) = notes_lost(table(seeds=1, cell="nopred_ema_beta1"), fewer_seeds=None)
+    assert mentions(line, 1, 3)
+    assert table().fewer_seeds is None
 
 
 def test_rows_with_fewer_seeds_are_named(example: Build) -> None:
-    (line,) = (line for line in note_lines(example("extras", "complete")) if line.startswith("One seed: "))
+    made = example("extras", "complete")
+    line, *_ = notes_lost(made, numbers=change_numbers(made, seeds_required=3))
+    assert named_cells(made, line) == {number.cell for number in made.numbers.values() if number.seeds_required == 1}
     assert "1000" in line
 
 
@@ -70,34 +90,36 @@ def test_verdicts_are_listed_by_kind(table: Build) -> None:
         "pred_ema_beta1": ("66.9", "68.9", "70.9"),
         "nopred_ema_beta1": ("70.7", "70.7", "pending"),
     }
-    count, different, undecided = (
-        line for line in note_lines(table(results=told)) if re.search("a point|, 95 %", line)
-    )
-    assert "1 of 3" in count
-    assert different == "Different: SimCLR (-9.30, 95 % interval -9.80 to -8.80)."
-    assert "within the noise: BYOL + negatives (-2.00, " in undecided
-    assert not any(re.search("a point|, 95 %", line) for line in note_lines(table("laptop", told)))
+    made = table(results=told)
+    count, different, undecided = notes_on_verdicts(made)
+    assert mentions(count, 1, 3)
+    assert (named_cells(made, different), named_cells(made, undecided)) == ({"simclr"}, {"pred_ema_beta1"})
+    assert mentions(different, "-9.30", "-9.80", "-8.80")
+    assert mentions(undecided, "-2.00")
+    assert not {count, different, undecided} & set(note_lines(table("laptop", told)))
 
 
 def test_the_verdict_on_a_single_run_is_marked(table: Build) -> None:
-    lines = note_lines(table(results={"byol": ("70.0",)}, seeds=1))
-    assert "Different: BYOL (-2.50, 95 % interval -3.97 to -1.03)." in lines
-    assert sum(line.startswith("A single run is assumed") for line in lines) == 1
-    assert not any("single run" in line for line in note_lines(table()))
+    _, different, assumption = notes_on_verdicts(table(results={"byol": ("70.0",)}, seeds=1))
+    assert mentions(different, "BYOL", "-2.50", "-3.97", "-1.03")
+    assert mentions(assumption, MAX_HIDDEN_HALF_RANGE)
+    assert assumption not in note_lines(table())
 
 
 def test_collapses_are_those_of_our_runs_and_of_the_published_numbers(table: Build) -> None:
     results = {"byol": ("9*", "9*", "9*"), "simclr": ("9*", "70", "70"), "pred_online_beta0": ("70", "70", "70")}
-    here, published = (line.partition(":")[2].strip() for line in compare_collapses(table(results=results)))
-    assert here == "BYOL; SimCLR (1 of 3 seeds) (so far, 3 of 8 rows)"
-    assert published == "BYOL w/o target; BYOL w/o predictor; BYOL w/o both"
+    made = table(results=results)
+    here, published = compare_collapses(made)
+    assert named_cells(made, here) == {"byol", "simclr"}
+    assert sorted(re.findall(r"\d+", here)) == ["1", "3", "3", "8"], "1 of SimCLR's 3 seeds; 3 of 8 rows have results"
+    assert named_cells(made, published) == {"pred_online_beta0", "nopred_ema_beta0", "nopred_online_beta0"}
     assert not compare_collapses(table(results={}))
 
 
 def test_changed_code_is_a_warning_for_results_from_elsewhere(table: Build) -> None:
     made = replace(table(), changed_code={"pred_ema_beta1": [0]}, origin="From a file.")
     (warning,) = list_warnings(made)
-    assert warning.endswith(": BYOL + negatives.")
+    assert named_cells(made, warning) == {"pred_ema_beta1"}
     assert not list_warnings(made, of_cells=["byol"])
 
 
@@ -117,4 +139,5 @@ def test_the_edge_of_a_grid_is_a_warning_unless_the_encoder_has_collapsed(table:
         numbers[cell, number.metric] = replace(number, marks={**number.marks, "grid_edge": 1})
     assert not list_warnings(made)
     (warning,) = list_warnings(replace(made, numbers=numbers))
-    assert warning.endswith(": BYOL + negatives.")
+    assert named_cells(made, warning) == {"pred_ema_beta1"}
+    assert MEANINGS["grid_edge"] in warning

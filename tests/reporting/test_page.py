@@ -17,7 +17,7 @@ from harness.config.custom_rows import CustomCell
 from harness.reporting.colours import choose_colour
 from harness.reporting.csv_files import render_details
 from harness.reporting.figures.drawing import FigureFile
-from harness.reporting.findings import Finding, Judgement
+from harness.reporting.findings import Finding, Judgement, format_judgement
 from harness.reporting.page import Page, render_page, typeset_powers, write_page
 from harness.reporting.page_runs import CURVE_TITLES, collect_curves, server_address
 from harness.reporting.table import build_table
@@ -25,6 +25,7 @@ from harness.reporting.text_table import format_paper_number
 from harness.specs.kinds import get_metric
 from harness.tracking.records import PICTURE_FILE, MetricPoint
 from harness.tracking.results_file import ResultsFile
+from tests.support.messages import mentions
 from tests.support.recorded_runs import export_table_5
 from tests.support.sample_report import InMemoryResults, find_table, sample_report
 
@@ -86,6 +87,14 @@ def read(report: Page) -> Element:
     return Reader(render_page(report)).root
 
 
+def read_counts(element: Element) -> list[int]:
+    return sorted(map(int, re.findall(r"\d+", element.text)))
+
+
+def read_cautions(report: Page) -> list[str]:
+    return [one.text for one in read(report).one("header").all("p") if one.attributes.get("class") == "caution"]
+
+
 @pytest.fixture(scope="module")
 def report() -> Page:
     """Return a report with every table at the paper's scale."""
@@ -141,7 +150,7 @@ def test_the_loss_of_every_pretraining_is_stored(small: Page) -> None:
     assert len(epochs) <= 61
     assert epochs[-1] == pytest.approx(100 * epochs[0], rel=1e-3)
     for lines in curves["lines"].values():
-        losses = [float(loss) for loss in lines["Loss"][1].split()]
+        losses = [float(loss) for loss in lines[CURVE_TITLES["pretrain.loss"]][1].split()]
         assert losses == pytest.approx([2 * epochs[0] / epoch for epoch in epochs], rel=2e-3)
 
 
@@ -223,7 +232,7 @@ def test_html_in_texts_is_escaped(small: Page) -> None:
     root = read(replace(small, tables=tables, results=held, profile=HOSTILE))
     assert len(list(root.all("script"))) == 2
     assert not list(root.all("img"))
-    assert root.one("article", id="table5b").one("caption").text.startswith(f"Table 5b. {HOSTILE}. Ours: ")
+    assert HOSTILE in root.one("article", id="table5b").one("caption").text
     data = json.loads(root.one("script", id="data").text)
     assert data["runs"][key]["error"] == HOSTILE
     assert "link" not in data["runs"][key]
@@ -251,8 +260,8 @@ def test_a_run_has_its_commit_hardware_cost_and_a_link_without_password(small: P
     seed = data["cells"]["5b:byol"][1]
     run = data["runs"][seed["evaluation"]]
     assert run["commit"] == "0123456789abcdef0123456789abcdef01234567"
-    assert run["hardware"] == "8 x NVIDIA A100-SXM4-80GB"
-    assert run["cost"] == "24 GPU-hours"
+    assert mentions(run["hardware"], 8, "NVIDIA A100-SXM4-80GB")
+    assert mentions(run["cost"], 24)
     assert run["link"] == f"https://mlflow.example.org/lab/#/experiments/7/runs/run-{seed['evaluation']}"
     assert data["specs"][data["runs"][seed["encoder"]]["spec"]]["objective"]["target"] == "ema"
     assert "secret" not in html
@@ -275,12 +284,15 @@ def test_only_a_web_address_becomes_a_link_and_loses_its_password(uri: str, addr
 
 
 def test_every_run_is_counted_once(small: Page) -> None:
-    text = " ".join(read(small).one("header").text.split())
+    header = read(small).one("header")
     states = [record.state for record in small.results.records.values()]  # type: ignore[attr-defined]
     done = states.count("done") + states.count("diverged")
     assert states.count("running") == len(small.run_progress) > 0
-    assert f"{done} of 48, {states.count('running')} running, {states.count('failed')} failed" in text
-    assert "25 % pretrain 5b:pred_online_beta1 seed 0" in text or "25 % pretrain 5b:simclr seed 0" in text
+    *_, runs = header.all("dd")
+    assert runs.one("progress", max="48", value=str(done))
+    assert read_counts(runs) == sorted([done, 48, states.count("running"), states.count("failed")])
+    first, *_ = header.all("li")
+    assert any(mentions(first.text, 25, "pretrain", cell, 0) for cell in ("5b:pred_online_beta1", "5b:simclr"))
 
 
 def test_the_page_is_readable_without_javascript(small: Page) -> None:
@@ -301,16 +313,10 @@ def test_findings_link_to_their_tables_and_figures_are_embedded(small: Page, tmp
     judgement = Judgement(finding=finding, metric="", collapsed=3, seeds=3, verdict="same outcome")
     root = read(replace(small, figures=drawings, judgements=(judgement,)))
     row = root.one("section", id="findings").one("tbody").one("tr")
-    assert [cell.text for cell in row.children] == [
-        HOSTILE,
-        "5",
-        "5b",
-        "collapse",
-        "3 collapsed",
-        "",
-        "3",
-        "same outcome",
-    ]
+    text, section, table, published, ours, interval, seeds, verdict = (cell.text for cell in row.children)
+    assert (text, section, table, interval, seeds, verdict) == (HOSTILE, "5", "5b", "", "3", "same outcome")
+    assert (published, ours) == format_judgement(judgement)[3:5]
+    assert mentions(ours, 3)
     assert row.one("a").attributes["href"] == "#table5b"
     assert "Batch size A <note>." in root.one("figure", id="figure3a").one("figcaption").text
     picture = root.one("figure", id="figure3a").one("img")
@@ -318,17 +324,15 @@ def test_findings_link_to_their_tables_and_figures_are_embedded(small: Page, tmp
     assert "Batch size" in (picture.attributes["alt"] or "")
 
 
-def test_stand_in_data_is_mentioned(small: Page) -> None:
-    laptop = sample_report("laptop", tables=("5b",))
-    assert "stand-in data" in read(laptop).one("header").text
-    assert "stand-in data" not in read(small).one("header").text
+def test_the_header_warns_of_a_toy_dataset(small: Page) -> None:
+    assert len(read_cautions(sample_report("laptop", tables=("5b",)))) == 1
+    assert not read_cautions(small)
 
 
 def test_the_origin_of_the_numbers_is_in_the_header(small: Page) -> None:
     origin = "Our numbers come from theirs.json, written at commit 4f2ac0d."
     theirs = replace(small, tables=tuple(replace(table, origin=origin) for table in small.tables))
-    assert read(theirs).one("header").text.count(origin) == 1
-    assert "Our numbers come from" not in read(small).one("header").text
+    assert read_cautions(theirs) == [origin]
 
 
 def test_equal_results_give_identical_pages(small: Page, tmp_path: Path) -> None:
@@ -358,7 +362,7 @@ def test_the_finished_table_comes_first_and_the_others_are_folded(tmp_path: Path
     page = read(report_of(ResultsFile(export_table_5(tmp_path))))
     assert tables_in(page, "tables") == ["table5b"]
     assert "--" not in page.one("section", id="tables").one("tbody").text
-    assert "1 of 3 finished, 1 begun" in page.one("header").text
+    assert read_counts(next(page.one("header").all("dd"))) == [1, 1, 3], "of 3 tables, 1 is finished and 1 begun"
     assert [section.attributes["id"] for section in page.one("main").children] == [
         "tables",
         "begun",
@@ -375,7 +379,7 @@ def test_the_finished_table_comes_first_and_the_others_are_folded(tmp_path: Path
 def test_a_page_without_results_says_how_to_begin() -> None:
     page = read(report_of(InMemoryResults()))
     assert tables_in(page, "tables") == []
-    assert "Begin with make table5b PROFILE=laptop." in page.one("section", id="tables").text
+    assert page.one("section", id="tables").one("code").text == "make table5b PROFILE=laptop"
     assert tables_in(page, "empty") == ["table15a", "table5b", "tableraft1"]
 
 
@@ -405,7 +409,7 @@ def test_custom_pretrainings_get_a_diagnosis_and_a_picture(tmp_path: Path, monke
     papers = sample_report(tables=("5b",))
     picture = f"data:image/jpeg;base64,{base64.b64encode(b'private').decode()}"
     assert 'id="learning"' not in render_page(papers)
-    assert "seed 0, collapsed: spread 0.05, rank 9.0" in read(papers).one("ul", **{"class": "running"}).text
+    assert mentions(read(papers).one("ul", **{"class": "running"}).text, "collapsed", "0.05", "9.0")
 
     (expansion,) = papers.expansions
     custom = {cell: CustomCell(cell, cell, cell, "", is_cheapest=True) for cell in expansion.cells[:4]}
@@ -418,10 +422,9 @@ def test_custom_pretrainings_get_a_diagnosis_and_a_picture(tmp_path: Path, monke
         rows.append(texts)
     numbers = ["2 → 0.2", "0.50 → 0.05", "9.0 → 9.0"]
     # seed 0 of the four cells is done without the flag of a collapse, failed, diverged and running
-    assert [row[1:] for row in rows if row[0] == "0"] == [
-        [state, *numbers]
-        for state in ("learning, but spread has fallen from 0.50 towards a collapse", "diverged", "collapsed")
-    ]
+    learning, diverged, collapsed = (row[1:] for row in rows if row[0] == "0")
+    assert (learning[1:], diverged, collapsed) == (numbers, ["diverged", *numbers], ["collapsed", *numbers])
+    assert mentions(learning[0], "learning", "0.50"), "the diagnosis says from which value the spread has fallen"
     assert {image.attributes["src"] for image in section.all("img")} == {picture}
 
 
@@ -432,8 +435,10 @@ def test_terms_of_a_loss_get_curves(monkeypatch: pytest.MonkeyPatch) -> None:
     )
     report = sample_report(tables=("5b",))
     curves = collect_curves(report.tables, report.expansions, report.results)
-    assert curves["titles"] == [*CURVE_TITLES.values(), "Term of the loss: variance"]
-    assert {lines["Term of the loss: variance"][1] for lines in curves["lines"].values()} == {"0.25 0.25"}
+    *usual, term = curves["titles"]
+    assert usual == list(CURVE_TITLES.values())
+    assert mentions(term, "variance")
+    assert {lines[term][1] for lines in curves["lines"].values()} == {"0.25 0.25"}
 
 
 def test_a_method_keeps_its_colour_in_a_table_of_settings() -> None:

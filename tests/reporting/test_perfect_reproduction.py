@@ -18,6 +18,7 @@ from harness.specs.kinds import get_metric
 from tests.reporting.conftest import layout_of
 from tests.support.memory_store import MemoryStore, make_record
 
+pytestmark = pytest.mark.slow
 SEED_NOISE = 0.15
 COLLAPSED_BELOW = 6  # the papers print no diagnostics, so their accuracy has to tell of a collapse
 
@@ -73,6 +74,7 @@ def test_an_error_of_two_points_is_marked(published: list[CellNumber], error: fl
     assert all(paper and paper.half_range and paper.half_range > 0.9 for paper in missed)
 
 
+@pytest.mark.soak
 def test_only_numbers_about_which_the_paper_contradicts_itself_are_marked() -> None:
     """Give each run the first number that the papers print for it, and read the tables that it shares with others."""
     store = MemoryStore()

@@ -13,14 +13,21 @@ from harness.reporting.layouts.table_layout import read_table_layout
 from harness.reporting.notes import list_warnings
 from harness.reporting.replacements import notable_replacements
 from harness.reporting.table import Table, build_table
+from tests.reporting.conftest import named_cells, notes_lost
 from tests.support.memory_store import MemoryStore
+from tests.support.messages import mentions
 from tests.support.table_notes import note_lines
 
+pytestmark = pytest.mark.slow
 Build = Callable[..., Table]
 
 
 def told(table: Table, cell: str) -> dict[str, tuple[object, object]]:
     return {one.setting: (one.paper, one.here) for one in table.replaced.get(cell, ())}
+
+
+def notes_on_equal_cells(table: Table) -> list[str]:
+    return notes_lost(table, same_run_cells=(), same_condition_cells=())
 
 
 def test_rows_with_a_replaced_encoder_are_noted() -> None:
@@ -29,12 +36,12 @@ def test_rows_with_a_replaced_encoder_are_noted() -> None:
     assert told(table, "byol_152x3") == {"model.encoder": ("resnet152", "resnet_tiny"), "model.width": (3, 2)}
     assert any({"byol_50x3", "byol_152x3"} <= set(cells) for cells in table.same_run_cells)
     lines = note_lines(table)
-    assert any("model.encoder resnet_tiny" in line and "ResNet-152" in line for line in lines)
-    assert any(line.startswith("Same run at this profile: ") for line in lines)
+    assert any(mentions(line, "model.encoder", "resnet_tiny", "ResNet-152") for line in lines)
+    assert notes_lost(table, same_run_cells=()), "a shared run is told from separate runs of one condition"
 
 
 def test_a_setting_that_is_changed_in_all_rows_is_said_once(example: Build) -> None:
-    assert example("5b", "none", "imagenet-node").scale_note == "schedule.statistics_batch 512"
+    assert mentions(example("5b", "none", "imagenet-node").scale_note, "schedule.statistics_batch", 512)
     assert not example("5b", "none", "imagenet").scale_note
 
 
@@ -52,23 +59,21 @@ def test_rows_of_one_condition_are_listed_together(example: Build) -> None:
         ("remove_solarize_in_t_prime", "remove_blur_and_solarize_in_t_prime", "crop_and_color_only"),
         ("crop_only", "crop_and_flip_only", "crop_and_blur_only"),
     ]
-    lines = [line for line in note_lines(table) if line.startswith("Same condition")]
+    lines = notes_on_equal_cells(table)
     assert len(lines) == len(byol)
-    assert lines[1] == (
-        "Same condition at this profile, in separate runs: Remove color (jittering and grayscale) = Remove color "
-        "jittering, each for BYOL, SimCLR (repro)."
-    )
+    rows = [table.layout.row_name(table.layout.locate_cells()[f"byol_{name}"][0]) for name in byol[1]]
+    assert mentions(lines[1], *rows, "BYOL", "SimCLR (repro)")
     assert not example("17", "none", "imagenet").same_condition_cells
 
 
 def test_cells_that_share_a_run_are_listed_once() -> None:
     expansion = expand_table("16", "laptop")
     table = build_table(read_table_layout("16", declared_cell_ids("16")), expansion, MemoryStore())
-    assert [line for line in note_lines(table) if line.startswith("Same ")] == [
-        "Same run at this profile: batch size 128 = batch size 64, each for BYOL, SimCLR (repro)."
-    ]
+    (line,) = notes_on_equal_cells(table)
+    assert mentions(line, 128, 64, "BYOL", "SimCLR (repro)")
     across = replace(table, same_run_cells=[("byol_64", "simclr_64")], same_condition_cells=())
-    assert "Same run at this profile: batch size 64, BYOL = batch size 64, SimCLR (repro)." in note_lines(across)
+    (line,) = notes_on_equal_cells(across)
+    assert named_cells(across, line) == {"byol_64", "simclr_64"}
 
 
 def test_settings_that_are_tuned_for_some_rows_are_noted(example: Build, tuned_profile: str) -> None:
@@ -105,7 +110,8 @@ def test_nothing_is_marked_at_the_paper_s_scale(example: Build, name: str) -> No
 
 def test_equal_rows_are_warnings_at_once_and_changed_rows_once_they_have_results(example: Build) -> None:
     equal = list_warnings(example("9", "none", "laptop"))
-    assert [" = " in warning for warning in equal] == [True] * 3
+    assert len(equal) == 3
+    assert equal == notes_on_equal_cells(example("9", "none", "laptop"))
     *still_equal, changed = list_warnings(example("9", "complete", "laptop"))
     assert still_equal == equal
     assert "ResNet-50" in changed

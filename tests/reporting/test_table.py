@@ -24,9 +24,7 @@ from harness.config.expanded_table import ExpandedTable
 from harness.data.raw_files.synthetic import encode_jpeg, generate_picture, write_file
 from harness.reporting.explain import explain_cell
 from harness.reporting.layouts.table_layout import TableLayout, read_table_layout
-from harness.reporting.statistics import (
-    CellNumber,
-)
+from harness.reporting.statistics import INTERVAL_NAME, CellNumber
 from harness.reporting.table import Table, build_table
 from harness.reporting.table_files import write_table
 from harness.study.study import Study
@@ -34,6 +32,7 @@ from harness.tracking.records import Record
 from harness.tracking.results import Copy, Results
 from harness.tracking.results_file import ResultsFile, write_results_file
 from tests.support import CHECKOUT
+from tests.support.messages import mentions
 
 # Table 5b prints only the first of these metrics
 METRICS = ("linear_imagenet.top1", "linear_imagenet.top5")
@@ -220,6 +219,10 @@ def test_a_small_folder_is_cross_validated_and_says_its_size() -> None:
     for number in range(45):
         write_file(Path(f"few/{number % 3}/{number}.jpg"), encode_jpeg(generate_picture(number % 3, number)))
     encoder = CHECKOUT / "tests/golden/checkpoints/byol_tiny_checkpoint.pkl"
-    printed = str(Study(encoder=encoder, data="few", set={"evaluate.data.image_size": 32}).run())
-    assert all(words in printed for words in ("logistic regression", "6 test images", "cross-validation"))
+    study = Study(encoder=encoder, data="few", set={"evaluate.data.image_size": 32})
+    lines = study.run().lines
+    probe = study.selection.expansions[0].replicates[0].evaluation_config
+    assert probe.cross_validates
+    assert mentions("\n".join(lines), probe.title, probe.note)
+    assert any(mentions(line, "few", 6, INTERVAL_NAME) for line in lines), "the number of test images"
     assert Study(encoder=encoder, data="few", evaluate="linear_imagenet").experiments[0].evaluate == "linear_imagenet"

@@ -9,6 +9,7 @@ import re
 import runpy
 from collections.abc import Callable
 from dataclasses import replace
+from itertools import product
 from pathlib import Path
 
 import matplotlib.pyplot as plt
@@ -23,6 +24,8 @@ from harness.reporting.table import Table, take_papers_shape
 from harness.reporting.table_files import RENDERERS, write_table
 from tests.reporting.conftest import TOP1
 from tests.support import CHECKOUT, GOLDEN_FOLDER
+from tests.support.messages import mentions
+from tests.support.tiers import soak_except
 
 Build = Callable[..., Table]
 GOLDEN = GOLDEN_FOLDER / "reporting"
@@ -53,9 +56,12 @@ def read_markdown(table: Table) -> list[list[str]]:
     return [[re.sub(r"(?<!\\)\*\*|\\", "", cell).strip() for cell in line.split("|")[1:-1]] for line in lines]
 
 
+# a plain table, a pivoted one, one with groups of columns and replaced labels, one with losses, and one without runs
+SHAPES = [("5b", "imagenet"), ("3", "imagenet"), ("16", "laptop"), ("raft1", "laptop"), ("10", "imagenet")]
+
+
 @pytest.mark.slow
-@pytest.mark.parametrize("profile", ["imagenet", "laptop"])
-@pytest.mark.parametrize("name", table_layout_ids())
+@pytest.mark.parametrize(("name", "profile"), soak_except(product(table_layout_ids(), ["imagenet", "laptop"]), *SHAPES))
 def test_the_three_formats_of_each_view_are_one_table(example: Build, name: str, profile: str) -> None:
     beside = example(name, "partial", profile)
     for view in (beside, take_papers_shape(beside)):
@@ -70,7 +76,7 @@ def test_the_three_formats_of_each_view_are_one_table(example: Build, name: str,
         assert len([line for line in body.splitlines() if " & " in line]) == len(rows)
 
 
-@pytest.mark.parametrize("name", ["3", "8", "13"])
+@pytest.mark.parametrize("name", soak_except(["3", "8", "13"], "3"))
 def test_a_pivoted_table_has_each_number_once(example: Build, name: str) -> None:
     table = example(name, "complete")
     frame = read_csv(table)
@@ -88,10 +94,13 @@ def test_the_datasets_of_a_wide_table_are_rows_beside_the_papers_numbers(example
     assert "Cars" in read_csv(take_papers_shape(table))
 
 
+@pytest.mark.slow
 def test_rows_of_datasets_name_the_data_that_a_profile_replaces(example: Build) -> None:
-    frame = read_csv(example("13", "none", "laptop")).set_index("Evaluated on")
-    assert frame["Dataset, ours"][["ImageNet", "Cars"]].tolist() == ["digits", "stand-in"]
-    assert "BYOL, ImageNet, ours (digits)" in frame
+    frame = read_csv(example("13", "none", "laptop"))
+    ours = dict(frame.iloc[:, :2].to_numpy())  # the paper's dataset and ours
+    assert ours["ImageNet"] == "digits"
+    assert ours["Cars"] == ours["Pets"] != "digits", "all synthetic datasets have one title"
+    assert any(mentions(column, "BYOL", "ImageNet", "digits") for column in frame)
 
 
 def test_the_csv_has_spreads_and_signs_in_columns_of_their_own(table: Build) -> None:
@@ -115,6 +124,7 @@ def test_words_stay_out_of_a_column_of_numbers_and_are_no_formulas(table: Build)
     assert rows["β text"].dropna().tolist() == ["'=1+1"]
 
 
+@pytest.mark.slow
 def test_the_documented_lines_plot_table_16(example: Build, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     table = example("16", "complete")
     write_table(table, tmp_path / "tables" / "built" / "imagenet")
@@ -214,6 +224,7 @@ def test_stand_in_data_is_not_compared(table: Build) -> None:
     assert not any(row["delta"] or row["delta_low"] or row["verdict"] for row in rows)
 
 
+@pytest.mark.slow
 def test_the_details_have_the_settings_of_the_profile_and_equal_rows(example: Build) -> None:
     rows = {row["cell"]: row for row in _rows(example("9", "none", "laptop"))}
     assert rows["byol_152x3"]["model.width"] == "2"

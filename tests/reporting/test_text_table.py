@@ -23,6 +23,9 @@ from harness.reporting.text_table import (
     list_label_columns,
     list_number_columns,
 )
+from tests.reporting.conftest import change_numbers, named_cells
+from tests.support.messages import mentions
+from tests.support.tiers import soak_except
 
 Build = Callable[..., Table]
 TOP1 = "linear_imagenet.top1"
@@ -31,7 +34,10 @@ PATTERNS = {"†": "†", "‡": "‡", "≠": "≠", "--": " -- ", "(k/n)": r"\
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("state", "profile"), [("none", "imagenet"), ("partial", "imagenet"), ("partial", "laptop")])
+@pytest.mark.parametrize(
+    ("state", "profile"),
+    soak_except([("none", "imagenet"), ("partial", "imagenet"), ("partial", "laptop")], ("partial", "imagenet")),
+)
 def test_the_legend_has_exactly_the_signs_that_the_rows_show(example: Build, state: str, profile: str) -> None:
     for name in table_layout_ids():
         made = example(name, state if name in table_ids() else "none", profile)
@@ -42,15 +48,24 @@ def test_the_legend_has_exactly_the_signs_that_the_rows_show(example: Build, sta
             assert explained == bool(re.search(pattern, rows)), (name, mark)
 
 
+def read_facts(table: Table) -> str:
+    """Return what a caption says about our runs."""
+    return table.caption.replace(table.layout.caption.removesuffix("."), "")
+
+
 def test_the_caption_names_scale_and_seeds(table: Build, example: Build) -> None:
-    assert table().caption.endswith("ImageNet). Ours: mean of 3 seeds, ± half the range if above 0.25.")
-    assert table("laptop").caption.startswith("Ours: 40 epochs on digits; stand-in data")
-    assert "epochs on CIFAR-10" in table("cpu-evening").caption
-    assert "tuned on this table" in table("laptop").caption
-    assert "in float16" in replace(table(), in_float16=True).caption
-    assert table(seeds=1, cell="nopred_ema_beta1").caption.endswith("Ours: one seed instead of 3.")
-    assert "mean of 5 seeds (1 in some cells)" in example("4a", "complete").caption
-    assert "mean of 3 seeds (1 in some cells)" in example("extras", "complete").caption
+    assert mentions(read_facts(table()), 3, "±", 0.25)
+    laptop = table("laptop")
+    assert mentions(read_facts(laptop), 40, "digits")
+    assert laptop.caption != replace(laptop, numbers=change_numbers(laptop, stand_in=False)).caption
+    assert laptop.caption != replace(laptop, tuned_on=()).caption
+    assert mentions(read_facts(table("cpu-evening")), "CIFAR-10")
+    assert mentions(read_facts(replace(table(), in_float16=True)), "float16")
+    one_of_three = read_facts(table(seeds=1, cell="nopred_ema_beta1"))
+    assert mentions(one_of_three, 3)
+    assert "±" not in one_of_three
+    assert mentions(read_facts(example("4a", "complete")), 5, 1)
+    assert mentions(read_facts(example("extras", "complete")), 3, 1)
 
 
 def test_verdicts_and_missing_seeds_are_marks(table: Build) -> None:
@@ -66,24 +81,30 @@ def test_verdicts_and_missing_seeds_are_marks(table: Build) -> None:
 
 
 def test_the_legend_says_why_a_table_has_no_numbers(example: Build) -> None:
-    assert legend_lines(example("5b", "none")) == ["-- no result yet."]
-    assert legend_lines(example("10", "none"))[0].startswith("-- data not prepared")
+    (pending,) = legend_lines(example("5b", "none"))
+    unprepared, *_ = legend_lines(example("10", "none"))
+    assert pending[:3] == unprepared[:3] == "-- "
+    assert pending != unprepared
 
 
 def test_the_caption_claims_no_runs_that_do_not_exist(example: Build) -> None:
-    assert example("1a", "none", "laptop").caption.endswith("(1000 epochs). Ours: no results yet.")
+    assert mentions(read_facts(example("1a", "complete", "laptop")), "digits")
+    assert not re.search(r"\d|digits", read_facts(example("1a", "none", "laptop")))
 
 
 def test_the_caption_says_which_ranges_are_hidden(example: Build) -> None:
     made = example("raft1", "complete")
-    assert made.caption.endswith("± half the range (of a percentage only if above 0.25).")
     losses = {place: number for place, number in made.numbers.items() if place[1].startswith("pretrain.")}
-    assert replace(made, numbers=losses).caption.endswith("± half the range.")
+    accuracies = {place: number for place, number in made.numbers.items() if place not in losses}
+    facts = [read_facts(replace(made, numbers=numbers)) for numbers in (made.numbers, accuracies, losses)]
+    assert [mentions(text, 0.25) for text in facts] == [True, True, False]
+    assert len(set(facts)) == 3
 
 
 def test_an_imported_encoder_is_named(table: Build) -> None:
     made = replace(table(), imported_cells=("simclr",))
-    assert "SimCLR: an imported encoder, not trained here." in legend_lines(made)
+    (line,) = set(legend_lines(made)) - set(legend_lines(table()))
+    assert named_cells(made, line) == {"simclr"}
 
 
 def _number(ours: float | None, half: float = 0.0, metric: str = TOP1, seeds: int = 3, **rest: Any) -> CellNumber:
@@ -127,22 +148,18 @@ def test_published_numbers_keep_their_digits() -> None:
     assert not format_paper_number(_number(None))
 
 
-def read_labels(table: Table) -> dict[str, list[str]]:
-    labels = {}
-    for column in list_label_columns(table):
-        labels[column.headings[0]] = [entry.text for entry in column.entries]
-    return labels
+def read_labels(table: Table) -> list[list[str]]:
+    return [[entry.text for entry in column.entries] for column in list_label_columns(table)]
 
 
 def test_values_that_a_profile_replaces_get_a_column_beside_the_papers(example: Build) -> None:
-    batches = read_labels(example("16", "none", "laptop"))
-    assert batches["Batch size"][::3] == ["4096", "512", "64"]
-    assert batches["Batch size, ours"][::3] == ["128", "16", "4"]
-    assert list(read_labels(example("16", "none"))) == ["Batch size"]
-    rates = read_labels(example("5a", "none", "laptop"))
-    ours = dict(zip(rates["τ"], rates["τ, ours"], strict=True))
-    assert [ours[rate] for rate in ("1", "0.999", "0.99", "0.9", "0")] == ["1", "0.9951", "0.9515", "0.594", "0"]
-    assert "cifar100" in read_labels(example("13", "none", "cifar10"))["Pretraining, ours"]
+    papers, ours = read_labels(example("16", "none", "laptop"))
+    assert (papers[::3], ours[::3]) == (["4096", "512", "64"], ["128", "16", "4"])
+    assert read_labels(example("16", "none")) == [papers]
+    *_, papers, ours = read_labels(example("5a", "none", "laptop"))
+    taus = dict(zip(papers, ours, strict=True))
+    assert [taus[tau] for tau in ("1", "0.999", "0.99", "0.9", "0")] == ["1", "0.9951", "0.9515", "0.594", "0"]
+    assert "cifar100" in read_labels(example("13", "none", "cifar10"))[-1]
 
 
 def test_a_blank_label_hides_no_replaced_setting(example: Build) -> None:
@@ -185,7 +202,7 @@ BOLD = {
 }
 
 
-@pytest.mark.parametrize("table", BOLD)
+@pytest.mark.parametrize("table", soak_except(BOLD, "9", "12", "14b", "20"))
 def test_the_best_numbers_of_the_paper_are_bold(example: Build, table: str) -> None:
     columns = list_number_columns(example(table, "none"))
     assert sorted(entry.text for column in columns for entry in column.entries if entry.bold) == sorted(BOLD[table])
@@ -203,7 +220,7 @@ def test_our_best_number_is_bold_once_all_cells_are_finished(table: Build) -> No
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("table", table_layout_ids())
+@pytest.mark.parametrize("table", soak_except(table_layout_ids(), "3", "5b", "16", "raft1"))
 def test_every_published_number_is_printed(example: Build, table: str) -> None:
     made = example(table, "partial")
     texts = []

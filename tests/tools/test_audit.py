@@ -21,18 +21,20 @@ def answer(*packages: dict[str, Any]) -> str:
 
 
 @pytest.mark.parametrize(
-    ("output", "code", "said"),
+    ("output", "code", "is_audited"),
     [
-        (answer(CLEAN, UNKNOWN), 0, "none"),
-        (answer(CLEAN, HOLED), 1, "PYSEC-1-1"),
-        (answer(UNKNOWN, UNKNOWN), 0, "NOT DONE"),
-        ("", 0, "NOT DONE"),
+        (answer(CLEAN, UNKNOWN), 0, True),
+        (answer(CLEAN, HOLED), 1, True),
+        (answer(UNKNOWN, UNKNOWN), 0, False),
+        ("", 0, False),
     ],
     ids=["clean", "vulnerable", "offline", "crashed"],
 )
 def test_a_vulnerability_fails_and_no_answer_is_not_taken_for_a_clean_one(
-    output: str, code: int, said: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    output: str, code: int, is_audited: bool, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setattr(subprocess, "run", lambda words, **_: subprocess.CompletedProcess(words, 1, stdout=output))
     assert audit.main() == code
-    assert said in "".join(capsys.readouterr())
+    result, warning = capsys.readouterr()
+    assert (bool(result), bool(warning)) == (is_audited, not is_audited)
+    assert (HOLE["id"] in result) == (code == 1)

@@ -12,6 +12,7 @@ from harness.specs.kinds import find_kinds
 from harness.specs.meanings import list_settings
 from harness.specs.pretraining import PretrainSpec
 from tests.support import CHECKOUT
+from tests.support.messages import mentions
 from tools.site.pages import SiteSources
 from tools.site.reference import describe_commands, describe_make_targets, describe_settings
 
@@ -50,7 +51,8 @@ def test_links_out_of_docs_lead_to_files_of_the_site(tmp_path: Path) -> None:
 def test_a_link_that_cannot_work_is_reported_with_its_line(tmp_path: Path, link: str) -> None:
     """Check that a missing file and a picture from another host are reported, and that code is not taken for a link."""
     (problem,) = stage_guide(tmp_path, f"```python\nterms[0](views) # `\n```\n`terms[1](views)` {link}\n").problems
-    assert problem.startswith(f"{Path('docs', 'guide.md')}:5: {link.partition('(')[2][:-1].partition('#')[0]} is ")
+    target = link.partition("(")[2].removesuffix(")").partition("#")[0]
+    assert mentions(problem, "docs/guide.md:5", target)
 
 
 def test_the_reference_explains_every_option(
@@ -82,10 +84,10 @@ def test_the_reference_has_every_setting() -> None:
     expected = set(list_settings(PretrainSpec))
     expected |= {f"evaluate.{name}" for config in find_kinds().values() for name in list_settings(config)}
     assert set(re.findall(r"^`([\w.]+)`", page, re.MULTILINE)) == expected
-    assert "`objective.tau_base` = `0.99`\n: the decay rate" in page
+    assert re.search(r"^`objective.tau_base` = `0.99`\n: \S", page, re.MULTILINE)
 
 
 def test_the_reference_has_every_target_of_make() -> None:
     page = "\n".join(describe_make_targets(CHECKOUT / "Makefile"))
     assert page.count("\n: ") == len(re.findall(r"^[a-z].* ## ", (CHECKOUT / "Makefile").read_text(), re.MULTILINE))
-    assert "`make plan-table%`, `make plan-figure%`\n: say what one table" in page
+    assert re.search(r"^`make plan-table%`, `make plan-figure%`\n: \S", page, re.MULTILINE)

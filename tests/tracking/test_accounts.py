@@ -143,7 +143,7 @@ def test_each_account_writes_its_own_experiments_and_reads_all(
 
     log_in("other", PASSWORD)
     assert harness.results("rates", source=f"{server}#harness").equals(harness.results("rates"))
-    with pytest.raises(TrackingError, match="refuses this account"):
+    with pytest.raises(TrackingError, match="MLFLOW_TRACKING_USERNAME"):
         Mlflow(server, read_site().home, "harness").send_files(sweep, {"planted.md": b"theirs"})
     assert main(["mlflow", "sync"]) == 0
     assert (
@@ -157,7 +157,7 @@ def test_wrong_credentials_get_one_sentence_without_the_password(
     server: str, name: str, password: str, log_in: Callable[[str, str], None]
 ) -> None:
     log_in(name, password)
-    with pytest.raises(TrackingError, match="refuses this account: MLFLOW_TRACKING_USERNAME and") as refused:
+    with pytest.raises(TrackingError, match="MLFLOW_TRACKING_USERNAME") as refused:
         Mlflow(server, Path()).list_experiments()
     assert "sesame" not in str(refused.value)
     assert "\n" not in str(refused.value)

@@ -24,6 +24,7 @@ from harness.tracking.attempts import (
     end_idle_run,
 )
 from harness.tracking.records import MetricLog, Record, RunsFolder
+from tests.support.messages import mentions, raises_naming
 
 KEY = "a" * 16
 Make = Callable[..., Record]
@@ -102,7 +103,7 @@ def test_a_frozen_process_changes_no_result(
     successor = start(commit="new")
     done = record(KEY, commit="new")
     for state in ("done", "failed"):
-        with pytest.raises(TakenOverError, match="taken over"):
+        with raises_naming(TakenOverError, woken.folder):
             woken.end(record(KEY, commit="old", state=state))
         with pytest.raises(TakenOverError):
             woken.raise_if_taken_over()
@@ -190,8 +191,7 @@ def test_a_run_fails_if_every_process_dies(
     parked = begin_attempt(runs, KEY, lambda known: known or pytest.fail("it has begun"))
     assert isinstance(parked, Record)
     assert parked.state == "failed"
-    assert f"{MAX_DEATHS_IN_A_ROW} processes in a row died" in str(parked.error)
-    assert f"process {os.getpid()} on" in str(parked.error)
+    assert mentions(parked.error, MAX_DEATHS_IN_A_ROW, os.getpid())
     start().release()
     for attempt in attempts:
         attempt.release()

@@ -29,6 +29,7 @@ from harness.specs.run_key import run_key
 from harness.tracking.attempts import Attempt
 from harness.tracking.cleanup import driver_is_running, find_garbage, restore_runs, retire_runs
 from harness.tracking.records import FEATURES_FOLDER, Record, RunsFolder, write_spec
+from tests.support.messages import raises_naming
 
 Tiny = tuple[PretrainSpec, LinearSpec]
 
@@ -211,7 +212,7 @@ def test_retiring_in_a_read_only_home_gets_one_sentence(
 ) -> None:
     key = write(tiny[0], "done").key
     monkeypatch.setattr(Path, "replace", Mock(side_effect=OSError(errno.EROFS, "Read-only file system")))
-    with pytest.raises(ConfigError, match=r"cannot be written \(Read-only file system\); run this command as a user"):
+    with raises_naming(ConfigError, runs.path, "Read-only file system"):
         retire_runs(runs, [key], "wrong data")
 
 
@@ -245,7 +246,7 @@ def test_a_retired_run_starts_from_scratch(runs: RunsFolder, place: RunContext, 
     assert steps == sorted(set(steps)), "the old and the new metrics are mixed"
 
 
-def test_a_running_or_unknown_run_cannot_be_retired(
+def test_a_running_run_cannot_be_retired(
     runs: RunsFolder,
     tiny: Tiny,
     write: Callable[..., Record],
@@ -254,6 +255,8 @@ def test_a_running_or_unknown_run_cannot_be_retired(
 ) -> None:
     record = write(tiny[0], "running")
     monkeypatch.setattr(lease, "HEARTBEAT_SECONDS", 0.01)
-    hold(record.key)
-    with pytest.raises(ConfigError, match="is running"):
+    attempt = hold(record.key)
+    with raises_naming(ConfigError, record.key):
         retire_runs(runs, [record.key], "why not")
+    attempt.release()
+    assert [retired.key for retired in retire_runs(runs, [record.key], "why not")] == [record.key]

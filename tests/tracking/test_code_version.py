@@ -10,6 +10,7 @@ import subprocess
 import tempfile
 from collections.abc import Callable
 from dataclasses import replace
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -31,6 +32,7 @@ from harness.tracking.code_version import (
     remember_code,
 )
 from harness.tracking.records import Record, RunsFolder
+from tests.support.tiers import soak_except
 
 PACKAGE = Path(harness.__file__).parent
 SOURCE = '''"""A module."""
@@ -92,35 +94,40 @@ def mark(specs: dict[str, RunSpec], tmp_path: Path, monkeypatch: pytest.MonkeyPa
     return find_marked
 
 
+MARKED_BY_EDIT = {
+    "evaluation/detection/spec.py": {"detection"},
+    "evaluation/detection/faster_rcnn.py": {"detection"},
+    "evaluation/depth/frames.py": {"depth"},
+    "evaluation/knn/compute.py": {"knn"},
+    "evaluation/linear/compute.py": {"linear"},
+    "evaluation/selection.py": EVALUATIONS,
+    "evaluation/classification.py": {"supervised", *EVALUATIONS},
+    "execution/pretrain.py": {"pretrain", "supervised"},
+    "methods/byol.py": EVERY_RUN,
+    "data/loading/loader.py": EVERY_RUN,
+    "training/lars.py": EVERY_RUN,
+    "execution/active_run.py": EVERY_RUN,
+    "evaluation/new_kind/compute.py": set(),
+    "data/readers/new_dataset.py": set(),
+    "reporting/page.py": set(),
+}
+
+
 @pytest.mark.parametrize(
-    ("file", "marked"),
-    [
-        ("evaluation/detection/spec.py", {"detection"}),
-        ("evaluation/detection/faster_rcnn.py", {"detection"}),
-        ("evaluation/depth/frames.py", {"depth"}),
-        ("evaluation/knn/compute.py", {"knn"}),
-        ("evaluation/linear/compute.py", {"linear"}),
-        ("evaluation/selection.py", EVALUATIONS),
-        ("evaluation/classification.py", {"supervised", *EVALUATIONS}),
-        ("execution/pretrain.py", {"pretrain", "supervised"}),
-        ("methods/byol.py", EVERY_RUN),
-        ("data/loading/loader.py", EVERY_RUN),
-        ("training/lars.py", EVERY_RUN),
-        ("execution/active_run.py", EVERY_RUN),
-        ("evaluation/new_kind/compute.py", set()),
-        ("data/readers/new_dataset.py", set()),
-        ("reporting/page.py", set()),
-    ],
+    "file",
+    soak_except(
+        MARKED_BY_EDIT, "evaluation/knn/compute.py", "evaluation/selection.py", "methods/byol.py", "reporting/page.py"
+    ),
 )
 def test_an_edit_marks_the_runs_that_compute_with_it(
-    mark: Callable[[], set[str]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file: str, marked: set[str]
+    mark: Callable[[], set[str]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file: str
 ) -> None:
     copy = shutil.copytree(PACKAGE, tmp_path / "harness", ignore=shutil.ignore_patterns("__pycache__"))
     (copy / file).parent.mkdir(exist_ok=True)
     with (copy / file).open("a") as edited:
         edited.write("EDITED = 1\n")
     monkeypatch.setattr(code_version, "PACKAGE_FOLDER", copy)
-    assert mark() == marked
+    assert mark() == MARKED_BY_EDIT[file]
 
 
 def test_every_pattern_matches_a_file(specs: dict[str, RunSpec]) -> None:
@@ -128,14 +135,17 @@ def test_every_pattern_matches_a_file(specs: dict[str, RunSpec]) -> None:
     assert [pattern for pattern in patterns if not list(PACKAGE.glob(pattern))] == []
 
 
+@cache
+def list_imported_files(file: str) -> set[str]:
+    nodes = ast.walk(ast.parse((PACKAGE / file).read_bytes()))
+    modules = {node.module for node in nodes if isinstance(node, ast.ImportFrom) and node.module}
+    return {module.removeprefix("harness.").replace(".", "/") + ".py" for module in modules}
+
+
 @pytest.mark.parametrize("kind", find_kinds())
 def test_a_kind_of_evaluation_computes_with_no_file_that_its_digest_leaves_out(kind: str) -> None:
     covered = hash_files(PACKAGE, (*SHARED_FILES, *EVALUATION_FILES, f"evaluation/{kind}/*.py"))
-    imported = set()
-    for file in covered:
-        for node in ast.walk(ast.parse((PACKAGE / file).read_bytes())):
-            if isinstance(node, ast.ImportFrom) and node.module:
-                imported.add(node.module.removeprefix("harness.").replace(".", "/") + ".py")
+    imported = set().union(*map(list_imported_files, covered))
     # the files that only read a checkpoint do not count, because an import's key is the hash of its weights
     computing = {file for file in imported if re.match("(evaluation|methods|training|models)/(?!interop)", file)}
     assert computing - covered.keys() == set()

@@ -22,6 +22,7 @@ from harness.tracking.code_version import code_digest
 from harness.tracking.inputs import InputCheck, dataset_digests, read_inputs
 from harness.tracking.records import Record, RunsFolder, write_spec
 from harness.tracking.results import Results
+from tests.support.messages import mentions
 
 (BYOL,) = expand_table("5b", "laptop", seeds=1, cell="byol").replicates
 TOP1 = "linear_imagenet.top1"
@@ -74,7 +75,7 @@ def test_no_command_shows_the_evaluation_of_an_earlier_encoder(
     assert reported(own_checkout) == ("", "outdated")
     assert "\n-- outdated" in capsys.readouterr().out
     notes = (own_checkout / "tables" / "built" / "laptop" / "table5b.notes.md").read_text()
-    assert "Outdated, 0 of 1 seeds finished; results are left out" in notes
+    assert any(mentions(line, "outdated", "byol", 0, 1) for line in notes.lower().splitlines())
     assert reported(own_checkout, f"sqlite:///{own_checkout}/home/mlflow.db", "-from-mlflow") == ("", "outdated")
     file = str(own_checkout / "all.json")
     assert main(["export", "results", "--out", file]) == 0
@@ -83,14 +84,14 @@ def test_no_command_shows_the_evaluation_of_an_earlier_encoder(
 
     assert main(["explain", "table5b:byol"]) == 0
     explained = capsys.readouterr().out
-    assert "seed 0: outdated" in explained
+    assert mentions(explained, "outdated")
     assert "52.8" not in explained
     assert main(["explain", BYOL.evaluation_key, "--json"]) == 0
     assert json.loads(capsys.readouterr().out)["state"] == "outdated"
     for verb in ("status", "plan"):
         assert main([verb, *TABLE, "--cell", "byol"]) == 0
         (line,) = capsys.readouterr().err.splitlines()
-        assert "linear table5b:byol seed 0: outdated, because" in line
+        assert mentions(line, "linear", "table5b:byol", 0, "harness run")
 
 
 def test_equal_weights_keep_the_evaluation_and_its_note(

@@ -22,15 +22,20 @@ from harness.config.expand import expand_experiment
 from harness.config.saving import save_experiment
 from harness.launch.site import Site, read_site
 from harness.study.sync import BackgroundSync
-from harness.tracking.mlflow import Mlflow
+from harness.tracking.mlflow import FILES_ROW, Mlflow
+from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import TrackingError, read_results
 from harness.tracking.run_index import add_to_index
+from tests.support.messages import mentions, raises_naming
 from tests.support.programs.ports import free_port
 from tests.support.small_disk import mount_small_disk
 from tests.support.stress.mlflow_points import compare_with_mlflow
+from tests.support.sweeps import declare, finish
+from tests.support.tiers import soak_except
 from tests.support.written_runs import TOP1, VALID_TOP1, write_run, write_sweep
 
 SYNC = ["mlflow", "sync"]
+IS_FILES_ROW = f"attributes.run_name = '{FILES_ROW}'"
 
 
 @pytest.fixture(autouse=True)
@@ -38,6 +43,11 @@ def site(own_checkout: Path, monkeypatch: pytest.MonkeyPatch) -> Site:
     monkeypatch.delenv("MLFLOW_TRACKING_URI", raising=False)
     monkeypatch.setattr("harness.study.report._write_custom_page", lambda *_: ())  # its figure takes seconds
     return read_site()
+
+
+@pytest.fixture
+def runs(site: Site) -> RunsFolder:
+    return site.runs
 
 
 def find_runs(site: Site, name: str = "rates (laptop)", condition: str = "params.seed != ''") -> list[Run]:
@@ -68,13 +78,29 @@ def test_a_sweep_has_a_row_for_each_cell_and_seed_with_settings_validation_resul
     assert view.startswith(f'{{"selectedColumns": ["metrics.`{VALID_TOP1}`", "params.`optimizer.base_lr`"')
     assert TOP1 not in view
 
-    (files,) = find_runs(site, condition="attributes.run_name = 'definition and tables'")
+    (files,) = find_runs(site, condition=IS_FILES_ROW)
     folder = Path(client.download_artifacts(files.info.run_id, ""))
     assert (folder / "rates.csv").read_text() == (site.home / "experiments/rates/laptop/rates.csv").read_text()
     assert "optimizer.base_lr" in (folder / "experiment.yaml").read_text()
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize(
+    ("name", "cell", "label"),
+    [("mine", "tau_base0.9", "0.9"), pytest.param("table5b", "simclr", "SimCLR", marks=pytest.mark.soak)],
+)
+def test_a_row_is_named_by_its_label(
+    site: Site, write: Callable[..., Record], name: str, cell: str, label: str
+) -> None:
+    declare(["sweep", "byol_r50_300ep", "--name", "mine", "--grid", "objective.tau_base=0.9,0.99"])
+    finish(write, name, {cell: 60.0})
+    assert main(["report", name]) == 0
+    (row,) = find_runs(site, f"{name} (laptop)")
+    assert mentions(row.info.run_name, label, 0)
+    assert cell not in row.info.run_name
+
+
+@pytest.mark.soak
 def test_a_growing_curve_is_not_sent_again(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     (replicate,) = write_sweep((0.1,), finished=False).replicates
     write_run(site.runs, replicate.encoder, "running")
@@ -104,6 +130,7 @@ def test_only_a_finished_row_has_a_green_tick(site: Site) -> None:
     assert statuses == ["FAILED", "FAILED", "KILLED", "RUNNING", "SCHEDULED", "FINISHED"]
 
 
+@pytest.mark.slow
 def test_mlflow_alone_gives_the_frames_and_the_table_of_the_records(
     site: Site, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -119,8 +146,9 @@ def test_mlflow_alone_gives_the_frames_and_the_table_of_the_records(
     results = harness.results("rates")
     curves = harness.curves("rates")
     assert set(results["state"]) == {"done", "diverged", "outdated", "pending"}
+    capsys.readouterr()
     assert main(SYNC) == 0
-    assert "0 rows sent" in capsys.readouterr().out
+    assert mentions(capsys.readouterr().out.replace(site.tracking_uri, ""), 0), "no row is sent again"
 
     shutil.rmtree(site.runs.path)
     moved = site.home.rename(site.home.with_name("moved"))
@@ -173,7 +201,7 @@ def test_a_row_grows_in_place_also_if_a_resumed_run_repeats_updates(site: Site) 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("calls", range(4))
+@pytest.mark.parametrize("calls", soak_except(range(4), 1))
 def test_a_sync_that_is_killed_at_any_call_is_completed_by_the_next(
     site: Site, calls: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -226,12 +254,13 @@ def test_a_damaged_file_leaves_its_row_as_it_is(site: Site, capsys: pytest.Captu
 def test_damaged_tags_are_named_and_left_out(site: Site, capsys: pytest.CaptureFixture[str]) -> None:
     write_sweep((0.1, 0.2, 0.3))
     assert main(SYNC) == 0
-    first, second, _ = find_runs(site)
+    first, second, third = find_runs(site)
     MlflowClient(site.tracking_uri).set_tag(first.info.run_id, "harness.records.0", "[{")
     MlflowClient(site.tracking_uri).set_tag(second.info.run_id, "harness.records.0", '[{"key": 5}]')
     alone = harness.results("rates", source=site.tracking_uri).query("metric == @VALID_TOP1")
     assert alone["value"].dropna().tolist() == [30.0]
-    assert capsys.readouterr().err.count("are damaged") == 2
+    warnings = capsys.readouterr().err
+    assert [warnings.count(row.info.run_name) for row in (first, second, third)] == [1, 1, 0]
 
 
 @pytest.mark.slow
@@ -266,8 +295,9 @@ def test_a_read_only_database_is_reported_at_once(site: Site, monkeypatch: pytes
     monkeypatch.setattr(os, "access", lambda path, _: Path(path).name != "mlflow.db")
     mlflow = Mlflow(site.tracking_uri, site.home)
     assert mlflow.read_experiments("laptop", pytest.fail)["rates"].copies.keys() == expansion.runs().keys()
-    with pytest.raises(TrackingError, match="cannot be written"):
+    with raises_naming(TrackingError, site.tracking_uri) as refused:
         mlflow.send_rows(expansion, expansion, site.runs, pytest.fail)
+    assert refused.value.__cause__ is None, "MLflow has not even tried"
 
 
 @pytest.mark.slow
@@ -299,6 +329,7 @@ def test_rows_are_sent_while_they_run_and_are_not_read_before_or_after(
     assert_each_point_once(site)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("error", "notices"), [(TrackingError("down"), 2), (OSError(errno.ESTALE, "stale"), 1)])
 def test_an_outage_gets_one_notice_and_does_not_end_the_sending(
     site: Site, error: Exception, notices: int, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
@@ -322,8 +353,17 @@ def test_an_outage_gets_one_notice_and_does_not_end_the_sending(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("store", ["database", "server"])
-@pytest.mark.parametrize("location", ["file://{folder}", "http://{host}/a", "mlflow-artifacts://{host}/a"])
+@pytest.mark.parametrize(
+    ("store", "location"),
+    [
+        ("database", "file://{folder}"),
+        pytest.param("database", "http://{host}/a", marks=pytest.mark.soak),
+        pytest.param("database", "mlflow-artifacts://{host}/a", marks=pytest.mark.soak),
+        ("server", "file://{folder}"),
+        pytest.param("server", "http://{host}/a", marks=pytest.mark.soak),
+        ("server", "mlflow-artifacts://{host}/a"),
+    ],
+)
 def test_a_store_cannot_choose_where_artifacts_go(
     site: Site, store: str, location: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -345,8 +385,8 @@ def test_a_store_cannot_choose_where_artifacts_go(
     assert ("mlflow-artifacts:/" in capsys.readouterr().err) == (store == "server")
 
     theirs = client.get_experiment_by_name("rates (laptop, ann)").experiment_id
-    (files,) = client.search_runs([theirs], "attributes.run_name = 'definition and tables'")
-    (own,) = find_runs(site, condition="attributes.run_name = 'definition and tables'")
+    (files,) = client.search_runs([theirs], IS_FILES_ROW)
+    (own,) = find_runs(site, condition=IS_FILES_ROW)
     for tag, value in own.data.tags.items():
         client.set_tag(files.info.run_id, tag, value)
     assert bool(Mlflow(uri, site.home).read_experiments("laptop", print)["rates"].definition) == (store == "database")
@@ -367,7 +407,7 @@ def test_mlflow_alone_leaves_out_what_a_new_dataset_has_outdated(site: Site, mon
     assert alone.equals(recorded)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_an_experiment_gets_no_rows_for_the_seeds_of_another(site: Site) -> None:
     best = replace(write_sweep(seeds=4).experiment, name="best", seeds=(1,), seed_count=None, test="all")
     save_experiment(best, expand_experiment(best, "laptop"))
@@ -421,13 +461,13 @@ def test_a_frame_warns_of_changed_code(
     assert "edited.py" in capsys.readouterr().err
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_sync_sends_the_tables_that_were_written_during_an_outage(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     write_sweep()
     with monkeypatch.context() as patch:
         patch.setenv("MLFLOW_TRACKING_URI", "nonsense://somewhere")
         assert main(["report", "rates"]) == 0
     assert main(SYNC) == 0
-    (files,) = find_runs(site, condition="attributes.run_name = 'definition and tables'")
+    (files,) = find_runs(site, condition=IS_FILES_ROW)
     sent = Path(MlflowClient(site.tracking_uri).download_artifacts(files.info.run_id, "rates.csv"))
     assert sent.read_text() == (site.home / "experiments/rates/laptop/rates.csv").read_text()

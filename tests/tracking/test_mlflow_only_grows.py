@@ -24,6 +24,7 @@ from harness.study.job import write_job
 from tests.support.mlflow_page import list_shown_runs
 from tests.support.public_commands import SHORT, write_jpeg_digits
 from tests.support.sweeps import declare
+from tests.support.tiers import soak_except
 from tests.support.written_runs import VALID_TOP1, write_run, write_sweep
 
 pytestmark = pytest.mark.slow
@@ -83,6 +84,7 @@ def test_a_redefined_sweep_keeps_its_earlier_rows_out_of_sight(store: str) -> No
     assert ids < {row.info.run_id for row in list_rows(store)}
 
 
+@pytest.mark.soak
 def test_a_queued_sweep_arrives_although_its_name_has_a_new_meaning(store: str) -> None:
     sweep = write_sweep((0.1, 0.2))
     untrained = harness.Study("rates", cell="untrained").selection.requested[0].replicates[0]
@@ -105,6 +107,7 @@ def test_the_trials_of_a_search_arrive_with_its_report(store: str) -> None:
     assert list_shown_scores(store, "hunt (laptop)") == [10, 20]
 
 
+@pytest.mark.soak
 def test_rows_keep_their_ids_and_notes_whatever_a_report_shows(store: str) -> None:
     write_sweep()
     assert main(REPORT) == 0
@@ -126,6 +129,7 @@ def test_a_repeated_result_gets_a_new_row_beside_the_cleaned_one(store: str) -> 
     assert list_shown_scores(store) == read_scores(store) == [20, 98.2]
 
 
+@pytest.mark.soak
 def test_a_retired_row_returns_with_its_id(store: str) -> None:
     first, _ = write_sweep().replicates
     assert main(REPORT) == 0
@@ -152,7 +156,7 @@ def test_a_result_that_was_cleaned_during_an_outage_does_not_come_back(
     assert read_scores(store) == [20]
 
 
-@pytest.mark.parametrize("is_copy", [False, True])
+@pytest.mark.parametrize("is_copy", soak_except([False, True], True))
 def test_cleaning_in_a_scratch_folder_leaves_the_rows_of_another(
     is_copy: bool, store: str, own_checkout: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -168,6 +172,7 @@ def test_cleaning_in_a_scratch_folder_leaves_the_rows_of_another(
     assert list_shown_scores(store) == [10, 20]
 
 
+@pytest.mark.soak
 def test_the_newest_definition_is_read_whichever_folder_has_reported_last(
     store: str, own_checkout: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -184,6 +189,7 @@ def test_the_newest_definition_is_read_whichever_folder_has_reported_last(
     assert str(own_checkout / "newer") in capsys.readouterr().err
 
 
+@pytest.mark.soak
 def test_an_experiment_that_was_renamed_in_mlflow_is_continued(store: str) -> None:
     first, _ = write_sweep().replicates
     assert main(REPORT) == 0
@@ -195,6 +201,7 @@ def test_an_experiment_that_was_renamed_in_mlflow_is_continued(store: str) -> No
     assert list_shown_scores(store, "first try") == read_scores(store) == [97.4]
 
 
+@pytest.mark.soak
 @pytest.mark.usefixtures("only_public_datasets")
 def test_a_report_from_elsewhere_counts_the_test_images_of_its_source(
     store: str, own_checkout: Path, monkeypatch: pytest.MonkeyPatch

@@ -27,6 +27,7 @@ from harness.tracking.attempts import Attempt, attempt_is_over, begin_attempt
 from harness.tracking.mlflow import Mlflow
 from harness.tracking.records import Record, RunsFolder
 from harness.tracking.results import Results, TrackingError
+from tests.support.messages import raises_naming
 
 KEY = "0" * 16
 
@@ -104,8 +105,9 @@ def test_the_database_is_used_in_turns_and_closed_after_each(tmp_path: Path, mon
     write_atomically(file, theirs)
     assert list(store.list_experiments()) == [("laptop", "table5a")]
     monkeypatch.setattr(sqlite_file, "TURN_TIMEOUT_S", 0.0)
-    with sqlite_file.take_turn(file), pytest.raises(TrackingError, match="busy"):
+    with sqlite_file.take_turn(file), raises_naming(TrackingError, file):
         store.list_experiments()
+    assert store.list_experiments()
 
 
 @pytest.mark.slow

@@ -45,6 +45,7 @@ def _kill_in_turn(services: list[PostgresServer | MlflowServer], counts: AnswerC
         _wait_for(counts.answered, SENT)
 
 
+@pytest.mark.soak
 @pytest.mark.timeout(600)
 def test_no_point_is_lost_or_doubled_if_database_and_server_are_killed(empty: PostgresServer, tmp_path: Path) -> None:
     runs = RunsFolder(tmp_path / "runs")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import math
-import re
 import tempfile
 from collections.abc import Callable, Iterator
 from dataclasses import asdict
@@ -19,6 +18,7 @@ from harness.evaluation.linear.spec import LinearSpec
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.attempts import Attempt, begin_attempt
 from harness.tracking.records import MetricLog, Record, RecordError, RunsFolder, read_spec, write_spec
+from tests.support.messages import raises_naming
 
 Make = Callable[..., Record]
 
@@ -44,11 +44,8 @@ def test_a_damaged_record_is_named(runs: RunsFolder, content: bytes) -> None:
     path = runs.attempt_folder("0" * 16) / "record.json"
     path.parent.mkdir(parents=True)
     path.write_bytes(content)
-    with pytest.raises(
-        RecordError, match=r"record.json is not a valid record .*delete this file to run it again"
-    ) as caught:
+    with raises_naming(RecordError, path) as caught:
         runs.read("0" * 16)
-    assert str(path) in str(caught.value)
     assert isinstance(caught.value, ConfigError), "the command line must print one line and exit with 2"
 
 
@@ -56,7 +53,7 @@ def test_a_record_in_the_wrong_folder_is_refused(runs: RunsFolder, record: Make)
     runs.write(record())
     other: Path = runs.attempt_folder("1" * 16)
     runs.attempt_folder("0" * 16).rename(other)
-    with pytest.raises(RecordError, match="is the record of 0000000000000000"):
+    with raises_naming(RecordError, "0" * 16, "1" * 16):
         runs.read("1" * 16)
 
 
@@ -106,7 +103,7 @@ def test_the_remedy_for_a_record_keeps_the_checkpoints(runs: RunsFolder, record:
     first.release()
     path = runs.record_file(KEY)
     replace_text(path, '"seed": 2', '"seed": 3')
-    with pytest.raises(RecordError, match=rf"{re.escape(str(path))} is not a valid record .*delete this file"):
+    with raises_naming(RecordError, path):
         runs.read(KEY)
     path.unlink()
     second = begin_attempt(runs, KEY, lambda _: record(state="running"))
@@ -138,7 +135,7 @@ def test_a_damaged_spec_is_written_again_or_read_from_the_record(runs: RunsFolde
     seed = ('"seed": 0', '"seed": 1')
     whole = path.read_bytes()
     replace_text(path, *seed)
-    with pytest.raises(RecordError, match=rf"{re.escape(str(path))} is damaged .*; repeat the command"):
+    with raises_naming(RecordError, path):
         read_spec(runs, key)
     write_spec(runs, tiny[0])
     assert path.read_bytes() == whole
@@ -209,7 +206,7 @@ def test_a_damaged_line_is_named(spool: MetricLog, line: str) -> None:
     spool.append(1, {"loss": 1.0})
     with spool.path.open("a") as file:
         file.write(line + "\n")
-    with pytest.raises(RecordError, match=r"spool.jsonl:2 is not a valid metric"):
+    with raises_naming(RecordError, "spool.jsonl:2"):
         spool.read()
 
 

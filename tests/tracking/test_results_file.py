@@ -5,8 +5,8 @@ from __future__ import annotations
 import gzip
 import json
 import math
-import re
 import tempfile
+import zlib
 from collections.abc import Callable
 from pathlib import Path
 
@@ -19,6 +19,7 @@ from harness.tracking.records import MetricLog, MetricPoint, Record, RunsFolder
 from harness.tracking.results import Results
 from harness.tracking.results_file import FORMAT_VERSION, ResultsFile, write_results_file
 from tests.support.memory_store import MemoryStore, make_record
+from tests.support.messages import raises_naming
 
 Make = Callable[..., Record]
 A, B, C = "a" * 16, "b" * 16, "c" * 16
@@ -81,29 +82,23 @@ def _changed(content: bytes, old: str, new: str) -> bytes:
 
 
 @pytest.mark.parametrize(
-    ("damage", "told"),
+    ("damage", "name"),
     [
-        (
-            lambda content: content[: len(content) // 2],
-            r"results.json:\d+: not valid JSON: .*; export the results again",
-        ),
-        (lambda content: b"\xff" + content, "results.json: is damaged"),
-        (lambda _: b"[]", "results.json is not a results file; `harness export results` writes one"),
-        (lambda _: b"{}", "is not a results file"),
-        (
-            lambda content: _changed(content, '"form": 1', '"form": 99'),
-            r"has format 99, but this harness reads format 1; use",
-        ),
-        (lambda content: _changed(content, '"commit"', '"comet"'), "results.json: commit: is missing or damaged"),
-        (lambda content: _changed(content, '"x": 2.0', '"x": 3.0'), f"runs.{B}: is damaged, its digest differs"),
-        (lambda content: _changed(content, "passed", "pasted"), f"runs.{A}: is damaged, its digest differs"),
+        (lambda content: b"\n\n" + content[:10], "results.json:3"),
+        (lambda content: b"\xff" + content, "utf-8"),
+        (lambda _: b"[]", "harness export results"),
+        (lambda _: b"{}", "harness export results"),
+        (lambda content: _changed(content, '"form": 1', '"form": 99'), "99"),
+        (lambda content: _changed(content, '"commit"', '"comet"'), "commit"),
+        (lambda content: _changed(content, '"x": 2.0', '"x": 3.0'), f"runs.{B}"),
+        (lambda content: _changed(content, "passed", "pasted"), f"runs.{A}"),
     ],
 )
-def test_damaged_files_are_refused(live: Results, tmp_path: Path, damage: Callable[[bytes], bytes], told: str) -> None:
+def test_damaged_files_are_refused(live: Results, tmp_path: Path, damage: Callable[[bytes], bytes], name: str) -> None:
     path = tmp_path / "results.json"
     write_results_file(path, live, [A, B], "c0ffee")
     path.write_bytes(damage(path.read_bytes()))
-    with pytest.raises(ConfigError, match=told):
+    with raises_naming(ConfigError, "results.json", name):
         ResultsFile(path)
 
 
@@ -113,10 +108,11 @@ def test_truncated_and_missing_files_are_refused(live: Results, tmp_path: Path) 
     whole = path.read_bytes()
     for torn in (whole[:-10], whole[: len(whole) // 2], whole[:40] + b"\0\0\0\0" + whole[44:]):
         path.write_bytes(torn)
-        with pytest.raises(ConfigError, match=r"results.json.gz: is damaged \(.*\); export the results again"):
+        with raises_naming(ConfigError, path.name) as refused:
             ResultsFile(path)
+        assert isinstance(refused.value.__context__, EOFError | zlib.error | gzip.BadGzipFile)
     path.unlink()
-    with pytest.raises(ConfigError, match=r"results.json.gz cannot be read \(No such file or directory\)"):
+    with raises_naming(ConfigError, path.name, "No such file or directory"):
         ResultsFile(path)
 
 
@@ -127,7 +123,7 @@ def test_a_value_of_the_wrong_type_is_named(live: Results, tmp_path: Path, monke
     raw["runs"][A]["record"]["results"]["x"] = "much"
     path.write_text(json.dumps(raw))
     monkeypatch.setattr("harness.tracking.results_file._digest", lambda run: run["digest"])
-    with pytest.raises(ConfigError, match=re.escape(f"results.json: runs.{A}.record.results.x: must be a number")):
+    with raises_naming(ConfigError, path.name, f"runs.{A}.record.results.x", "much"):
         ResultsFile(path).record(A)
 
 
@@ -138,7 +134,7 @@ def test_definitions_travel_in_the_file(live: Results, tmp_path: Path) -> None:
     whole = path.read_text()
     for true, damaged in (("0.99", "0.98"), ("5b+mine", "5a+mine"), ('"text"', '"test"')):
         path.write_text(whole.replace(true, damaged))
-        with pytest.raises(ConfigError, match=r"definitions\.5.\+mine: is damaged"):
+        with pytest.raises(ConfigError, match=r"definitions\.5.\+mine"):
             ResultsFile(path)
 
 

@@ -52,6 +52,7 @@ def test_a_server_that_dies_returns_and_loses_its_data(
         assert harness.curves("rates", source=server.uri).equals(harness.curves("rates"))
 
 
+@pytest.mark.soak
 @pytest.mark.timeout(300)
 def test_two_people_keep_their_experiments_of_one_name(
     server: MlflowServer, own_checkout: Path, monkeypatch: pytest.MonkeyPatch

@@ -5,7 +5,7 @@ from __future__ import annotations
 import io
 import math
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from dataclasses import replace
 from functools import cache
 from pathlib import Path
@@ -32,6 +32,7 @@ from tests.support.generated_results import (
 )
 from tests.support.latex import compile_latex, needs_pdflatex
 from tests.support.reproduction import Reproduction
+from tests.support.tiers import soak_except
 
 
 @cache
@@ -58,7 +59,7 @@ def reproduce(figure: str) -> Drawing:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("figure", FIGURES)
+@pytest.mark.parametrize("figure", soak_except(FIGURES, "3b", "raft4"))
 def test_a_figure_plans_the_cells_that_it_shows(figure: str) -> None:
     points = read_points(reproduce(figure), of="ours")
     planned = {(one.table, one.cell) for expansion in select(figure).requested for one in expansion.replicates}
@@ -66,7 +67,7 @@ def test_a_figure_plans_the_cells_that_it_shows(figure: str) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("figure", [figure for figure in FIGURES if figure != "raft3"])
+@pytest.mark.parametrize("figure", soak_except([figure for figure in FIGURES if figure != "raft3"], "3b", "raft4"))
 def test_the_lines_have_the_values_of_the_csv_file(figure: str) -> None:
     drawing = reproduce(figure)
     lines = [line.get_xydata() for axes in drawing.picture.axes for line in axes.lines]
@@ -82,12 +83,13 @@ def test_the_published_points_of_figure_3b_are_differences_within_a_method() -> 
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("figure", FIGURES)
+@pytest.mark.parametrize("figure", soak_except(FIGURES, "3b", "raft4"))
 def test_every_value_of_the_csv_file_has_its_labels(figure: str) -> None:
     points = read_points(reproduce(figure)).dropna(subset="y")
     assert points[["series", "row", "x_title", "y_title"]].notna().all(axis=None)
 
 
+@pytest.mark.slow
 def test_figure_6_names_the_network_below_each_point() -> None:
     drawing = reproduce("6")
     names = [label.get_text().split() for label in drawing.picture.axes[0].get_xticklabels()]
@@ -97,6 +99,7 @@ def test_figure_6_names_the_network_below_each_point() -> None:
     assert (published["50", "4"], published["200", "2"]) == (78.6, 79.6)
 
 
+@pytest.mark.slow
 def test_the_numbers_of_parameters_are_those_of_table_9() -> None:
     rows = select("6").layouts["9"].rows
     printed = {row["cells"]["byol"].removeprefix("byol_"): row["weights"] for row in rows}
@@ -111,9 +114,10 @@ def test_a_whisker_is_the_plus_minus_of_the_table(plus_minus: str) -> None:
     _, of_byol, *_ = drawing.picture.axes[0].collections
     (_, low), (_, high) = of_byol.get_segments()[-1]
     assert (high - low) / 2 == pytest.approx(expected)
-    assert ("standard deviation" in drawing.caption) == (plus_minus == "std")
+    assert (drawing.caption != reproduce("3a").caption) == (plus_minus == "std")
 
 
+@pytest.mark.slow
 def test_a_missing_point_interrupts_its_line_and_a_missing_baseline_leaves_none() -> None:
     drawing = draw(select("3a"), lambda cell, _: "pending" if cell in ("byol_512", "simclr_4096") else "done")
     (line,) = (line for line in drawing.picture.axes[0].lines if line.get_linestyle() == "-")
@@ -137,6 +141,7 @@ def test_the_mean_of_a_curve_ends_with_its_shortest_seed_and_the_others_go_on() 
     assert ends.tolist() == pytest.approx([40, 40], abs=0.1)
 
 
+@pytest.mark.slow
 def test_a_value_that_is_not_finite_is_left_out() -> None:
     results = GeneratedResultsWithRecords(select("7", seeds=1).expansions)
     for key in select("7", seeds=1).expansions[0].with_cells(["none"]).encoders():
@@ -145,10 +150,12 @@ def test_a_value_that_is_not_finite_is_left_out() -> None:
     assert points.groupby("cell")["y"].count().to_dict() == {"batch": 12, "layer": 12, "none": 11}
 
 
+@pytest.mark.slow
 def test_a_published_epoch_is_drawn_at_the_same_fraction_of_a_shorter_training() -> None:
     assert list(read_points(draw(select("7", "laptop")), of="paper")["x"]) == pytest.approx([40 / 3, 40])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("profile", "is_noted"), [("laptop", True), ("imagenet", False)])
 def test_a_figure_names_the_points_that_are_one_run(profile: str, is_noted: bool) -> None:
     drawing = draw(select("6", profile))
@@ -156,14 +163,16 @@ def test_a_figure_names_the_points_that_are_one_run(profile: str, is_noted: bool
     assert any("ResNet-101" in note for note in drawing.notes) == is_noted
 
 
+@pytest.mark.slow
 def test_a_ring_is_wide_where_it_has_many_images() -> None:
     few, many, *_ = reproduce("raft3").picture.axes[0].patches  # the sectors have 1, 0 and 3 images
     assert [few.theta1, many.theta1] == [0, 240]
     assert many.width / few.width == pytest.approx(math.sqrt(3))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("state", ["pending", "outdated"])
-@pytest.mark.parametrize("figure", ["3a", "raft3", "raft4"])
+@pytest.mark.parametrize("figure", soak_except(["3a", "raft3", "raft4"], "3a", "raft3"))
 def test_nothing_is_drawn_without_a_current_result(figure: str, state: str) -> None:
     results = GeneratedResultsWithRecords(select(figure).expansions)
     if state == "pending":
@@ -180,14 +189,17 @@ def test_equal_numbers_give_equal_files() -> None:
 
 @pytest.mark.slow
 @needs_pdflatex
-def test_all_floats_fit_a_paper_in_one_column_and_in_two(tmp_path: Path) -> None:
-    for figure in FIGURES:
+@pytest.mark.parametrize(
+    "figures", [["3b", "raft4"], pytest.param(FIGURES, marks=pytest.mark.soak)], ids=["two", "all"]
+)
+def test_floats_fit_a_paper_in_one_column_and_in_two(tmp_path: Path, figures: Collection[str]) -> None:
+    for figure in figures:
         write_drawing(reproduce(figure), tmp_path / "some folder")
-    floats = "".join(rf"\input{{some folder/figure{figure}}}\ref{{fig:{figure}}}\clearpage" for figure in FIGURES)
+    floats = "".join(rf"\input{{some folder/figure{figure}}}\ref{{fig:{figure}}}\clearpage" for figure in figures)
     for option in ("onecolumn", "twocolumn"):
         preamble = rf"\documentclass[{option}]{{article}}\usepackage{{graphicx,amssymb}}"
         (tmp_path / f"{option}.tex").write_text(rf"{preamble}\begin{{document}}{floats}\end{{document}}")
         paper = compile_latex(tmp_path / f"{option}.tex", passes=2)
-        assert len(re.findall("Requested size", paper.log)) == len(FIGURES)
+        assert len(re.findall("Requested size", paper.log)) == len(figures)
         assert not paper.overfull
         assert "Reference `fig" not in paper.log

@@ -9,12 +9,14 @@ import pytest
 from matplotlib.figure import Figure
 
 from harness.config.expand import expand_table
+from harness.config.labels import UNTRAINED_TITLE
 from harness.reporting.colours import GREY, choose_colour
 from harness.study.study import Study
 from harness.tracking.records import Record
 from tests.support.sweeps import declare, finish
+from tests.support.tiers import soak_except
 
-pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray")
+pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray", "without_mlflow")
 SWEEP = ["sweep", "byol_r50_300ep", "--name", "mine"]
 TAU = ["--grid", "objective.tau_base=0.9,0.99"]
 Write = Callable[..., Record]
@@ -30,7 +32,7 @@ def read_legend(figure: Figure) -> list[str]:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("plus_minus", "length"), [("range", 1), ("std", 2 * 0.5**0.5)])
+@pytest.mark.parametrize(("plus_minus", "length"), soak_except([("range", 1), ("std", 2 * 0.5**0.5)], ("range", 1)))
 def test_a_ranking_has_the_plus_minus_of_its_table(
     write: Write, drawn: list[Figure], plus_minus: str, length: float
 ) -> None:
@@ -43,7 +45,7 @@ def test_a_ranking_has_the_plus_minus_of_its_table(
     assert high - low == pytest.approx(length)
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_each_method_has_a_line_in_its_colour(write: Write, drawn: list[Figure]) -> None:
     declare([*SWEEP, "--method", "simclr_r50_300ep", "--grid", "schedule.epochs=4,8"])
     cells = ["epochs4", "epochs8", "simclr_r50_300ep-epochs4", "simclr_r50_300ep-epochs8"]
@@ -53,7 +55,7 @@ def test_each_method_has_a_line_in_its_colour(write: Write, drawn: list[Figure])
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("shape", [[], ["--matrix"]])
+@pytest.mark.parametrize("shape", soak_except([[], ["--matrix"]], []))
 def test_two_settings_get_a_line_for_each_value_of_the_second(
     write: Write, drawn: list[Figure], shape: list[str]
 ) -> None:
@@ -64,7 +66,7 @@ def test_two_settings_get_a_line_for_each_value_of_the_second(
     assert [line.get_xydata().tolist() for line in figure.axes[0].lines] == [[[0, 50], [1, 51]], [[0, 50], [1, 53]]]
 
 
-@pytest.mark.slow
+@pytest.mark.soak
 def test_a_few_values_that_would_crowd_get_equal_distances(write: Write, drawn: list[Figure]) -> None:
     declare([*SWEEP, "--grid", "objective.tau_base=0,0.9,0.99,1"])
     finish(write, "mine", {"tau_base0": 50.0, "tau_base1": 51.0})
@@ -84,10 +86,11 @@ def test_baselines_are_lines_and_an_unknown_formula_is_drawn_as_text(write: Writ
     figure.draw_without_rendering()
     (panel,) = figure.axes
     assert [list(line.get_ydata()) for line in panel.lines] == [[60, 70], [65, 65], [40, 40]]
-    assert read_legend(figure) == ["BYOL", r"\$\x\$: 65.0", "Untrained encoder: 40.0"]
+    assert read_legend(figure) == ["BYOL", r"\$\x\$: 65.0", f"{UNTRAINED_TITLE}: 40.0"]
     assert not figure.legends[0].get_window_extent().overlaps(panel.get_tightbbox())
 
 
+@pytest.mark.slow
 def test_a_search_shows_stopped_trials_without_a_score_and_marks_diverged_ones(
     write: Write, drawn: list[Figure]
 ) -> None:

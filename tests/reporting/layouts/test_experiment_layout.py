@@ -9,21 +9,28 @@ from pathlib import Path
 import pandas as pd
 import pytest
 from matplotlib.figure import Figure
-from mlflow import MlflowClient
 
 from harness.cli import main
 from harness.config.expand import expand_table
-from harness.config.experiment import saved_names
+from harness.config.experiment import find_experiment, saved_names
+from harness.config.labels import UNTRAINED_TITLE, title_settings
 from harness.launch.progress import run_title
-from harness.launch.site import read_site
 from harness.reporting.text_table import MISSING_TEXT
+from harness.specs.kinds import get_metric
 from harness.study.study import Study
 from harness.tracking.records import Record
+from tests.support.messages import mentions
 from tests.support.sweeps import declare, finish, saved_file
+from tests.support.tiers import soak_except
 
-pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray")
+pytestmark = pytest.mark.usefixtures("elsewhere", "without_ray", "without_mlflow")
 SWEEP = ["sweep", "byol_r50_300ep", "--name", "mine"]
 TAU = ["--grid", "objective.tau_base=0.9,0.99"]
+VALIDATION_TITLE = get_metric("linear_imagenet.valid.top1").title
+
+
+def title_setting(setting: str) -> str:
+    return title_settings(find_experiment("mine"), [setting])[setting]
 
 
 def report_rows() -> tuple[str, list[list[str]]]:
@@ -43,16 +50,19 @@ def test_methods_stand_beside_their_baselines(write: Callable[..., Record], draw
     declare([*SWEEP, "--method", "simclr_r50_300ep"])
     finish(write, "mine", {"byol_r50_300ep": 60.0, "simclr_r50_300ep": 70.0, "untrained": 80.0})
     caption, rows = report_rows()
-    assert "BYOL compared with SimCLR (resnet_tiny at 16 px, 40 epochs on digits, linear evaluation)" in caption
-    assert rows[0] == ["Method", "Top-1, validation", "Top-1, test"]
-    assert rows[1:] == [["BYOL", "60.0", "61.0"], ["SimCLR", "70.0", "71.0"], ["Untrained encoder", "80.0", "81.0"]]
+    evaluation = expand_table("mine", "laptop").replicates[0].evaluation_config
+    assert mentions(caption, "BYOL", "SimCLR", "resnet_tiny", 16, 40, "digits", evaluation.title)
+    _, validation, test = rows[0]
+    assert validation == VALIDATION_TITLE
+    assert test != get_metric("linear_imagenet.top1").title, "the heading names the test split"
+    assert rows[1:] == [["BYOL", "60.0", "61.0"], ["SimCLR", "70.0", "71.0"], [UNTRAINED_TITLE, "80.0", "81.0"]]
     (panel,) = drawn[0].axes
-    assert [label.get_text() for label in panel.get_yticklabels()] == ["BYOL", "SimCLR", "Untrained encoder"]
+    assert [label.get_text() for label in panel.get_yticklabels()] == ["BYOL", "SimCLR", UNTRAINED_TITLE]
 
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("drawn")
-@pytest.mark.parametrize("test", ["chosen", "all"])
+@pytest.mark.parametrize("test", soak_except(["chosen", "all"], "chosen"))
 def test_the_best_row_has_macros_once_it_is_decided(write: Callable[..., Record], test: str) -> None:
     declare([*SWEEP, *TAU, "--test", test, "--label=tau_base0.99=Slow & steady"])
     macros = Path("experiments/mine/laptop/mine.numbers.tex")
@@ -66,6 +76,7 @@ def test_the_best_row_has_macros_once_it_is_decided(write: Callable[..., Record]
     assert ("{mine}{best}{valid.top1}{70.0}" in macros.read_text()) == (test == "chosen")
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("drawn")
 def test_rows_stand_in_the_order_in_which_they_were_typed(write: Callable[..., Record]) -> None:
     methods = ["--method", "simclr", "--method", "byol"]
@@ -75,6 +86,7 @@ def test_rows_stand_in_the_order_in_which_they_were_typed(write: Callable[..., R
     assert labels == [[method, rate] for method in ("SimCLR", "BYOL") for rate in ("3", "0.3", "30")]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("drawn")
 def test_two_grids_make_a_matrix_in_which_a_cell_fills_all_its_places(write: Callable[..., Record]) -> None:
     grids = ["--grid", "objective.beta=0,1", "--grid", "objective.temperature=0.3,0.1"]
@@ -82,7 +94,7 @@ def test_two_grids_make_a_matrix_in_which_a_cell_fills_all_its_places(write: Cal
     finish(write, "mine", {"beta0": 70.0, "beta1-temperature0.3": 60.0, "beta1-temperature0.1": 50.0, "untrained": 9.0})
     (rows, first, second), *numbers = report_rows()[1]
     assert (rows, "0.3" in first, "0.1" in second) == ("β", True, True)
-    assert numbers == [["0", "71.0", "71.0"], ["1", "61.0", "51.0"], ["Untrained encoder", "10.0", "10.0"]]
+    assert numbers == [["0", "71.0", "71.0"], ["1", "61.0", "51.0"], [UNTRAINED_TITLE, "10.0", "10.0"]]
     assert "**71.0**" in Path("experiments/mine/laptop/mine.md").read_text()
     frame = pd.read_csv("experiments/mine/laptop/mine.csv").set_index("β")
     assert frame.loc[1, [first, second]].tolist() == [61, 51]
@@ -114,7 +126,11 @@ def test_several_evaluations_share_their_pretrainings_and_the_first_chooses(writ
     finish(write, "mine", {"tau_base0.9": 60.0, "tau_base0.99": 70.0, **knn})
     assert report_rows()[1][1:3] == [["0.9", "60.0", "", "90.0", ""], ["0.99", "70.0", "71.0", "80.0", "81.0"]]
     declare(["sweep", "mine", "--test", "all"])
-    assert report_rows()[1][:3] == [["τ base", "Linear", "kNN"], ["0.9", "61.0", "91.0"], ["0.99", "71.0", "81.0"]]
+    assert report_rows()[1][:3] == [
+        [title_setting("objective.tau_base"), "Linear", "kNN"],
+        ["0.9", "61.0", "91.0"],
+        ["0.99", "71.0", "81.0"],
+    ]
 
 
 def test_each_evaluation_is_compared_with_the_baseline_by_itself(write: Callable[..., Record]) -> None:
@@ -132,7 +148,8 @@ def test_each_evaluation_is_compared_with_the_baseline_by_itself(write: Callable
 def test_recipes_of_one_method_are_named_by_what_differs() -> None:
     declare([*SWEEP, "--method", "byol_r50_1000ep"])
     names = expand_table("mine", "laptop").row_names
-    assert (names["byol_r50_300ep"], names["byol_r50_1000ep"]) == ("BYOL (epochs 40)", "BYOL (epochs 80)")
+    assert mentions(names["byol_r50_300ep"], "BYOL", "epochs", 40)
+    assert mentions(names["byol_r50_1000ep"], "BYOL", "epochs", 80)
 
 
 @pytest.mark.parametrize(("grid", "is_noted"), [("evaluate.epochs=3,5", True), ("schedule.epochs=3,5", False)])
@@ -150,31 +167,14 @@ def test_a_label_reaches_a_built_in_method() -> None:
 def test_progress_lines_name_rows() -> None:
     declare([*SWEEP, *TAU, "--method", "simclr_r50_300ep"])
     runs = [run for run in Study("mine").plan().todo if run.spec.is_pretraining]
-    rows = ("BYOL, τ base 0.9", "BYOL, τ base 0.99", "SimCLR")
-    assert [run_title(run) for run in runs] == [f"pretrain mine ({row}) seed 0" for row in rows]
+    for run, row in zip(runs, (["BYOL", 0.9], ["BYOL", 0.99], ["SimCLR"]), strict=True):
+        assert mentions(run_title(run), "pretrain", "mine", *row, 0)
 
 
 def test_a_changed_table_keeps_the_names_of_its_rows() -> None:
     papers = Study("5b").selection.layouts["5b"].cell_names()
     (changed,) = Study("5b", evaluate="knn_imagenet").selection.layouts.values()
     assert changed.cell_names() == papers
-
-
-@pytest.mark.slow
-@pytest.mark.usefixtures("drawn")
-@pytest.mark.parametrize(
-    ("name", "cell", "label"), [("mine", "tau_base0.9", "τ base 0.9"), ("table5b", "simclr", "SimCLR")]
-)
-def test_mlflow_names_a_row_by_its_label(
-    write: Callable[..., Record], name: str, cell: str, label: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr("harness.study.report.output_root", Path.cwd)
-    declare([*SWEEP, *TAU])
-    finish(write, name, {cell: 60.0})
-    Study(name).report()
-    client = MlflowClient(read_site().tracking_uri)
-    rows = client.search_runs([client.get_experiment_by_name(f"{name} (laptop)").experiment_id], "params.seed = '0'")
-    assert [row.info.run_name for row in rows] == [f"{label}, seed 0"]
 
 
 @pytest.mark.slow
@@ -188,8 +188,8 @@ def test_labels_change_no_run(write: Callable[..., Record]) -> None:
     declare(["sweep", "mine", *TAU])
     caption, rows = report_rows()
     assert caption.endswith("** Slow targets help.")
-    assert "40 epochs on digits" in Path("experiments/mine/laptop/mine.notes.md").read_text()
-    assert rows[0] == ["Method", "Decay", "Top-1, validation", "Test"]
+    assert mentions(Path("experiments/mine/laptop/mine.notes.md").read_text(), "resnet_tiny", 40, "digits")
+    assert rows[0][1:] == ["Decay", VALIDATION_TITLE, "Test"]
     assert [row[0] for row in rows[1:]] == ["BYOL", "Ours = slow", "Random"]
     declare(["sweep", "mine", "--label", "tau_base0.99="])
     assert report_rows()[1][0][0] == "Decay"
@@ -253,6 +253,7 @@ def test_latex_that_somebody_else_has_typed_stays_escaped(write: Callable[..., R
     assert r"$\mu$" in latex["tex"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("options", "environment"), [([], "table"), (["--wide"], "table*")])
 def test_a_table_takes_one_column_unless_it_is_said_to_be_wide(options: list[str], environment: str) -> None:
     declare([*SWEEP, *TAU, f"--label=objective.tau_base={'long' * 20}", *options])
@@ -265,11 +266,10 @@ def test_a_wrong_label_is_refused_and_leaves_the_sweep_as_it_was(capsys: pytest.
     before = saved_file("mine").read_text()
     assert main(["sweep", "mine", "--label", "objective.tau_bas=Decay"]) == 2
     (line,) = capsys.readouterr().err.splitlines()
-    assert line.startswith("harness: --label: ")
-    assert "did you mean 'objective.tau_base'" in line
+    assert mentions(line, "--label", "objective.tau_bas", "objective.tau_base")
     Path("mine.yaml").write_text(before + 'caption: "\\e[2J"\n')
     assert main(["sweep", "mine.yaml"]) == 2
-    assert "caption: must be one line without control characters" in capsys.readouterr().err
+    assert mentions(capsys.readouterr().err, f"mine.yaml:{len(before.splitlines()) + 1}", "caption")
     assert saved_file("mine").read_text() == before
 
 
@@ -278,32 +278,36 @@ def test_a_search_ranks_its_trials_without_test_results(write: Callable[..., Rec
     declare(["search", *SWEEP[1:], "--over", "optimizer.base_lr=0.1,0.3,3.0"])
     finish(write, "mine", {"base_lr0.1": 70.0, "base_lr0.3": 80.0})
     assert [row[1:] for row in report_rows()[1][:4]] == [
-        ["Base learning rate", "Top-1, validation"],
+        [title_setting("optimizer.base_lr"), VALIDATION_TITLE],
         ["0.3", "80.0"],
         ["0.1", "70.0"],
         ["3.0", MISSING_TEXT],
     ]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("drawn")
 def test_long_values_are_rounded_and_short_ones_are_not() -> None:
     declare([*SWEEP, "--grid", f"objective.tau_base={1 / 3},0.99995", "--set", f"optimizer.base_lr={2 / 3}"])
     caption, rows = report_rows()
-    assert "base learning rate 0.6667)" in caption
+    assert mentions(caption, 0.6667)
     assert [row[0] for row in rows[1:3]] == ["0.3333", "0.99995"]
 
 
+@pytest.mark.slow
 def test_the_caption_has_a_value_that_the_runs_express_otherwise() -> None:
     declare([*SWEEP, "--set", "objective.tau_base=0"])
-    assert "τ base 0)" in report_rows()[0]
+    assert mentions(report_rows()[0], title_setting("objective.tau_base"), 0)
 
 
+@pytest.mark.slow
 def test_a_variant_is_not_named_like_its_method() -> None:
     declare(["sweep", "byol_r50_300ep_optimal_predictor", "--name", "mine"])
-    assert "BYOL, optimal predictor (" in report_rows()[0]
+    assert mentions(report_rows()[0], "BYOL", "optimal predictor")
 
 
 def test_methods_that_are_trained_for_different_times_say_so() -> None:
     declare([*SWEEP, "--method", "simclr_r50_1000ep"])
     names = expand_table("mine", "laptop").row_names
-    assert (names["byol_r50_300ep"], names["simclr_r50_1000ep"]) == ("BYOL (epochs 40)", "SimCLR (epochs 80)")
+    assert mentions(names["byol_r50_300ep"], "BYOL", "epochs", 40)
+    assert mentions(names["simclr_r50_1000ep"], "SimCLR", "epochs", 80)

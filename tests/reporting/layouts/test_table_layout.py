@@ -12,6 +12,7 @@ from harness.core.errors import ConfigError
 from harness.reporting.layouts.table_layout import PaperNumber, read_table_layout, table_layout_ids
 from harness.specs.pretraining import PretrainSpec
 from tests.support import copy_declarations
+from tests.support.messages import mentions, raises_naming
 
 TOP1 = "linear_imagenet.top1"
 
@@ -100,90 +101,54 @@ def test_a_number_that_two_tables_print_is_equal_in_both() -> None:
     )
 
 
+METRICS = "metrics: [linear_imagenet.top1]"
+SIMCLR_ROW = "  - {cell: simclr, label: SimCLR, predictor: false, target: false, beta: 1}\n"
+LAST_ROW = '  - {cells: "{group}_64"'
+
+
 @pytest.mark.parametrize(
-    ("old", "new", "line", "problem"),
+    ("table", "old", "new", "line", "names"),
     [
-        ("{cell: simclr,", "{cell: simclear,", 10, "rows[3]: unknown cell 'simclear'; did you mean 'simclr'?"),
-        ("  - {cell: byol, label: BYOL,", "  - {label: BYOL,", 7, "rows[0]: names no cell"),
-        ("label: SimCLR,", "lable: SimCLR,", 10, "rows[3]: unknown column 'lable'; did you mean 'label'?"),
-        ("label: BYOL, predictor: true", "label: BYOL, predictor: []", 7, "rows[0].predictor: [] is none of"),
-        ("metrics: [linear_imagenet.top1]", "metrics: [linear.top1]", 4, "metrics: unknown metric 'linear.top1'"),
-        ("  simclr: {", "  simclear: {", 19, "paper.simclear: unknown cell 'simclear'; did you mean 'simclr'?"),
-        ("  byol: {linear_imagenet.top1", "  byol: {linear.top1", 16, "paper.byol: unknown metric 'linear.top1'"),
-        ("{mean: 72.5}", "{mean: 725e-1}", 16, "mean: must be a number, not the text '725e-1'"),
-        ('table: "5b"', 'table: "5a"', 2, "table: is '5a' in the file of table 5b"),
-        ("caption:", "captoin:", 3, "captoin: unknown key 'captoin'; did you mean 'caption'?"),
-        (
-            "  - {cell: simclr, label: SimCLR, predictor: false, target: false, beta: 1}\n",
-            *("", 6, "rows: has no row for simclr"),
-        ),
-        ("{cell: pred_ema_beta1, label", "{cell: byol, label", 6, "rows: has no row for pred_ema_beta1"),
-        ("beta: 0}\npaper:", "beta: 0}\n  - {cell: byol}\npaper:", 6, "rows: shows a cell twice"),
-        (
-            "rows:\n",
-            "quoted: [byol]\nrows:\n",
-            6,
-            "quoted: 'byol' has runs: experiments/tables/table5b.yaml declares them",
-        ),
-        ("rows:\n", "quoted: [more]\nrows:\n", 7, "rows: has no row for more"),
-        ("rows:\n", "merged: [lable]\nrows:\n", 6, "merged: unknown column 'lable'; did you mean 'label'?"),
-        ("rows:\n", "bold: {within: lable}\nrows:\n", 6, "bold.within: unknown column 'lable'"),
-        ("rows:\n", "settings: {beta: objective.bta}\nrows:\n", 6, "settings.beta: 'objective.bta' is not a pretrain"),
-        ("metrics: [linear_imagenet.top1]", "metrics: []", 4, "metrics: names no metric"),
-        (
-            "metrics: [linear_imagenet.top1]",
-            "metrics: [linear_imagenet.top5]",
-            16,
-            "'linear_imagenet.top1' has no column",
-        ),
-        ("rows:\n", "groups: {a: {title: A}}\nrows:\n", 8, "rows[0]: unknown column 'cell'; did you mean 'cells'?"),
+        ("5b", "{cell: simclr,", "{cell: simclear,", 10, "rows[3] simclear simclr"),
+        ("5b", "  - {cell: byol, label: BYOL,", "  - {label: BYOL,", 7, "rows[0]:"),
+        ("5b", "label: SimCLR,", "lable: SimCLR,", 10, "rows[3] lable label"),
+        ("5b", "label: BYOL, predictor: true", "label: BYOL, predictor: []", 7, "rows[0].predictor []"),
+        ("5b", METRICS, "metrics: [linear.top1]", 4, "metrics linear.top1"),
+        ("5b", "  simclr: {", "  simclear: {", 19, "paper.simclear simclr"),
+        ("5b", "  byol: {linear_imagenet.top1", "  byol: {linear.top1", 16, "paper.byol linear.top1"),
+        ("5b", "{mean: 72.5}", "{mean: 725e-1}", 16, "mean 725e-1"),
+        ("5b", 'table: "5b"', 'table: "5a"', 2, "table: 5a 5b"),
+        ("5b", "caption:", "captoin:", 3, "captoin caption"),
+        ("5b", SIMCLR_ROW, "", 6, "rows simclr"),
+        ("5b", "{cell: pred_ema_beta1, label", "{cell: byol, label", 6, "rows pred_ema_beta1"),
+        ("5b", "beta: 0}\npaper:", "beta: 0}\n  - {cell: byol}\npaper:", 6, "rows:"),
+        ("5b", "rows:\n", "quoted: [byol]\nrows:\n", 6, "quoted byol experiments/tables/table5b.yaml"),
+        ("5b", "rows:\n", "quoted: [further_cell]\nrows:\n", 7, "rows further_cell"),
+        ("5b", "rows:\n", "merged: [lable]\nrows:\n", 6, "merged lable label"),
+        ("5b", "rows:\n", "bold: {within: lable}\nrows:\n", 6, "bold.within lable"),
+        ("5b", "rows:\n", "settings: {beta: objective.bta}\nrows:\n", 6, "settings.beta objective.bta"),
+        ("5b", METRICS, "metrics: []", 4, "metrics:"),
+        ("5b", METRICS, "metrics: [linear_imagenet.top5]", 16, "paper.byol linear_imagenet.top1"),
+        ("5b", "rows:\n", "groups: {a: {title: A}}\nrows:\n", 8, "rows[0] cell cells"),
+        ("16", LAST_ROW, "  - {cells: {byol: byol_64, simclr: simclear_64}", 18, "rows[6] simclear_64"),
+        ("16", LAST_ROW, "  - {cells: {bjol: byol_64, simclr: simclr_64}", 18, "cells bjol"),
+        ("16", LAST_ROW, "  - {cells: {byol: byol_64}", 11, "rows simclr_64"),
+        ("16", LAST_ROW, '  - {cells: "{gruop}_64"', 18, "rows[6] {gruop}_64 {group}"),
+        ("16", "simclr: {title: SimCLR (repro)}", "simclr: {title: S, metrics: [top1]}", 8, "metrics top1"),
     ],
 )
 def test_a_mistake_in_a_layout_is_refused_with_its_line(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, old: str, new: str, line: int, problem: str
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, table: str, old: str, new: str, line: int, names: str
 ) -> None:
     copy_declarations(tmp_path)
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
-    path = tmp_path / "tables" / "table5b.yaml"
+    path = tmp_path / "tables" / f"table{table}.yaml"
     text = path.read_text(encoding="utf-8")
     assert text.count(old) == 1
     path.write_text(text.replace(old, new), encoding="utf-8")
-    with pytest.raises(ConfigError) as caught:
-        read_table_layout("5b", declared_cell_ids("5b"))
-    assert str(caught.value).startswith(f"tables/table5b.yaml:{line}: ")
-    assert problem in str(caught.value)
-
-
-@pytest.mark.parametrize(
-    ("old", "new", "line", "problem"),
-    [
-        ('  - {cells: "{group}_64"', "  - {cells: {byol: byol_64, simclr: simclear_64}", 18, "rows[6]: unknown cell"),
-        (
-            '  - {cells: "{group}_64"',
-            "  - {cells: {bjol: byol_64, simclr: simclr_64}",
-            18,
-            "cells: unknown group 'bjol'",
-        ),
-        ('  - {cells: "{group}_64"', "  - {cells: {byol: byol_64}", 11, "rows: has no row for simclr_64"),
-        ('  - {cells: "{group}_64"', '  - {cells: "{gruop}_64"', 18, "rows[6]: cells: '{gruop}_64' needs a {group}"),
-        ("simclr: {title: SimCLR (repro)}", "simclr: {title: S, metrics: [top1]}", 8, "metrics: unknown metric 'top1'"),
-    ],
-)
-def test_a_mistake_in_the_groups_is_refused_with_its_line(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, old: str, new: str, line: int, problem: str
-) -> None:
-    copy_declarations(tmp_path)
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("HARNESS_ROOT", str(tmp_path))
-    path = tmp_path / "tables" / "table16.yaml"
-    text = path.read_text(encoding="utf-8")
-    assert text.count(old) == 1
-    path.write_text(text.replace(old, new), encoding="utf-8")
-    with pytest.raises(ConfigError) as caught:
-        read_table_layout("16", declared_cell_ids("16"))
-    assert str(caught.value).startswith(f"tables/table16.yaml:{line}: ")
-    assert problem in str(caught.value)
+    with raises_naming(ConfigError, f"tables/table{table}.yaml:{line}", *names.split()):
+        read_table_layout(table, declared_cell_ids(table))
 
 
 @pytest.mark.parametrize("table", table_layout_ids())
@@ -196,6 +161,6 @@ def test_every_cell_has_its_own_name(table: str) -> None:
 def test_a_cell_is_named_by_its_unique_label_or_else_by_all() -> None:
     names = read_table_layout("19", declared_cell_ids("19")).cell_names()
     assert names["simclr"] == "SimCLR"
-    assert names["nopred_sg_beta0"] == "BYOL w/o both, no predictor, stop gradient, β 0"
+    assert mentions(names["nopred_sg_beta0"], "BYOL w/o both", "predictor", "stop gradient", "β 0")
     batches = read_table_layout("16", declared_cell_ids("16"))
     assert batches.short_names(["byol_256", "simclr_64", "byol_64"]) == ["batch size 256, BYOL", "batch size 64"]
