@@ -9,7 +9,8 @@ import torch
 
 from harness.core import devices
 
-OLD_DRIVER_MESSAGE = r"driver 550\.54\.15, torch \S+ for CUDA 13\.0.*too old.*HARNESS_TORCH=cuda12 make setup"
+# What the error must name: the versions of the driver, torch and CUDA, torch's own reason, and the remedy.
+OLD_DRIVER_NAMES = ("550.54.15", torch.__version__, "13.0", "too old", "HARNESS_TORCH=cuda12 make setup")
 
 
 def install_old_driver(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import re
 import subprocess
 from pathlib import Path
 from typing import Any
 
+from harness.core.errors import PROCESS_DIED
+from harness.tracking.records import LOG_FILE
 from tests.support.checkout import Checkout
 
 # Settings of the cells in which faults are planted, and what is printed about each fault.
@@ -18,15 +21,15 @@ CELLS: dict[str, dict[str, Any]] = {
 MESSAGES = {
     "unsaved": ["an encoder that cannot be saved"],
     "whole": ["linear", "Input/output error"],
-    "full": ["no space is left for"],
-    "dying": ["its process died"],
+    "full": ["DiskFullError"],
+    "dying": [PROCESS_DIED],
 }
 
 
 def problems_by_row(ended: subprocess.CompletedProcess[str]) -> dict[str, str]:
-    """Return the first problem that `harness rehearse` has printed for each affected row of Table 5b, by row id."""
-    lines = [line.removeprefix("problem: ") for line in ended.stdout.splitlines() if "problem: " in line]
-    return {line.split("table5b:")[1].split()[0]: line for line in reversed(lines)}
+    """Return the first failure that `harness rehearse` has printed for each row of Table 5b; it names the run's log."""
+    lines = [line for line in ended.stdout.splitlines() if f"/{LOG_FILE}" in line]
+    return {re.findall(r"table5b:(\w+)", line)[0]: line for line in reversed(lines)}
 
 
 def assert_rehearsal_finds(rows: tuple[str, ...], folder: Path, **variables: str) -> None:

@@ -49,7 +49,7 @@ class RealSlurm:
     def submit(self, command: str) -> str:
         """Execute a command that submits a job, and return the number of the job."""
         printed = self.run(command)
-        found = re.search(r"[Ss]ubmitted (?:batch )?job (\d+)", printed)
+        found = re.search(r"(?:Submitted batch job |squeue --jobs=)(\d+)", printed)
         assert found, printed
         return found[1]
 
