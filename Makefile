@@ -124,11 +124,11 @@ CORES = $$(nproc 2>/dev/null || sysctl -n hw.ncpu)
 BY_FILE = --dist loadfile --no-loadscope-reorder --maxprocesses 8
 
 ##@ Test the code
-test: .venv/dev .venv/ffcv ## run the quick tests, those against outside truths, and a whole table; takes minutes
+test: .venv/dev .venv/ffcv ## test everything that a number depends on, and make a short table; takes minutes
 	@$(PYTEST) -n $(CORES) $(BY_FILE) -m "not (slow or server or browser or soak or calibrate or cluster)"
 
 # There are more workers than cores, because some tests wait for servers and clusters.
-test-all: .venv/dev .venv/ffcv .venv/test_tools ## run what CI runs: also the slow tests, with faults, clusters, servers, browsers
+test-all: .venv/dev .venv/ffcv .venv/test_tools ## run what CI runs: also a full-length table, and faults, clusters, servers and browsers
 	@$(PYTEST) -n $$(($(CORES) + 2)) $(BY_FILE) -m "not (soak or calibrate or cluster)"
 
 soak: .venv/dev .venv/ffcv .venv/test_tools ## run the exhaustive and random tests, then a sweep under random faults [FAULT_SEEDS="0 1"]
