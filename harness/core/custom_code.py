@@ -325,10 +325,10 @@ def _hash_module(source: bytes) -> str:
         return hashlib.sha256(source).hexdigest()
 
 
-def hash_syntax(source: str | bytes) -> str:
+def hash_syntax(source: str | bytes | ast.Module) -> str:
     """Return the SHA-256 of the syntax tree of some source; raise SyntaxError if it has none."""
     words: list[str] = []
-    _write_tree(ast.parse(source), words)
+    _write_tree(source if isinstance(source, ast.Module) else ast.parse(source), words)
     return hashlib.sha256(" ".join(words).encode()).hexdigest()
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
+from itertools import pairwise
 from typing import Any, NamedTuple, TypeVar
 
 from harness.core.errors import ConfigError
@@ -195,3 +196,8 @@ def undo_bytes(precision: str, parameters: int) -> int:
     The copies are made after the backward pass, when the activations have been freed. Other precisions make none.
     """
     return 3 * PARAMETER_BYTES * parameters if precision == "float16" else 0
+
+
+def count_mlp_parameters(widths: tuple[int, ...]) -> int:
+    """Return the number of weights in linear layers with these input and output widths."""
+    return sum(inputs * outputs for inputs, outputs in pairwise(widths))

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from itertools import pairwise
 from typing import Any, ClassVar, Literal, Self
 
 from harness.specs.base import NormType, Precision, RunSpec, Spec, neutral
@@ -31,6 +30,7 @@ from harness.specs.costs import (
     Workload,
     WorkloadShape,
     check_trainable,
+    count_mlp_parameters,
     undo_bytes,
 )
 from harness.specs.custom_method import MethodSource
@@ -358,15 +358,12 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         per_view = 3 * (passed + online)
         if target:
             per_view += passed + target
-        per_image = self._view_count * per_view
+        per_image = len(self._main_shapes()) * per_view
         for further in self._further_shapes():
             per_image += 3 * (costs.encoder_cost(further)[1] - encoder.parameters + online)
         images = self.schedule.epochs * self.images
-        # a checkpoint contains the weights and momentum of the online network, and the weights of the target network
-        checkpoint = self._values_per_parameter * online + target + self._extra_values
-        last_state = online + target + self._extra_values
-        temporary = PARAMETER_BYTES * 2 * checkpoint
-        kept = PARAMETER_BYTES * (encoder.parameters + last_state)
+        temporary = PARAMETER_BYTES * 2 * self._stored_values(costs)  # two checkpoints
+        kept = PARAMETER_BYTES * (encoder.parameters + self._stored_values(costs, with_optimizer=False))
         return Workload(shape, 2.0 * per_image * images, temporary, kept)
 
     def gpu_bytes(self, costs: CostTable, others: Mapping[str, Spec], workers: int, recomputes: bool = False) -> float:
@@ -380,17 +377,17 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         statistics = self.schedule.statistics_batch
         # images that do not share batch statistics pass through the network one group after the other
         images = min(statistics, self.schedule.update_batch // workers)
-        online, target = self._parameters(costs)
+        online, _ = self._parameters(costs)
         similarities = 4 * (2 * images) * (2 * statistics) if self.objective.beta else 0
-        state = PARAMETER_BYTES * (self._values_per_parameter * online + target + similarities + self._extra_values)
-        shapes = self._view_count * [shape] + self._further_shapes()
+        state = PARAMETER_BYTES * (self._stored_values(costs) + similarities)
+        shapes = self._main_shapes() + self._further_shapes()
         activations = sum(map(costs.activation_bytes, shapes)) * ACTIVATION_FRACTIONS[self.precision]
         if recomputes:  # this fraction includes the work inside a block
             activations *= costs.encoder(shape).recomputed
             transient = costs.transient_bytes(shape)
         else:  # on a GPU, the views pass through a layer in one batch
             of_a_view = costs.transient_bytes(shape, JOINED_MAPS) * ACTIVATION_FRACTIONS[self.precision]
-            transient = self._view_count * of_a_view
+            transient = len(self._main_shapes()) * of_a_view
         if self.objective.method:  # unlike BYOL's, its head may be very wide; each layer keeps about three tensors
             activations += 3 * PARAMETER_BYTES * len(shapes) * sum(self.model.projector)
         passes = images * (activations + transient)
@@ -421,39 +418,32 @@ class PretrainSpec(TrainableEncoderSpec, RunSpec):
         views = self.data.views.with_sizes(image_size or self.data.image_size)
         return views[:1] if self.objective.name == "supervised" else views
 
-    @property
-    def _values_per_parameter(self) -> int:
-        """The numbers that are stored for a trained parameter: its value, its momentum, and AdamW's second moment."""
-        return 3 if self.optimizer.name == "adamw" else 2
-
-    @property
-    def _view_count(self) -> int:
-        """The number of views that pass through each network, without the further ones."""
+    def _main_shapes(self) -> list[WorkloadShape]:
+        """Return a shape for each view that passes through every network, so without the further views."""
         method = self.objective.method
-        return 1 if self.objective.name == "supervised" or (method and not method.symmetric) else 2
+        has_one_view = self.objective.name == "supervised" or (method and not method.symmetric)
+        return (1 if has_one_view else 2) * [self._workload_shape()]
 
-    @property
-    def _extra_values(self) -> int:
-        """How many numbers a custom method says that it holds beside its networks."""
-        return self.objective.method.extra_values if self.objective.method else 0
+    def _stored_values(self, costs: CostTable, with_optimizer: bool = True) -> int:
+        """Return how many numbers the networks hold, plus the momentum, and AdamW's second moment."""
+        online, target = self._parameters(costs)
+        extra = self.objective.method.extra_values if self.objective.method else 0  # as a custom method declares
+        moments = 2 if self.optimizer.name == "adamw" else 1
+        return online + target + extra + (moments * online if with_optimizer else 0)
 
     def _parameters(self, costs: CostTable) -> tuple[int, int]:
         """Return how many parameters are trained, and how many a separate target network has (0 if there is none)."""
         encoder = costs.encoder_cost(self._workload_shape())[0]
         check_trainable(f"the encoder {self.model.encoder}", encoder.obstacle)
-        projector = _mlp_parameters((encoder.features, *self.model.projector))
+        projector = count_mlp_parameters((encoder.features, *self.model.projector))
         if self.objective.name == "supervised":
             head = encoder.features * dataset_facts(self.data.dataset).classes
         elif self.model.predictor:
-            head = _mlp_parameters((self.model.projector[-1], *self.model.predictor))
+            head = count_mlp_parameters((self.model.projector[-1], *self.model.predictor))
         else:
             head = 0
         target = encoder.parameters + projector if self.objective.target in ("ema", "constant") else 0
         return encoder.parameters + projector + head, target
-
-
-def _mlp_parameters(widths: tuple[int, ...]) -> int:
-    return sum(a * b for a, b in pairwise(widths))
 
 
 def peak_learning_rate(base: float, batch: int, optimizer: OptimizerName = "lars") -> float:

@@ -1,15 +1,18 @@
 """Identify the code that computes a run: its git commit, and a digest of the files that do its arithmetic.
 
 The key of a run identifies its settings, and the digest identifies the code that computed its results: the files that
-all runs share, those of its own kind, and the facts of its dataset. Docstrings, comments and formatting do not count.
-The readers of datasets are left out, because a run records a digest of the prepared images themselves.
+all runs share, those of its own kind, and the facts of its dataset. Docstrings, comments, formatting, and
+estimates of cost and memory do not count. The readers of datasets are left out, because a run records a digest of the
+prepared images themselves.
 """
 
 from __future__ import annotations
 
+import ast
 import hashlib
 import json
 import os
+import re
 import subprocess
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
@@ -22,6 +25,7 @@ from harness.core.custom_code import hash_syntax
 from harness.core.files import write_json
 from harness.core.from_dict import from_dict
 from harness.core.paths import PACKAGE_FOLDER
+from harness.core.sources import read_sources
 from harness.core.text import join_words
 from harness.specs.base import RunSpec, Spec
 from harness.specs.choice import ChoiceSpec
@@ -29,29 +33,35 @@ from harness.specs.datasets import is_public, original_facts
 from harness.specs.pretraining import PretrainSpec
 from harness.tracking.records import Record, RunsFolder
 
+# A pattern names a module, or a package with all its modules. With `!`, it leaves them out; the last match decides.
 SHARED_FILES = (
-    "data/augmentation/*.py",
-    "data/loading/*.py",
-    "data/native/*.py",
-    "data/storage/prepared_dataset.py",
-    "data/storage/targets.py",
-    "execution/active_run.py",
-    "execution/encoders.py",
-    "methods/**/*.py",
-    "models/*.py",
-    "models/interop/backbones.py",
-    "models/interop/libraries.py",
-    "models/interop/resnets.py",
+    "data/augmentation",
+    "data/loading",
+    "!data/loading/dense",
+    "data/native",
+    "data/storage/prepared_dataset",
+    "data/storage/targets",
+    "execution/active_run",
+    "execution/encoders",
+    "methods",
+    "models",
+    "!models/pass_cost",
+    "!models/interop",
+    "models/interop/backbones",
+    "models/interop/libraries",
+    "models/interop/resnets",
     # These specs derive numbers from their settings, such as the number of updates or the peak learning rate.
-    "specs/datasets.py",
-    "specs/encoders.py",
-    "specs/pretraining.py",
-    "specs/views.py",
-    "training/**/*.py",
+    "specs/datasets",
+    "specs/encoders",
+    "specs/pretraining",
+    "specs/views",
+    "training",
 )
-PRETRAINING_FILE = "execution/pretrain.py"  # an edit to its monitors, kNN and the online score, is worth no repetition
-SCORING_FILE = "evaluation/classification.py"  # which gives a supervised pretraining its accuracy
-EVALUATION_FILES = ("evaluation/*.py", "execution/evaluate.py", "specs/base.py", "specs/choice.py")
+PRETRAINING_FILE = "execution/pretrain"  # an edit to its monitors, kNN and the online score, is worth no repetition
+SCORING_FILE = "evaluation/classification"  # which gives a supervised pretraining its accuracy
+EVALUATION_FILES = ("evaluation", "data/loading/dense", "execution/evaluate", "specs/base", "specs/choice")
+COSTS_MODULE = "harness.specs.costs"
+COST_TYPES = re.compile(r"\b(CostTable|WorkloadShape)\b")  # a function with these in its signature is an estimate
 CODE_FOLDER = "code"  # in HARNESS_HOME; it has the hash of each file for every digest with which a run has begun
 UNKNOWN_FILES = "files unknown"
 MOST_NAMED_FILES = 3
@@ -69,13 +79,20 @@ def hash_code(spec: RunSpec) -> dict[str, str]:
 
 def digest_feature_code() -> str:
     """Return the digest of the code that computes cached features, which is the same for all evaluations."""
-    return _digest(hash_files(PACKAGE_FOLDER, SHARED_FILES + EVALUATION_FILES))
+    return _digest(hash_files(PACKAGE_FOLDER, list_evaluation_patterns()))
+
+
+def list_evaluation_patterns() -> tuple[str, ...]:
+    """Return the files that all kinds of evaluation share; each kind is a folder with a spec.py."""
+    specs = [file for file in read_sources(PACKAGE_FOLDER) if re.fullmatch(r"evaluation/\w+/spec\.py", file)]
+    without_kinds = [f"!{Path(file).parent}" for file in specs]
+    return (*SHARED_FILES, *EVALUATION_FILES, *without_kinds)
 
 
 def list_patterns(spec: RunSpec) -> tuple[str, ...]:
     """Return the files that compute a run."""
     if not isinstance(spec, PretrainSpec):
-        return (*SHARED_FILES, *EVALUATION_FILES, f"evaluation/{spec.kind}/**/*.py")
+        return (*list_evaluation_patterns(), f"evaluation/{spec.kind}")
     if spec.objective.name == "supervised":
         return (*SHARED_FILES, PRETRAINING_FILE, SCORING_FILE)
     return (*SHARED_FILES, PRETRAINING_FILE)
@@ -112,6 +129,8 @@ def find_changed_files(record: Record, specs: Mapping[str, Spec], runs: RunsFold
         for name, hashed in hash_code(spec).items():
             if earlier.get(name, hashed) != hashed:  # a new file computes nothing until a changed one imports it
                 changed.add(name)
+        removed = earlier.keys() - read_sources(PACKAGE_FOLDER).keys()  # such as a module that became a package
+        changed.update(name for name in removed if name.endswith(".py"))
     return tuple(sorted(changed))
 
 
@@ -162,21 +181,37 @@ def _checkout_commit(root: Path) -> str:
     return f"{head}+changes" if changes else head
 
 
-@cache  # a process computes with the code that it has imported, whatever is edited later
+@cache
 def hash_files(root: Path, patterns: tuple[str, ...]) -> dict[str, str]:
-    """Return a hash of the syntax tree of each file in the folder `root` that matches a pattern, by its path."""
-    hashes = {}
-    for pattern in patterns:
-        for file in root.glob(pattern):
-            path = file.relative_to(root)
-            if all(part.isidentifier() for part in path.with_suffix("").parts):  # editors leave .#loop.py
-                hashes[str(path)] = _hash_source(file.read_bytes())
-    return hashes
+    """Return a hash of the syntax tree of each file in the folder `root` that the patterns select, by its path."""
+    return {file: _hash_source(source) for file, source in read_sources(root).items() if _is_selected(file, patterns)}
+
+
+def _is_selected(file: str, patterns: tuple[str, ...]) -> bool:
+    for pattern in reversed(patterns):
+        module = pattern.removeprefix("!")
+        if file == f"{module}.py" or file.startswith(f"{module}/"):
+            return not pattern.startswith("!")
+    return False
 
 
 @cache
 def _hash_source(source: bytes) -> str:
-    return hash_syntax(source)[:16]
+    tree = ast.parse(source)
+    classes = [node.body for node in tree.body if isinstance(node, ast.ClassDef)]
+    for body in (tree.body, *classes):
+        body[:] = [statement for statement in body if not _is_estimate(statement)]
+    return hash_syntax(tree)[:16]
+
+
+def _is_estimate(statement: ast.stmt) -> bool:
+    """Return whether a statement only serves to estimate a run's cost or memory."""
+    if isinstance(statement, ast.ImportFrom):
+        return statement.module == COSTS_MODULE
+    if not isinstance(statement, ast.FunctionDef):
+        return False
+    signature = [ast.unparse(part) for part in (statement.args, statement.returns) if part]
+    return any(COST_TYPES.search(part) for part in signature)
 
 
 def _hash_facts(dataset: str) -> dict[str, str]:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import ast
 import os
+import pickle
 import re
 import shutil
 import subprocess
+import sys
 import tempfile
 from collections.abc import Callable
 from dataclasses import replace
@@ -27,7 +29,9 @@ from harness.tracking.code_version import (
     code_digest,
     current_commit,
     find_changed_files,
+    hash_code,
     hash_files,
+    list_evaluation_patterns,
     list_patterns,
     remember_code,
 )
@@ -94,6 +98,14 @@ def mark(specs: dict[str, RunSpec], tmp_path: Path, monkeypatch: pytest.MonkeyPa
     return find_marked
 
 
+@pytest.fixture
+def copy(mark: Callable[[], set[str]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """Return a copy of the package, which takes the place of the installed one after the runs are recorded."""
+    folder = shutil.copytree(PACKAGE, tmp_path / "harness", ignore=shutil.ignore_patterns("__pycache__"))
+    monkeypatch.setattr(code_version, "PACKAGE_FOLDER", folder)
+    return folder
+
+
 MARKED_BY_EDIT = {
     "evaluation/detection/spec.py": {"detection"},
     "evaluation/detection/faster_rcnn.py": {"detection"},
@@ -107,7 +119,9 @@ MARKED_BY_EDIT = {
     "data/loading/loader.py": EVERY_RUN,
     "training/lars.py": EVERY_RUN,
     "execution/active_run.py": EVERY_RUN,
-    "evaluation/new_kind/compute.py": set(),
+    "data/loading/dense.py": EVALUATIONS,
+    "models/pass_cost.py": set(),
+    "evaluation/new_kind/spec.py": set(),
     "data/readers/new_dataset.py": set(),
     "reporting/page.py": set(),
 }
@@ -116,23 +130,67 @@ MARKED_BY_EDIT = {
 @pytest.mark.parametrize(
     "file",
     soak_except(
-        MARKED_BY_EDIT, "evaluation/knn/compute.py", "evaluation/selection.py", "methods/byol.py", "reporting/page.py"
+        MARKED_BY_EDIT, "evaluation/knn/compute.py", "data/loading/dense.py", "methods/byol.py", "models/pass_cost.py"
     ),
 )
-def test_an_edit_marks_the_runs_that_compute_with_it(
-    mark: Callable[[], set[str]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file: str
-) -> None:
-    copy = shutil.copytree(PACKAGE, tmp_path / "harness", ignore=shutil.ignore_patterns("__pycache__"))
+def test_an_edit_marks_the_runs_that_compute_with_it(mark: Callable[[], set[str]], copy: Path, file: str) -> None:
     (copy / file).parent.mkdir(exist_ok=True)
     with (copy / file).open("a") as edited:
         edited.write("EDITED = 1\n")
-    monkeypatch.setattr(code_version, "PACKAGE_FOLDER", copy)
     assert mark() == MARKED_BY_EDIT[file]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "marked"),
+    [
+        ("per_view = 3 * ", "per_view = 4 * ", set()),
+        ("    JOINED_MAPS,\n", "", set()),
+        ("similarities = 4 * ", "similarities = 5 * ", set()),
+        ("batch / 256\n", "batch / 512\n", EVERY_RUN),
+    ],
+    ids=["operations", "import", "memory", "learning rate"],
+)
+def test_an_edit_to_an_estimate_marks_no_run(
+    mark: Callable[[], set[str]], copy: Path, old: str, new: str, marked: set[str]
+) -> None:
+    file = copy / "specs" / "pretraining.py"
+    assert file.read_text().count(old) == 1
+    file.write_text(file.read_text().replace(old, new))
+    assert mark() == marked
+
+
+@pytest.mark.parametrize(
+    ("module", "marked"), [("training/lars", EVERY_RUN), ("models/norm", EVERY_RUN), ("evaluation/seal", EVALUATIONS)]
+)
+def test_a_module_that_becomes_a_package_still_counts(
+    mark: Callable[[], set[str]], specs: dict[str, RunSpec], copy: Path, module: str, marked: set[str]
+) -> None:
+    (copy / module).mkdir()
+    (copy / f"{module}.py").rename(copy / module / "__init__.py")
+    assert mark() == marked
+    assert f"{module}/__init__.py" in hash_code(specs["linear"])
+
+
+def test_a_fix_that_arrives_after_the_import_is_not_recorded(specs: dict[str, RunSpec], copy: Path) -> None:
+    """Check in a new process that the digest is that of the imported code, whatever the files contain later."""
+    script = """
+import pathlib, pickle, sys
+spec = pickle.load(sys.stdin.buffer)
+pathlib.Path("harness/specs/pretraining.py").write_text("FIXED = True")
+from harness.tracking.code_version import code_digest
+print(code_digest(spec))
+"""
+    imported = code_digest(specs["pretrain"])
+    command = [sys.executable, "-c", script]
+    ended = subprocess.run(
+        command, input=pickle.dumps(specs["pretrain"]), cwd=copy.parent, capture_output=True, check=True
+    )
+    assert ended.stdout.decode().strip() == imported
 
 
 def test_every_pattern_matches_a_file(specs: dict[str, RunSpec]) -> None:
     patterns = {*list_patterns(specs["supervised"]), *list_patterns(specs["linear"])}
-    assert [pattern for pattern in patterns if not list(PACKAGE.glob(pattern))] == []
+    assert [pattern for pattern in patterns if not hash_files(PACKAGE, (pattern.removeprefix("!"),))] == []
 
 
 @cache
@@ -144,11 +202,11 @@ def list_imported_files(file: str) -> set[str]:
 
 @pytest.mark.parametrize("kind", find_kinds())
 def test_a_kind_of_evaluation_computes_with_no_file_that_its_digest_leaves_out(kind: str) -> None:
-    covered = hash_files(PACKAGE, (*SHARED_FILES, *EVALUATION_FILES, f"evaluation/{kind}/*.py"))
+    covered = hash_files(PACKAGE, (*list_evaluation_patterns(), f"evaluation/{kind}"))
     imported = set().union(*map(list_imported_files, covered))
     # the files that only read a checkpoint do not count, because an import's key is the hash of its weights
     computing = {file for file in imported if re.match("(evaluation|methods|training|models)/(?!interop)", file)}
-    assert computing - covered.keys() == set()
+    assert computing - covered.keys() <= {"models/pass_cost.py"}, "only estimates may be left out"
 
 
 @pytest.mark.parametrize(
